@@ -4,8 +4,8 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use skylark_core::store::retention::Space;
 
@@ -34,6 +34,8 @@ pub struct Faults {
     pub full: AtomicBool,
     /// The next write stops half-way, without space.
     pub tear: AtomicBool,
+    /// The log positions that were prefetched.
+    pub prefetched: Mutex<Vec<Range<u64>>>,
 }
 
 impl Faults {
@@ -49,7 +51,7 @@ impl Default for Faults {
         let no = || AtomicBool::new(false);
         let (capacity, calls) = (AtomicU64::new(u64::MAX), AtomicU64::new(u64::MAX));
         let room = AtomicI64::new(i64::MAX / 2);
-        Self { capacity, room, fail: no(), calls, full: no(), tear: no() }
+        Self { capacity, room, fail: no(), calls, full: no(), tear: no(), prefetched: Mutex::default() }
     }
 }
 
@@ -146,6 +148,11 @@ impl File for FaultyFile {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.file.write_at(bytes, at)
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        self.faults.prefetched.lock().expect("no panic").push(self.base + range.start..self.base + range.end);
+        self.file.prefetch(range);
     }
 
     fn sync_data(&self) -> io::Result<()> {

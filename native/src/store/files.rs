@@ -62,6 +62,8 @@ pub trait File: Debug + Send + Sync + 'static {
     fn read_at(&self, out: &mut [u8], at: u64) -> io::Result<usize>;
     /// Writes all of `bytes` at `at`.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
+    /// A hint that a range will be written soon. It returns at once and changes no byte.
+    fn prefetch(&self, _range: Range<u64>) {}
     /// Makes its bytes and its length durable.
     fn sync_data(&self) -> io::Result<()>;
     /// Gives blocks to `len` bytes from `at` on, which lie within the file, so that writing there never meets a full

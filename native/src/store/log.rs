@@ -30,6 +30,10 @@ use super::files::{self, File, Files, there};
 const STEP: u64 = 16 << 20;
 /// When so much is not to be had, this is tried. Zeros are written ahead in pieces of this size.
 const SMALL_STEP: u64 = 1 << 20;
+/// The page cache is prefetched in aligned ranges of this size, two ranges ahead of the one being written. Bytes.
+const PREFETCH: u64 = 4 << 20;
+/// Only a write of at least so many bytes starts a prefetch, because a small write into a very large folio is slow.
+const LARGE_WRITE: usize = 8 << 10;
 /// Old records are read and checked in runs of this size, bytes.
 const CHECK: usize = 1 << 20;
 /// The largest record that is looked for at a guess, bytes.
@@ -340,6 +344,8 @@ impl<F: Files> Segments<F> {
                 // Where zeros are to follow, the first step is the smallest.
                 (true, false) => short,
             };
+            // An allocation blocks writes to its file, and during a large flush it takes as long as that flush. So it waits for its end first.
+            let no_flush = (start > 0 && !self.zeros).then(|| held(self.flushing.lock()));
             let len = match segment.file.allocate(start, long) {
                 Err(error) if is_full(&error) && short < long => {
                     segment.file.allocate(start, short)?;
@@ -347,6 +353,7 @@ impl<F: Files> Segments<F> {
                 }
                 other => other.map(|()| long)?,
             };
+            drop(no_flush);
             segment.dirty.store(true, Ordering::Release);
             // Through a handle of its own: what the system could not write it tells each handle once, and it must not
             // be told here in the place of the log's flush (DUR-5).
@@ -402,6 +409,14 @@ impl<F: Files> Segments<F> {
         drop(newest);
         bytes.truncate(len);
         segment.dirty.store(true, Ordering::Release);
+        // Where room is made by writing zeros, the pages are in the cache already.
+        if !self.zeros && len >= LARGE_WRITE && range.start / PREFETCH != range.end / PREFETCH {
+            let from = (range.end / PREFETCH + 2) * PREFETCH;
+            let allocated = self.room.load(Ordering::Acquire).saturating_sub(at.0 - range.start).min(self.size);
+            if from + PREFETCH <= allocated {
+                segment.file.prefetch(from..from + PREFETCH);
+            }
+        }
         written
     }
 

@@ -36,6 +36,8 @@ mod map;
 #[cfg(feature = "server")]
 mod os;
 mod pages;
+#[cfg(all(feature = "server", target_os = "linux"))]
+mod prefetch;
 mod retain;
 mod tables;
 #[cfg(all(test, feature = "server"))]

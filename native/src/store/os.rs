@@ -171,6 +171,11 @@ impl File for OsFile {
         self.file.write_all_at(bytes, at)
     }
 
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, range: Range<u64>) {
+        super::prefetch::request(&self.file, range);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }

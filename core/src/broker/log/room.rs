@@ -81,8 +81,8 @@ impl<S: Store, A> Log<S, A> {
     /// Returns the log position up to which disk space should be allocated in advance. Its distance from the end of the log increases with the
     /// size of the log, because a large log may grow fast, and creating a segment file can take hundreds of milliseconds on a busy disk.
     fn wanted(&self) -> LogPos {
-        let grown = (self.end().0 - self.begin().0).min(self.segment());
-        self.end().plus(self.making.ahead.max(grown / 8))
+        let grown = self.end().0 - self.begin().0;
+        self.end().plus(self.making.ahead.max((grown / 2).min(self.segment() / 8)))
     }
 
     pub(super) fn poll_prepare(&mut self, now: Instant) -> Option<Disk> {

@@ -88,7 +88,7 @@ impl Side {
 #[test]
 fn a_log_that_has_grown_asks_for_room_earlier() {
     let (config, now, segment) = (BrokerConfig::default(), Now::default(), 1 << 30);
-    for (grown, ahead) in [(0, 8), (64, 8), (512, 64), (1000, 125), (8000, 128)] {
+    for (grown, ahead) in [(0, 8), (16, 8), (64, 32), (512, 128), (8000, 128)] {
         let opened = Opened { end: LogPos(grown << 20), ..Opened::empty(segment, true) };
         let mut log = Log::<_, u32>::new(&config, MemoryStore::new(0), opened, now);
         let asked = core::iter::from_fn(|| log.poll(now, &config)).find_map(|disk| match disk {

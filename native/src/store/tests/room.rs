@@ -54,6 +54,22 @@ fn a_discard_that_a_crash_cut_short_is_harmless_and_completed() {
 }
 
 #[test]
+fn only_large_writes_prefetch_and_a_crash_after_that_loses_nothing() {
+    const MIB: u64 = 1 << 20;
+    // The ranges that would follow at 16 and 20 MiB are not in the file that is being written.
+    for (body, count, expected) in [(4000, 1200, vec![]), (100_000, 220, vec![12 * MIB..16 * MIB, 28 * MIB..32 * MIB])]
+    {
+        let dir = Temp::new();
+        let native = open_with(&dir.0, 16 * MIB);
+        append(&native, 0..count, body);
+        assert_eq!(*faults(&native).prefetched.lock().expect("no panic"), expected);
+        drop(native);
+        let native = open_with(&dir.0, 16 * MIB);
+        assert_eq!((max(&native), &native.opened.report.damage[..]), (count, &[][..]));
+    }
+}
+
+#[test]
 fn a_leased_segment_lives_until_its_last_lease_is_gone() {
     let dir = Temp::new();
     let native = open_with(&dir.0, SIZE);
