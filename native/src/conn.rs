@@ -28,7 +28,7 @@ use tracing::debug;
 use crate::budget::{Account, frame_time};
 use crate::engine::Engine;
 use crate::gate::Pass;
-use crate::machine::{Served, Taken, leases};
+use crate::machine::{Served, Taken, take_leases};
 use crate::mailbox::{Letter, Mailbox, Signals};
 use crate::outgoing::{Outgoing, SLICES};
 use crate::tls::Socket;
@@ -214,9 +214,7 @@ impl<M: Served> Connection<M> {
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Event>> {
         loop {
             if !self.out.is_empty() {
-                let mut slices = [IoSlice::new(&[]); SLICES];
-                let count = self.out.slices(&mut slices);
-                if let Poll::Ready(n) = Pin::new(&mut self.stream).poll_write_vectored(cx, &slices[..count]) {
+                if let Poll::Ready(n) = self.poll_write(cx) {
                     let n = n?;
                     if n == 0 {
                         return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
@@ -252,6 +250,18 @@ impl<M: Served> Connection<M> {
             ready!(self.sleep.as_mut().poll(cx));
             return Poll::Ready(Ok(Event::Tick));
         }
+    }
+
+    /// Offers the socket what is to be sent, and returns how many bytes it took.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let stream = Pin::new(&mut self.stream);
+        if let Some(bytes) = self.out.only_heads() {
+            // `send` takes a shorter way through the kernel than `writev`.
+            return stream.poll_write(cx, bytes);
+        }
+        let mut slices = [IoSlice::new(&[]); SLICES];
+        let count = self.out.slices(&mut slices);
+        stream.poll_write_vectored(cx, &slices[..count])
     }
 
     fn may_read(&self) -> bool {
@@ -399,13 +409,13 @@ impl<M: Served> Connection<M> {
     /// Encodes the letters.
     fn mail(&mut self, signals: Signals) -> Result<(), Reason> {
         let mut letters = std::mem::take(&mut self.letters);
-        for letter in letters.drain(..) {
+        for letter in &mut letters {
             match letter {
-                Letter::Frame(frame) => self.out.head(|out| out.extend_from_slice(&frame)),
+                Letter::Frame(frame) => self.out.head(|out| out.extend_from_slice(frame)),
                 Letter::Reply(call, reply) => {
                     self.open = self.open.saturating_sub(1);
-                    self.out.head(|out| encode::reply(&call, &reply, out));
-                    for lease in leases(reply) {
+                    self.out.head(|out| encode::reply(call, reply, out));
+                    for lease in take_leases(reply) {
                         self.out.lease(lease);
                     }
                 }
@@ -418,6 +428,7 @@ impl<M: Served> Connection<M> {
             self.out.close(ws::message_header);
         }
         if letters.capacity() <= 1024 {
+            letters.clear();
             self.letters = letters;
         }
         self.closing |= signals.close;
@@ -490,11 +501,7 @@ impl<M: Served> Connection<M> {
         self.closing = true;
         let _ = tokio::time::timeout(GOODBYE, async {
             while !self.out.is_empty() {
-                let mut slices = [IoSlice::new(&[]); SLICES];
-                let count = self.out.slices(&mut slices);
-                match std::future::poll_fn(|cx| Pin::new(&mut self.stream).poll_write_vectored(cx, &slices[..count]))
-                    .await
-                {
+                match std::future::poll_fn(|cx| self.poll_write(cx)).await {
                     Ok(n) if n > 0 => self.out.advance(n),
                     _ => break,
                 }

@@ -9,7 +9,7 @@
 //! a turn under the lock takes at most [`TURN`] outputs, then lets others in.
 //! Elsewhere: bytes and sockets ([`crate::conn`]), budgets ([`crate::budget`]), rules (core). Start at [`Engine::turn`].
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -48,7 +48,7 @@ pub type Listener = Box<dyn Fn(&Note) + Send + Sync>;
 /// What is under the lock.
 struct Inner<M: Served> {
     machine: M,
-    mailboxes: HashMap<ConnId, Arc<Mailbox<M::Lease>>>,
+    mailboxes: BTreeMap<ConnId, Arc<Mailbox<M::Lease>>>,
     /// Connections that hold a request for which there was no room.
     held: Vec<ConnId>,
     /// All is saved, and the process is about to end: what came now could be answered and lost.
@@ -146,7 +146,7 @@ impl<M: Served> Engine<M> {
         listener: Listener,
     ) -> Arc<Self> {
         let engine = Arc::new(Self {
-            inner: Mutex::new(Inner { machine, mailboxes: HashMap::new(), held: Vec::new(), ended: false, turns: 0 }),
+            inner: Mutex::new(Inner { machine, mailboxes: BTreeMap::new(), held: Vec::new(), ended: false, turns: 0 }),
             medium,
             flush_inline,
             lanes: Default::default(),
@@ -234,13 +234,12 @@ impl<M: Served> Engine<M> {
             self.left.store(true, Ordering::Relaxed);
             return Own { later: true, ..Own::default() };
         }
-        let mut own = self.carry_on(Some(conn), inner, Todo::default());
+        // The connection's own list is filled, so that no turn allocates one.
+        let mut todo = Todo::default();
+        todo.own.letters = std::mem::take(letters);
+        let mut own = self.carry_on(Some(conn), inner, todo);
         own.close |= ended;
-        if letters.is_empty() {
-            std::mem::swap(letters, &mut own.letters);
-        } else {
-            letters.append(&mut own.letters);
-        }
+        *letters = std::mem::take(&mut own.letters);
         own
     }
 
@@ -360,6 +359,11 @@ impl<M: Served> Engine<M> {
             let Some(output) = inner.machine.poll_output() else { return false };
             let (conn, letter) = match output {
                 Output::Reply { call, .. } if call.oneway => continue,
+                // This is by far the most frequent output. An arm of its own saves a copy.
+                Output::Reply { call, reply } if own == Some(call.conn) => {
+                    todo.own.letters.push(Letter::Reply(call, reply));
+                    continue;
+                }
                 Output::Reply { call, reply } => (call.conn, Letter::Reply(call, reply)),
                 Output::Ask { conn, frame } => (conn, Letter::Frame(frame)),
                 Output::Close { conn } => {

@@ -64,12 +64,12 @@ where
 
 impl Served for NameServer {}
 
-/// The leases of a reply, in the order in which they follow its head.
-pub(crate) fn leases<L>(reply: Reply<L>) -> Vec<L> {
-    match reply {
-        Reply::Pulled(pulled) => pulled.leases,
-        Reply::Fields(fields) => fields.leases,
+/// Takes the leases out of a reply, in the order in which they follow its head.
+pub(crate) fn take_leases<L>(reply: &mut Reply<L>) -> Vec<L> {
+    std::mem::take(match reply {
+        Reply::Pulled(pulled) => &mut pulled.leases,
+        Reply::Fields(fields) => &mut fields.leases,
         Reply::Messages(leases) | Reply::Queried { leases, .. } => leases,
-        _ => Vec::new(),
-    }
+        _ => return Vec::new(),
+    })
 }

@@ -15,6 +15,8 @@ pub const LIMIT: usize = 16 << 20;
 
 /// One thing to do for a connection's task.
 #[derive(Debug)]
+// With a tag of its own, a value is moved in whole words and not field by field.
+#[repr(usize)]
 pub enum Letter<L> {
     /// Encode and send this answer.
     Reply(Call, Reply<L>),

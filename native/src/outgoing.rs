@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 /// Pieces that one write takes.
-pub(crate) const SLICES: usize = 64;
+pub(crate) const SLICES: usize = 256;
 /// What the head buffer may keep while nothing is to be sent. Bytes.
 const KEEP: usize = 4 << 10;
 
@@ -99,6 +99,11 @@ impl<L: AsRef<[u8]>> Outgoing<L> {
         self.open();
     }
 
+    /// Everything that is to be sent, if it consists of heads alone, as answers to sends do.
+    pub(crate) fn only_heads(&self) -> Option<&[u8]> {
+        Some(&self.heads[self.heads_sent..]).filter(|heads| heads.len() == self.len)
+    }
+
     /// The next slices to write.
     pub(crate) fn slices<'a>(&'a self, into: &mut [IoSlice<'a>; SLICES]) -> usize {
         let (mut count, mut head, mut sent) = (0, self.heads_sent, self.sent);
@@ -167,6 +172,7 @@ mod tests {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let count = out.slices(&mut slices);
             let flat: Vec<u8> = slices[..count].iter().flat_map(|s| s.to_vec()).collect();
+            assert!(out.only_heads().is_none_or(|heads| heads == flat));
             let n = step.min(flat.len());
             all.extend_from_slice(&flat[..n]);
             out.advance(n);
@@ -203,6 +209,7 @@ mod tests {
             out.advance(100);
             let mut slices = [IoSlice::new(&[]); SLICES];
             assert_eq!((out.slices(&mut slices), slices[0][0]), (1, n as u8));
+            assert_eq!(out.only_heads(), Some(&[n as u8; 100][..]));
         }
         assert!(out.capacity() < 100_000, "{} bytes", out.capacity());
     }
