@@ -15,6 +15,8 @@ use crate::wire::reply::Reply;
 
 /// One effect. `L` is the lease of the machine's store.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// With a tag of its own, a value is moved in whole words and not field by field.
+#[repr(usize)]
 pub enum Output<L> {
     /// Answer a call. Encoding happens outside the lock; a oneway call's reply is dropped there.
     Reply {

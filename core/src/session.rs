@@ -26,6 +26,8 @@ use crate::wire::request::Request;
 
 /// What a frame turned out to be.
 #[derive(Debug)]
+// With a tag of its own, a value is moved in whole words and not field by field.
+#[repr(usize)]
 pub enum Incoming<'a> {
     /// The peer asks.
     Request(Call, Request<'a>),
@@ -58,6 +60,16 @@ struct Guard {
     senders: Vec<Result<Who, Refusal>>,
     /// A valid credential has come.
     shown: bool,
+}
+
+impl Guard {
+    /// Decodes the frame number `at`, if its sender may make this request.
+    fn decode<'a>(&self, at: usize, frame: &Frame<'a>) -> Result<Request<'a>, Refusal> {
+        let who = self.senders.get(at).map_or(Ok(&Who::Anyone), Result::as_ref).map_err(Clone::clone)?;
+        let request = Request::decode(frame)?;
+        self.access.permit(who, self.from, &request)?;
+        Ok(request)
+    }
 }
 
 impl Session {
@@ -128,12 +140,9 @@ impl Session {
         if self.dialled {
             return self.get_for_client(at, buf);
         }
-        let Some(guard) = &self.guard else { return self.get_with(at, buf, Request::decode) };
-        self.get_with(at, buf, |frame| {
-            let who = guard.senders.get(at).map_or(Ok(&Who::Anyone), Result::as_ref).map_err(Clone::clone)?;
-            let request = Request::decode(frame)?;
-            guard.access.permit(who, guard.from, &request)?;
-            Ok(request)
+        self.get_with(at, buf, |frame| match &self.guard {
+            None => Request::decode(frame),
+            Some(guard) => guard.decode(at, frame),
         })
     }
 

@@ -46,3 +46,10 @@ pub struct Now {
     /// For what is stored and shown.
     pub wall: Unix,
 }
+
+/// The earliest of these deadlines, if there is one. The last possible instant counts as none.
+#[inline]
+pub(crate) fn earliest(deadlines: &[Option<Instant>]) -> Option<Instant> {
+    let first = deadlines.iter().fold(u64::MAX, |first, at| at.map_or(first, |at| at.0.min(first)));
+    (first < u64::MAX).then_some(Instant(first))
+}

@@ -106,7 +106,7 @@ fn replies_read_back_in_both_serializations() {
         let sent = Sent {
             code: Code::FLUSH_DISK_TIMEOUT,
             host: host(),
-            at: Positions::Many(vec![LogPos(4096), LogPos(5000)]),
+            at: Positions::Many([LogPos(4096), LogPos(5000)].into()),
             queue_id: 3,
             queue_offset: 42,
             unique_key: "0A000009045A00000000000F42400001".into(),
@@ -282,6 +282,38 @@ fn json_headers_are_read_as_peers_write_them() {
     with_frame(json_frame(r#"{"code":106,"extFields":null,"language":"KLINGON"}"#, b""), |frame| {
         assert_eq!((Request::decode(&frame), frame.language().name()), (Ok(Request::ClusterInfo), "OTHER"));
     });
+}
+
+#[test]
+fn fields_of_one_letter_are_read_as_any_json_parser_reads_them() {
+    let values = ["", "7", "x", "\"", "7\"", "\",", "\\", "77", "a longer text", "\u{1}", "é"];
+    for (first, second) in values.into_iter().flat_map(|first| values.map(|second| (first, second))) {
+        let fields = serde_json::json!({ "a": first, "b": second, "bname": first, "c": second, "d": first });
+        let header = format!(r#"{{"code":310,"extFields":{fields}}}"#);
+        with_frame(json_frame(&header, b""), |frame| fields_equal(&frame, &fields));
+    }
+}
+
+#[test]
+fn a_reply_to_a_send_has_its_key_and_offset_at_any_length() {
+    let keys = [String::new(), "K".into(), "K".repeat(32), "\"é\n".repeat(8), "K".repeat(56)];
+    for (key, queue_offset) in keys.iter().zip([0, 10, 99_999_999, 100_000_000, 1 << 40]) {
+        let reply = Reply::Sent(Sent {
+            code: Code::SUCCESS,
+            host: host(),
+            at: Positions::One(LogPos(0)),
+            queue_id: 0,
+            queue_offset,
+            unique_key: key.as_str().into(),
+            recall_handle: Box::default(),
+        });
+        for binary in [false, true] {
+            through(binary, &reply, |answer| {
+                assert_eq!(answer.field("transactionId").unwrap_or_default(), key);
+                assert_eq!(answer.field("queueOffset"), Some(&*queue_offset.to_string()));
+            });
+        }
+    }
 }
 
 #[test]

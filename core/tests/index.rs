@@ -216,6 +216,21 @@ fn a_batch_costs_few_writes() {
 }
 
 #[test]
+fn a_batch_that_takes_several_writes_gives_the_same_file_as_small_ones() {
+    let shape = Shape { entries: 40_000, ..SMALL };
+    let keys = some_keys(&mut Random(1), 9000, 0, 1_700_000_000_000);
+    let [large, small] = [keys.len(), 1000].map(|batch| {
+        let memory = Memory::default();
+        let mut file = IndexFile::new(&memory, shape, None);
+        for keys in keys.chunks(batch) {
+            assert_eq!(file.append(keys), Ok(keys.len()));
+        }
+        (file.sum(), memory.all(shape.size()))
+    });
+    assert!(large == small);
+}
+
+#[test]
 fn after_a_write_that_stopped_anywhere_the_file_is_mended_to_what_was_known() {
     // STO-4, STO-6: then the same keys give the same file.
     for stop in 0..3 {

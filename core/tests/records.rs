@@ -229,6 +229,17 @@ fn what_the_broker_acts_on_is_found_in_one_pass() {
 }
 
 #[test]
+fn the_shortcuts_for_usual_properties_agree_with_a_lookup_by_name() {
+    let pieces = ["UNIQ_KEY\u{1}", "WAIT\u{1}", "true", "false", "\u{1}", "\u{2}", "UNIQ_KEY\u{1}é\u{2}"];
+    for number in 0..pieces.len().pow(6) {
+        let text: String = (0..6).map(|place| pieces[number / pieces.len().pow(place) % pieces.len()]).collect();
+        let known = properties::Known::of(&text);
+        assert_eq!(known.unique_key, properties::get(&text, "UNIQ_KEY"), "{text:?}");
+        assert_eq!(known.wait, properties::get(&text, "WAIT") != Some("false"), "{text:?}");
+    }
+}
+
+#[test]
 fn golden_ids_read_and_write() {
     for v in vectors("id").iter().filter(|v| v["decoded"].get("offset").is_some()) {
         let id = v["value"].as_str().expect("text");

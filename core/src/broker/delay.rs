@@ -84,7 +84,7 @@ impl<S: Store> Broker<S> {
     pub(super) fn target(&self, name: &str, queue_count: i32) -> Target {
         match self.tables.topics.get(name) {
             Some(topic) => Target::Known(topic.key),
-            None => Target::New(plain(name, queue_count, READ | WRITE)),
+            None => Target::New(plain(name, queue_count, READ | WRITE).into()),
         }
     }
 }

@@ -24,7 +24,7 @@ use super::copies::master::{Following, LOG, MASTER};
 use super::copies::replica::{Replica, begin_emptied};
 use super::copies::slaves::Slaves;
 use super::links::Links;
-use super::log::{COUNTING, Log, Mark};
+use super::log::{COUNTING, Log};
 use super::place::unavailable;
 use super::readers::Readers;
 use super::readers::loads::Parked;
@@ -40,7 +40,7 @@ use super::waiting::levels::Levels;
 use super::waiting::timer::Timer;
 use super::waiting::transactions::Transactions;
 use crate::auth::{Access, Who};
-use crate::ids::{AskId, Call, Caller, ConnId, LinkId, LogPos, Ticket};
+use crate::ids::{AskId, Call, Caller, ConnId, LinkId, Ticket};
 use crate::machine::{Machine, Never, Taken};
 use crate::output::Output;
 use crate::record::properties;
@@ -50,7 +50,7 @@ use crate::store::opening::Opened;
 #[cfg(feature = "raft")]
 use crate::store::timer::Check;
 use crate::store::{Disk, Done, Missing, Op, Store, StoreError, Table};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, earliest};
 use crate::wire::WireError;
 use crate::wire::answer::Answer;
 use crate::wire::codes::Code;
@@ -102,19 +102,6 @@ pub struct Broker<S: Store> {
     scan_due: Instant,
     pub(super) stopping: bool,
     pub(super) out: VecDeque<Output<S::Lease>>,
-}
-
-/// What a broker is and how far its log is, for who watches it from inside its process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Status {
-    /// What it is to others that have its name: `ASYNC_MASTER`, `SYNC_MASTER`, `SLAVE`, `LEADER` or `FOLLOWER`.
-    pub role: &'static str,
-    /// Where its log ends.
-    pub end: LogPos,
-    /// All below survives a loss of power.
-    pub flushed: LogPos,
-    /// Consumers see all below.
-    pub visible: LogPos,
 }
 
 impl<S: Store> Broker<S> {
@@ -212,18 +199,6 @@ impl<S: Store> Broker<S> {
         broker
     }
 
-    /// What it is now, and how far its log is.
-    pub fn status(&self) -> Status {
-        let role = match (self.config.role, self.is_replica()) {
-            (Role::Slave, true) => "FOLLOWER",
-            (_, true) => "LEADER",
-            (Role::Slave, false) => "SLAVE",
-            (Role::SyncMaster, false) => "SYNC_MASTER",
-            (Role::AsyncMaster, false) => "ASYNC_MASTER",
-        };
-        Status { role, end: self.log.end(), flushed: self.log.mark(Mark::Flushed), visible: self.log.visible() }
-    }
-
     /// The store, for a driver that executes on it.
     pub fn store_mut(&mut self) -> &mut S {
         self.log.store_mut()
@@ -250,6 +225,12 @@ impl<S: Store> Broker<S> {
             Ok(None) => return,
             Err(refusal) => Reply::Refused(refusal),
         };
+        self.answer(call, reply);
+    }
+
+    /// Answers a call.
+    #[inline]
+    pub(super) fn answer(&mut self, call: Call, reply: Reply<S::Lease>) {
         self.statistics.answered(self.now.mono, call, reply.code());
         self.out.push_back(Output::Reply { call, reply });
     }
@@ -336,6 +317,18 @@ impl<S: Store> Broker<S> {
                 self.waiting.timer.stop(now);
             }
             self.unregister();
+        }
+    }
+
+    /// Queues the next note or disk operation, if there is one. It is not inlined, so that taking a queued reply stays cheap.
+    #[inline(never)]
+    fn refill_outputs(&mut self) {
+        if let Some(note) = self.log.next_note() {
+            self.out.push_front(Output::Note(note));
+        } else if let Some(disk) = self.poll_disk() {
+            self.out.push_front(Output::Disk(disk));
+        } else if self.out.is_empty() {
+            self.out.extend(self.log.next_note().map(Output::Note));
         }
     }
 
@@ -555,12 +548,12 @@ impl<S: Store> Machine for Broker<S> {
         self.stopping && (self.log.has_failed() || saved) && self.is_unregistered()
     }
 
+    #[inline]
     fn poll_output(&mut self) -> Option<Output<S::Lease>> {
-        if let Some(output) = self.out.pop_front() {
-            return Some(output);
+        if self.out.is_empty() {
+            self.refill_outputs();
         }
-        let disk = self.log.next_note().map(Output::Note).or_else(|| self.poll_disk().map(Output::Disk));
-        disk.or_else(|| self.out.pop_front()).or_else(|| self.log.next_note().map(Output::Note))
+        self.out.pop_front()
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
@@ -580,7 +573,7 @@ impl<S: Store> Machine for Broker<S> {
             self.follow_deadline(),
             self.tick_deadline(),
         ];
-        some.into_iter().flatten().min()
+        earliest(&some)
     }
 }
 

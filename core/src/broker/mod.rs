@@ -72,6 +72,7 @@ mod send;
 pub mod settings;
 pub mod sql;
 mod statistics;
+mod status;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -82,6 +83,7 @@ mod users;
 mod waiting;
 
 pub use config::{BrokerConfig, FlushMode, RaftConfig, Role};
+pub use machine::Broker;
 use machine::{Answered, bad_body, not_supported};
-pub use machine::{Broker, Status};
+pub use status::Status;
 pub use tables::SavedTables;

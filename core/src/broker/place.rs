@@ -1,5 +1,6 @@
 //! What a message to be stored becomes: where it goes, what stands in the log then, or why it does not.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 
@@ -22,7 +23,7 @@ pub enum Target {
     /// It is there.
     Known(TopicKey),
     /// It will be.
-    New(TopicConfig),
+    New(Box<TopicConfig>),
 }
 
 /// Where a message waits.
@@ -80,11 +81,13 @@ impl From<NoRoom> for Stop {
 pub const FAILED: &str = "the store failed and takes no more messages: see the broker's log, then restart it";
 
 /// This broker takes no messages now; another may.
+#[cold]
 pub fn unavailable(why: &str) -> Refusal {
     Refusal::new(Code::SERVICE_NOT_AVAILABLE, why)
 }
 
 /// A message that no broker takes.
+#[cold]
 pub fn illegal(why: &str) -> Refusal {
     Refusal::new(Code::MESSAGE_ILLEGAL, why)
 }

@@ -37,8 +37,7 @@ impl<S: Store> Broker<S> {
         let place = self.check_place(send)?;
         let peer = self.peer(call.conn);
         let stored = self.put(now, peer, send, &known, &place, "")?;
-        let sent =
-            self.sent(&stored.log, Positions::One(stored.log.at), &place, known.unique_key.unwrap_or_default().into());
+        let sent = self.sent(&stored.log, Positions::One(stored.log.at), &place, known.unique_key.unwrap_or_default());
 
         let mut text = properties::without(send.properties, &[PUSH_REPLY_TIME]).into_owned();
         text.extend((!text.is_empty() && !text.ends_with(properties::SEPARATOR)).then_some(properties::SEPARATOR));

@@ -7,8 +7,8 @@
 //! the record's end (DUR-3).
 
 use alloc::borrow::{Cow, ToOwned};
+use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -17,7 +17,7 @@ use super::log::{Appended, Drafted, Fate, Mark, Marks, Shown};
 use super::machine::{Ack, not_master};
 use super::place::{FAILED, HeldBack, Place, Stop, Stored, Target, illegal, unavailable};
 use super::statistics::{Event, Kind};
-use super::tables::topics::{self, DLQ, READ, RETRY, WRITE, plain};
+use super::tables::topics::{self, DLQ, READ, RETRY, SendRules, WRITE, plain};
 use super::waiting::transactions::HALF_TOPIC;
 use super::{Answered, Broker, FlushMode};
 use crate::ids::Call;
@@ -74,13 +74,7 @@ impl<S: Store> Broker<S> {
 
     fn store_single(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<(), Stop> {
         if let Some(topic) = self.dead_letter(now, send)? {
-            let of = properties::get(send.properties, properties::RETRY_TOPIC).unwrap_or(send.topic);
-            let text = properties::without(send.properties, &[DELAY]);
-            let text = text.into_owned() + &properties::text([(DELAY, "-1")]);
-            let dead = SendMessage { topic: &topic, queue_id: 0, properties: &text, ..*send };
-            self.store_single(now, call, &dead)?;
-            self.gave_up(topic.strip_prefix(DLQ).unwrap_or_default(), of);
-            return Ok(());
+            return self.store_dead_letter(now, call, send, &topic);
         }
         let mut known = Known::of(send.properties);
         // What was consumed in vain is no half message any more: clients before 4.6.1 leave the property in.
@@ -90,23 +84,32 @@ impl<S: Store> Broker<S> {
         let made = known.unique_key.is_none().then(|| self.stamps.unique_keys.next(now));
         known.unique_key = known.unique_key.or(made.as_deref());
         let unique_key = known.unique_key.unwrap_or_default();
-        let mut marks = core::mem::take(&mut self.stamps.marks);
-        let len = marks.len();
-        marks.extend(made.as_deref().map(|key| properties::text([(UNIQ_KEY, key)])));
-        let stored = self.put(now, self.peer(call.conn), send, &known, &place, &marks);
-        marks.truncate(len);
+        let marks = core::mem::take(&mut self.stamps.marks);
+        let with_key = made.as_deref().map(|key| [&marks, UNIQ_KEY, "\u{1}", key, "\u{2}"].concat());
+        let stored = self.put(now, self.peer(call.conn), send, &known, &place, with_key.as_ref().unwrap_or(&marks));
         self.stamps.marks = marks;
         let stored = stored?;
         let at = Positions::One(stored.log.at);
-        let mut sent = self.sent(&stored.log, at, &place, unique_key.into());
+        let mut sent = self.sent(&stored.log, at, &place, unique_key);
         if let Some(due) = stored.due.filter(|_| !send.topic.starts_with(RETRY)) {
-            sent.recall_handle = self.recall_handle(send.topic, due, unique_key);
+            sent.recall_handle = self.recall_handle(send.topic, due, unique_key).into();
         }
         self.acknowledge(now, call, &stored.log, known.wait, Reply::Sent(sent));
         Ok(())
     }
 
+    #[cold]
+    fn store_dead_letter(&mut self, now: Now, call: Call, send: &SendMessage<'_>, topic: &str) -> Result<(), Stop> {
+        let of = properties::get(send.properties, properties::RETRY_TOPIC).unwrap_or(send.topic);
+        let text = properties::without(send.properties, &[DELAY]);
+        let text = text.into_owned() + &properties::text([(DELAY, "-1")]);
+        self.store_single(now, call, &SendMessage { topic, queue_id: 0, properties: &text, ..*send })?;
+        self.gave_up(topic.strip_prefix(DLQ).unwrap_or_default(), of);
+        Ok(())
+    }
+
     /// Appends a message: to where it goes, or first to where it waits, if its properties ask for that.
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     pub(super) fn put(
         &mut self,
         now: Now,
@@ -122,7 +125,7 @@ impl<S: Store> Broker<S> {
         if let Some(held) = waits.flatten() {
             let stored = self.append_held(now, born_host, send, known, &held, extra)?;
             if let Target::New(config) = &place.topic {
-                self.set_topic(now, config.clone());
+                self.set_topic(now, (**config).clone());
             }
             if held.out.is_some() && properties::get(send.properties, properties::TIMER_DEL_UNIQKEY).is_none() {
                 self.happened(send.topic, Event::TimerIn);
@@ -136,6 +139,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Appends a message to where it waits, with what says where it belongs. The answer names the queue it was sent to.
+    #[inline(never)]
     fn append_held(
         &mut self,
         now: Now,
@@ -167,6 +171,7 @@ impl<S: Store> Broker<S> {
         Ok(Stored { log, due })
     }
 
+    #[inline(never)]
     fn store_batch(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<(), Stop> {
         self.check_kind(send, &Known::of(send.properties))?;
         if send.topic.starts_with(RETRY) {
@@ -199,7 +204,7 @@ impl<S: Store> Broker<S> {
         self.stamps.marks = marks;
         let stored = stored?;
         let at = Positions::Many(self.log.newest(count).collect());
-        let sent = self.sent(&stored, at, &place, String::new());
+        let sent = self.sent(&stored, at, &place, "");
         self.acknowledge(now, call, &stored, true, Reply::Sent(sent));
         Ok(())
     }
@@ -257,33 +262,32 @@ impl<S: Store> Broker<S> {
 
     /// Topic and queue of what is sent, if the topic has this permission.
     pub(super) fn place_of(&mut self, send: &SendMessage<'_>, perm: i32) -> Result<Place, Refusal> {
-        let new;
-        let (key, config) = if let Some(topic) = self.tables.topics.get(send.topic) {
-            (Some(topic.key), &topic.config)
+        let (topic, rules) = if let Some((key, rules)) = self.tables.topics.for_send(send.topic) {
+            (Target::Known(key), rules)
         } else {
-            new = self.new_topic(send)?;
-            (None, &new)
+            let config = self.new_topic(send)?;
+            let rules = SendRules::of(&config);
+            (Target::New(config.into()), rules)
         };
         topics::check_open(send.topic)?;
-        if config.perm & perm != perm {
+        if rules.perm & perm != perm {
             let remark = format!("the topic [{}] is not writable: give it write permission (2)", send.topic);
             return Err(Refusal::new(Code::NO_PERMISSION, remark));
         }
-        if self.config.permission & WRITE == 0 && config.order {
+        if self.config.permission & WRITE == 0 && rules.order {
             let remark =
                 format!("brokerPermission lets nobody write the ordered topic [{}] here: add 2 to it", send.topic);
             return Err(Refusal::new(Code::NO_PERMISSION, remark));
         }
-        let queues = config.write_queues.max(config.read_queues);
+        let queues = rules.queues;
         let queue_id = match send.queue_id {
-            -1 => self.stamps.any_queue.wrapping_add(1) % config.write_queues.max(1) as u32,
+            -1 => self.stamps.any_queue.wrapping_add(1) % rules.write_queues,
             id if (0..queues).contains(&id) => id as u32,
             id => {
                 let remark = format!("queue {id} of topic [{}] does not exist: it has {queues} queues", send.topic);
                 return Err(Refusal::new(Code::INVALID_PARAMETER, remark));
             }
         };
-        let topic = key.map_or_else(|| Target::New(config.clone()), Target::Known);
         if send.queue_id == -1 {
             self.stamps.any_queue = queue_id;
         }
@@ -291,6 +295,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// The topic that a first send makes, when the template that it names allows it.
+    #[cold]
     fn new_topic(&self, send: &SendMessage<'_>) -> Result<TopicConfig, Refusal> {
         topics::check_sendable(send.topic)?;
         self.tables.topics.check_room(&self.config, 1)?;
@@ -334,6 +339,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Appends messages back to back, and makes their topic if it is new.
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     pub(super) fn append(&mut self, drafts: &mut [Drafted<'_>], place: &Place, kind: Kind) -> Result<Appended, Stop> {
         let mut total = 0;
         for (draft, ..) in &*drafts {
@@ -343,7 +349,7 @@ impl<S: Store> Broker<S> {
             Target::Known(topic) => *topic,
             Target::New(config) => {
                 self.log.check_room(total)?;
-                self.set_topic(self.now, config.clone());
+                self.set_topic(self.now, (**config).clone());
                 self.log.topic(&config.name)
             }
         };
@@ -352,19 +358,20 @@ impl<S: Store> Broker<S> {
         Ok(appended)
     }
 
-    pub(super) fn sent(&self, stored: &Appended, at: Positions, place: &Place, unique_key: String) -> Sent {
+    pub(super) fn sent(&self, stored: &Appended, at: Positions, place: &Place, unique_key: &str) -> Sent {
         Sent {
             code: Code::SUCCESS,
             host: self.config.host,
             at,
             queue_id: place.queue_id as i32,
             queue_offset: stored.first,
-            unique_key,
-            recall_handle: String::new(),
+            unique_key: unique_key.into(),
+            recall_handle: Box::default(),
         }
     }
 
     /// Answers when the mark of the broker's mode has passed the messages' end. `WAIT=false` never waits for a flush.
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     pub(super) fn acknowledge(
         &mut self,
         now: Now,
@@ -444,7 +451,7 @@ impl<S: Store> Broker<S> {
                     ack.reply = Reply::Refused(Refusal::new(Code::SYSTEM_ERROR, why));
                 }
             }
-            self.finish(ack.call, Ok(Some(ack.reply)));
+            self.answer(ack.call, ack.reply);
         }
     }
 }

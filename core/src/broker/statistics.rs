@@ -177,7 +177,7 @@ impl Histogram {
     /// So many values more, that are alike and make this sum.
     fn add_many(&mut self, bounds: Bounds, count: u64, sum: u64) {
         let value = if count > 1 { sum / count } else { sum };
-        self.counts[bounds.partition_point(|bound| *bound < value)] += count;
+        self.counts[bounds.iter().take_while(|bound| **bound < value).count()] += count;
         self.sum += sum;
     }
 

@@ -5,7 +5,7 @@
 
 use alloc::format;
 use alloc::vec::Vec;
-use core::net::{IpAddr, SocketAddr};
+use core::net::SocketAddr;
 
 use super::layout::{CRC_PROPERTY, MAGIC_V1, MAGIC_V2};
 use super::properties::SEPARATOR;
@@ -14,6 +14,9 @@ use crate::ids::{LogPos, QueueOffset};
 use crate::time::Unix;
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
+
+/// Bytes before the body when both hosts have IPv6 addresses.
+const MAX_HEAD: usize = 112;
 
 /// A message that is to become a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +95,7 @@ impl Draft<'_> {
     }
 
     /// The record's size in bytes.
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     pub fn size(&self) -> Result<usize, Refusal> {
         let refuse = |remark| Err(Refusal::new(Code::MESSAGE_ILLEGAL, remark));
         if self.body.len() > MAX_BODY {
@@ -112,33 +116,42 @@ impl Draft<'_> {
                 "the message properties take {properties} bytes with what the broker adds, the limit is {MAX_PROPERTIES}; send fewer or shorter properties"
             ));
         }
+        Ok(self.len())
+    }
+
+    fn len(&self) -> usize {
         let hosts = host_len(&self.born_host) + host_len(&self.store_host);
         let topic = if self.is_v2() { 2 } else { 1 } + self.topic.len();
-        Ok(68 + hosts + 4 + self.body.len() + topic + 2 + properties)
+        68 + hosts + 4 + self.body.len() + topic + 2 + self.properties_len()
     }
 
     /// Appends the record for position `at` to `out`. The draft's [`size`](Self::size) has been taken.
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     pub fn write(&self, at: LogPos, out: &mut Vec<u8>) {
         let start = out.len();
         let mut flags = self.sys_flag & !(sys_flag::BORN_V6 | sys_flag::STORE_V6);
         flags |= if self.born_host.is_ipv6() { sys_flag::BORN_V6 } else { 0 };
         flags |= if self.store_host.is_ipv6() { sys_flag::STORE_V6 } else { 0 };
-        let mut head = [0u8; 48];
-        head[4..8].copy_from_slice(&(if self.is_v2() { MAGIC_V2 } else { MAGIC_V1 }).to_be_bytes());
-        head[8..12].copy_from_slice(&crc(self.body).to_be_bytes());
-        head[12..16].copy_from_slice(&self.queue_id.to_be_bytes());
-        head[16..20].copy_from_slice(&self.flag.to_be_bytes());
-        head[20..28].copy_from_slice(&self.queue_offset.to_be_bytes());
-        head[28..36].copy_from_slice(&at.0.to_be_bytes());
-        head[36..40].copy_from_slice(&flags.to_be_bytes());
-        head[40..48].copy_from_slice(&self.born.0.to_be_bytes());
-        out.extend_from_slice(&head);
-        write_host(out, &self.born_host);
-        out.extend_from_slice(&self.store.0.to_be_bytes());
-        write_host(out, &self.store_host);
-        out.extend_from_slice(&self.reconsume_times.to_be_bytes());
-        out.extend_from_slice(&self.prepared.to_be_bytes());
-        out.extend_from_slice(&(self.body.len() as u32).to_be_bytes());
+        // The fields before the body are written in place, so that the vector's capacity is checked once for all of them.
+        out.extend_from_slice(&[0; MAX_HEAD]);
+        let mut head = Head(&mut out[start..start + MAX_HEAD]);
+        head.put((self.len() as u32).to_be_bytes());
+        head.put(if self.is_v2() { MAGIC_V2 } else { MAGIC_V1 }.to_be_bytes());
+        head.put(crc(self.body).to_be_bytes());
+        head.put(self.queue_id.to_be_bytes());
+        head.put(self.flag.to_be_bytes());
+        head.put(self.queue_offset.to_be_bytes());
+        head.put(at.0.to_be_bytes());
+        head.put(flags.to_be_bytes());
+        head.put(self.born.0.to_be_bytes());
+        head.host(&self.born_host);
+        head.put(self.store.0.to_be_bytes());
+        head.host(&self.store_host);
+        head.put(self.reconsume_times.to_be_bytes());
+        head.put(self.prepared.to_be_bytes());
+        head.put((self.body.len() as u32).to_be_bytes());
+        let unused = head.0.len();
+        out.truncate(start + MAX_HEAD - unused);
         out.extend_from_slice(self.body);
         if self.is_v2() {
             out.extend_from_slice(&(self.topic.len() as u16).to_be_bytes());
@@ -152,10 +165,6 @@ impl Draft<'_> {
             out.push(SEPARATOR as u8);
         }
         out.extend_from_slice(self.extra.as_bytes());
-        let size = out.len() - start + self.crc_len();
-        if let Some(slot) = out.get_mut(start..start + 4) {
-            slot.copy_from_slice(&(size as u32).to_be_bytes());
-        }
         if self.crc {
             let sum = crc(out.get(start..).unwrap_or_default());
             out.extend_from_slice(&super::layout::crc_property(sum));
@@ -167,10 +176,23 @@ fn host_len(host: &SocketAddr) -> usize {
     if host.is_ipv4() { 8 } else { 20 }
 }
 
-fn write_host(out: &mut Vec<u8>, host: &SocketAddr) {
-    match host.ip() {
-        IpAddr::V4(ip) => out.extend_from_slice(&ip.octets()),
-        IpAddr::V6(ip) => out.extend_from_slice(&ip.octets()),
+/// The part of a record's head that is still to be written.
+struct Head<'a>(&'a mut [u8]);
+
+impl Head<'_> {
+    #[inline]
+    fn put<const N: usize>(&mut self, bytes: [u8; N]) {
+        let (field, rest) = core::mem::take(&mut self.0).split_at_mut(N);
+        field.copy_from_slice(&bytes);
+        self.0 = rest;
     }
-    out.extend_from_slice(&u32::from(host.port()).to_be_bytes());
+
+    #[inline]
+    fn host(&mut self, host: &SocketAddr) {
+        match host {
+            SocketAddr::V4(host) => self.put(host.ip().octets()),
+            SocketAddr::V6(host) => self.put(host.ip().octets()),
+        }
+        self.put(u32::from(host.port()).to_be_bytes());
+    }
 }

@@ -21,6 +21,7 @@ use super::entry::{EntryEnd, RAFT_TOPIC};
 use super::{crc, properties, sys_flag};
 use crate::ids::LogPos;
 use crate::time::Unix;
+use crate::wire::decimal::{NINE_DIGITS, eight_digits};
 use crate::wire::ha::RAFT;
 
 /// Magic of a record with one byte of topic length.
@@ -271,11 +272,10 @@ pub fn is_this(bytes: &[u8], at: LogPos, queue_id: u32, queue_offset: u64) -> bo
 /// The whole-record CRC property: ten decimal digits, the least significant first.
 pub(crate) fn crc_property(sum: u32) -> [u8; CRC_PROPERTY] {
     let mut out = *b"__CRC32#\x010000000000\x02";
-    let mut rest = sum;
-    for digit in &mut out[CRC_NAME.len()..CRC_PROPERTY - 1] {
-        *digit = b'0' + (rest % 10) as u8;
-        rest /= 10;
-    }
+    let (digits, high) = (&mut out[CRC_NAME.len()..], (sum / NINE_DIGITS) as u8);
+    digits[..8].copy_from_slice(&eight_digits(sum % NINE_DIGITS).to_be_bytes());
+    digits[8] += high % 10;
+    digits[9] += high / 10;
     out
 }
 

@@ -12,6 +12,8 @@ use crate::wire::first_of;
 pub const SEPARATOR: char = '\u{2}';
 /// Between name and value.
 pub const ASSIGN: char = '\u{1}';
+const MIDDLE: u8 = ASSIGN as u8;
+const END: u8 = SEPARATOR as u8;
 
 /// Index keys, split by blanks.
 pub const KEYS: &str = "KEYS";
@@ -82,9 +84,8 @@ pub struct Iter<'a> {
 impl<'a> Iterator for Iter<'a> {
     type Item = (&'a str, &'a str);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        const MIDDLE: u8 = ASSIGN as u8;
-        const END: u8 = SEPARATOR as u8;
         while !self.rest.is_empty() {
             let text = self.rest;
             let assign = first_of::<MIDDLE, END>(text.as_bytes(), 0);
@@ -179,7 +180,18 @@ impl<'a> Known<'a> {
             ordered: false,
             reserved: false,
         };
-        for (name, value) in iter(text) {
+        let mut items = iter(text);
+        loop {
+            // Nearly every message has these two, so they are recognized without a search for the end of the name.
+            if let Some(rest) = items.rest.strip_prefix("UNIQ_KEY\u{1}") {
+                let end = first_of::<END, END>(rest.as_bytes(), 0);
+                known.unique_key = rest.get(..end).filter(|key| !key.is_empty()).or(known.unique_key);
+                items.rest = rest.get(end + 1..).unwrap_or_default();
+            }
+            if let Some(rest) = items.rest.strip_prefix("WAIT\u{1}true\u{2}") {
+                (known.wait, items.rest) = (true, rest);
+            }
+            let Some((name, value)) = items.next() else { return known };
             match name {
                 TAGS => known.tags = Some(value),
                 KEYS => known.keys = Some(value),
@@ -194,6 +206,5 @@ impl<'a> Known<'a> {
                 _ => {}
             }
         }
-        known
     }
 }

@@ -112,6 +112,7 @@ impl CommitLog {
     /// Appends `len` bytes as one contiguous run: `fill` gets the position and the room, and must fill all of it.
     ///
     /// `room` is the medium's word on growing to a position. When that is not [`Room::Ready`], nothing has changed.
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     pub fn append(
         &mut self,
         len: usize,
@@ -172,8 +173,10 @@ impl CommitLog {
     }
 
     fn seal(&mut self) {
-        self.last_len = self.filling.as_ref().map_or(self.last_len, |batch| batch.bytes.len());
-        self.sealed.extend(self.filling.take());
+        if let Some(batch) = self.filling.take() {
+            self.last_len = batch.bytes.len();
+            self.sealed.push_back(batch);
+        }
     }
 
     /// The next [`Disk::Write`], in log order.

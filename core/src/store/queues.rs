@@ -237,9 +237,11 @@ impl Queues {
         self.topics.get(key.0 as usize)?.queues.get(queue_id as usize)
     }
 
+    #[inline]
     fn queue(&mut self, key: TopicKey, queue_id: u32) -> &mut Queue {
         let queues = &mut self.topics[key.0 as usize].queues;
         if queues.len() <= queue_id as usize {
+            core::hint::cold_path();
             self.count += queue_id as usize + 1 - queues.len();
             queues.resize_with(queue_id as usize + 1, Queue::default);
         }
@@ -322,33 +324,41 @@ impl Queues {
 
     /// Makes a message visible. Messages of a queue arrive in order; one that the queue already has is skipped
     /// (recovery meets those), and so is one too far ahead, which no broker writes: both give `false`.
+    #[inline]
     pub fn push(&mut self, key: TopicKey, queue_id: u32, offset: QueueOffset, unit: Unit) -> bool {
+        let is_next = self.queue(key, queue_id).max() == offset || self.skip_to(key, queue_id, offset);
+        if is_next {
+            self.push_next(key, queue_id, offset, unit);
+        }
+        is_next
+    }
+
+    /// Moves the end of a queue forward to `offset`. Returns `false` if that is behind the end, or too far ahead.
+    #[cold]
+    fn skip_to(&mut self, key: TopicKey, queue_id: u32, offset: QueueOffset) -> bool {
         let queue = self.queue(key, queue_id);
         let max = queue.max();
         if offset < max {
             return false;
         }
-        if offset > max {
-            // A queue that starts above 0 (older messages were removed), or a gap in a log written elsewhere.
-            if max == queue.min {
-                queue.min = offset;
+        // A queue that starts above 0 (older messages were removed), or a gap in a log written elsewhere.
+        if max == queue.min {
+            queue.min = offset;
+        }
+        if queue.recent.is_empty() {
+            (queue.recent_from, queue.saved) = (offset, offset);
+            if offset / PAGE != max / PAGE {
+                queue.open = 0;
             }
-            if queue.recent.is_empty() {
-                (queue.recent_from, queue.saved) = (offset, offset);
-                if offset / PAGE != max / PAGE {
-                    queue.open = 0;
-                }
-                queue.cold = queue.open;
-            } else {
-                if offset - max > MAX_GAP {
-                    return false;
-                }
-                for gap in max..offset {
-                    self.push_next(key, queue_id, gap, Unit::GAP);
-                }
+            queue.cold = queue.open;
+        } else {
+            if offset - max > MAX_GAP {
+                return false;
+            }
+            for gap in max..offset {
+                self.push_next(key, queue_id, gap, Unit::GAP);
             }
         }
-        self.push_next(key, queue_id, offset, unit);
         true
     }
 
@@ -364,7 +374,9 @@ impl Queues {
         let before = core::mem::replace(&mut queue.term, term);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
         if self.on_disk {
-            self.full.extend(full.map(|sum| ((key, queue_id, offset / PAGE), sum)));
+            if let Some(sum) = full {
+                self.full.insert((key, queue_id, offset / PAGE), sum);
+            }
             self.unsaved += 1;
             if !core::mem::replace(&mut queue.is_dirty, true) {
                 self.dirty.push((key, queue_id));

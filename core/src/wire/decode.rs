@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 
 use super::body;
 use super::codes::{Code, VERSION_MAPPINGS, VERSION_MAX_RECONSUME, VERSION_STANDARD_JSON, request as rc};
+use super::decimal::parse_i64;
 use super::frame::Frame;
-use super::header::parse_i64;
 use super::id::crc;
 #[cfg(feature = "raft")]
 use super::replica::{ADD_MEMBER, REMOVE_MEMBER};
@@ -25,6 +25,7 @@ use crate::time::Unix;
 
 impl Refusal {
     /// A refusal with this code and sentence.
+    #[cold]
     pub fn new(code: Code, remark: impl Into<String>) -> Self {
         Self { code, remark: remark.into() }
     }
@@ -131,12 +132,22 @@ impl<'a> Request<'a> {
 
     /// Decodes a request frame. The frame's body is what the frame carries; nothing is copied but the bodies
     /// of heartbeats and registrations, and the texts of a topic's configuration.
+    #[inline]
     pub fn decode(frame: &Frame<'a>) -> Result<Self, Refusal> {
+        let (names, is_reply) = match frame.code() {
+            rc::SEND_MESSAGE_V2 | rc::SEND_BATCH_MESSAGE => (&SHORT, false),
+            rc::SEND_MESSAGE => (&LONG, false),
+            rc::SEND_REPLY_MESSAGE_V2 => (&SHORT, true),
+            rc::SEND_REPLY_MESSAGE => (&LONG, true),
+            _ => return Self::decode_other(frame),
+        };
+        send(frame, names).map(|send| if is_reply { Self::SendReply(send) } else { Self::Send(send) })
+    }
+
+    /// Decodes any request but a send. It is not inlined, so that sends do not pay for its large stack frame.
+    #[inline(never)]
+    fn decode_other(frame: &Frame<'a>) -> Result<Self, Refusal> {
         Ok(match frame.code() {
-            rc::SEND_MESSAGE => Self::Send(send(frame, &LONG)?),
-            rc::SEND_MESSAGE_V2 | rc::SEND_BATCH_MESSAGE => Self::Send(send(frame, &SHORT)?),
-            rc::SEND_REPLY_MESSAGE => Self::SendReply(send(frame, &LONG)?),
-            rc::SEND_REPLY_MESSAGE_V2 => Self::SendReply(send(frame, &SHORT)?),
             rc::PULL_MESSAGE | rc::LITE_PULL_MESSAGE => Self::Pull(pull(frame)?),
             rc::QUERY_MESSAGE => Self::QueryMessage(QueryMessage {
                 topic: frame.str("topic")?,
@@ -266,18 +277,20 @@ const LONG: Names = [
 ];
 
 /// One pass over the fields; what occurs twice counts as it stands last.
+#[inline]
 fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal> {
     // An empty value stands for an absent one.
     let mut found: [&'a [u8]; 13] = [&[]; 13];
-    let short = names[0].len() == 1;
-    for (key, value) in frame.fields() {
-        let index = match key {
-            [letter] if short => usize::from(letter.wrapping_sub(b'a')),
-            key if !short => names.iter().position(|n| n.as_bytes() == key).unwrap_or(names.len()),
-            _ => continue,
-        };
+    let mut keep = |index: usize, value| {
         if let Some(slot) = found.get_mut(index) {
             *slot = value;
+        }
+    };
+    if names[0].len() == 1 {
+        frame.letter_fields(|letter, value| keep(letter.wrapping_sub(b'a').into(), value));
+    } else {
+        for (key, value) in frame.fields() {
+            keep(names.iter().position(|name| name.as_bytes() == key).unwrap_or(names.len()), value);
         }
     }
     let get = |i: usize| Some(found[i]).filter(|value| !value.is_empty());
@@ -285,7 +298,8 @@ fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal
     Ok(SendMessage {
         group: text(names[0], need(0)?)?,
         topic: text(names[1], need(1)?)?,
-        default_topic: text(names[2], need(2)?)?,
+        // Nearly every send names this one, and a comparison is cheaper than a check for UTF-8.
+        default_topic: if found[2] == b"TBW102" { "TBW102" } else { text(names[2], need(2)?)? },
         default_topic_queues: int(names[3], need(3)?)?,
         queue_id: int(names[4], need(4)?)?,
         sys_flag: int(names[5], need(5)?)?,

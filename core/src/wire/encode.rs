@@ -5,7 +5,6 @@
 //! Hot replies use no formatting machinery. Start at [`reply`] and [`request`].
 
 use alloc::vec::Vec;
-use core::net::SocketAddr;
 
 use super::body;
 use super::codes::{Language, VERSION, request as rc};
@@ -48,6 +47,7 @@ pub(super) struct Writer<'o> {
 }
 
 impl<'o> Writer<'o> {
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     fn begin(out: &'o mut Vec<u8>, binary: bool, code: i32, flag: i32, opaque: i32, remark: Option<&'o str>) -> Self {
         let start = out.len();
         let short = i16::try_from(code).ok().filter(|_| binary);
@@ -109,6 +109,7 @@ impl<'o> Writer<'o> {
     }
 
     /// Writes [`REGION`], as the first fields.
+    #[inline]
     fn region(&mut self) {
         self.out.extend_from_slice(REGION[usize::from(!self.binary)]);
         self.any = true;
@@ -135,6 +136,7 @@ impl<'o> Writer<'o> {
     }
 
     /// Ends the header and the frame: `body` follows, then `more` bytes that someone else appends.
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     fn end(self, body: &[u8], more: usize) {
         let Self { out, start, binary, flag, opaque, remark, any, fields } = self;
         if binary {
@@ -180,9 +182,15 @@ pub fn leases<L>(reply: &Reply<L>) -> &[L] {
 /// Appends the reply's head to `out`: the whole frame but for the bytes of its [`leases`], which are counted in
 /// the lengths and which the driver sends right behind. Writes nothing for a oneway call.
 pub fn reply<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut Vec<u8>) {
-    if call.oneway {
-        return;
+    match reply {
+        _ if call.oneway => {}
+        Reply::Sent(sent) if call.binary => sent_reply::<true>(call.opaque, sent, out),
+        Reply::Sent(sent) => sent_reply::<false>(call.opaque, sent, out),
+        _ => other_reply(call, reply, out),
     }
+}
+
+fn other_reply<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut Vec<u8>) {
     let remark = match reply {
         Reply::Refused(refusal) => Some(&*refusal.remark),
         Reply::Pulled(pulled) => Some(pulled.remark).filter(|r| !r.is_empty()),
@@ -196,8 +204,7 @@ pub fn reply<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut Vec<u8>) {
             w.bool("IS_SUB_CHANGE", *sub_changed);
             w.bool("IS_SUPPORT_HEART_BEAT_V2", true);
         }
-        Reply::Done | Reply::Refused(_) | Reply::Messages(_) => {}
-        Reply::Sent(sent) => sent_fields(&mut w, sent),
+        Reply::Done | Reply::Refused(_) | Reply::Messages(_) | Reply::Sent(_) => {}
         Reply::Pulled(pulled) => {
             w.int("maxOffset", pulled.max);
             w.int("minOffset", pulled.min);
@@ -226,8 +233,10 @@ pub fn reply<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut Vec<u8>) {
     w.end(body, more);
 }
 
-fn sent_fields(w: &mut Writer<'_>, sent: &Sent) {
-    let host: &SocketAddr = &sent.host;
+/// Writes the most frequent reply. It is compiled once for each kind of header, so that no field has to test for the kind.
+#[inline(never)]
+fn sent_reply<const BINARY: bool>(opaque: i32, sent: &Sent, out: &mut Vec<u8>) {
+    let (mut w, host) = (Writer::begin(out, BINARY, sent.code.0, 1, opaque, None), &sent.host);
     w.region();
     w.field("msgId", |out| match &sent.at {
         Positions::One(at) => write_offset_id(out, host, *at),
@@ -243,14 +252,17 @@ fn sent_fields(w: &mut Writer<'_>, sent: &Sent) {
             }
         }
     });
-    w.int("queueId", sent.queue_id);
-    w.int("queueOffset", sent.queue_offset as i64);
+    // Each call of `field` is compiled for its own name, which is faster than `int` and `str`.
+    w.field("queueId", |out| json::int(out, sent.queue_id.into()));
+    w.field("queueOffset", |out| json::int(out, sent.queue_offset as i64));
     if !sent.recall_handle.is_empty() {
-        w.str("recallHandle", &sent.recall_handle);
+        w.field("recallHandle", |out| out.extend_from_slice(sent.recall_handle.as_bytes()));
     }
-    if !sent.unique_key.is_empty() {
-        w.str("transactionId", &sent.unique_key);
+    let (key, binary) = (sent.unique_key.as_bytes(), w.binary);
+    if !key.is_empty() {
+        w.field("transactionId", |out| if binary { out.extend_from_slice(key) } else { json::escaped_utf8(out, key) });
     }
+    w.end(&[], 0);
 }
 
 impl Request<'_> {

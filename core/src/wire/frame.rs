@@ -240,6 +240,25 @@ impl<'a> Frame<'a> {
         Fields { list: self.list.iter(), raw: self.raw, buf: self.buf }
     }
 
+    /// Calls `each` with the name and the value of every field whose name is one letter, as those of a send are.
+    #[inline]
+    pub(super) fn letter_fields(&self, mut each: impl FnMut(u8, &'a [u8])) {
+        for Field { key, value } in self.list {
+            if let [letter] = key.of(self.buf) {
+                each(*letter, value.of(self.buf));
+            }
+        }
+        let mut rest = self.raw;
+        loop {
+            while let Some((letter, value, next)) = header::letter_field(rest) {
+                each(letter, value);
+                rest = next;
+            }
+            let Some((_, _, next)) = header::field(rest) else { return };
+            rest = next;
+        }
+    }
+
     /// The field's bytes; `None` when it is absent.
     pub fn field(&self, name: &str) -> Option<&'a [u8]> {
         let (_, value) = self.fields().filter(|(key, _)| *key == name.as_bytes()).last()?;

@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 
 use super::WireError;
 use super::codes::Language;
+use super::decimal::parse_i32;
 
 /// The most fields that a header may carry.
 const MAX_FIELDS: usize = 1024;
@@ -59,16 +60,19 @@ pub(super) struct Head {
 /// Parses the first field of a binary header. Returns its name, its value and the remaining fields. `None`: a length is wrong.
 #[inline]
 pub(super) fn field(fields: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    // Sends are the most frequent requests, and their fields have names of one letter. Both lengths are then read at once.
-    if let Some(([0, 1, _, a, b, c, d], rest)) = fields.split_first_chunk() {
-        let (value, rest) = rest.split_at_checked(u32::from_be_bytes([*a, *b, *c, *d]) as usize)?;
-        return Some((fields.get(2..3)?, value, rest));
-    }
     let (len, rest) = fields.split_first_chunk::<2>()?;
     let (key, rest) = rest.split_at_checked(u16::from_be_bytes(*len).into())?;
     let (len, rest) = rest.split_first_chunk::<4>()?;
     let (value, rest) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
     Some((key, value, rest))
+}
+
+/// Like [`field`], for a field whose name is one letter, as in a send. Both lengths are read at once. `None` for any other field.
+#[inline]
+pub(super) fn letter_field(fields: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+    let (head, rest) = fields.split_first_chunk::<7>().filter(|(head, _)| head[..2] == [0, 1])?;
+    let (value, rest) = rest.split_at_checked(u32::from_be_bytes(*head.last_chunk()?) as usize)?;
+    Some((head[2], value, rest))
 }
 
 /// A header being scanned. `buf` ends where the header ends.
@@ -145,6 +149,11 @@ impl<'b, 'f> Scan<'b, 'f> {
         head.fields = self.span(fields, end)?;
         // Only checked here. Reading them again is cheaper than a list of ranges, since most requests are read once.
         let (mut rest, mut count) = (head.fields.of(self.buf), 0);
+        while !cfg!(feature = "small")
+            && let Some((_, _, next)) = letter_field(rest)
+        {
+            (rest, count) = (next, count + 1);
+        }
         while !rest.is_empty() {
             (_, _, rest) = field(rest)?;
             count += 1;
@@ -224,6 +233,9 @@ impl<'b, 'f> Scan<'b, 'f> {
             return Some(());
         }
         loop {
+            if !cfg!(feature = "small") {
+                self.letter_fields()?;
+            }
             match self.plain_field()? {
                 Some(true) => continue,
                 Some(false) => return Some(()),
@@ -242,18 +254,32 @@ impl<'b, 'f> Scan<'b, 'f> {
         }
     }
 
+    /// Takes the fields that follow in the form `"a":"text",`, without an escape. Nearly all fields of a send have it.
+    #[inline]
+    fn letter_fields(&mut self) -> Option<()> {
+        let mut at = self.at;
+        while let Some([b'"', b'a'..=b'z', b'"', b':', b'"', first, second]) = self.buf.get(at..at + 7) {
+            let to = if *second == b'"' && first.is_ascii_digit() { at + 6 } else { plain(self.buf, at + 5) };
+            if self.buf.get(to..to + 2) != Some(b"\",") {
+                break;
+            }
+            self.push(Span::new(at + 1, at + 2), Span::new(at + 5, to))?;
+            at = to + 2;
+        }
+        self.at = at;
+        Some(())
+    }
+
     /// The usual case in one go: a name and a text without a blank around them. `None` when it is another
     /// case, with nothing taken; else whether another field follows.
     #[inline]
     #[expect(clippy::option_option, reason = "the outer one is the scan's failure")]
     fn plain_field(&mut self) -> Option<Option<bool>> {
         let from = self.at + 1;
-        let to = match self.buf.get(self.at..).and_then(|rest| rest.first_chunk()) {
-            // The names of a send are single letters.
-            Some([b'"', name, b'"', b':', b'"']) if !matches!(name, b'"' | b'\\') => from + 1,
-            Some([b'"', ..]) => plain(self.buf, from),
-            _ => return Some(None),
-        };
+        if self.buf.get(self.at) != Some(&b'"') {
+            return Some(None);
+        }
+        let to = plain(self.buf, from);
         if self.buf.get(to..to + 3) != Some(b"\":\"") {
             return Some(None);
         }
@@ -489,7 +515,7 @@ fn plain(buf: &[u8], at: usize) -> usize {
 #[inline]
 pub(crate) fn first_of<const A: u8, const B: u8>(buf: &[u8], mut at: usize) -> usize {
     const ONES: u64 = u64::MAX / 255;
-    for word in buf.get(at..).unwrap_or_default().as_chunks::<8>().0 {
+    while let Some(word) = buf.get(at..at + 8).and_then(<[u8]>::first_chunk) {
         let word = u64::from_le_bytes(*word);
         let (a, b) = (word ^ (ONES * A as u64), word ^ (ONES * B as u64));
         // A byte that is zero in `a` or `b` gets its high bit set; the lowest set bit is exact.
@@ -503,44 +529,4 @@ pub(crate) fn first_of<const A: u8, const B: u8>(buf: &[u8], mut at: usize) -> u
         at += 1;
     }
     at
-}
-
-/// A decimal `i32` with an optional sign; `None` for anything else, or when it does not fit.
-pub(crate) fn parse_i32(text: &[u8]) -> Option<i32> {
-    i32::try_from(parse_i64(text)?).ok()
-}
-
-/// A decimal `i64` with an optional sign; `None` for anything else, or when it does not fit.
-pub(crate) fn parse_i64(text: &[u8]) -> Option<i64> {
-    // Most numbers in the header of a send have one digit.
-    if let [digit @ b'0'..=b'9'] = text {
-        return Some(i64::from(digit - b'0'));
-    }
-    let negative = text.first() == Some(&b'-');
-    let digits = text.strip_prefix(b"-").or_else(|| text.strip_prefix(b"+")).unwrap_or(text);
-    if digits.is_empty() {
-        return None;
-    }
-    if digits.len() <= 18 {
-        // So many digits always fit.
-        let mut value = 0;
-        for digit in digits {
-            let digit = digit.wrapping_sub(b'0');
-            if digit > 9 {
-                return None;
-            }
-            value = value * 10 + i64::from(digit);
-        }
-        return Some(if negative { -value } else { value });
-    }
-    let mut value = 0i64;
-    for digit in digits {
-        let digit = i64::from(digit.wrapping_sub(b'0'));
-        if digit > 9 {
-            return None;
-        }
-        value = value.checked_mul(10)?;
-        value = if negative { value.checked_sub(digit)? } else { value.checked_add(digit)? };
-    }
-    Some(value)
 }

@@ -31,13 +31,30 @@ fn digits(word: u32) -> [u8; 8] {
 /// Appends the offset message id of a record: address, port and position of the broker that stored it, as
 /// upper-case hex. 32 characters for IPv4, 56 for IPv6.
 pub fn write_offset_id(out: &mut Vec<u8>, host: &SocketAddr, at: LogPos) {
-    match host.ip() {
-        IpAddr::V4(ip) => hex(out, &ip.octets()),
-        IpAddr::V6(ip) => hex(out, &ip.octets()),
+    // The last 16 bytes have the same layout for both kinds of address.
+    let address = match host {
+        SocketAddr::V4(host) => host.ip().to_bits(),
+        SocketAddr::V6(host) => {
+            hex(out, &host.ip().octets()[..12]);
+            host.ip().to_bits() as u32
+        }
+    };
+    let bytes = (u128::from(address) << 96 | u128::from(host.port()) << 64 | u128::from(at.0)).to_be_bytes();
+    if cfg!(feature = "small") {
+        return hex(out, &bytes);
     }
-    hex(out, &u32::from(host.port()).to_be_bytes());
-    hex(out, &at.0.to_be_bytes());
+    out.extend_from_slice(bytes.map(|byte| HEX_PAIRS[usize::from(byte)]).as_flattened());
 }
+
+/// The two hex digits of each byte.
+static HEX_PAIRS: [[u8; 2]; 256] = {
+    let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+    while byte < pairs.len() {
+        pairs[byte] = [b"0123456789ABCDEF"[byte / 16], b"0123456789ABCDEF"[byte % 16]];
+        byte += 1;
+    }
+    pairs
+};
 
 /// The offset message id as a text of its own.
 pub fn offset_id(host: &SocketAddr, at: LogPos) -> String {
@@ -109,16 +126,21 @@ pub fn java_hash_on(hash: i32, text: &str) -> i32 {
     if !text.is_ascii() {
         return text.encode_utf16().fold(hash, |hash, unit| step(hash, unit.into()));
     }
-    // Four at a time, so that one multiplication need not wait for the last.
-    let (fours, rest) = text.as_bytes().as_chunks::<4>();
-    let hash = fours.iter().fold(hash, |hash, four| {
-        let four = four.iter().fold(0, |sum, byte| step(sum, i32::from(*byte)));
-        hash.wrapping_mul(31 * 31 * 31 * 31).wrapping_add(four)
+    // Eight characters at a time: each step combines neighbouring lanes of one word.
+    let (words, rest) = text.as_bytes().as_chunks::<8>();
+    let hash = words.iter().fold(hash, |hash, word| {
+        const FOURTH: i32 = 31 * 31 * 31 * 31;
+        let word = u64::from_le_bytes(*word);
+        let twos = (word & 0x00FF_00FF_00FF_00FF) * 31 + (word >> 8 & 0x00FF_00FF_00FF_00FF);
+        let fours = (twos & 0x0000_FFFF_0000_FFFF) * (31 * 31) + (twos >> 16 & 0x0000_FFFF_0000_FFFF);
+        let eight = (fours as i32).wrapping_mul(FOURTH).wrapping_add((fours >> 32) as i32);
+        hash.wrapping_mul(FOURTH.wrapping_mul(FOURTH)).wrapping_add(eight)
     });
     rest.iter().fold(hash, |hash, byte| step(hash, i32::from(*byte)))
 }
 
 /// CRC-32 with the top bit cleared, as records and registrations carry it; 0 for no bytes.
+#[inline]
 pub fn crc(bytes: &[u8]) -> u32 {
     #[cfg(not(feature = "small"))]
     let sum = crc32fast::hash(bytes);
@@ -130,6 +152,15 @@ pub fn crc(bytes: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hash_is_java_s_at_every_length() {
+        let text = "7F00000100002A13\x7f\x7f\x7f\x7f\x7f\x7f\x7f\x7f order-4711 主题 😀.";
+        for text in text.char_indices().map(|(at, _)| &text[..at]) {
+            let plain = text.encode_utf16().fold(-7_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+            assert_eq!(java_hash_on(-7, text), plain, "{text}");
+        }
+    }
 
     #[test]
     fn base64_is_java_s_for_urls() {

@@ -13,7 +13,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::WireError;
-use super::header::parse_i64;
+use super::decimal::parse_i64;
+use super::decimal::{NINE_DIGITS, significant_digits};
 
 /// How deep values may nest.
 pub const MAX_DEPTH: usize = 32;
@@ -299,7 +300,11 @@ pub fn string(out: &mut Vec<u8>, text: &str) {
 
 /// Writes a string's content, escaped.
 pub(crate) fn escaped(out: &mut Vec<u8>, text: &str) {
-    let bytes = text.as_bytes();
+    escaped_utf8(out, text.as_bytes());
+}
+
+/// The same for the bytes of a text.
+pub(super) fn escaped_utf8(out: &mut Vec<u8>, bytes: &[u8]) {
     let special = |b: u8| u8::from(b < 0x20) | u8::from(b == b'"') | u8::from(b == b'\\') | u8::from(b == 0x7F);
     // Without an early end this runs over many bytes at once, and most texts are plain.
     if bytes.iter().fold(0, |any, b| any | special(*b)) == 0 {
@@ -332,6 +337,12 @@ pub(crate) fn escaped(out: &mut Vec<u8>, text: &str) {
 pub fn int(out: &mut Vec<u8>, value: i64) {
     if let 0..=9 = value {
         return out.push(b'0' + value as u8);
+    }
+    if !cfg!(feature = "small") && (1..NINE_DIGITS.into()).contains(&value) {
+        // A copy of a fixed length needs no call of `memcpy`.
+        let (digits, len) = significant_digits(value as u32);
+        out.extend_from_slice(&digits);
+        return out.truncate(out.len() - digits.len() + len);
     }
     let mut digits = [0; 20];
     let mut at = digits.len();

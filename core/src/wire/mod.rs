@@ -12,6 +12,7 @@ pub mod body;
 pub mod codes;
 #[cfg(feature = "small")]
 mod crc;
+pub(crate) mod decimal;
 mod decode;
 pub mod encode;
 mod family;

@@ -1,5 +1,6 @@
 //! Typed replies, generic over the lease that carries stored messages, and refusals.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -35,9 +36,35 @@ pub struct Sent {
     /// Queue offset of the (first) message.
     pub queue_offset: u64,
     /// The message's `UNIQ_KEY`, which clients take as transaction id; empty for a batch.
-    pub unique_key: String,
+    pub unique_key: UniqueKey,
     /// What takes the message back while it waits for its time; empty for all others.
-    pub recall_handle: String,
+    pub recall_handle: Box<str>,
+}
+
+/// The `UNIQ_KEY` in a reply. Most clients make keys of 32 bytes, which are kept without an allocation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UniqueKey {
+    /// A text of exactly this length.
+    Inline([u8; 32]),
+    /// Any other text.
+    Boxed(Box<str>),
+}
+
+impl UniqueKey {
+    /// The key as UTF-8.
+    pub fn as_bytes(&self) -> &[u8] {
+        match self {
+            Self::Inline(bytes) => bytes,
+            Self::Boxed(text) => text.as_bytes(),
+        }
+    }
+}
+
+impl From<&str> for UniqueKey {
+    #[inline]
+    fn from(key: &str) -> Self {
+        key.as_bytes().try_into().map_or_else(|_| Self::Boxed(key.into()), Self::Inline)
+    }
 }
 
 /// Where the records of one send stand in the log.
@@ -46,7 +73,7 @@ pub enum Positions {
     /// A single message.
     One(LogPos),
     /// The messages of a batch, in order.
-    Many(Vec<LogPos>),
+    Many(Box<[LogPos]>),
 }
 
 /// What a pull found.
@@ -84,6 +111,8 @@ pub struct Fields<L> {
 /// An answer. The driver writes it with [`encode`](super::encode::reply) outside the machine's lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+// With a tag of its own, a value is moved in whole words and not field by field.
+#[repr(usize)]
 pub enum Reply<L> {
     /// Success without fields or body.
     Done,

@@ -385,7 +385,7 @@ impl World {
                     Positions::One(at) => vec![at.0],
                     Positions::Many(many) => many.iter().map(|at| at.0).collect(),
                 };
-                self.oracle.stored(self.time, (node, from), &at, &sent.unique_key)
+                self.oracle.stored(self.time, (node, from), &at, &String::from_utf8_lossy(sent.unique_key.as_bytes()))
             }
             // A member whose process was paused until a moment ago may not know yet that another one leads, so it is not judged.
             Reply::Pulled(pulled) if self.plan.shape.members > 0 && self.nodes[from].paused + STALE < self.time => {

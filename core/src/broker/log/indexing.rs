@@ -56,7 +56,9 @@ impl Indexing {
     fn take_fresh(&mut self, upto: LogPos) -> Option<Fresh> {
         let from = self.from.filter(|from| *from < upto)?;
         self.from = Some(upto);
-        let rest = self.fresh.split_off(self.fresh.partition_point(|key| key.at < upto));
+        // The next list probably gets as long as this one, and would be copied each time that it grows.
+        let mut rest = Vec::with_capacity(if self.fresh.len() >= KEYS { KEYS + KEYS / 8 } else { 0 });
+        rest.extend(self.fresh.drain(self.fresh.partition_point(|key| key.at < upto)..));
         Some(Fresh { from, keys: core::mem::replace(&mut self.fresh, rest) })
     }
 }

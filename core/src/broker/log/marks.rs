@@ -140,12 +140,14 @@ impl<S: Store, A> Log<S, A> {
     }
 
     /// Keeps `what` until all below `end` is below the marks, or the deadline has passed.
+    #[inline]
     pub fn hold(&mut self, marks: Marks, end: LogPos, deadline: Instant, what: A) {
-        let ack = Ack { end, deadline, what };
-        match self.acks.lanes.iter_mut().find(|(of, _)| *of == marks) {
-            Some((_, lane)) => lane.push_back(ack),
-            None => self.acks.lanes.push((marks, VecDeque::from([ack]))),
-        }
+        let lanes = &mut self.acks.lanes;
+        let at = lanes.iter().position(|(of, _)| *of == marks).unwrap_or_else(|| {
+            lanes.push((marks, VecDeque::new()));
+            lanes.len() - 1
+        });
+        lanes[at].1.push_back(Ack { end, deadline, what });
     }
 
     /// The next one whose waiting is over.

@@ -48,7 +48,7 @@ use crate::store::log::CommitLog;
 use crate::store::opening::{Held, Opened};
 use crate::store::queues::{Queues, TopicKey, Unit};
 use crate::store::{Disk, Op, Store, StoreError, Table};
-use crate::time::{Instant, Now, Unix};
+use crate::time::{Instant, Now, Unix, earliest};
 use crate::wire::ha::COPIES;
 
 /// A message that consumers see from now on.
@@ -197,6 +197,7 @@ impl<S: Store, A> Log<S, A> {
     }
 
     /// Writes records at the log's end, back to back, and takes their queue offsets.
+    #[cfg_attr(not(target_family = "wasm"), inline(always))]
     pub fn append(
         &mut self,
         (topic, queue_id): (TopicKey, u32),
@@ -358,7 +359,7 @@ impl<S: Store, A> Log<S, A> {
             self.index_deadline(),
             self.sizes.deadline(),
         ];
-        of_all.into_iter().flatten().min()
+        earliest(&of_all)
     }
 
     /// Nothing is on its way, and nothing is left to be written, flushed or saved.

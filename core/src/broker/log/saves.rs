@@ -9,7 +9,7 @@ use crate::output::Note;
 use crate::store::checkpoint::Checkpoint;
 use crate::store::damage::{self, Damage};
 use crate::store::{Disk, Room, Store, Table};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, earliest};
 
 use alloc::vec::Vec;
 
@@ -245,8 +245,8 @@ impl<S: Store, A> Log<S, A> {
         let flushed = self.commit.flushed() >= self.visible();
         let behind = flushed && (self.visible() > saving.checkpointed || saving.damage);
         let checkpoint = (idle && behind).then_some(saving.due);
-        let saves = [units, checkpoint, saving.again].into_iter().flatten().min();
+        let saves = earliest(&[units, checkpoint, saving.again]);
         let saves = saves.map(|at| at.max(saving.again.unwrap_or(at)));
-        [flush, saves].into_iter().flatten().min()
+        earliest(&[flush, saves])
     }
 }

@@ -70,17 +70,19 @@ impl Sizes {
     }
 
     /// Counts a message.
+    #[inline]
     pub fn add(&mut self, topic: TopicKey, unit: Unit) {
         let at = unit.at.0;
-        let found = match self.spans.back() {
-            Some(last) if last.log.contains(&at) => self.spans.len() - 1,
+        let span = match self.spans.back_mut() {
+            Some(last) if last.log.contains(&at) => last,
             _ => self.span(at),
         };
-        self.spans[found].add(topic.0 as usize, unit.size.into());
+        span.add(topic.0 as usize, unit.size.into());
     }
 
     /// The span of a position, which is made if there is none.
-    fn span(&mut self, at: u64) -> usize {
+    #[cold]
+    fn span(&mut self, at: u64) -> &mut Span {
         if self.spans.len() >= SPANS {
             self.join();
         }
@@ -89,7 +91,7 @@ impl Sizes {
             let begin = at - at % self.segment;
             self.spans.insert(next, Span { log: begin..begin + self.segment, of: Vec::new() });
         }
-        next
+        &mut self.spans[next]
     }
 
     /// Makes one span of the two neighbours that are the shortest together, so that all stay of about one length.

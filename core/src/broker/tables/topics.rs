@@ -56,18 +56,53 @@ pub struct Topic {
     changed: i64,
 }
 
+/// The part of a topic's configuration that a send is checked against.
+#[derive(Clone, Copy, Debug)]
+pub struct SendRules {
+    /// Bits [`READ`], [`WRITE`] and [`INHERIT`].
+    pub perm: i32,
+    /// The topic is for ordered messages.
+    pub order: bool,
+    /// The number of queues that a send may name.
+    pub queues: i32,
+    /// The number of queues from which the broker chooses.
+    pub write_queues: u32,
+}
+
+impl SendRules {
+    /// The rules of a topic with this configuration.
+    pub fn of(config: &TopicConfig) -> Self {
+        let TopicConfig { perm, order, read_queues, write_queues, .. } = *config;
+        Self { perm, order, queues: write_queues.max(read_queues), write_queues: write_queues.max(1) as u32 }
+    }
+}
+
 /// All topics of this broker.
 #[derive(Debug, Default)]
 pub struct Topics {
     table: BTreeMap<String, Topic>,
     version: DataVersion,
     by_change: BTreeMap<i64, String>,
+    /// The name and the result of the last call of [`Topics::for_send`]. Every change of the table removes the result.
+    cached_name: String,
+    cached: Option<(TopicKey, SendRules)>,
 }
 
 impl Topics {
     /// The topic of this name.
     pub fn get(&self, name: &str) -> Option<&Topic> {
         self.table.get(name)
+    }
+
+    /// Looks up the topic of a send. The result is cached, since most sends go to the same topic as the one before.
+    #[inline]
+    pub fn for_send(&mut self, name: &str) -> Option<(TopicKey, SendRules)> {
+        if self.cached.is_none() || self.cached_name != name {
+            let topic = self.table.get(name)?;
+            self.cached = Some((topic.key, SendRules::of(&topic.config)));
+            name.clone_into(&mut self.cached_name);
+        }
+        self.cached
     }
 
     /// All topics, by name.
@@ -132,6 +167,7 @@ impl Topics {
         if self.table.get(&config.name).is_some_and(|old| old.config == config) {
             return false;
         }
+        self.cached = None;
         self.version.counter += 1;
         self.version.timestamp = wall.0;
         let changed = self.version.counter;
@@ -146,6 +182,7 @@ impl Topics {
     /// Removes a topic, and gives the place of its queues.
     pub fn remove(&mut self, wall: Unix, name: &str) -> Option<TopicKey> {
         let topic = self.table.remove(name)?;
+        self.cached = None;
         self.by_change.remove(&topic.changed);
         self.version.counter += 1;
         self.version.timestamp = wall.0;

@@ -536,11 +536,11 @@ impl Cluster {
         Reply::Sent(Sent {
             code: told.unwrap_or(Code::SUCCESS),
             host: address.parse().unwrap(),
-            at: if send.batch { Positions::Many(at) } else { Positions::One(at[0]) },
+            at: if send.batch { Positions::Many(at.into()) } else { Positions::One(at[0]) },
             queue_id: send.queue_id,
             queue_offset: first.unwrap(),
-            unique_key: String::new(),
-            recall_handle: String::new(),
+            unique_key: "".into(),
+            recall_handle: "".into(),
         })
     }
 

@@ -88,6 +88,7 @@ pub fn push(record: &Record<'_>, out: &mut Vec<Key>) {
 }
 
 /// Adds the keys of a record with these flags and properties, whose topic has this [`prefix`].
+#[inline]
 pub fn add(prefix: i32, flags: i32, known: &Known<'_>, (at, stored): (LogPos, Unix), out: &mut Vec<Key>) {
     keys_of(flags, known, |key, _| out.push(Key { hash: finish(java_hash_on(prefix, key)), at, stored }));
 }

@@ -25,6 +25,8 @@ const ENTRY: usize = 20;
 /// Slots that are so close are read and written in one go, and one go has at most so many. Bytes.
 const NEAR: u64 = 4 << 10;
 const RUN: u64 = 256 << 10;
+/// Entries that are written at a time. A buffer for more would take new pages from the system each time.
+const WRITE: usize = 4 << 10;
 /// Entries that one search walks at most in a file: a key that a million messages have is no key.
 const WALK: usize = 1 << 18;
 /// Entries that are read at a time when all of them are. Bytes.
@@ -256,9 +258,9 @@ impl<B: Bytes> IndexFile<B> {
         let keys = &keys[..keys.len().min((self.shape.entries - self.head.count) as usize)];
         let Some(last) = keys.last() else { return Ok(0) };
         // Slots in order, and within one the keys in theirs.
-        let slots = u64::from(self.shape.slots);
+        let slots = self.shape.slots;
         let mut order: Vec<u64> =
-            (0..).zip(keys).map(|(n, key): (u64, _)| (u64::from(key.hash) % slots) << 32 | n).collect();
+            (0..).zip(keys).map(|(n, key): (u64, _)| u64::from(key.hash % slots) << 32 | n).collect();
         order.sort_unstable();
         let mut head = self.head;
         let mut before = vec![0; keys.len()];
@@ -290,25 +292,27 @@ impl<B: Bytes> IndexFile<B> {
             }
             self.bytes.write(at, &heads)?;
         }
-        let mut entries = Vec::with_capacity(keys.len() * ENTRY);
-        for (key, before) in keys.iter().zip(before) {
-            let seconds = match key.stored.0.saturating_sub(head.begin.0) / 1000 {
-                _ if head.begin.0 <= 0 => 0,
-                diff => diff.clamp(0, i64::from(i32::MAX)) as i32,
-            };
-            // The first entry's difference is to the file before, also in Java.
-            if head.count == 1 && entries.is_empty() {
-                (head.begin, head.first) = (key.stored, key.at);
+        let (mut entries, mut crc) = (heads, crc32fast::Hasher::new_with_initial(self.sum.crc));
+        for (keys, before) in keys.chunks(WRITE).zip(before.chunks(WRITE)) {
+            entries.clear();
+            for (key, before) in keys.iter().zip(before) {
+                let seconds = match key.stored.0.saturating_sub(head.begin.0) / 1000 {
+                    _ if head.begin.0 <= 0 => 0,
+                    diff => diff.clamp(0, i64::from(i32::MAX)) as i32,
+                };
+                // The first entry's difference is to the file before, also in Java.
+                if head.count == 1 && entries.is_empty() {
+                    (head.begin, head.first) = (key.stored, key.at);
+                }
+                Entry { hash: key.hash, at: key.at.0, seconds, before: *before }.encode(&mut entries);
             }
-            Entry { hash: key.hash, at: key.at.0, seconds, before }.encode(&mut entries);
+            self.bytes.write(self.shape.entry(head.count), &entries)?;
+            crc.update(&entries);
+            head.count += keys.len() as u32;
         }
-        self.bytes.write(self.shape.entry(head.count), &entries)?;
-        head.count += keys.len() as u32;
         (head.end, head.last) = (last.stored, last.at);
         self.bytes.write(0, &head.encode())?;
         self.head = head;
-        let mut crc = crc32fast::Hasher::new_with_initial(self.sum.crc);
-        crc.update(&entries);
         self.sum.crc = crc.finalize();
         Ok(keys.len())
     }

@@ -124,7 +124,7 @@ pub(crate) fn serve(flushes: Option<&Path>) {
             queue_id: 1,
             queue_offset: 1000,
             unique_key: "7F00000100002A139A7C000000000000".into(),
-            recall_handle: String::new(),
+            recall_handle: Box::default(),
         })
     };
     let pulled = || {

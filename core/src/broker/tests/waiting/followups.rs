@@ -28,7 +28,7 @@ impl Life {
         let reply = self.send(key, &properties.collect::<Vec<_>>());
         let sent = sent(&reply);
         let Positions::One(at) = sent.at else { panic!("one") };
-        assert_eq!((sent.queue_id, &*sent.unique_key), (0, key));
+        assert_eq!((sent.queue_id, &sent.unique_key), (0, &key.into()));
         Half { offset: sent.queue_offset as i64, at: at.0 as i64 }
     }
 
@@ -403,7 +403,7 @@ fn a_reply_goes_to_the_client_that_asked_and_its_sender_hears_of_it() {
 fn a_timer_message_is_taken_back_by_its_handle() {
     let mut life = Life::new();
     let time = (T0 + 60_000).to_string();
-    let handle = |reply: &Reply<Lease>| sent(reply).recall_handle.clone();
+    let handle = |reply: &Reply<Lease>| sent(reply).recall_handle.clone().into_string();
     let one = life.send("60000", &[("TIMER_DELIVER_MS", &time)]);
     life.send_at(60_000);
     assert_eq!(handle(&life.send("10000", &[("DELAY", "3")])), "", "levels have none, as in Java");
