@@ -12,7 +12,7 @@ use anyhow::Result;
 /// Measure the broker beside a server that only answers, and beside others.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench --seconds 1 send\n  cargo xtask bench --peers --baseline /tmp/old/skylark send sync"
+    after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench --seconds 1 --only '64 in flight' send\n  cargo xtask bench --peers --baseline /tmp/old/skylark send sync"
 )]
 pub(crate) struct Args {
     /// Length of one measurement, seconds.
@@ -30,6 +30,9 @@ pub(crate) struct Args {
     /// Measure Redis, NATS and Apache's broker too, where they are installed.
     #[arg(long)]
     peers: bool,
+    /// Of send, connections, sync and routes, measure only the rows whose name contains this text.
+    #[arg(long, value_name = "TEXT")]
+    only: Option<String>,
     /// Benchmarks to run; without names, all.
     names: Vec<String>,
 }
@@ -50,6 +53,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     if let Some(program) = &args.baseline {
         cargo.arg("--baseline").arg(std::path::absolute(program)?);
     }
+    cargo.args(args.only.iter().flat_map(|text| ["--only", text]));
     cargo.args(args.peers.then_some("--peers"));
     let measured = project.run(cargo.args(&args.names));
     if !args.names.is_empty() {

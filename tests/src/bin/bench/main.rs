@@ -50,6 +50,9 @@ struct Args {
     /// Measure Redis, NATS and Apache's broker too, where they are installed.
     #[arg(long)]
     peers: bool,
+    /// Of send, connections, sync and routes, measure only the rows whose name contains this text.
+    #[arg(long, value_name = "TEXT")]
+    only: Option<String>,
     /// The benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, copies. All of them if none is named.
     names: Vec<String>,
     /// Be the null server (used by the benchmarks themselves).
@@ -173,7 +176,13 @@ fn main() -> ExitCode {
     }));
     if args.names.is_empty() || args.names.iter().any(|name| yardstick::NAMES.contains(&name.as_str())) {
         let compared = yardstick::Compared { baseline: args.baseline, peers: args.peers };
-        yardstick::measure(&args.names, &compared, args.rounds, args.seconds);
+        let only = args.only.unwrap_or_default();
+        let rows = yardstick::rows(&args.names, &only);
+        if rows.is_empty() {
+            eprintln!("no row has {only:?} in its name; give --only a part of one, such as \"64 in flight\"");
+            return ExitCode::from(2);
+        }
+        yardstick::measure(&rows, &compared, args.rounds, args.seconds);
     }
     if !args.names.is_empty() && !args.names.iter().any(|name| NAMES.contains(&name.as_str())) {
         return ExitCode::SUCCESS;

@@ -44,7 +44,7 @@ impl Measured {
     }
 
     /// Starts Apache's broker. `None`: Java or Maven is not installed.
-    pub(crate) fn apache() -> Option<Self> {
+    pub(crate) fn apache(flushes: bool) -> Option<Self> {
         let is_installed = |program: &&str| {
             Command::new(program).arg("-version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
         };
@@ -54,7 +54,8 @@ impl Measured {
         let folder = Folder::new();
         let dir = folder.join("store").display().to_string();
         let java = Java::BrokerLatest.prepare().as_a_server();
-        let mut run = java.start(folder.path(), &["--dir", &dir, "--serve", "true"]);
+        let flush = if flushes { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
+        let mut run = java.start(folder.path(), &["--dir", &dir, "--serve", "true", "--flush", flush]);
         let serves = run.until("serves");
         let (routes, address) =
             serves["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
@@ -71,10 +72,15 @@ impl Measured {
         Self::other("Redis", "redis-server", &arguments, "--dir", port, Work::redis)
     }
 
-    /// Starts a NATS server with a JetStream stream on disk. `None`: NATS is not installed.
-    pub(crate) fn nats() -> Option<Self> {
-        let port = free_port();
-        let arguments = ["-a", "127.0.0.1", "-p", &port.to_string(), "-js"];
+    /// Starts a NATS server with a JetStream stream on disk. `None`: NATS is not installed, or it is older than 2.10 and cannot flush
+    /// before it acknowledges.
+    pub(crate) fn nats(flushes: bool) -> Option<Self> {
+        let (port, folder) = (free_port(), Folder::new());
+        let settings = folder.join("nats.conf").display().to_string();
+        let text = if flushes { "jetstream { sync_interval: always }\n" } else { "jetstream {}\n" };
+        std::fs::write(&settings, text).expect("a file for the settings");
+        Command::new("nats-server").args(["-t", "-c", &settings]).output().ok().filter(|test| test.status.success())?;
+        let arguments = ["-a", "127.0.0.1", "-p", &port.to_string(), "-c", &settings];
         let peer = Self::other("NATS", "nats-server", &arguments, "-sd", port, Work::nats)?;
         let (work, stream) = (Work::nats_stream(), TcpStream::connect(&peer.address).expect("NATS accepts"));
         let (mut nats, mut is_there) = (Connections::new(work.cut), false);

@@ -21,7 +21,8 @@ enum Asked {
     Routes,
 }
 
-struct Row {
+/// One measurement, which each server gets in each round.
+pub(crate) struct Row {
     name: String,
     asked: Asked,
     /// Connections, and requests in flight on each.
@@ -30,7 +31,8 @@ struct Row {
     aim: Option<(f64, f64)>,
 }
 
-fn rows(names: &[String]) -> Vec<Row> {
+/// The rows of the benchmarks with these names, or of all, whose own name contains `only`.
+pub(crate) fn rows(names: &[String], only: &str) -> Vec<Row> {
     let wants = |name: &str| names.is_empty() || names.iter().any(|wanted| wanted == name);
     let (mut rows, aims) = (Vec::new(), [(1, (0.80, 0.90)), (16, (0.45, 0.60)), (64, (0.40, 0.50))]);
     let mut add = |name, asked, load, aim| rows.push(Row { name, asked, load, aim });
@@ -63,6 +65,7 @@ fn rows(names: &[String]) -> Vec<Row> {
     if wants("routes") {
         add(format!("routes of {TOPICS} topics, 16 in flight"), Asked::Routes, (1, 16), None);
     }
+    rows.retain(|row| row.name.contains(only));
     rows
 }
 
@@ -77,13 +80,15 @@ pub(crate) struct Compared {
 /// The names of the benchmarks here.
 pub(crate) const NAMES: [&str; 4] = ["send", "connections", "sync", "routes"];
 
-/// Measures the rows of these names, or all, and prints them.
-pub(crate) fn measure(names: &[String], compared: &Compared, rounds: u32, seconds: f64) {
-    let (rows, mut done) = (rows(names), BTreeMap::<(usize, &str), Vec<Done>>::new());
+/// Measures the rows and prints them.
+pub(crate) fn measure(rows: &[Row], compared: &Compared, rounds: u32, seconds: f64) {
+    let mut done = BTreeMap::<(usize, &str), Vec<Done>>::new();
     let null = NullServer::start(None);
-    // One process for all rounds: its compiler needs longer than a round to optimize the code.
-    let has_apache = |row: &Row| matches!(row.asked, Asked::Sends(Sends { json: false, batch: 1, .. }, false));
-    let apache = if compared.peers && rows.iter().any(has_apache) { Measured::apache() } else { None };
+    // Apache's broker runs through all rounds, once for each flush mode: its compiler needs longer than a round to optimize the code.
+    let apache = [false, true].map(|flushes| {
+        let is_asked = rows.iter().any(|row| matches!(row.asked, Asked::Sends(_, mode) if mode == flushes));
+        (compared.peers && is_asked).then(|| Measured::apache(flushes)).flatten()
+    });
     let baseline = compared.baseline.as_deref().map(|program| ("baseline", Some(program)));
     let mut builds: Vec<(&'static str, Option<&Path>)> = std::iter::once(("Skylark", None)).chain(baseline).collect();
     for round in 1..=rounds {
@@ -106,20 +111,14 @@ pub(crate) fn measure(names: &[String], compared: &Compared, rounds: u32, second
                         let build = Measured::skylark(name, *program, &options);
                         run(name, &build.address, build.pid, Work::sends(*sends));
                     }
-                    if !compared.peers || sends.batch > 1 || sends.json {
-                        continue;
-                    }
                     let mut compare = |peer: &Measured| run(peer.name, &peer.address, peer.pid, peer.work(*sends));
-                    // Each server ends before the next one starts, so that it takes no processor time from it.
-                    if let Some(redis) = Measured::redis(*flushes) {
-                        compare(&redis);
+                    // Redis and NATS have one kind of header, and no request for a batch.
+                    if compared.peers && sends.batch == 1 && !sends.json {
+                        // Each server ends before the next one starts, so that it takes no processor time from it.
+                        Measured::redis(*flushes).iter().for_each(&mut compare);
+                        Measured::nats(*flushes).iter().for_each(&mut compare);
                     }
-                    if !flushes {
-                        if let Some(nats) = Measured::nats() {
-                            compare(&nats);
-                        }
-                        apache.iter().for_each(compare);
-                    }
+                    apache[usize::from(*flushes)].iter().for_each(compare);
                 }
                 Asked::Routes => {
                     let topics: Vec<String> = (0..TOPICS).map(|at| format!("bench-topic-{at}")).collect();
@@ -133,7 +132,7 @@ pub(crate) fn measure(names: &[String], compared: &Compared, rounds: u32, second
         }
     }
     eprintln!();
-    report(&rows, &done);
+    report(rows, &done);
 }
 
 /// Skylark with these topics, which its NameServer knows.
@@ -155,39 +154,48 @@ fn with_topics(name: &'static str, program: Option<&Path>, topics: &[String]) ->
     peer
 }
 
-/// Prints a line for each row, with what this machine is above them.
+/// Prints the machine, the rates of all servers, and how Skylark compares with the null server and the baseline.
 fn report(rows: &[Row], done: &BTreeMap<(usize, &str), Vec<Done>>) {
-    const OTHERS: [&str; 4] = ["baseline", "Redis", "NATS", "Apache"];
-    let others: Vec<&str> = OTHERS.into_iter().filter(|name| done.keys().any(|(_, known)| known == name)).collect();
-    println!("{}\n", machine());
-    println!(
-        "| messages a second | null server | Skylark | of null | least to most | aim | hoped for | CPU a message, us | {} |",
-        others.join(" | ")
-    );
-    println!("|---|---|---|---|---|---|---|---|{}", "---|".repeat(others.len().max(1)));
-    for (at, row) in rows.iter().enumerate() {
-        let of = |name| done.get(&(at, name)).map(Vec::as_slice).unwrap_or_default();
-        let rate = |name| median(&of(name).iter().map(Done::rate).collect::<Vec<_>>());
-        let ratios: Vec<f64> =
-            of("Skylark").iter().zip(of("null")).map(|(ours, null)| ours.rate() / null.rate()).collect();
-        let (least, most) = ratios.iter().fold((f64::MAX, 0.0), |(least, most), it| (it.min(least), it.max(most)));
-        let cpu = median(&of("Skylark").iter().map(|done| done.cpu_of_one() * 1e6).collect::<Vec<_>>());
-        let (aim, hope) =
-            row.aim.map_or_else(Default::default, |(aim, hope)| (format!("{aim:.2}"), format!("{hope:.2}")));
-        let beside: Vec<String> = others
-            .iter()
-            .map(|name| if of(name).is_empty() { String::new() } else { format!("{:.0}", rate(name)) })
-            .collect();
-        println!(
-            "| {} | {:.0} | {:.0} | {:.2} | {least:.2} to {most:.2} | {aim} | {hope} | {cpu:.2} | {} |",
-            row.name,
-            rate("null"),
-            rate("Skylark"),
-            median(&ratios),
-            beside.join(" | ")
-        );
+    const SERVERS: [&str; 6] = ["Skylark", "baseline", "Redis", "NATS", "Apache", "null"];
+    let servers: Vec<&str> = SERVERS.into_iter().filter(|name| done.keys().any(|(_, known)| known == name)).collect();
+    let rounds = |at, name| done.get(&(at, name)).into_iter().flatten();
+    println!("{}. Medians of the rounds, with the least and the most in brackets.", machine());
+    print_table("thousand messages a second", &servers, rows, |at| {
+        servers.iter().map(|name| spread(rounds(at, *name).map(|done| done.rate() / 1e3), 1)).collect()
+    });
+    let mut columns = vec!["rate / null server", "aim, hoped for", "CPU a message, us"];
+    if servers.contains(&"baseline") {
+        columns.extend(["rate / baseline", "CPU / baseline"]);
     }
+    print_table("Skylark", &columns, rows, |at| {
+        let ratio = |other, of: fn(&Done) -> f64| {
+            spread(rounds(at, "Skylark").zip(rounds(at, other)).map(|(ours, other)| of(ours) / of(other)), 2)
+        };
+        vec![
+            ratio("null", Done::rate),
+            rows[at].aim.map(|(aim, hope)| format!("{aim:.2}, {hope:.2}")).unwrap_or_default(),
+            spread(rounds(at, "Skylark").map(|done| done.cpu_of_one() * 1e6), 2),
+            ratio("baseline", Done::rate),
+            ratio("baseline", Done::cpu_of_one),
+        ]
+    });
     println!();
+}
+
+/// Prints a Markdown table. `cells` gives those of a row by its number; cells beyond the last column are left out.
+fn print_table(title: &str, columns: &[&str], rows: &[Row], cells: impl Fn(usize) -> Vec<String>) {
+    println!("\n| {title} | {} |\n|---|{}", columns.join(" | "), "---|".repeat(columns.len()));
+    for (at, row) in rows.iter().enumerate() {
+        println!("| {} | {} |", row.name, cells(at)[..columns.len()].join(" | "));
+    }
+}
+
+/// The median, the least and the most of these values, with so many decimals; empty without values.
+fn spread(values: impl Iterator<Item = f64>, decimals: usize) -> String {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    let (Some(least), Some(most)) = (values.first(), values.last()) else { return String::new() };
+    format!("{:.decimals$} ({least:.decimals$} to {most:.decimals$})", median(&values))
 }
 
 /// The processor and the system.

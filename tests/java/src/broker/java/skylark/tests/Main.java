@@ -28,7 +28,8 @@ import org.apache.rocketmq.store.config.MessageStoreConfig;
 public final class Main {
     private static final String HELP =
         "--dir D --manifest FILE [--count N] [--seed S] [--segment BYTES] [--queue-file BYTES] [--later true] [--hold true] [--await TOPIC=N]"
-            + " [--check MS] [--log POSITION] [--topic T] | --dir D --serve true [--count N]; of a slave: --namesrv A --id N";
+            + " [--check MS] [--log POSITION] [--topic T] | --dir D --serve true [--count N] [--flush SYNC_FLUSH];"
+            + " of a slave: --namesrv A --id N";
     private static final long PATIENCE_MS = 60_000;
     private static final String BROKER = "broker-a";
 
@@ -156,7 +157,7 @@ public final class Main {
         files.setStorePathCommitLog(need("dir") + "/commitlog");
         files.setMappedFileSizeCommitLog(Integer.parseInt(options.getOrDefault("segment", "1073741824")));
         files.setMappedFileSizeConsumeQueue(Integer.parseInt(options.getOrDefault("queue-file", "6000000")));
-        files.setFlushDiskType(FlushDiskType.ASYNC_FLUSH);
+        files.setFlushDiskType(FlushDiskType.valueOf(options.getOrDefault("flush", "ASYNC_FLUSH")));
         files.setHaListenPort(0);
         // A test machine's disk may be fuller than a broker would like.
         files.setDiskMaxUsedSpaceRatio(95);
