@@ -3,8 +3,8 @@
 // its own WebSocket, with 64 messages in a frame.
 //
 // The broker in a tab with 1,024 sends in flight, which share transactions; and the npm client in a page and in Node against a native
-// server with 64 in flight, both ways. Messages have 1 KiB. What sends is the median of three measurements, after one in
-// which the runtime compiles.
+// server with 64 in flight, both ways. Messages have 1 KiB. Each figure is the median of several rounds, after one in which the
+// runtime compiles. The client and the plain WebSocket take turns, because the speed of a machine changes from second to second.
 
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -29,38 +29,55 @@ const context = await launchIn(home.path);
 const page = await context.newPage();
 await page.goto(files.address);
 
-/** Sends for a while, then reads what was sent; messages a second of both. In a page this runs on its own, so it uses nothing from outside. */
-async function exchange({ persist, url, window, seconds, base }) {
+/**
+ * The medians of messages a second: `send`, and with an `echo` also `receive` and the plain WebSocket's `out` and `back`. In a page this runs on
+ * its own, so it uses nothing from outside.
+ */
+async function exchange({ name, persist, url, echo, window, rounds, seconds, base }, frames) {
   const { startTabCluster } = await import(`${base}/tab.js`);
   const { connect } = await import(`${base}/index.js`);
   const cluster = url === undefined ? await startTabCluster({ persist, name: `bench ${persist}` }) : undefined;
   const client = await (cluster === undefined ? connect(url) : cluster.connect());
-  const topic = "bench";
-  await client.admin.createTopic(topic, { readQueues: 4, writeQueues: 4 });
   const producer = client.producer();
   const body = crypto.getRandomValues(new Uint8Array(1024));
   const rate = (count, since) => count / ((performance.now() - since) / 1000);
-  let [total, rates] = [0, []];
-  for (let round = 0; round < 4; round++) {
-    let [sent, since] = [0, performance.now()];
+  // Reading the clock takes 1 us in Chromium. The plain WebSocket reads it once for 64 messages, and so does the client.
+  const isOver = (count, since) => count % 64 === 0 && performance.now() - since > seconds * 1000;
+  const rates = { send: [], out: [], receive: [], back: [] };
+  async function send(topic) {
+    let [sent, over, since] = [0, false, performance.now()];
     const one = async () => {
-      for (; performance.now() - since < seconds * 1000; sent++) await producer.send({ topic, body });
+      while (!over) {
+        await producer.send({ topic, body });
+        if (isOver(++sent, since)) over = true;
+      }
     };
     await Promise.all(Array.from({ length: window }, one));
-    rates.push(rate(sent, since));
-    total += sent;
+    rates.send.push(rate(sent, since));
+    return sent;
   }
-  const send = rates.slice(1).sort((a, b) => a - b)[1];
-  let [read, since] = [0, performance.now()];
-  const consumer = client.consumer(topic, { group: "bench", from: "first", prefetch: 4096 });
-  for await (const _ of consumer) if (++read === total || performance.now() - since > seconds * 1000) break;
-  const receive = rate(read, since);
+  async function receive(topic, sent) {
+    let [read, since] = [0, performance.now()];
+    const consumer = client.consumer(topic, { group: topic, from: "first", prefetch: 4096 });
+    for await (const _ of consumer) if (++read === sent || isOver(read, since)) break;
+    rates.receive.push(rate(read, since));
+  }
+  for (let round = 0; round <= rounds; round++) {
+    // Each round has its own topic, so that the server delivers each message for the first time.
+    const topic = `${name}${round}`;
+    await client.admin.createTopic(topic, { readQueues: 4, writeQueues: 4 });
+    const sent = await send(topic);
+    if (echo === undefined) continue;
+    rates.out.push(window * (await frames({ url: echo, bytes: window * 1024, seconds })));
+    await receive(topic, sent);
+    rates.back.push(window * (await frames({ url: echo, bytes: 4, seconds })));
+  }
   await client.close();
   await cluster?.close();
-  return { send, receive };
+  return Object.fromEntries(Object.entries(rates).map(([what, all]) => [what, all.slice(1).sort((a, b) => a - b)[rounds >> 1]]));
 }
 
-const measure = (options) => page.evaluate(exchange, { ...options, base: "" });
+const measure = (options) => page.evaluate(exchange, { ...options, name: "tab", rounds: 3, base: "" });
 
 /** Messages a second that IndexedDB takes when nothing else is done with them. */
 const bare = (durability) =>
@@ -81,19 +98,11 @@ const bare = (durability) =>
     return rate;
   }, { durability, window: 256, seconds });
 
-/** The client, and then a plain WebSocket in the same runtime, which has long started by then. */
-async function compare(exchange, frames, { echo, window, ...options }) {
-  const ours = await exchange({ window, ...options });
-  const out = window * (await frames({ url: echo, bytes: window * 1024, seconds: options.seconds }));
-  const back = window * (await frames({ url: echo, bytes: 4, seconds: options.seconds }));
-  return { ...ours, out, back };
-}
-
 /** Compares in a browser that Playwright does not control. It has its pages report each frame of a WebSocket, which takes longer than the client. */
 async function compareAlone(options) {
   const found = new Promise((resolve) => (job.done = resolve));
   job.html = `<!doctype html><title>bench</title><script type="module">
-    const found = await (${compare})(${exchange}, ${frames}, ${JSON.stringify(options)}).catch((error) => ({ error: String(error) }));
+    const found = await (${exchange})(${JSON.stringify(options)}, ${frames}).catch((error) => ({ error: String(error) }));
     await fetch("/found", { method: "POST", body: JSON.stringify({ found }) });
   </script>`;
   const own = folder();
@@ -111,7 +120,7 @@ async function compareAlone(options) {
 /** Compares in a thread of Node that has not loaded Playwright, which makes each promise slower. */
 async function compareHere(options) {
   const code = `const { parentPort, workerData } = require("node:worker_threads");
-    void (${compare})(${exchange}, ${frames}, workerData).then((found) => parentPort.postMessage(found));`;
+    void (${exchange})(workerData, ${frames}).then((found) => parentPort.postMessage(found));`;
   const worker = new Worker(code, { eval: true, workerData: options });
   const [found] = await once(worker, "message");
   await worker.terminate();
@@ -129,9 +138,9 @@ const server = await startServer("--origin", new URL(files.address).origin);
 const WINDOW = 64;
 const echo = new Worker(new URL("./echo.mjs", import.meta.url), { workerData: WINDOW * 1024 });
 const [echoUrl] = await once(echo, "message");
-const options = { url: server.playground, echo: echoUrl, window: WINDOW, seconds };
-const here = () => compareHere({ ...options, base: pathToFileURL(join(target, "npm/skylark-mq")).href });
-for (const [where, run] of [["Chromium", () => compareAlone({ ...options, base: "" })], ["Node", here]]) {
+const options = { url: server.playground, echo: echoUrl, window: WINDOW, rounds: 5, seconds };
+const here = () => compareHere({ ...options, name: "node", base: pathToFileURL(join(target, "npm/skylark-mq")).href });
+for (const [where, run] of [["Chromium", () => compareAlone({ ...options, name: "page", base: "" })], ["Node", here]]) {
   // What was stored before is written to the disk first, so that this takes no time from the measurement.
   spawnSync("sync");
   const { send, receive, out, back } = await run();
