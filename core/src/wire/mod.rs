@@ -10,7 +10,7 @@
 pub mod answer;
 pub mod body;
 pub mod codes;
-#[cfg(feature = "small")]
+#[cfg(any(feature = "small", test))]
 mod crc;
 pub(crate) mod decimal;
 mod decode;
