@@ -93,7 +93,9 @@ fn build_some(project: &Project, modules: &[String]) -> Result<PathBuf> {
     for (name, variant) in &config.variants {
         let compiled = compile(project, &toolchain, &config, name, variant)?;
         let optimized = package.join("wasm").join(format!("{name}.wasm"));
-        let inputs = hash_files(&[&compiled, &project.root.join("wasm-pack.toml"), &project.root.join("Cargo.lock")])?;
+        let [options, lock, minify] =
+            ["wasm-pack.toml", "Cargo.lock", "xtask/src/minify.mjs"].map(|path| project.root.join(path));
+        let inputs = hash_files(&[&compiled, &options, &lock, &minify])?;
         project.step_if_changed(&format!("bind and optimize {name}.wasm"), &optimized, inputs, || {
             bind(project, &node, &bindgen, &config, name, &compiled, &package.join("wasm"))
         })?;
@@ -183,11 +185,12 @@ fn bind(
 
     // The binder calls the module NAME_bg.wasm, the package calls it NAME.wasm.
     let bound = dir.join(format!("{name}_bg.wasm"));
-    node.optimize(project, &config.wasm_opt, &bound, &dir.join(format!("{name}.wasm")))?;
+    let module = dir.join(format!("{name}.wasm"));
+    node.optimize(project, &config.wasm_opt, &bound, &module)?;
     let glue = dir.join(format!("{name}.js"));
     let text = fs::read_to_string(&glue).with_context(|| format!("cannot read {}", glue.display()))?;
     fs::write(&glue, text.replace(&format!("{name}_bg.wasm"), &format!("{name}.wasm")))?;
-    project.run(project.command("node").arg(project.root.join("xtask/src/minify.mjs")).arg(&glue))?;
+    project.run(project.command("node").arg(project.root.join("xtask/src/minify.mjs")).arg(&glue).arg(&module))?;
     fs::remove_file(bound)?;
     fs::remove_file(dir.join(format!("{name}_bg.wasm.d.ts")))?;
     Ok(())
