@@ -44,6 +44,8 @@ const HELD_UP_MS: u64 = 100;
 const CATCH_UP_MS: u32 = 20;
 /// A WebSocket message is kept below this, bytes: servers bound what they take.
 const PIECE: usize = 1 << 20;
+/// An input buffer of more bytes than this is freed when it is empty.
+const KEPT_INPUT: usize = 2 << 20;
 
 /// Both ends of a link that was dialled: a tab has no addresses, and no machine here asks for them.
 const DIALLED: Caller = {
@@ -111,12 +113,16 @@ struct Conn {
     dialling: Option<LinkId>,
     caller: Caller,
     session: Session,
+    /// The received bytes are `input[..filled]`. The rest is kept so that it need not be allocated and zeroed for each read.
     input: Vec<u8>,
+    filled: usize,
     /// Bytes of the input whose frames the session holds; untouched until the machine took them all.
     split: usize,
     /// The first of these frames that the machine has not taken.
     next: usize,
     output: Vec<u8>,
+    /// The bytes that were last sent together. The next output gets that much room at once, because growing it would copy it.
+    last_output: usize,
 }
 
 /// Creates the session of a new connection: one for requests, or one for the copying of a log.
@@ -382,12 +388,7 @@ impl<M: Local> State<M> {
 
     fn came(&mut self, id: ConnId, bytes: &Uint8Array) -> Option<Link> {
         let conn = self.conns.get_mut(&id)?;
-        if conn.input.is_empty() {
-            conn.input = bytes.to_vec();
-        } else {
-            // `resize` and `copy_to` would be slower: they first fill the buffer with zeros, one byte at a time in a module compiled for size.
-            conn.input.extend(bytes.to_vec());
-        }
+        conn.append(bytes);
         if conn.feed(id, &mut self.machine, now()).is_ok() {
             return None;
         }
@@ -420,6 +421,9 @@ impl<M: Local> State<M> {
                 }
                 Output::Ask { conn, frame } => {
                     if let Some(conn) = self.conns.get_mut(&conn) {
+                        if conn.output.is_empty() {
+                            conn.output.reserve(conn.last_output.min(PIECE));
+                        }
                         conn.output.extend_from_slice(&frame);
                     }
                 }
@@ -452,6 +456,7 @@ impl<M: Local> State<M> {
         let is_end = commands.is_none() || !closing.is_empty();
         let is_due = |conn: &&mut Conn| is_end || commands.is_some_and(|count| count.is_multiple_of(conn.link.share()));
         for conn in self.conns.values_mut().filter(|conn| !conn.output.is_empty()).filter(is_due) {
+            conn.last_output = conn.output.len();
             effects.push(Effect::Send(conn.link.end(), mem::take(&mut conn.output)));
         }
         for conn in closing.iter().filter_map(|id| self.conns.remove(id)) {
@@ -477,7 +482,19 @@ impl<M: Local> State<M> {
 impl Conn {
     fn new(session: Session, link: Link, dialling: Option<LinkId>, caller: Caller) -> Self {
         let (input, output) = (Vec::new(), Vec::new());
-        Self { link, dialling, caller, session, input, split: 0, next: 0, output }
+        Self { link, dialling, caller, session, input, filled: 0, split: 0, next: 0, output, last_output: 0 }
+    }
+
+    fn append(&mut self, bytes: &Uint8Array) {
+        let end = self.filled + bytes.length() as usize;
+        if end > self.input.len() {
+            // `resize` would write the zeros one byte at a time in a module that is compiled for size.
+            let mut larger = vec![0; end.max(2 * self.filled)];
+            larger[..self.filled].copy_from_slice(&self.input[..self.filled]);
+            self.input = larger;
+        }
+        bytes.copy_to(&mut self.input[self.filled..end]);
+        self.filled = end;
     }
 
     /// Hands the machine every whole frame of the input, until there is none or the machine has no room.
@@ -503,8 +520,14 @@ impl Conn {
                 self.next += 1;
             }
             self.next = 0;
-            self.input.drain(..self.split);
-            self.split = self.session.split(&mut self.input)?;
+            if self.split > 0 {
+                self.input.copy_within(self.split..self.filled, 0);
+                self.filled -= mem::take(&mut self.split);
+            }
+            if self.filled == 0 && self.input.len() > KEPT_INPUT {
+                self.input = Vec::new();
+            }
+            self.split = self.session.split(&mut self.input[..self.filled])?;
             if self.split == 0 {
                 return Ok(());
             }

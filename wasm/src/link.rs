@@ -37,7 +37,11 @@ pub(crate) struct Link {
 /// The JavaScript side of a link. A clone is the same end.
 #[derive(Clone)]
 pub(crate) enum End {
-    Socket(WebSocket),
+    /// `copies`: the socket is known to copy what it is given before `send` returns.
+    Socket {
+        socket: WebSocket,
+        copies: bool,
+    },
     Port(MessagePort),
 }
 
@@ -102,7 +106,7 @@ impl Link {
         socket.set_onmessage(Some(opened_or_came.as_ref().unchecked_ref()));
         socket.set_onclose(Some(closed.as_ref().unchecked_ref()));
         socket.set_onerror(Some(closed.as_ref().unchecked_ref()));
-        Self { end: End::Socket(socket), handlers: [opened_or_came, closed] }
+        Self { end: End::Socket { copies: is_built_in(&socket), socket }, handlers: [opened_or_came, closed] }
     }
 
     /// Where to send, usable while the link's owner is not borrowed.
@@ -114,7 +118,7 @@ impl Link {
     /// ports, because a broker in a tab then stores more messages in each transaction.
     pub(crate) const fn share(&self) -> usize {
         match self.end {
-            End::Socket(_) => SHARE,
+            End::Socket { .. } => SHARE,
             End::Port(_) => 4 * SHARE,
         }
     }
@@ -129,7 +133,7 @@ impl Drop for Link {
     /// Takes the handlers off, whose closures end here, and closes.
     fn drop(&mut self) {
         match &self.end {
-            End::Socket(socket) => {
+            End::Socket { socket, .. } => {
                 socket.set_onopen(None);
                 socket.set_onmessage(None);
                 socket.set_onclose(None);
@@ -150,16 +154,25 @@ impl Drop for Link {
 impl End {
     /// Sends a piece of the stream. A link that cannot send reports its end by itself.
     pub(crate) fn send(&self, bytes: &[u8]) {
-        // A copy outside of wasm memory, which may move, and which a WebSocket may read later.
-        let copy = Uint8Array::from(bytes);
+        // The module reuses its memory, so whoever may read the bytes later gets a copy.
+        let copy = || Uint8Array::from(bytes).buffer();
         let _ = match self {
-            Self::Socket(socket) => socket.send_with_array_buffer(&copy.buffer()),
+            Self::Socket { socket, copies: true } => socket.send_with_u8_array(bytes),
+            Self::Socket { socket, copies: false } => socket.send_with_array_buffer(&copy()),
             Self::Port(port) => {
-                let buffer = copy.buffer();
+                let buffer = copy();
                 port.post_message_with_transferable(&buffer, &Array::of1(&buffer))
             }
         };
     }
+}
+
+/// Whether `send` is the browser's own, which the standard obliges to copy its data. A library or a wrapper may keep the data instead.
+fn is_built_in(socket: &WebSocket) -> bool {
+    let Ok(send) = Reflect::get(socket, &"send".into()) else { return false };
+    let source = send.unchecked_ref::<Function>().to_string();
+    // Bound functions and proxies are shown as native code too, but without a name.
+    source.starts_with("function send()", 0) && source.includes("[native code]", 0)
 }
 
 /// A function that has no effect and outlives every closure of ours.

@@ -106,16 +106,12 @@ class NodeWebSocket extends NodeLink {
     head.setUint8(1, 128 | short);
     if (short === 126) head.setUint16(2, length);
     if (short === 127) head.setBigUint64(2, BigInt(length));
-    const mask = crypto.getRandomValues(new Uint8Array(head.buffer, head.byteLength - 4));
-    // The data is masked eight bytes at a time, and then the remaining bytes.
-    const [word = 0n] = new BigInt64Array(Uint8Array.of(...mask, ...mask).buffer);
-    const words = new BigInt64Array(bytes, 0, length >> 3);
-    for (let at = 0; at < words.length; at++) words[at]! ^= word;
-    const data = new Uint8Array(bytes);
-    for (let at = 8 * words.length; at < length; at++) data[at]! ^= mask[at % 4]!;
+    const mask = nextMask();
+    head.setInt32(head.byteLength - 4, mask, true);
+    applyMask(bytes, mask);
     socket.cork();
     socket.write(new Uint8Array(head.buffer));
-    socket.write(data);
+    socket.write(new Uint8Array(bytes));
     socket.uncork();
   }
 
@@ -159,4 +155,29 @@ class NodeWebSocket extends NodeLink {
     socket.destroy();
     this.failed({ message: "what answers there does not speak WebSocket" });
   }
+}
+
+/** Random masks are drawn many at a time, because each call of the generator takes several microseconds. */
+const masks = new Int32Array(1024);
+let masksLeft = 0;
+
+function nextMask(): number {
+  if (masksLeft === 0) masksLeft = crypto.getRandomValues(masks).length;
+  return masks[--masksLeft]!;
+}
+
+/** Masks a payload in place, 32 bytes in each step and then the rest. The lowest byte of `mask` is the first. */
+function applyMask(bytes: ArrayBuffer, mask: number): void {
+  const twice = Uint8Array.of(mask, mask >> 8, mask >> 16, mask >> 24, mask, mask >> 8, mask >> 16, mask >> 24);
+  const word = new BigInt64Array(twice.buffer)[0]!;
+  const count = 4 * (bytes.byteLength >> 5);
+  const words = new BigInt64Array(bytes, 0, count);
+  for (let at = 0; at < count; at += 4) {
+    words[at]! ^= word;
+    words[at + 1]! ^= word;
+    words[at + 2]! ^= word;
+    words[at + 3]! ^= word;
+  }
+  const rest = new Uint8Array(bytes, 8 * count);
+  for (let at = 0; at < rest.length; at++) rest[at]! ^= twice[at % 4]!;
 }

@@ -134,3 +134,20 @@ test("a refusal stays one, and a port without a server may have one later", asyn
     await assert.rejects(connect(url), (error) => error instanceof ConnectionError && error.retryable && error.message.includes("ECONNREFUSED"));
   }
 });
+
+test("a supplied WebSocket is given bytes that it may keep", async () => {
+  for (const wrap of [(send) => send, (send) => send.bind(undefined), (send) => new Proxy(send, {})]) {
+    const given = [];
+    function Supplied() {
+      const close = () => this.onclose?.({});
+      this.close = () => undefined;
+      this.send = wrap(function send() {
+        given.push(...arguments);
+        queueMicrotask(close);
+      });
+      queueMicrotask(() => this.onopen({}));
+    }
+    await assert.rejects(connect("ws://unused.invalid/ws", { WebSocket: Supplied }), ConnectionError);
+    assert.ok(given.length > 0 && given.every((bytes) => bytes instanceof ArrayBuffer));
+  }
+});
