@@ -7,12 +7,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
+use std::slice;
 use std::sync::Arc;
 
 use js_sys::{Array, Uint8Array};
 use skylark_core::client::{
-    AdminAnswer, Again, Allocation, Client, ClientConfig, ClientError, ConsumerId, ErrorKind, Event, From as Start,
-    Message, MessageQueue, OutgoingMessage, Place, SendId, SendOptions, SendResult, SubscribeOptions,
+    AdminAnswer, Again, Allocation, Client, ClientConfig, ClientError, ConsumerId, Envelope, ErrorKind, Event,
+    From as Start, MessageQueue, OutgoingMessage, Place, Received, SendId, SendOptions, SendResult, SubscribeOptions,
 };
 use skylark_core::sorted::Map;
 use skylark_core::time::Unix;
@@ -37,15 +38,15 @@ extern "C" {
     #[wasm_bindgen(method)]
     fn queue(this: &Host, topic: &str, broker: &str, id: i32);
     #[wasm_bindgen(method)]
-    fn sent(this: &Host, texts: &str, numbers: &[f64]);
+    fn sent(this: &Host, texts: &[u8], numbers: &[f64]);
     #[wasm_bindgen(method, js_name = sendFailed)]
     fn send_failed(this: &Host, call: f64, failure: JsValue);
     #[wasm_bindgen(method)]
-    fn answered(this: &Host, call: f64, texts: &str, numbers: &[f64]);
+    fn answered(this: &Host, call: f64, texts: &[u8], numbers: &[f64]);
     #[wasm_bindgen(method, js_name = askFailed)]
     fn ask_failed(this: &Host, call: f64, failure: JsValue);
     #[wasm_bindgen(method)]
-    fn messages(this: &Host, consumer: u32, queue: usize, texts: &str, numbers: &[f64], bodies: &[u8]);
+    fn messages(this: &Host, consumer: u32, queue: usize, texts: &[u8], numbers: &[f64], bodies: &[u8]);
     #[wasm_bindgen(method)]
     fn allocate(this: &Host, consumer: u32, queues: &[f64], members: Vec<String>);
     #[wasm_bindgen(method)]
@@ -397,10 +398,11 @@ impl driver::Host<Event> for Outside {
         let mut sent = Parcel::default();
         for event in events {
             if let Event::Sent { id, result: Ok(results), recall_handle } = &event {
-                for result in results {
-                    self.add_sent(&mut sent, *id, result);
+                sent.number(number(*id));
+                sent.each(results, |sent, result| {
+                    self.add_sent(sent, result);
                     sent.text(recall_handle);
-                }
+                });
             } else {
                 self.tell(event);
             }
@@ -426,53 +428,60 @@ impl Outside {
         number
     }
 
-    fn add_sent(&self, parcel: &mut Parcel, id: SendId, result: &SendResult) {
+    fn add_sent(&self, parcel: &mut Parcel, result: &SendResult) {
         let SendResult { status, message_id, offset_message_id, queue, offset } = result;
         let offset = offset.map_or(-1.0, |offset| offset as f64);
         let queue = self.number_of(queue);
-        parcel.numbers.extend([number(id), f64::from(*status as u8), queue as f64, offset]);
+        parcel.numbers.extend_from_slice(&[f64::from(*status as u8), queue as f64, offset]);
         parcel.text(message_id);
         parcel.text(offset_message_id);
     }
 
-    fn tell_messages(&self, consumer: u32, queue: &MessageQueue, batch: &[Arc<Message>]) {
-        let (mut parcel, mut bodies) =
-            (Parcel::default(), Vec::with_capacity(batch.iter().map(|message| bytes(message).len()).sum()));
-        // Most messages have the same hosts as the one before, and formatting an address is slow.
-        let mut hosts: [Option<(SocketAddr, String)>; 2] = [None, None];
+    /// Passes on messages that came together, in one call.
+    fn tell_messages(&self, consumer: u32, batch: &[Received]) {
+        let Some(last) = batch.last() else { return };
+        let mut parcel = Parcel::default();
+        let mut before: Option<&Envelope> = None;
         for message in batch {
-            let trouble = message.body.as_ref().err().map(ToString::to_string).unwrap_or_default();
-            let body = bytes(message);
-            bodies.extend_from_slice(body);
-            let Message { offset, born, stored, reconsume_times, .. } = message.as_ref();
-            let times = f64::from(*reconsume_times);
-            parcel.numbers.extend([*offset as f64, born.0 as f64, stored.0 as f64, times, body.len() as f64]);
-            for text in [&*message.topic, &message.message_id, &message.offset_message_id] {
-                parcel.text(text);
+            let envelope: &Envelope = message;
+            let Envelope { topic, offset, born, stored, born_host, store_host, trouble, body_range, .. } = envelope;
+            // Most messages have the topic and the hosts of the one before, and formatting an address is slow.
+            let is_alike = before.replace(envelope).is_some_and(|it| {
+                Arc::ptr_eq(&it.topic, topic)
+                    && it.born_host == *born_host
+                    && it.store_host == *store_host
+                    && it.trouble == *trouble
+            });
+            parcel.number(is_alike);
+            if !is_alike {
+                parcel.text(topic);
+                parcel.text(&written(born_host));
+                parcel.text(&written(store_host));
+                parcel.text(&trouble.as_ref().map(ToString::to_string).unwrap_or_default());
             }
-            for (known, host) in hosts.iter_mut().zip([message.born_host, message.store_host]) {
-                if known.as_ref().is_none_or(|(of, _)| *of != host) {
-                    *known = Some((host, written(&host)));
-                }
-                parcel.text(known.as_ref().map_or("", |(_, text)| text));
-            }
-            parcel.text(message.properties.text());
-            parcel.text(&trouble);
+            let (times, start, len) = (message.reconsume_times, body_range.start, body_range.len());
+            parcel.numbers.extend_from_slice(&[
+                *offset as f64,
+                born.0 as f64,
+                stored.0 as f64,
+                times.into(),
+                start as f64,
+                len as f64,
+            ]);
+            parcel.ascii(|out| message.write_offset_message_id(out));
+            parcel.text(message.properties());
         }
-        self.host.messages(consumer, self.number_of(queue), &parcel.texts, &parcel.numbers, &bodies);
-    }
-
-    fn tell_message(&self, whose: u32, message: Message) {
-        self.tell_messages(whose, &message.queue.clone(), &[Arc::new(message)]);
+        let bodies = last.bodies().get(..last.body_range.end).unwrap_or_default();
+        self.host.messages(consumer, self.number_of(last.queue()), &parcel.texts, &parcel.numbers, bodies);
     }
 
     fn tell(&self, event: Event) {
         let host = &self.host;
         match event {
             Event::Sent { id, result: Err(error), .. } => host.send_failed(number(id), failure(&error)),
-            Event::Messages { consumer, queue, batch } => self.tell_messages(consumer.0, &queue, &batch),
-            Event::Replied { message } => self.tell_message(REPLIES, *message),
-            Event::Check { message } => self.tell_message(CHECKS, *message),
+            Event::Messages { consumer, batch, .. } => self.tell_messages(consumer.0, &batch),
+            Event::Replied { message } => self.tell_messages(REPLIES, &[message]),
+            Event::Check { message } => self.tell_messages(CHECKS, &[message]),
             Event::Allocate { consumer, queues, members } => {
                 let queues: Vec<f64> = queues.iter().map(|queue| self.number_of(queue) as f64).collect();
                 host.allocate(consumer.0, &queues, members);
@@ -490,10 +499,10 @@ impl Outside {
             Event::Trouble { consumer, error } => host.trouble(consumer.0, failure(&error)),
             Event::Unsubscribed { consumer } => host.unsubscribed(consumer.0),
             Event::Admin { id, result: Ok(AdminAnswer::Messages(found)) } => {
-                for message in found {
-                    self.tell_message(QUERY, message);
+                for message in &found {
+                    self.tell_messages(QUERY, slice::from_ref(message));
                 }
-                host.answered(id.0 as f64, "", &[]);
+                host.answered(id.0 as f64, &[], &[]);
             }
             Event::Admin { id, result: Ok(answer) } => {
                 let Parcel { texts, numbers } = admin::answer(&answer);
@@ -507,14 +516,6 @@ impl Outside {
 }
 
 impl Local for Client {}
-
-/// The body, or the bytes that are stored if it cannot be read.
-fn bytes(message: &Message) -> &[u8] {
-    match &message.body {
-        Ok(body) => body,
-        Err(error) => &error.raw,
-    }
-}
 
 fn failure(error: &ClientError) -> JsValue {
     let kind = match error.kind {

@@ -4,7 +4,8 @@
 /// Fields in the order in which they were added. The class `Parcel` of `wasm/npm/src/parcel.ts` reads them in the same order.
 #[derive(Default)]
 pub(crate) struct Parcel {
-    pub(crate) texts: String,
+    /// UTF-8. JavaScript decodes it, so it need not be validated here.
+    pub(crate) texts: Vec<u8>,
     pub(crate) numbers: Vec<f64>,
 }
 
@@ -13,7 +14,14 @@ impl Parcel {
     pub(crate) fn text(&mut self, text: &str) {
         let len = if text.is_ascii() { text.len() } else { text.encode_utf16().count() };
         self.numbers.push(len as f64);
-        self.texts.push_str(text);
+        self.texts.extend_from_slice(text.as_bytes());
+    }
+
+    /// Appends the ASCII string that `write` writes.
+    pub(crate) fn ascii(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.texts.len();
+        write(&mut self.texts);
+        self.numbers.push((self.texts.len() - start) as f64);
     }
 
     /// Appends a number.
@@ -47,6 +55,6 @@ mod tests {
         for text in ["id", "", "blå", "\u{1F600}"] {
             parcel.text(text);
         }
-        assert_eq!((parcel.numbers, parcel.texts), (vec![2.0, 0.0, 3.0, 2.0], "idblå\u{1F600}".to_owned()));
+        assert_eq!((parcel.numbers, parcel.texts), (vec![2.0, 0.0, 3.0, 2.0], "idblå\u{1F600}".into()));
     }
 }

@@ -10,9 +10,10 @@ use alloc::vec::Vec;
 
 use super::error::{ClientError, ErrorKind};
 use super::links::Urgency;
-use super::message::{Message, MessageQueue, UNIQ_KEY, check_group, check_topic};
+use super::message::{KEYS, MessageQueue, UNIQ_KEY, check_group, check_topic};
 use super::question::{AdminAnswer, AdminRequest, QueueProgress, QueueRange, check_config, what};
-use super::{AdminId, Client, Event, Purpose, decode, refused};
+use super::received::{Batch, Received};
+use super::{AdminId, Client, Event, Purpose, refused};
 use crate::record::{Damage, Record, sys_flag};
 use crate::sorted::{self, Map};
 use crate::time::{Now, Unix};
@@ -403,12 +404,12 @@ fn found(
 ) -> Result<AdminAnswer, Damage> {
     let mut found = Vec::new();
     while !records.is_empty() {
-        let (record, _) = Record::check(records)?;
+        let (record, rest) = Record::check(records)?;
         let queue = MessageQueue { topic: Arc::from(record.topic), broker: Arc::from(broker), id: record.queue_id };
-        let (messages, _, rest) = decode::next(records, &queue, max_body)?;
-        let has_key = |m: &Message| {
-            let id = m.properties.get(UNIQ_KEY).is_some_and(|id| id == key);
-            id || !unique && m.keys().any(|other| other == key)
+        let messages = Batch::of(&record, queue, max_body)?.share();
+        let has_key = |m: &Received| {
+            let id = m.property(UNIQ_KEY).is_some_and(|id| id == key);
+            id || !unique && m.property(KEYS).unwrap_or_default().split_ascii_whitespace().any(|other| other == key)
         };
         if record.topic == topic {
             found.extend(messages.into_iter().filter(has_key));
@@ -429,7 +430,7 @@ fn sorted(mut answer: AdminAnswer, max: usize) -> AdminAnswer {
             names.dedup();
         }
         AdminAnswer::Messages(messages) => {
-            let order = |m: &Message| (m.stored, m.queue.broker.clone(), m.position, m.offset);
+            let order = |m: &Received| (m.stored, m.queue().broker.clone(), m.position, m.offset);
             sorted::sort_by(messages, |a, b| order(a).cmp(&order(b)));
             messages.drain(..messages.len().saturating_sub(max));
         }

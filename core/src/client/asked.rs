@@ -3,18 +3,18 @@
 //!
 //! A request carries an id of its own, the client that waits for the answer, and how long it does so, as those of Java's clients do.
 
-use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::{Ipv4Addr, SocketAddr};
 
-use super::message::{Message, MessageQueue, OutgoingMessage, Properties, REPLY, UNIQ_KEY};
-use super::{Client, Event, decode};
+use super::message::{Message, MessageQueue, OutgoingMessage, REPLY};
+use super::received::Batch;
+use super::{Client, Event};
 use crate::ids::{ConnId, LogPos};
 use crate::machine::NoLease;
-use crate::record::{Record, properties};
+use crate::record::Record;
 use crate::wire::codes::Code;
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::Followup;
@@ -53,10 +53,14 @@ impl Message {
 impl Client {
     /// A broker asks how a transaction ended. `record` is the message as it will be stored if the transaction is committed.
     pub(super) fn check_asked(&mut self, conn: ConnId, record: &[u8]) -> Reply<NoLease> {
-        let queue = Record::check(record).map(|(record, _)| self.queue_at(conn, record.topic, record.queue_id));
-        match queue.and_then(|queue| decode::next(record, &queue, self.config.max_decompressed)) {
-            Ok((messages, ..)) => {
-                self.events.extend(messages.into_iter().map(|message| Event::Check { message: Box::new(message) }));
+        let batch = Record::check(record).and_then(|(record, _)| {
+            Batch::of(&record, self.queue_at(conn, record.topic, record.queue_id), self.config.max_decompressed)
+        });
+        match batch {
+            Ok(batch) => {
+                for message in batch.share() {
+                    self.events.push_back(Event::Check { message });
+                }
                 Reply::Done
             }
             Err(why) => Reply::Refused(Refusal { code: Code::SYSTEM_ERROR, remark: why.to_string() }),
@@ -65,29 +69,32 @@ impl Client {
 
     /// Somebody answered a request of this client.
     pub(super) fn replied(&mut self, conn: ConnId, reply: &Followup<'_>) -> Reply<NoLease> {
-        if let Followup::PushReply { topic, queue_id, sys_flag, born, flag, properties: texts, stored, body, .. } =
-            *reply
-        {
+        if let Followup::PushReply { topic, queue_id, sys_flag, born, flag, properties, stored, body, .. } = *reply {
             // They come as text, and reading addresses takes a page 1 KB of the client. Nobody looks at those of an answer.
             let unknown = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
-            let texts = texts.unwrap_or_default();
-            let message = Message {
-                topic: Arc::from(topic),
-                queue: self.queue_at(conn, topic, queue_id),
-                offset: 0,
-                position: LogPos(0),
-                message_id: properties::get(texts, UNIQ_KEY).unwrap_or_default().to_string(),
-                offset_message_id: String::new(),
-                body: decode::open(sys_flag, body.0, self.config.max_decompressed),
-                properties: Properties(texts.to_string()),
+            let fields = Record {
+                bytes: &[],
+                body_crc: 0,
+                queue_id,
                 flag,
+                queue_offset: 0,
+                at: LogPos(0),
+                sys_flag,
                 born,
-                stored,
                 born_host: unknown,
+                store: stored,
                 store_host: unknown,
                 reconsume_times: 0,
+                prepared: 0,
+                body: body.0,
+                topic,
+                properties: properties.unwrap_or_default(),
             };
-            self.events.push_back(Event::Replied { message: Box::new(message) });
+            let mut batch = Batch::new(self.queue_at(conn, topic, queue_id), 0);
+            batch.add(&fields, self.config.max_decompressed);
+            for message in batch.share() {
+                self.events.push_back(Event::Replied { message });
+            }
         }
         Reply::Done
     }

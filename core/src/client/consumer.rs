@@ -15,7 +15,8 @@ use super::config::{Allocation, From, SubscribeOptions};
 use super::deliver::Assigned;
 use super::error::{ClientError, ErrorKind};
 use super::links::Urgency;
-use super::message::{Message, MessageQueue, RETRY_PREFIX, check_group, check_topic, parse_tags};
+use super::message::{MessageQueue, RETRY_PREFIX, TAGS, check_group, check_topic, parse_tags};
+use super::received::Received;
 use super::route::DEFAULT_TOPIC;
 use super::timers::Timer;
 use super::{AssignId, Client, ConsumerId, Event, GroupId, Purpose};
@@ -471,7 +472,7 @@ impl Sub {
     }
 
     /// Whether the message has one of the tags, since a broker compares only their hashes.
-    pub(super) fn wants(&self, message: &Message) -> bool {
-        self.tags.is_empty() || message.tag().is_some_and(|tag| self.tags.iter().any(|wanted| wanted == tag))
+    pub(super) fn wants(&self, message: &Received) -> bool {
+        self.tags.is_empty() || message.property(TAGS).is_some_and(|tag| self.tags.iter().any(|wanted| wanted == tag))
     }
 }

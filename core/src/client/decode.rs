@@ -1,88 +1,98 @@
-//! From records as brokers send them to [`Message`]s: checks, decompression, inner batches.
+//! From records as brokers send them to a [`Batch`] of messages: checks, decompression, inner batches.
 //!
 //! A record that does not parse is an error, never skipped. A body that cannot be decompressed is a message whose
 //! body says why, since the rest of it is of use. Decompression stops at a bound (SEC-9).
 
-use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use miniz_oxide::inflate::{TINFLStatus, decompress_to_vec_zlib_with_limit};
+
 use super::message::{
-    BodyError, BodyTrouble, MAX_RECONSUME_TIMES, Message, MessageQueue, ORIGIN_MESSAGE_ID, Properties, RECONSUME_TIME,
-    RETRY_PREFIX, RETRY_TOPIC, UNIQ_KEY,
+    BodyTrouble, MAX_RECONSUME_TIMES, MessageQueue, ORIGIN_MESSAGE_ID, RECONSUME_TIME, RETRY_PREFIX, RETRY_TOPIC,
+    UNIQ_KEY,
 };
-use crate::record::{self, Damage, Record, batch, sys_flag};
+use super::received::{Batch, Envelope};
+use crate::record::{Damage, Record, batch, properties, sys_flag};
 
-/// The messages of the next record, its size, and what follows it. Usually one; as many as an inner batch holds.
-pub(super) fn next<'a>(
-    records: &'a [u8],
-    queue: &MessageQueue,
-    max_body: usize,
-) -> Result<(Vec<Message>, usize, &'a [u8]), Damage> {
-    let (record, rest) = Record::check(records)?;
-    record.verify()?;
-    let first = u64::try_from(record.queue_offset).map_err(|_| Damage::Shape)?;
-    let inner = sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH;
-    if record.sys_flag & inner != inner {
-        let body = open(record.sys_flag, record.body, max_body);
-        let message = message(&record, queue, first, body, record.properties, record.flag);
-        return Ok((Vec::from([message]), record.size(), rest));
+impl Batch {
+    /// The messages of one record.
+    pub(super) fn of(record: &Record<'_>, queue: MessageQueue, max_body: usize) -> Result<Self, Damage> {
+        let mut batch = Self::new(queue, 0);
+        batch.add_record(record, max_body)?;
+        Ok(batch)
     }
-    let mut messages = Vec::new();
-    for (offset, entry) in (first..).zip(batch::entries(record.body)) {
-        let entry = entry?;
-        messages.push(message(&record, queue, offset, Ok(entry.body.to_vec()), entry.properties, entry.flag));
+
+    /// Adds the messages of these records, up to the first record that is damaged.
+    pub(super) fn add_records(&mut self, mut records: &[u8], max_body: usize) -> Result<(), Damage> {
+        while !records.is_empty() {
+            // The record is borrowed where it stands, because moving a value of its size is slow in WebAssembly.
+            let checked = Record::check(records);
+            let (record, rest) = checked.as_ref().map_err(|why| *why)?;
+            self.add_record(record, max_body)?;
+            records = rest;
+        }
+        Ok(())
     }
-    Ok((messages, record.size(), rest))
+
+    /// Adds the message of a record, or all messages of an inner batch. A damaged record adds none.
+    fn add_record(&mut self, record: &Record<'_>, max_body: usize) -> Result<(), Damage> {
+        record.verify()?;
+        if record.queue_offset < 0 {
+            return Err(Damage::Shape);
+        }
+        let inner = sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH;
+        if record.sys_flag & inner != inner {
+            self.add(record, max_body);
+            return Ok(());
+        }
+        let before = self.envelopes.len();
+        let mut part = Record { sys_flag: 0, ..*record };
+        for entry in batch::entries(record.body) {
+            let entry = entry.inspect_err(|_| self.envelopes.truncate(before))?;
+            (part.body, part.properties, part.flag) = (entry.body, entry.properties, entry.flag);
+            self.add(&part, max_body);
+            part.queue_offset = part.queue_offset.wrapping_add(1);
+        }
+        Ok(())
+    }
+
+    /// Adds one message with the fields of a record, and decompresses its body.
+    pub(super) fn add(&mut self, record: &Record<'_>, max_body: usize) {
+        let (body_start, properties_start) = (self.bodies.len(), self.properties.len());
+        let opened = (record.sys_flag & sys_flag::COMPRESSED != 0).then(|| decompress(record, max_body));
+        self.bodies.extend_from_slice(if let Some(Ok(body)) = &opened { body } else { record.body });
+        self.properties.push_str(record.properties);
+        let is_retry = record.topic.starts_with(RETRY_PREFIX);
+        let first_topic = is_retry.then(|| properties::get(record.properties, RETRY_TOPIC)).flatten();
+        self.envelopes.push(Envelope {
+            topic: first_topic.map_or_else(|| self.queue.topic.clone(), Arc::from),
+            offset: record.queue_offset as u64,
+            position: record.at,
+            flag: record.flag,
+            born: record.born,
+            stored: record.store,
+            born_host: record.born_host,
+            store_host: record.store_host,
+            trouble: opened.and_then(Result::err),
+            body_range: body_start..self.bodies.len(),
+            properties_range: properties_start..self.properties.len(),
+            record_size: record.size(),
+            stored_times: record.reconsume_times,
+        });
+    }
 }
 
-fn message(
-    record: &Record<'_>,
-    queue: &MessageQueue,
-    offset: u64,
-    body: Result<Vec<u8>, BodyError>,
-    texts: &str,
-    flag: i32,
-) -> Message {
-    let properties = Properties(texts.to_string());
-    let first_topic = record.topic.starts_with(RETRY_PREFIX).then(|| properties.get(RETRY_TOPIC)).flatten();
-    let topic = first_topic.map_or_else(|| queue.topic.clone(), Arc::from);
-    let offset_message_id = record::offset_id(&record.store_host, record.at);
-    Message {
-        topic,
-        queue: queue.clone(),
-        offset,
-        position: record.at,
-        message_id: properties.get(UNIQ_KEY).unwrap_or(&offset_message_id).to_string(),
-        offset_message_id,
-        body,
-        properties,
-        flag,
-        born: record.born,
-        stored: record.store,
-        born_host: record.born_host,
-        store_host: record.store_host,
-        reconsume_times: record.reconsume_times,
-    }
-}
-
-/// A body as its producer made it.
-pub(super) fn open(flags: i32, body: &[u8], max: usize) -> Result<Vec<u8>, BodyError> {
-    if flags & sys_flag::COMPRESSED == 0 {
-        return Ok(body.to_vec());
-    }
-    let trouble = |why| Err(BodyError { why, raw: body.to_vec() });
-    match flags & sys_flag::COMPRESSION {
-        0 | sys_flag::ZLIB => match miniz_oxide::inflate::decompress_to_vec_zlib_with_limit(body, max) {
-            Ok(opened) => Ok(opened),
-            Err(error) if error.status == miniz_oxide::inflate::TINFLStatus::HasMoreOutput => {
-                trouble(BodyTrouble::TooLarge { max })
-            }
-            Err(_) => trouble(BodyTrouble::Corrupt),
-        },
-        0x100 => trouble(BodyTrouble::Lz4),
-        0x200 => trouble(BodyTrouble::Zstd),
-        _ => trouble(BodyTrouble::UnknownCompression),
+/// A compressed body as its producer made it.
+fn decompress(record: &Record<'_>, max: usize) -> Result<Vec<u8>, BodyTrouble> {
+    match record.sys_flag & sys_flag::COMPRESSION {
+        0 | sys_flag::ZLIB => decompress_to_vec_zlib_with_limit(record.body, max).map_err(|error| match error.status {
+            TINFLStatus::HasMoreOutput => BodyTrouble::TooLarge { max },
+            _ => BodyTrouble::Corrupt,
+        }),
+        0x100 => Err(BodyTrouble::Lz4),
+        0x200 => Err(BodyTrouble::Zstd),
+        _ => Err(BodyTrouble::UnknownCompression),
     }
 }
 

@@ -9,19 +9,17 @@
 //! Start at [`Client::find_start`], then [`Client::read_on`]. Deliberately elsewhere: who owns which queue
 //! ([`super::rebalance`]), how a message is decoded ([`super::decode`]), messages given back ([`super::retry`]).
 
-use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::ToString;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::config::From;
-use super::decode;
 use super::error::{ClientError, ErrorKind};
 use super::links::Urgency;
-use super::message::{Message, MessageQueue};
+use super::message::MessageQueue;
 use super::order::Lock;
 use super::pop::{ANY_QUEUE, Popped};
+use super::received::{Batch, Received};
 use super::retry::Again;
 use super::timers::Timer;
 use super::window::Window;
@@ -84,7 +82,7 @@ pub enum Place {
 
 #[derive(Debug)]
 pub(super) struct Held {
-    pub(super) message: Arc<Message>,
+    pub(super) message: Received,
     /// How to deliver the message again, if its consumer gave it back.
     pub(super) again: Option<Again>,
     /// When it came.
@@ -481,40 +479,31 @@ impl Client {
     }
 
     /// Hands the records of a pull to the group's consumers.
-    fn deliver(&mut self, now: Now, assign: AssignId, mut records: &[u8], next: u64) -> Result<(), ClientError> {
+    fn deliver(&mut self, now: Now, assign: AssignId, records: &[u8], next: u64) -> Result<(), ClientError> {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return Ok(()) };
         let Some(window) = &mut assigned.window else { return Ok(()) };
         let Some(group) = self.consumers.groups.get(&assigned.group) else { return Ok(()) };
         let Some(sub) = group.subs.get(&assigned.queue.topic) else { return Ok(()) };
-        let mut batches: VecDeque<(ConsumerId, Vec<Arc<Message>>)> = VecDeque::new();
-        let mut result = Ok(());
-        while !records.is_empty() {
-            let (messages, size, rest) = match decode::next(records, &assigned.queue, self.config.max_decompressed) {
-                Ok(found) => found,
-                Err(why) => {
-                    result = Err(damaged(&assigned.queue, window.position(), why));
-                    break;
-                }
-            };
-            records = rest;
-            for message in messages {
-                let consumer = sub.consumer.or_else(|| {
-                    // A redelivered message belongs to whoever consumes its first topic.
-                    let own = group.subs.get(&message.topic).and_then(|sub| sub.consumer);
-                    own.or_else(|| group.subs.values().find_map(|sub| sub.consumer))
-                });
-                let (true, Some(consumer)) = (sub.wants(&message), consumer) else { continue };
-                let message = Arc::new(message);
-                let waits = assigned.lock.is_some().then_some(consumer);
-                let held = Held { message: message.clone(), again: None, since: now.mono, waits };
-                if window.hold(message.offset, size, held) && waits.is_none() {
-                    match batches.back_mut() {
-                        Some((last, batch)) if *last == consumer => batch.push(message),
-                        _ => batches.push_back((consumer, Vec::from([message]))),
-                    }
+        let mut pulled = Batch::new(assigned.queue.clone(), records.len());
+        let result = pulled.add_records(records, self.config.max_decompressed);
+        let mut batches: Vec<(ConsumerId, Vec<Received>)> = Vec::new();
+        for message in pulled.share() {
+            let consumer = sub.consumer.or_else(|| {
+                // A redelivered message belongs to whoever consumes its first topic.
+                let own = group.subs.get(&message.topic).and_then(|sub| sub.consumer);
+                own.or_else(|| group.subs.values().find_map(|sub| sub.consumer))
+            });
+            let (true, Some(consumer)) = (sub.wants(&message), consumer) else { continue };
+            let waits = assigned.lock.is_some().then_some(consumer);
+            let held = Held { message: message.clone(), again: None, since: now.mono, waits };
+            if window.hold(message.offset, message.record_size, held) && waits.is_none() {
+                match batches.last_mut() {
+                    Some((last, batch)) if *last == consumer => batch.push(message),
+                    _ => batches.push((consumer, Vec::from([message]))),
                 }
             }
         }
+        let result = result.map_err(|why| damaged(&assigned.queue, window.position(), why));
         if result.is_ok() {
             window.advance(next);
         }

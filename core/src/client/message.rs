@@ -273,20 +273,24 @@ pub enum BodyTrouble {
 
 impl fmt::Display for BodyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.why {
-            BodyTrouble::Lz4 => f.write_str(
+        self.why.fmt(f)
+    }
+}
+
+impl fmt::Display for BodyTrouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lz4 => f.write_str(
                 "the body is compressed with LZ4, which this client does not read; let the producer use ZLIB",
             ),
-            BodyTrouble::Zstd => f.write_str(
+            Self::Zstd => f.write_str(
                 "the body is compressed with ZSTD, which this client does not read; let the producer use ZLIB",
             ),
-            BodyTrouble::UnknownCompression => {
-                f.write_str("the body is compressed in a way that this client does not know")
-            }
-            BodyTrouble::Corrupt => {
+            Self::UnknownCompression => f.write_str("the body is compressed in a way that this client does not know"),
+            Self::Corrupt => {
                 f.write_str("the body is marked as zlib and does not decompress; its producer is at fault")
             }
-            BodyTrouble::TooLarge { max } => {
+            Self::TooLarge { max } => {
                 write!(
                     f,
                     "the body is larger than {max} bytes after decompression; raise the client's max_decompressed to read it"

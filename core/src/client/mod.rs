@@ -31,6 +31,7 @@ mod progress;
 mod question;
 mod rebalance;
 mod receipt;
+mod received;
 mod retry;
 mod route;
 mod routing;
@@ -55,6 +56,7 @@ pub use deliver::Place;
 pub use error::{ClientError, ErrorKind};
 pub use message::{BodyError, BodyTrouble, Message, MessageQueue, OutgoingMessage, Properties, SendResult, SendStatus};
 pub use question::{AdminAnswer, AdminRequest, QueueProgress, QueueRange};
+pub use received::{Envelope, Received};
 pub use retry::Again;
 
 use crate::ids::{AskId, Call, Caller, ConnId, LinkId};
@@ -96,7 +98,7 @@ struct GroupId(u32);
 struct AssignId(u64);
 
 /// What a client tells its user. Nothing is lost when nobody takes it at once; what is delivered is bounded by
-/// [`SubscribeOptions::prefetch`], everything else by what was asked. Rare events box their message, which keeps the enum small.
+/// [`SubscribeOptions::prefetch`], everything else by what was asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
@@ -115,8 +117,8 @@ pub enum Event {
         consumer: ConsumerId,
         /// Where they were read, as [`Client::ack`] wants it.
         queue: MessageQueue,
-        /// The messages.
-        batch: Vec<Arc<Message>>,
+        /// The messages. They came together, so all have the same [`Received::bodies`].
+        batch: Vec<Received>,
     },
     /// The queues of a consumer changed: all that it has now, sorted. What is sent to them from now on is delivered.
     ///
@@ -142,12 +144,12 @@ pub enum Event {
     /// [`AdminRequest::EndTransaction`]. The group is in the property `PGROUP`.
     Check {
         /// The message that waits for the end of its transaction.
-        message: Box<Message>,
+        message: Received,
     },
     /// The answer to a request. The property `CORRELATION_ID` names the request.
     Replied {
         /// The answer.
-        message: Box<Message>,
+        message: Received,
     },
     /// A consumer cannot read for now. It goes on trying; told once until it reads again or the reason changes.
     Trouble {

@@ -13,10 +13,11 @@ use alloc::vec::Vec;
 use super::config::From;
 use super::deliver::{damaged, no_broker};
 use super::links::Urgency;
-use super::message::{Message, MessageQueue, RETRY_PREFIX};
+use super::message::{MessageQueue, RETRY_PREFIX};
+use super::received::{Batch, Received};
 use super::retry::Again;
 use super::timers::Timer;
-use super::{AssignId, Client, ClientError, ConsumerId, Event, GroupId, Purpose, decode, refused};
+use super::{AssignId, Client, ClientError, ConsumerId, Event, GroupId, Purpose, refused};
 use crate::record::{Record, properties};
 use crate::time::{Instant, Now};
 use crate::wire::answer::Answer;
@@ -36,7 +37,7 @@ const IDLE_MS: u64 = 100;
 /// A message that was taken and is not settled.
 #[derive(Clone, Debug)]
 pub(super) struct Popped {
-    message: Arc<Message>,
+    message: Received,
     /// What the broker knows the taking by (`POP_CK`).
     receipt: String,
     /// When it came.
@@ -123,7 +124,7 @@ impl Client {
         let mut records = answer.body;
         while !records.is_empty() {
             let damaged = |why| damaged(&all, 0, why);
-            let (record, _) = Record::check(records).map_err(damaged)?;
+            let (record, rest) = Record::check(records).map_err(damaged)?;
             let (id, offset) = (record.queue_id, record.queue_offset);
             // Java's broker gives a message that is tried again its first topic back, and a receipt of its own.
             let receipt = if let Some(own) = properties::get(record.properties, "POP_CK") {
@@ -140,15 +141,15 @@ impl Client {
                 _ => topic.clone(),
             };
             let queue = MessageQueue { topic: place, broker: broker.clone(), id };
-            let (messages, _, rest) = decode::next(records, &queue, self.config.max_decompressed).map_err(damaged)?;
+            let mut taken = Batch::of(&record, queue.clone(), self.config.max_decompressed).map_err(damaged)?;
+            for envelope in &mut taken.envelopes {
+                envelope.topic = topic.clone();
+            }
             records = rest;
             let mut batch = Vec::new();
-            for mut message in messages {
-                message.topic = topic.clone();
-                let wanted = sub.wants(&message);
-                let message = Arc::new(message);
+            for message in taken.share() {
                 let popped = Popped { message: message.clone(), receipt: receipt.clone(), since: now.mono };
-                if wanted {
+                if sub.wants(&message) {
                     assigned.popped.push(popped);
                     batch.push(message);
                 } else {
@@ -194,7 +195,7 @@ impl Client {
                     at: message.position.0 as i64,
                     group: &group,
                     delay_level: -1,
-                    origin_id: &message.offset_message_id,
+                    origin_id: &message.offset_message_id(),
                     origin_topic: &message.topic,
                     max_reconsume_times: Some(0),
                 };
@@ -221,7 +222,7 @@ impl Client {
         leaving: Option<ConsumerId>,
     ) {
         for popped in left {
-            self.drop_events(group.0, &popped.message.queue, leaving);
+            self.drop_events(group.0, popped.message.queue(), leaving);
             self.tell_popped(now, group.1, &popped, Some(0));
         }
     }
@@ -241,7 +242,7 @@ impl Client {
         let sub = group.subs.get(&of_broker.topic)?;
         let (assign, name) = (*sub.assigned.get(&of_broker)?, group.name.clone());
         let in_hand = &mut self.consumers.assigned.get_mut(&assign)?.popped;
-        let at = in_hand.iter().position(|it| it.message.offset == offset && it.message.queue == *queue)?;
+        let at = in_hand.iter().position(|it| it.message.offset == offset && it.message.queue() == queue)?;
         let popped = in_hand.swap_remove(at);
         self.trace_consumed(now, id, &popped.message, popped.since, done);
         Some((assign, name, popped))
@@ -249,9 +250,9 @@ impl Client {
 
     /// Tells the broker that a message is done, or that others may have it after so many ms. If that gets lost, it comes again.
     fn tell_popped(&mut self, now: Now, group: &str, popped: &Popped, again: Option<u64>) {
-        let Message { queue, offset, .. } = &*popped.message;
+        let queue = popped.message.queue();
         let Some(address) = self.routes.master(&queue.broker).map(ToString::to_string) else { return };
-        let (receipt, offset) = (&*popped.receipt, *offset as i64);
+        let (receipt, offset) = (&*popped.receipt, popped.message.offset as i64);
         let queue = QueueOf { topic: &queue.topic, queue_id: queue.id };
         let request = Request::Pop(match again {
             None => Pop::Ack { group, queue, receipt, offset },

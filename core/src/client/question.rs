@@ -5,7 +5,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::error::ClientError;
-use super::message::{Message, MessageQueue, check_topic};
+use super::message::{MessageQueue, check_topic};
+use super::received::Received;
 use crate::time::Unix;
 use crate::wire::body::{ClusterInfo, GroupMembers, TopicRoute};
 use crate::wire::request::TopicConfig;
@@ -128,7 +129,7 @@ pub enum AdminAnswer {
     /// Texts about a broker.
     BrokerInfo(Vec<(String, String)>),
     /// Messages with a key, the oldest first.
-    Messages(Vec<Message>),
+    Messages(Vec<Received>),
 }
 
 /// What a queue holds.

@@ -7,7 +7,6 @@
 
 use alloc::format;
 use alloc::string::ToString;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::links::Urgency;
@@ -15,6 +14,7 @@ use super::message::{MessageQueue, ORIGIN_MESSAGE_ID, OutgoingMessage, RECONSUME
 use super::order::{self, LOCK_AGAIN_MS};
 use super::timers::Timer;
 use super::{AssignId, Client, ConsumerId, Event, Purpose, decode};
+use crate::record::properties;
 use crate::time::Now;
 use crate::wire::answer::Answer;
 use crate::wire::codes::Code;
@@ -100,7 +100,7 @@ impl Client {
             group: &group,
             // A negative level moves the message to the dead letters at once, so that its queue can go on.
             delay_level: if in_order { -1 } else { again.level() },
-            origin_id: &message.offset_message_id,
+            origin_id: &message.offset_message_id(),
             origin_topic: &message.topic,
             max_reconsume_times: Some(again.retries()),
         };
@@ -136,17 +136,17 @@ impl Client {
         let (message, wish) = (held.message.clone(), held.again.unwrap_or_default());
         let Some(group) = self.consumers.groups.get(&group).map(|group| group.name.clone()) else { return };
         let again = message.reconsume_times.saturating_add(1);
-        let raw = match &message.body {
-            Ok(body) => body.clone(),
-            // A compressed body that is not understood cannot be sent on under a message without its flags.
-            Err(_) => return self.deliver_later(now, assign, offset),
-        };
-        let mut copy = OutgoingMessage::new(format!("{RETRY_PREFIX}{group}"), raw);
+        // A compressed body that is not understood cannot be sent on under a message without its flags.
+        if message.trouble.is_some() {
+            return self.deliver_later(now, assign, offset);
+        }
+        let mut copy = OutgoingMessage::new(format!("{RETRY_PREFIX}{group}"), message.body());
         copy.flag = message.flag;
-        let carried = message.properties.iter().filter(|(name, _)| !decode::is_bookkeeping(name));
+        let carried = properties::iter(message.properties()).filter(|(name, _)| !decode::is_bookkeeping(name));
         // To collect them would sort them first, with 4 KB of code that a page has no other use for.
         copy.properties.extend(carried.map(|(name, value)| (name.to_string(), value.to_string())));
-        let origin = message.properties.get(ORIGIN_MESSAGE_ID).unwrap_or(&message.offset_message_id).to_string();
+        let origin =
+            message.property(ORIGIN_MESSAGE_ID).map_or_else(|| message.offset_message_id(), ToString::to_string);
         let texts = [
             (RETRY_TOPIC, message.topic.to_string()),
             (ORIGIN_MESSAGE_ID, origin),
@@ -186,8 +186,7 @@ impl Client {
         // The timer may be left from an earlier assignment of the queue, in which the message had been given back.
         let Some(held) = assigned.held(offset).filter(|held| held.again.is_some()) else { return };
         held.again = None;
-        let message = Arc::make_mut(&mut held.message);
-        message.reconsume_times = message.reconsume_times.saturating_add(1);
+        held.message.reconsume_times = held.message.reconsume_times.saturating_add(1);
         let message = held.message.clone();
         let Some(group) = self.consumers.groups.get(&group) else { return };
         let own = group.subs.get(&message.topic).and_then(|sub| sub.consumer);

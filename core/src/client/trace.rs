@@ -7,9 +7,9 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::message::{DELAY, KEYS, Message, OutgoingMessage, TAGS, TRAN_MSG};
+use super::message::{DELAY, KEYS, OutgoingMessage, TAGS, TRAN_MSG};
 use super::timers::Timer;
-use super::{Client, GroupId, SendResult, SendStatus};
+use super::{Client, GroupId, Received, SendResult, SendStatus};
 use crate::record::properties;
 use crate::time::{Instant, Now, Unix};
 
@@ -75,12 +75,12 @@ impl Client {
     }
 
     /// Notes that a message was consumed, which began at `since`, or given back.
-    pub(super) fn trace_consumed(&mut self, now: Now, group: GroupId, message: &Message, since: Instant, done: bool) {
-        if !self.config.trace || message.properties.get("TRACE_ON") == Some("false") || *message.topic == *TOPIC {
+    pub(super) fn trace_consumed(&mut self, now: Now, group: GroupId, message: &Received, since: Instant, done: bool) {
+        if !self.config.trace || message.property("TRACE_ON") == Some("false") || *message.topic == *TOPIC {
             return;
         }
         let Some(group) = self.consumers.groups.get(&group).map(|group| group.name.clone()) else { return };
-        let (id, keys) = (&message.message_id, message.properties.get(KEYS).unwrap_or_default());
+        let (id, keys) = (&message.message_id(), message.property(KEYS).unwrap_or_default());
         let took = now.mono.ms_since(since);
         // The two records of one delivery have a number in common.
         let delivery = format!("{id}-{}", message.reconsume_times);

@@ -61,7 +61,9 @@ impl<T> Window<T> {
 
     /// The message at `offset` is done. `None` when it is not held: acked before, or of an earlier assignment.
     pub(super) fn ack(&mut self, offset: u64) -> Option<T> {
-        let (_, bytes, message) = self.held.remove(self.find(offset)?)?;
+        // Most messages are acknowledged in order, and then need no search.
+        let is_first = self.held.front()?.0 == offset;
+        let (_, bytes, message) = if is_first { self.held.pop_front() } else { self.held.remove(self.find(offset)?) }?;
         self.bytes -= bytes;
         Some(message)
     }

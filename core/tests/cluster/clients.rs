@@ -103,7 +103,7 @@ fn a_producer_is_asked_how_a_transaction_ended_that_it_forgot() {
         .events
         .iter()
         .filter_map(|(client, event)| match event {
-            Event::Check { message } if *client == producer => Some(Message::clone(message)),
+            Event::Check { message } if *client == producer => Some(message.to_message()),
             _ => None,
         })
         .collect();
@@ -149,7 +149,7 @@ fn the_answer_to_a_request_reaches_who_asked() {
         Event::Messages { consumer: of, batch, .. } if *of == consumer => batch.first().cloned(),
         _ => None,
     });
-    let question = question.expect("the question came");
+    let question = question.expect("the question came").to_message();
     let (answer, queue) = question.answer("4").expect("somebody asks");
     let now = world.now;
     let options = SendOptions { queue: Some(queue), ..SendOptions::default() };
@@ -159,11 +159,13 @@ fn the_answer_to_a_request_reaches_who_asked() {
         .events
         .iter()
         .filter_map(|(client, event)| match event {
-            Event::Replied { message } => Some((*client, message.text(), message.properties.get("CORRELATION_ID"))),
+            Event::Replied { message } => {
+                Some((*client, message.to_message().body, message.property("CORRELATION_ID")))
+            }
             _ => None,
         })
         .collect();
-    assert_eq!(replies, [(asker, Some("4"), Some("7"))]);
+    assert_eq!(replies, [(asker, Ok(b"4".to_vec()), Some("7"))]);
     assert!(world.events.iter().all(|(_, event)| !matches!(event, Event::Sent { result: Err(_), .. })));
 }
 
@@ -331,7 +333,7 @@ fn given(world: &mut World, client: usize) -> Vec<Message> {
         Event::Messages { batch, .. } => Some(batch),
         _ => None,
     });
-    batches.flatten().map(|message| Message::clone(&message)).collect()
+    batches.flatten().map(|message| message.to_message()).collect()
 }
 
 #[test]

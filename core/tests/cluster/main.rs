@@ -33,7 +33,7 @@ fn consume(world: &mut World, into: &mut BTreeMap<usize, Vec<String>>) {
     for (client, event) in events {
         if let Event::Messages { consumer, queue, batch } = event {
             for message in batch {
-                into.entry(client).or_default().push(message.text().expect("text").to_string());
+                into.entry(client).or_default().push(message.to_message().text().expect("text").to_string());
                 world.as_client(client).ack(now, consumer, &queue, message.offset);
             }
         } else {
@@ -198,7 +198,7 @@ fn three_producers_fill_all_queues_alike_and_a_message_that_is_given_back_comes_
         for (client, event) in events {
             let Event::Messages { consumer, queue, batch } = event else { continue };
             for message in batch {
-                let text = message.text().expect("text").to_string();
+                let text = message.to_message().text().expect("text").to_string();
                 let times = seen.entry(text.clone()).or_default();
                 times.push(message.reconsume_times);
                 retried |= queue.topic.starts_with("%RETRY%");
@@ -308,7 +308,7 @@ fn messages_wait_at_the_broker_as_long_as_their_producer_said() {
         for (client, event) in events {
             if let Event::Messages { consumer, queue, batch } = event {
                 for message in batch {
-                    received.push((message.text().expect("text").to_string(), message.stored - sent_at));
+                    received.push((message.to_message().text().expect("text").to_string(), message.stored - sent_at));
                     world.as_client(client).ack(now, consumer, &queue, message.offset);
                 }
             }

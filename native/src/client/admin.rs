@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use skylark_core::client::{
-    AdminAnswer, AdminId, AdminRequest, ClientError, ErrorKind, Message, QueueProgress, QueueRange,
+    AdminAnswer, AdminId, AdminRequest, ClientError, ErrorKind, Message, QueueProgress, QueueRange, Received,
 };
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{ClusterInfo, TopicRoute};
@@ -143,7 +143,7 @@ impl Admin {
         let (topic, key, (from, to)) = (topic.to_owned(), key.to_owned(), stored.into_inner());
         let request = AdminRequest::QueryMessages { topic, key, unique, from, to, max };
         self.ask(request, |answer| match answer {
-            AdminAnswer::Messages(messages) => Some(messages),
+            AdminAnswer::Messages(messages) => Some(messages.iter().map(Received::to_message).collect()),
             _ => None,
         })
         .await

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use skylark_core::client::{
-    Again, Allocation, ClientError, ConsumerId, ErrorKind, From, Message, MessageQueue, Place, SendOptions, SendResult,
-    SubscribeOptions,
+    Again, Allocation, ClientError, ConsumerId, ErrorKind, From, Message, MessageQueue, Place, Received, SendOptions,
+    SendResult, SubscribeOptions,
 };
 use tokio::sync::Notify;
 
@@ -177,6 +177,7 @@ impl Consumer {
             let arrived = self.arrived.clone();
             match self.handle.shared.look(|state| state.inboxes.get_mut(&self.id).map(take)) {
                 Some(Taken::Message(queue, message)) => {
+                    let message = Box::new(message.to_message());
                     let settled = Arc::new(AtomicBool::new(false));
                     self.last = Some((queue.clone(), message.offset, settled.clone()));
                     let (handle, id, retries) = (self.handle.clone(), self.id, self.retries);
@@ -242,7 +243,7 @@ impl Drop for Consumer {
 }
 
 enum Taken {
-    Message(MessageQueue, Arc<Message>),
+    Message(MessageQueue, Received),
     Other(ConsumerEvent),
     Nothing,
     End,
@@ -267,7 +268,7 @@ pub struct Delivery {
     handle: Arc<Handle>,
     id: ConsumerId,
     queue: MessageQueue,
-    message: Arc<Message>,
+    message: Box<Message>,
     settled: Arc<AtomicBool>,
     retries: Option<u32>,
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use skylark_core::client::{
     AdminAnswer, AdminId, AdminRequest, Client, ClientConfig, ClientError, ConsumerId, Event, Message, MessageQueue,
-    SendId, SendResult,
+    Received, SendId, SendResult,
 };
 use skylark_core::ids::{Caller, ConnId, LinkId};
 use skylark_core::machine::{Machine, NoLease};
@@ -102,7 +102,7 @@ const OWN_SENDS: usize = 1_024;
 /// What a consumer has not taken yet. Its messages are bounded by the subscription's prefetch.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    pub(super) messages: VecDeque<(MessageQueue, Arc<Message>)>,
+    pub(super) messages: VecDeque<(MessageQueue, Received)>,
     pub(super) assigned: Option<Vec<MessageQueue>>,
     pub(super) trouble: Option<ClientError>,
     pub(super) ended: bool,
@@ -219,12 +219,14 @@ impl Shared {
                 }
             }
             Event::Replied { message } => {
+                let message = message.to_message();
                 let waiter = message.correlation_id().and_then(|id| state.requests.remove(id));
                 if let Some(waiter) = waiter {
-                    let _ = waiter.send(*message);
+                    let _ = waiter.send(message);
                 }
             }
             Event::Check { message } => {
+                let message = message.to_message();
                 let group = message.properties.get("PGROUP").unwrap_or_default().to_owned();
                 if let Some(check) = state.callbacks.checks.get(&*group).cloned() {
                     let shared = self.clone();

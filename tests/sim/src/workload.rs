@@ -1,7 +1,6 @@
 //! What programs do with the clients: send, receive, take their time, acknowledge or give back. Every message carries
 //! its number, from which body, tag and all else follow, so that whoever receives it can tell whether it is whole.
 
-use std::sync::Arc;
 
 use skylark_core::client::ConsumerId;
 use skylark_core::client::{
@@ -299,7 +298,7 @@ impl World {
             }
             ClientEvent::Messages { consumer, queue, batch } => {
                 for message in batch {
-                    self.delivered(node, consumer, &queue, &message);
+                    self.delivered(node, consumer, &queue, &message.to_message());
                 }
             }
             ClientEvent::Assigned { queues, .. } => {
@@ -318,7 +317,7 @@ impl World {
         self.oracle.clocks(self.nodes[self.brokers()].iter().map(|broker| broker.wall(time).0));
     }
 
-    fn delivered(&mut self, node: usize, consumer: ConsumerId, queue: &MessageQueue, message: &Arc<Message>) {
+    fn delivered(&mut self, node: usize, consumer: ConsumerId, queue: &MessageQueue, message: &Message) {
         self.stats.delivered += 1;
         self.nodes[node].messages += 1;
         let number = message.body.as_ref().ok().and_then(|body| body.first_chunk()).map(|b| u64::from_be_bytes(*b));

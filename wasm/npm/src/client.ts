@@ -6,11 +6,12 @@
 // within a command.
 
 import { WasmAdmin } from "./admin.js";
+import { Calls } from "./calls.js";
 import { WasmConsumer } from "./consumer.js";
 import { disposable } from "./dispose.js";
 import { errorFrom, type Failure, SkylarkError, tell, UsageError } from "./errors.js";
 import { type Client as Glue, listeners } from "./load.js";
-import { Bodies, ReceivedMessage, Sent } from "./message.js";
+import { readMessages, type ReceivedMessage, Sent } from "./message.js";
 import type { KeptOutbox } from "./outbox.js";
 import { Parcel } from "./parcel.js";
 import { WasmProducer } from "./producer.js";
@@ -61,7 +62,7 @@ export class WasmClient implements Client {
   readonly admin: Admin = new WasmAdmin(this);
   readonly closed: Promise<void>;
   readonly #driver: Driver;
-  readonly #sends = new Map<number, Send>();
+  readonly #sends = new Calls<Send>();
   /** Sends that wait for earlier ones to end, because the limit is reached. They start in their order. */
   readonly #line = new Set<Send>();
   readonly #asks = new Map<number, Ask>();
@@ -189,7 +190,7 @@ export class WasmClient implements Client {
     });
     if (!signal) return results;
     return abortable(results, signal, () => {
-      if (send === undefined || this.#line.delete(send) || send.call === undefined || !this.#sends.delete(send.call)) return;
+      if (send === undefined || this.#line.delete(send) || send.call === undefined || !this.#sends.take(send.call)) return;
       this.#driver.cancel(send.call);
       // In a later microtask, because the same signal may abort the sends that wait.
       queueMicrotask(() => this.#goOn());
@@ -204,7 +205,7 @@ export class WasmClient implements Client {
       if (error instanceof SkylarkError && error.codeName === "OVERLOADED" && this.#sends.size > 0) return false;
       throw error;
     }
-    this.#sends.set(send.call, send);
+    this.#sends.add(send.call, send);
     return true;
   }
 
@@ -242,25 +243,16 @@ export class WasmClient implements Client {
       queue: (topic, broker, id) => void known.push(Object.freeze({ topic, broker, id })),
       sent: (texts, numbers) => {
         const parcel = new Parcel(texts, numbers);
-        let [before, results]: [number, SendResult[]] = [-1, []];
-        const end = (): void => {
-          const send = take(this.#sends, before);
-          send?.resolve(send.what.answer(results));
-        };
+        const read = (): SendResult => new Sent(parcel, STATUS[parcel.number()] as SendStatus, queueOf(parcel.number()));
         while (!parcel.isEmpty) {
-          const call = parcel.number();
-          if (call !== before) {
-            end();
-            [before, results] = [call, []];
-          }
-          const status = STATUS[parcel.number()] as SendStatus;
-          results.push(new Sent(parcel, status, queueOf(parcel.number())));
+          const send = this.#sends.take(parcel.number());
+          const results = parcel.each(read);
+          send?.resolve(send.what.answer(results));
         }
-        end();
         this.#goOn();
       },
       sendFailed: (call, failure) => {
-        take(this.#sends, call)?.reject(errorFrom(failure));
+        this.#sends.take(call)?.reject(errorFrom(failure));
         this.#goOn();
       },
       answered: (call, texts, numbers) => {
@@ -272,10 +264,7 @@ export class WasmClient implements Client {
       messages: (consumer, queue, texts, numbers, bodies) => {
         const receiver = this.#consumers.get(consumer);
         if (receiver === undefined && consumer < CHECKS) return;
-        const parcel = new Parcel(texts, numbers);
-        const parts = new Bodies(bodies);
-        const batch: ReceivedMessage[] = [];
-        while (!parcel.isEmpty) batch.push(new ReceivedMessage(queue, queueOf(queue), parcel, parts, receiver));
+        const batch = readMessages(queue, queueOf(queue), new Parcel(texts, numbers), bodies, receiver);
         if (receiver !== undefined) receiver.receive(batch);
         else if (consumer === QUERY) found.push(...batch);
         else if (consumer === REPLIES) batch.forEach((answer) => this.requests.get(answer.properties["CORRELATION_ID"] ?? "")?.(answer));
@@ -337,9 +326,8 @@ export class WasmClient implements Client {
     // A module that broke is not to be touched again.
     if (!broken) this.#driver.shut();
     const why = error ?? new UsageError("the client was closed before this was done");
-    for (const waiting of [...this.#sends.values(), ...this.#asks.values(), ...this.#line]) waiting.reject(why);
+    for (const waiting of [...this.#sends.takeAll(), ...this.#asks.values(), ...this.#line]) waiting.reject(why);
     for (const consumer of this.#consumers.values()) consumer.finish(error instanceof SkylarkError ? error : undefined);
-    this.#sends.clear();
     this.#line.clear();
     this.#asks.clear();
     this.#consumers.clear();

@@ -108,8 +108,8 @@ export class WasmConsumer implements Consumer, Receiver {
   }
 
   next(): Promise<Next> {
-    for (const message of this.#inHand) ReceivedMessage.passed(message);
-    this.#inHand.length = 0;
+    // Setting the length to 0 instead would make the array allocate again for each message.
+    for (let message; (message = this.#inHand.pop()) !== undefined; ) ReceivedMessage.passed(message);
     return this.#next(false);
   }
 

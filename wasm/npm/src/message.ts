@@ -30,9 +30,8 @@ const SHARED = 32 << 10;
  * Copies the bodies of one batch of messages out of the WebAssembly module's memory. Small bodies share an ArrayBuffer, because allocating one
  * for each message takes about as long as decoding the message. `ReceivedMessage.body` copies a shared body when the program reads it.
  */
-export class Bodies {
+class Bodies {
   readonly #bytes: Uint8Array;
-  #next = 0;
   #from = 0;
   /** A copy of a part of `#bytes` that starts at `#from`. It contains the body that the last call of `next` located. */
   buffer = new Uint8Array(0);
@@ -42,16 +41,38 @@ export class Bodies {
     this.#bytes = bytes;
   }
 
-  /** Makes `buffer` contain the next body, which has this length, and returns the body's offset in `buffer`. */
-  next(length: number): number {
-    const from = this.#next;
-    this.#next += length;
-    if (length > SMALL || this.#next > this.#from + this.buffer.length) {
+  /** Makes `buffer` contain the next body, which has this start and length in the module's bytes, and returns its offset in `buffer`. */
+  next(from: number, length: number): number {
+    if (length > SMALL || from + length > this.#from + this.buffer.length) {
       this.#from = from;
-      this.buffer = this.#bytes.slice(from, from + (length > SMALL ? length : SHARED));
+      // Unlike `slice`, the constructor does not fill the buffer with zeros first.
+      this.buffer = new Uint8Array(this.#bytes.subarray(from, from + (length > SMALL ? length : SHARED)));
     }
     return from - this.#from;
   }
+}
+
+/** The fields that consecutive messages usually have in common. */
+interface Common {
+  readonly topic: string;
+  readonly bornHost: string;
+  readonly storeHost: string;
+  /** Why the body cannot be read. */
+  readonly trouble: string | undefined;
+}
+
+/** Reads all messages of a parcel. `place` is the number by which the module knows their queue. */
+export function readMessages(place: number, queue: QueueRef, parcel: Parcel, bytes: Uint8Array, receiver: Receiver | undefined): ReceivedMessage[] {
+  const bodies = new Bodies(bytes);
+  const messages: ReceivedMessage[] = [];
+  let common: Common | undefined;
+  while (!parcel.isEmpty) {
+    if (parcel.number() === 0 || common === undefined) {
+      common = { topic: parcel.text(), bornHost: host(parcel.text()), storeHost: host(parcel.text()), trouble: parcel.text() || undefined };
+    }
+    messages.push(new ReceivedMessage(place, queue, common, parcel, bodies, receiver));
+  }
+  return messages;
 }
 
 export class ReceivedMessage implements Delivery {
@@ -70,6 +91,8 @@ export class ReceivedMessage implements Delivery {
   #from: number;
   readonly #length: number;
   readonly #trouble: string | undefined;
+  /** The offset as the module takes it. Converting a bigint back is slow. */
+  readonly #offset: number;
   readonly #born: number;
   readonly #stored: number;
   #properties: Readonly<Record<string, string>> | undefined;
@@ -81,35 +104,35 @@ export class ReceivedMessage implements Delivery {
   #held = false;
 
   /** Reads the message's fields from a parcel. */
-  constructor(place: number, queue: QueueRef, parcel: Parcel, bodies: Bodies, receiver: Receiver | undefined) {
-    const offset = parcel.number();
+  constructor(place: number, queue: QueueRef, common: Common, parcel: Parcel, bodies: Bodies, receiver: Receiver | undefined) {
+    this.#offset = parcel.number();
     this.#born = parcel.number();
     this.#stored = parcel.number();
-    const reconsumeTimes = parcel.number();
+    this.reconsumeTimes = parcel.number();
+    const start = parcel.number();
     this.#length = parcel.number();
-    this.#from = bodies.next(this.#length);
+    this.#from = bodies.next(start, this.#length);
     this.#buffer = bodies.buffer;
-    this.topic = parcel.text();
-    this.queue = queue;
-    this.offset = BigInt(offset);
-    this.messageId = parcel.text();
     this.offsetMessageId = parcel.text();
-    this.bornHost = host(parcel.text());
-    this.storeHost = host(parcel.text());
-    this.reconsumeTimes = reconsumeTimes;
     this.#packed = parcel.text();
-    this.#trouble = parcel.text() || undefined;
+    this.messageId = uniqueKey(this.#packed) ?? this.offsetMessageId;
+    this.offset = BigInt(this.#offset);
+    this.queue = queue;
+    this.topic = common.topic;
+    this.bornHost = common.bornHost;
+    this.storeHost = common.storeHost;
+    this.#trouble = common.trouble;
     this.#place = place;
     this.#receiver = this.#answers = receiver;
   }
 
   ack(): void {
-    this.#settle()?.done(this.#place, Number(this.offset));
+    this.#settle()?.done(this.#place, this.#offset);
   }
 
   nack({ delay }: NackOptions = {}): void {
     const after = maybe(duration, delay, "delay");
-    this.#settle()?.again(this.#place, Number(this.offset), after);
+    this.#settle()?.again(this.#place, this.#offset, after);
   }
 
   hold(): void {
@@ -229,6 +252,19 @@ export function unpack(packed: string): Readonly<Record<string, string>> {
     if (at > 0 && at + 1 < pair.length) properties[pair.slice(0, at)] = pair.slice(at + 1);
   }
   return Object.freeze(properties);
+}
+
+const UNIQ_KEY = "UNIQ_KEY\u0001";
+
+/** Returns `unpack(packed).UNIQ_KEY` without decoding the other properties. */
+export function uniqueKey(packed: string): string | undefined {
+  let key: string | undefined;
+  for (let at = packed.indexOf(UNIQ_KEY), end; at >= 0; at = packed.indexOf(UNIQ_KEY, end)) {
+    end = packed.indexOf("\u0002", at);
+    if (end < 0) end = packed.length;
+    if (at === 0 || packed[at - 1] === "\u0002") key = packed.slice(at + UNIQ_KEY.length, end) || key;
+  }
+  return key;
 }
 
 /** The opposite of `unpack`. What else a name or value may not be is checked in the module. */

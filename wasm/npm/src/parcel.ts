@@ -1,5 +1,8 @@
 // Reads what wasm/src/parcel.rs serializes: messages and responses as one string and one array of numbers.
 
+// The lengths of the texts count a leading U+FEFF, so the decoder must keep it.
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
 /** Reads texts and numbers in the order in which the module added them. */
 export class Parcel {
   readonly #texts: string;
@@ -7,8 +10,8 @@ export class Parcel {
   #next = 0;
   #from = 0;
 
-  constructor(texts: string, numbers: Float64Array) {
-    this.#texts = texts;
+  constructor(texts: Uint8Array, numbers: Float64Array) {
+    this.#texts = decoder.decode(texts);
     this.#numbers = numbers;
   }
 
@@ -29,6 +32,9 @@ export class Parcel {
 
   /** Reads the number of elements, and then each element with `read`. */
   each<T>(read: (parcel: this) => T): T[] {
-    return Array.from({ length: this.number() }, () => read(this));
+    // `Array.from` with a function would take several times as long.
+    const all = new Array<T>(this.number());
+    for (let at = 0; at < all.length; at++) all[at] = read(this);
+    return all;
   }
 }

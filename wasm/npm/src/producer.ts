@@ -231,8 +231,9 @@ export function letterOf(message: OutgoingMessage, queue?: QueueRef, by?: string
 function headOf(message: OutgoingMessage, queue: QueueRef | undefined, by: string | undefined): Head {
   const { topic, tag, keys, properties, idempotencyKey } = (message ?? {}) as OutgoingMessage;
   if (typeof topic !== "string") throw new UsageError('a message needs a topic, as in send({ topic: "orders", body: "hello" })');
-  for (const option of ["by", "queue"] as const) {
-    if (option in message) throw new UsageError(`${option} is an option of the send, not part of the message: send(message, { ${option} })`);
+  if ("by" in message || "queue" in message) {
+    const option = "by" in message ? "by" : "queue";
+    throw new UsageError(`${option} is an option of the send, not part of the message: send(message, { ${option} })`);
   }
   if (queue && queue.topic !== topic) {
     throw new UsageError(`a message of topic "${topic}" cannot go to a queue of topic "${queue.topic}"`);

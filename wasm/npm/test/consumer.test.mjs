@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { connect, startTabCluster, take, UsageError } from "./package.mjs";
+import { connect, folder, startTabCluster, take, UsageError } from "./package.mjs";
 
 let cluster;
 let client;
@@ -348,3 +348,32 @@ async function committed(group, queue, offset) {
   const is = (entry) => entry.queue.id === queue.id && entry.queue.broker === queue.broker && entry.consumer === offset;
   while (!(await client.admin.consumeStats(group, queue.topic)).some(is)) await new Promise((resolve) => setTimeout(resolve, 20));
 }
+
+test("messages that come together keep their own fields and bodies, also around those that the client filters out", async () => {
+  const topic = "mixed";
+  await client.admin.createTopic(topic, { readQueues: 1, writeQueues: 1 });
+  const other = await cluster.connect();
+  const producers = [client.producer(), client.producer({ compress: 100 }), other.producer()];
+  const wanted = [];
+  for (let i = 0; i < 60; i++) {
+    // Both tags have the same hash, so the broker delivers both.
+    const tag = i % 4 === 0 ? "BB" : "Aa";
+    const [body, note] = [new Uint8Array([1, 3_000, 4_096, 4_097, 40_000][i % 5]).fill(i), `blå \u{1F600} ${i}`];
+    const { messageId, offsetMessageId, offset } = await producers[i % 3].send({ topic, tag, body, properties: { note } });
+    if (tag === "Aa") wanted.push({ topic, messageId, offsetMessageId, offset, body, note });
+  }
+  await other.close();
+  const messages = await take(client.consumer(topic, { group: topic, from: "first", tags: "Aa" }), wanted.length);
+  for (const [at, message] of messages.entries()) {
+    const { topic, messageId, offsetMessageId, offset } = { ...message };
+    assert.deepEqual({ topic, messageId, offsetMessageId, offset, body: message.body, note: message.properties.note }, wanted[at]);
+  }
+});
+
+test("a message's id is the one that its properties show", async () => {
+  const { uniqueKey, unpack } = await import(new URL("message.js", folder));
+  const items = ["", "UNIQ_KEY\x01a", "UNIQ_KEY\x01b", "UNIQ_KEY\x01", "MY_UNIQ_KEY\x01c", "note\x01UNIQ_KEY\x01d"];
+  for (const packed of items.flatMap((first) => items.map((second) => `${first}\x02${second}`))) {
+    assert.equal(uniqueKey(packed), unpack(packed).UNIQ_KEY, JSON.stringify(packed));
+  }
+});

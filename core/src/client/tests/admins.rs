@@ -103,7 +103,7 @@ fn messages_are_found_by_key_on_all_brokers_and_each_is_looked_at() {
     };
     let mut bodies = |key: &str, unique, max| match ask(&mut world, query(key, unique, max)) {
         Ok(AdminAnswer::Messages(found)) => {
-            found.iter().map(|m| format!("{} {}", m.queue, m.text().unwrap())).collect::<Vec<_>>()
+            found.iter().map(|m| format!("{} {}", m.queue(), m.to_message().text().unwrap())).collect::<Vec<_>>()
         }
         other => panic!("{other:?}"),
     };

@@ -1,6 +1,7 @@
 //! Push consumers: shares, first offsets, delivery, acks, commits, trouble.
 
 use super::*;
+use crate::record::{batch, sys_flag};
 
 pub(super) fn subscribe(world: &mut World, options: SubscribeOptions) -> ConsumerId {
     let now = world.time();
@@ -399,6 +400,28 @@ fn a_damaged_message_is_told_and_never_stepped_over() {
 }
 
 #[test]
+fn an_inner_batch_is_delivered_whole_or_not_at_all() {
+    let mut packed = Vec::new();
+    for (flag, body, properties) in [(1, "one", "TAGS\u{1}å\u{2}"), (2, "two", "UNIQ_KEY\u{1}K\u{2}")] {
+        batch::write(&batch::Entry { flag, body: body.as_bytes(), properties }, &mut packed);
+    }
+    let receive = |packed: &[u8]| {
+        let mut world = World::new(&["a"]).topic("T", 1);
+        world.put("a", "T", 0, "", "before");
+        world.put_flagged("a", "T", 0, "", packed, sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH);
+        // This broker gives each record one offset, and the batch takes two.
+        world.put("a", "T", 0, "", "placeholder");
+        subscribe(&mut world, first());
+        world.delivered()
+    };
+    let messages = receive(&packed);
+    assert_eq!(bodies(&messages), ["before", "one", "two"]);
+    let fields = messages[1..3].iter().map(|it| (it.offset, it.flag, it.tag(), &*it.message_id));
+    assert!(fields.eq([(1, 1, Some("å"), &*messages[1].offset_message_id), (2, 2, None, "K")]));
+    assert_eq!(bodies(&receive(&packed[..packed.len() - 1])), ["before"]);
+}
+
+#[test]
 fn leaving_commits_and_leaves_the_group() {
     let mut world = World::new(&["a"]).topic("T", 1);
     world.put("a", "T", 0, "", "0");
@@ -463,7 +486,7 @@ fn two_topics_of_one_group_are_one_member() {
     let mut got = Vec::new();
     for event in &world.events {
         if let Event::Messages { consumer, batch, .. } = event {
-            got.push((*consumer, batch[0].text().unwrap().to_owned()));
+            got.push((*consumer, batch[0].to_message().text().unwrap().to_owned()));
         }
     }
     assert_eq!(got, [(t, "t".to_owned()), (u, "u".to_owned())]);

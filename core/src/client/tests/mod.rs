@@ -305,7 +305,7 @@ impl World {
             Event::Messages { batch, .. } => batch,
             _ => unreachable!(),
         });
-        batches.flatten().collect()
+        batches.flatten().map(|message| Arc::new(message.to_message())).collect()
     }
 
     fn ack(&mut self, consumer: ConsumerId, message: &Message) {

@@ -17,23 +17,27 @@ export interface Host {
   /** Introduces a queue. From then on it has a number: 0 for the first one, 1 for the second. */
   queue(topic: string, broker: string, id: number): void;
   /**
-   * Sends ended well. For each of their messages a `Parcel` has: call, status (its place in `STATUS`), queue and offset; message id
-   * and offset message id, and what takes it back while it waits for its time. Those of a batch come in order. One-way: the offset is -1.
+   * Sends ended well. For each a `Parcel` has the call and the number of its messages, and for each message: status (its place in `STATUS`),
+   * queue and offset; message id and offset message id, and what takes it back while it waits for its time.
+   * Those of a batch come in order. One-way: the offset is -1.
    */
-  sent(texts: string, numbers: Float64Array): void;
+  sent(texts: Uint8Array, numbers: Float64Array): void;
   /** A send failed. */
   sendFailed(call: number, failure: Failure): void;
   /** The response to an admin request, as a `Parcel` that `admin.ts` reads. The messages that a query found were passed to `messages` before. */
-  answered(call: number, texts: string, numbers: Float64Array): void;
+  answered(call: number, texts: Uint8Array, numbers: Float64Array): void;
   /** An admin call failed. */
   askFailed(call: number, failure: Failure): void;
   /**
-   * Messages of a queue for this consumer, or for nobody: see `QUERY` and the numbers beside it in `client.ts`. For each a `Parcel` has: offset, when it was
-   * born and stored, how often it was consumed in vain, the length of its body; topic, message id, offset message id, the host where it
-   * was born and the one that stored it, its properties, and why its body cannot be read, which is then as it was stored. `bodies` has all
-   * bodies, and is gone after the call.
+   * Messages of a queue for this consumer, or for nobody: see `QUERY` and the numbers beside it in `client.ts`. For each a `Parcel` has:
+   * - 1 if the next four fields are left out because they are those of the message before, otherwise 0;
+   * - topic, the host where it was born, the host that stored it, and why its body cannot be read, which is then as it was stored;
+   * - offset, when it was born and stored, how often it was consumed in vain, and the start and length of its body in `bodies`;
+   * - offset message id and properties.
+   *
+   * `bodies` is gone after the call.
    */
-  messages(consumer: number, queue: number, texts: string, numbers: Float64Array, bodies: Uint8Array): void;
+  messages(consumer: number, queue: number, texts: Uint8Array, numbers: Float64Array, bodies: Uint8Array): void;
   /** Wants to know which of a topic's queues, by their numbers, a consumer takes; `take` is to be called with them. */
   allocate(consumer: number, queues: Float64Array, members: string[]): void;
   /** A consumer's queues changed: all that it has now, topics, brokers and numbers side by side. */
