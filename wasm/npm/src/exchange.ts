@@ -35,7 +35,8 @@ export function exchange(link: object, frame: Uint8Array, timeout: number): Prom
     end.onmessage = ({ data }) => {
       // A port says null when its other end listens, and a text when it is gone.
       if (data === null) return send();
-      if (!(data instanceof ArrayBuffer)) return fail(typeof data === "string" ? data : undefined);
+      // The connections that this package implements for Node pass a Uint8Array.
+      if (!(data instanceof ArrayBuffer || data instanceof Uint8Array)) return fail(typeof data === "string" ? data : undefined);
       const all = new Uint8Array(came.length + data.byteLength);
       all.set(came);
       all.set(new Uint8Array(data), came.length);

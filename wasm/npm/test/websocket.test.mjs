@@ -151,3 +151,9 @@ test("a supplied WebSocket is given bytes that it may keep", async () => {
     assert.ok(given.length > 0 && given.every((bytes) => bytes instanceof ArrayBuffer));
   }
 });
+
+test("an admin command's request gets its answer through this WebSocket", async (context) => {
+  const { exchange } = await import(new URL("exchange.js", folder));
+  const { url } = await raw(context, [[0x82, 3, 0, 0, 0], [0x82, 3, 2, 7, 8]]);
+  assert.deepEqual(await exchange(dial(url), Uint8Array.of(1), 10_000), Uint8Array.of(0, 0, 0, 2, 7, 8));
+});
