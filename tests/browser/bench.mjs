@@ -117,14 +117,24 @@ async function compareAlone(options) {
   return answer.found;
 }
 
-/** Compares in a thread of Node that has not loaded Playwright, which makes each promise slower. */
-async function compareHere(options) {
+/** Calls a function, given as its text, in a new thread of Node. It is passed to such threads itself, so it uses nothing from outside. */
+async function inThread(source, options) {
+  const [{ Worker }, { once }] = await Promise.all([import("node:worker_threads"), import("node:events")]);
   const code = `const { parentPort, workerData } = require("node:worker_threads");
-    void (${exchange})(workerData, ${frames}).then((found) => parentPort.postMessage(found));`;
+    void (${source})(workerData).then((found) => parentPort.postMessage(found));`;
   const worker = new Worker(code, { eval: true, workerData: options });
   const [found] = await once(worker, "message");
   await worker.terminate();
   return found;
+}
+
+/**
+ * Compares in a thread of Node that has not loaded Playwright, which makes each promise slower. The plain WebSocket gets a new thread each time,
+ * because Node's sends half as much after a few measurements in one thread, which would flatter the client.
+ */
+function compareHere(options) {
+  const plain = `(options) => (${inThread})(${JSON.stringify(String(frames))}, options)`;
+  return inThread(`(options) => (${exchange})(options, ${plain})`, options);
 }
 
 const print = (name, rate, ceiling) => console.log(JSON.stringify({ name, rate, ceiling }));
