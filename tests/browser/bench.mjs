@@ -148,7 +148,7 @@ const server = await startServer("--origin", new URL(files.address).origin);
 const WINDOW = 64;
 const echo = new Worker(new URL("./echo.mjs", import.meta.url), { workerData: WINDOW * 1024 });
 const [echoUrl] = await once(echo, "message");
-const options = { url: server.playground, echo: echoUrl, window: WINDOW, rounds: 5, seconds };
+const options = { url: server.playground, echo: echoUrl, window: WINDOW, rounds: 3, seconds };
 const here = () => compareHere({ ...options, name: "node", base: pathToFileURL(join(target, "npm/skylark-mq")).href });
 for (const [where, run] of [["Chromium", () => compareAlone({ ...options, name: "page", base: "" })], ["Node", here]]) {
   // What was stored before is written to the disk first, so that this takes no time from the measurement.

@@ -1,7 +1,6 @@
 //! What programs do with the clients: send, receive, take their time, acknowledge or give back. Every message carries
 //! its number, from which body, tag and all else follow, so that whoever receives it can tell whether it is whole.
 
-
 use skylark_core::client::ConsumerId;
 use skylark_core::client::{
     Again, ErrorKind, Event as ClientEvent, From, Message, MessageQueue, OutgoingMessage, SendOptions, SendStatus,

@@ -169,6 +169,8 @@ public final class Main {
         config.setBrokerIP1("127.0.0.1");
         config.setBrokerIP2("127.0.0.1");
         config.setListenPort(0);
+        // It would refuse sends that waited 200 ms, as they do on a busy machine.
+        config.setBrokerFastFailureEnable(false);
         config.setNamesrvAddr(namesrv);
         config.setRocketmqHome(need("dir"));
         if (options.containsKey("id")) {
