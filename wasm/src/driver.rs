@@ -121,7 +121,7 @@ struct Conn {
     /// The first of these frames that the machine has not taken.
     next: usize,
     output: Vec<u8>,
-    /// The bytes that were last sent together. The next output gets that much room at once, because growing it would copy it.
+    /// The number of bytes that were last sent together. The next output gets that much room at once, because growing it would copy it.
     last_output: usize,
 }
 

@@ -1,12 +1,15 @@
 //! Received messages as the client holds them: all that came in one response share a [`Batch`], so that a message needs no allocation of its
 //! own.
 //!
-//! A batch is freed with its last message. A message that is not acknowledged therefore keeps at most one response in memory.
+//! A batch is freed with its last message. A message that is not acknowledged therefore keeps the decompressed bodies of its whole response
+//! in memory. Pulls stop at a fixed distance from the oldest such message, which bounds that.
+//!
 //! Deliberately elsewhere: how a batch is filled ([`super::decode`]), and the form that Rust programs get ([`Message`]).
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt;
 use core::net::SocketAddr;
 use core::ops::{Deref, Range};
 
@@ -57,7 +60,7 @@ pub struct Envelope {
 }
 
 /// A received message. It is cheap to clone, and reads like its [`Envelope`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Received {
     batch: Arc<Batch>,
     index: usize,
@@ -79,6 +82,13 @@ impl Batch {
             messages.push(Received { batch: batch.clone(), index, reconsume_times: envelope.stored_times });
         }
         messages
+    }
+}
+
+/// Shows this message alone. A derived implementation would print the whole batch once for each of its messages.
+impl fmt::Debug for Received {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_message().fmt(f)
     }
 }
 

@@ -333,7 +333,7 @@ impl Queues {
         is_next
     }
 
-    /// Moves the end of a queue forward to `offset`. Returns `false` if that is behind the end, or too far ahead.
+    /// Moves the end of a queue forward to `offset`. Returns `false` if that is below the end, or too far ahead.
     #[cold]
     fn skip_to(&mut self, key: TopicKey, queue_id: u32, offset: QueueOffset) -> bool {
         let queue = self.queue(key, queue_id);

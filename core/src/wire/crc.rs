@@ -109,7 +109,7 @@ fn extend(mut quotient: &mut [u8], blocks: &[[u8; BLOCK]]) {
 }
 
 /// Subtracts from a block what the quotient before it contributes. With a window of constant length, no access needs a bounds check.
-#[expect(clippy::inline_always, reason = "the module is compiled for size, and a call would take longer than the work")]
+// The module is compiled for size, and a call would take longer than the work.
 #[inline(always)]
 fn reduce(block: &[u8; BLOCK], window: &[u8; DEGREE + BLOCK]) -> u128 {
     let term = |exponent: usize| window[exponent..].first_chunk().map_or(0, |bytes| u128::from_le_bytes(*bytes));

@@ -256,6 +256,7 @@ fn sent_reply<const BINARY: bool>(opaque: i32, sent: &Sent, out: &mut Vec<u8>) {
     w.field("queueId", |out| json::int(out, sent.queue_id.into()));
     w.field("queueOffset", |out| json::int(out, sent.queue_offset as i64));
     if !sent.recall_handle.is_empty() {
+        // A handle is Base64, so it needs no escaping.
         w.field("recallHandle", |out| out.extend_from_slice(sent.recall_handle.as_bytes()));
     }
     let (key, binary) = (sent.unique_key.as_bytes(), w.binary);

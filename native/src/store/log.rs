@@ -32,7 +32,7 @@ const STEP: u64 = 16 << 20;
 const SMALL_STEP: u64 = 1 << 20;
 /// The page cache is prefetched in aligned ranges of this size, two ranges ahead of the one being written. Bytes.
 const PREFETCH: u64 = 4 << 20;
-/// Only a write of at least so many bytes starts a prefetch, because a small write into a very large folio is slow.
+/// Only a write of at least so many bytes starts a prefetch, because small writes into the largest groups of pages are slow.
 const LARGE_WRITE: usize = 8 << 10;
 /// Old records are read and checked in runs of this size, bytes.
 const CHECK: usize = 1 << 20;
@@ -344,7 +344,8 @@ impl<F: Files> Segments<F> {
                 // Where zeros are to follow, the first step is the smallest.
                 (true, false) => short,
             };
-            // An allocation blocks writes to its file, and during a large flush it takes as long as that flush. So it waits for its end first.
+            // An allocation blocks writes to its file, and during a large flush it takes as long as that flush. The two therefore take
+            // turns: sends use the remaining room meanwhile, and a flush waits only for an allocation that is quick.
             let no_flush = (start > 0 && !self.zeros).then(|| held(self.flushing.lock()));
             let len = match segment.file.allocate(start, long) {
                 Err(error) if is_full(&error) && short < long => {

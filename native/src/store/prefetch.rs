@@ -1,8 +1,9 @@
 //! A thread that fills the page cache ahead of the log's end.
 //!
 //! Most of the time of a write to a new part of a file goes into allocating its pages, a few KiB at a time. This thread reads that part
-//! first. The kernel's readahead then allocates the pages while no sender waits, and in large folios where the file system has them,
-//! which are also cheaper to write to and to flush. The disk is not read, because blocks that were never written are known to be zeros.
+//! first. The kernel's readahead then allocates the pages while no sender waits, and in large groups (folios) where the file system
+//! has them, which are also cheaper to write to and to flush.
+//! The disk is not read, because blocks that were never written are known to be zeros.
 //!
 //! Must stay true: a prefetch only reads, so one that fails or is skipped changes nothing but speed.
 //! When to prefetch is decided in [`super::log`]. Start at [`request`].

@@ -1,4 +1,4 @@
-// What waits for the module, by the number of its call.
+// The sends in flight, by the number of their call.
 //
 // A Map would do, but one that gains and loses an entry for each message replaces its table all the time. V8 links each old table to the next,
 // so that finished sends stay alive until a full garbage collection, which took a sixth of the time of a send in Node.

@@ -83,7 +83,7 @@ pub struct Topics {
     table: BTreeMap<String, Topic>,
     version: DataVersion,
     by_change: BTreeMap<i64, String>,
-    /// The name and the result of the last call of [`Topics::for_send`]. Every change of the table removes the result.
+    /// The name and the result of the last call of [`Topics::for_send`] that found a topic. Every change of the table removes the result.
     cached_name: String,
     cached: Option<(TopicKey, SendRules)>,
 }
