@@ -106,7 +106,7 @@ impl Link {
         socket.set_onmessage(Some(opened_or_came.as_ref().unchecked_ref()));
         socket.set_onclose(Some(closed.as_ref().unchecked_ref()));
         socket.set_onerror(Some(closed.as_ref().unchecked_ref()));
-        Self { end: End::Socket { copies: is_built_in(&socket), socket }, handlers: [opened_or_came, closed] }
+        Self { end: End::Socket { copies: send_copies(&socket), socket }, handlers: [opened_or_came, closed] }
     }
 
     /// Where to send, usable while the link's owner is not borrowed.
@@ -167,8 +167,12 @@ impl End {
     }
 }
 
-/// Whether `send` is the browser's own, which the standard obliges to copy its data. A library or a wrapper may keep the data instead.
-fn is_built_in(socket: &WebSocket) -> bool {
+/// Whether `send` copies its data. The package's WebSocket for Node says so, and the standard obliges the browser's own to. A library or a
+/// wrapper may keep the data instead.
+fn send_copies(socket: &WebSocket) -> bool {
+    if Reflect::get(socket, &"sendCopies".into()).is_ok_and(|says| says.is_truthy()) {
+        return true;
+    }
     let Ok(send) = Reflect::get(socket, &"send".into()) else { return false };
     let source = send.unchecked_ref::<Function>().to_string();
     // Bound functions and proxies are shown as native code too, but without a name.

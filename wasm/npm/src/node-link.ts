@@ -4,13 +4,11 @@
 export interface Socket {
   readonly connecting: boolean;
   readonly writable: boolean;
+  readonly writableLength: number;
   on(event: "connect" | "close", listener: () => void): void;
   on(event: "data", listener: (data: Uint8Array) => void): void;
   on(event: "error", listener: (error: NodeError) => void): void;
   write(data: Uint8Array): void;
-  /** Between these two, what is written is gathered for one system call. */
-  cork(): void;
-  uncork(): void;
   /** Sends what was written, and that nothing follows. */
   end(then: () => void): void;
   setNoDelay(on: boolean): void;

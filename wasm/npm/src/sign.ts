@@ -41,6 +41,8 @@ export async function signer(accessKey: string, secretKey: string): Promise<(soc
     let rest = new Uint8Array(0);
     let last: Promise<unknown> = Promise.resolve();
     return Object.assign(socket, {
+      // This `send` takes an ArrayBuffer, even if the socket's own also takes a view.
+      sendCopies: false,
       send(piece: ArrayBuffer) {
         rest = joined(rest, new Uint8Array(piece));
         while (rest.length >= 4) {

@@ -1,6 +1,7 @@
 // A WebSocket for Node. Node 20 has none, and that of later versions takes a third of the time of a send, because it masks the data one
 // byte at a time.
 
+import { Framer, SHORT_PAYLOAD } from "./framer.js";
 import { builtin, type NodeError, NodeLink, type Socket } from "./node-link.js";
 
 /** What is used of `node:http` and `node:https`. */
@@ -27,8 +28,6 @@ interface Crypto {
 
 /** Opcodes of RFC 6455. Those of 8 and above belong to control frames. */
 const [TEXT, BINARY, CLOSE, PING, PONG] = [1, 2, 8, 9, 10];
-/** The longest payload of a control frame, bytes. */
-const MOST_CONTROL = 125;
 /** The server answers the client's random key with the hash of that key and this text. */
 const GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
@@ -50,6 +49,9 @@ export async function dialer(): Promise<(url: string) => object> {
 }
 
 class NodeWebSocket extends NodeLink {
+  /** Tells the module that `send` copies the data before it returns, and may therefore be given a view of the module's memory. */
+  readonly sendCopies = true;
+  readonly #framer = new Framer();
   readonly #request: Request;
   #socket: Socket | undefined;
   /** The first bytes of a frame, until they tell its kind and length. */
@@ -83,36 +85,24 @@ class NodeWebSocket extends NodeLink {
     request.end();
   }
 
-  send(bytes: ArrayBuffer): void {
-    this.#write(BINARY, bytes);
+  send(bytes: ArrayBuffer | Uint8Array): void {
+    this.#write(BINARY, ArrayBuffer.isView(bytes) ? bytes : new Uint8Array(bytes));
   }
 
   close(): void {
     if (this.#socket === undefined) return this.#request.destroy();
     if (!this.#socket.writable) return;
-    this.#write(CLOSE, new ArrayBuffer(0));
+    this.#write(CLOSE, new Uint8Array(0));
     this.end(this.#socket);
   }
 
-  #write(kind: number, bytes: ArrayBuffer): void {
+  #write(kind: number, bytes: Uint8Array): void {
     const socket = this.#socket;
     // The socket may already be closed for writing: the server can send a ping after this client has closed the connection, and the module
     // can send a message before it has been told that the server closed it.
     if (!socket?.writable) return;
-    const length = bytes.byteLength;
-    const short = length <= MOST_CONTROL ? length : length < 65_536 ? 126 : 127;
-    const head = new DataView(new ArrayBuffer(short === 127 ? 14 : short === 126 ? 8 : 6));
-    head.setUint8(0, 128 | kind);
-    head.setUint8(1, 128 | short);
-    if (short === 126) head.setUint16(2, length);
-    if (short === 127) head.setBigUint64(2, BigInt(length));
-    const mask = nextMask();
-    head.setInt32(head.byteLength - 4, mask, true);
-    applyMask(bytes, mask);
-    socket.cork();
-    socket.write(new Uint8Array(head.buffer));
-    socket.write(new Uint8Array(bytes));
-    socket.uncork();
+    // Node reads a frame until it has been written, and counts it in `writableLength` for that long.
+    socket.write(this.#framer.frame(kind, bytes, socket.writableLength === 0));
   }
 
   #read(data: Uint8Array, socket: Socket): void {
@@ -125,7 +115,7 @@ class NodeWebSocket extends NodeLink {
         this.#kind = first & 15;
         this.#left = long.length === 0 ? short : long.reduce((length, byte) => 256 * length + byte, 0);
         // Servers do not mask what they send, so the first bit of `short` is 0.
-        if (short > 127 || (this.#kind >= CLOSE && this.#left > MOST_CONTROL)) return this.#refuse(socket);
+        if (short > 127 || (this.#kind >= CLOSE && this.#left > SHORT_PAYLOAD)) return this.#refuse(socket);
       }
       const part = data.subarray(at, at + this.#left);
       at += part.length;
@@ -143,7 +133,7 @@ class NodeWebSocket extends NodeLink {
     this.#control.push(...part);
     if (this.#left > 0) return;
     const held = Uint8Array.from(this.#control.splice(0));
-    if (this.#kind === PING) this.#write(PONG, held.buffer);
+    if (this.#kind === PING) this.#write(PONG, held);
     if (this.#kind === CLOSE) {
       // A close frame contains a status code of two bytes and then the reason as text.
       this.#reason = new TextDecoder().decode(held.subarray(2));
@@ -155,29 +145,4 @@ class NodeWebSocket extends NodeLink {
     socket.destroy();
     this.failed({ message: "what answers there does not speak WebSocket" });
   }
-}
-
-/** Random masks are drawn many at a time, because each call of the generator takes several microseconds. */
-const masks = new Int32Array(1024);
-let masksLeft = 0;
-
-function nextMask(): number {
-  if (masksLeft === 0) masksLeft = crypto.getRandomValues(masks).length;
-  return masks[--masksLeft]!;
-}
-
-/** Masks a payload in place, 32 bytes in each step and then the rest. The lowest byte of `mask` is the first. */
-function applyMask(bytes: ArrayBuffer, mask: number): void {
-  const twice = Uint8Array.of(mask, mask >> 8, mask >> 16, mask >> 24, mask, mask >> 8, mask >> 16, mask >> 24);
-  const word = new BigInt64Array(twice.buffer)[0]!;
-  const count = 4 * (bytes.byteLength >> 5);
-  const words = new BigInt64Array(bytes, 0, count);
-  for (let at = 0; at < count; at += 4) {
-    words[at]! ^= word;
-    words[at + 1]! ^= word;
-    words[at + 2]! ^= word;
-    words[at + 3]! ^= word;
-  }
-  const rest = new Uint8Array(bytes, 8 * count);
-  for (let at = 0; at < rest.length; at++) rest[at]! ^= twice[at % 4]!;
 }

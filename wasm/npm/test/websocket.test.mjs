@@ -51,7 +51,7 @@ test("messages of every length arrive as they were sent, and come back", async (
   new WebSocketServer({ server }).on("connection", (socket) => socket.on("message", (data) => socket.send(data)));
   const link = dial(await listen(context, server));
   await once(link, "open");
-  for (const length of [0, 1, 125, 126, 127, 65_535, 65_536, 70_003]) {
+  for (const length of [0, 1, 125, 126, 127, 65_535, 65_536, 70_003, 33, 200, 5]) {
     const sent = crypto.getRandomValues(new Uint8Array(Math.min(length, 65_536)));
     const whole = Uint8Array.from({ length }, (_, at) => sent[at % 65_536]);
     const back = [];
@@ -65,6 +65,22 @@ test("messages of every length arrive as they were sent, and come back", async (
   }
   link.close();
   await once(link, "close");
+});
+
+test("frames that wait for a full socket are changed neither by later frames nor by the caller", async (context) => {
+  const [count, length] = [400, 50_001];
+  const server = createServer();
+  const accepted = once(new WebSocketServer({ server }), "connection");
+  const link = dial(await listen(context, server));
+  const [[socket]] = await Promise.all([accepted, once(link, "open")]);
+  const intact = [];
+  socket.on("message", (data) => intact.push(data.equals(Buffer.alloc(length, intact.length))));
+  // The server cannot read while this loop runs, and the system does not buffer 20 MB.
+  const bytes = new Uint8Array(3 + length).subarray(3);
+  for (let at = 0; at < count; at++) link.send(bytes.fill(at));
+  link.close();
+  await once(socket, "close");
+  assert.deepEqual(intact, Array(count).fill(true));
 });
 
 test("frames are understood however the network divides them, between control frames, until the server says why it ends", async (context) => {
