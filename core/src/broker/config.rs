@@ -262,6 +262,11 @@ impl Default for BrokerConfig {
 }
 
 impl BrokerConfig {
+    /// Whether a send is acknowledged only after a flush: with sync flush, and in a Raft group.
+    pub fn acks_after_flush(&self) -> bool {
+        self.flush == FlushMode::Sync || self.raft.on
+    }
+
     /// Settings that only make sense together: who must change what, if they do not.
     pub fn check(&mut self) -> Result<(), &'static str> {
         #[cfg(feature = "raft")]

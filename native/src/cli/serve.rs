@@ -300,7 +300,7 @@ pub(crate) async fn open(config: &BrokerConfig, stop: &mut Stop) -> Result<OpenS
     let options = store::Options {
         segment_size: config.segment_size,
         index: None,
-        zeros_ahead: config.flush == FlushMode::Sync || config.raft.on,
+        zeros_ahead: config.acks_after_flush(),
         delay_levels: config.delay_levels.clone(),
         group: Some(config.raft.on),
     };
@@ -381,7 +381,7 @@ impl RunningBroker {
         config.advertise = config.advertise.map(|said| advertised(&said, bound.port()));
         config.host = config.advertise.as_ref().and_then(|address| address.parse().ok()).unwrap_or(bound);
         // Members of a group wait for each other's flushes.
-        let (inline, allowed) = (config.flush == FlushMode::Sync || config.raft.on, copies::Allowed::of(&config));
+        let (inline, allowed) = (config.acks_after_flush(), copies::Allowed::of(&config));
         let machine = Broker::new(config, log, opened, tables, seed, clock.now());
         let (tell, registered) = watch::channel(false);
         let gate = Arc::clone(site.gate());

@@ -337,7 +337,7 @@ impl<S: Store, A> Log<S, A> {
             return self.poll_cut();
         }
         self.poll_flush(now.mono, config)
-            .or_else(|| self.poll_prepare(now.mono))
+            .or_else(|| self.poll_prepare(now.mono, config))
             .or_else(|| self.poll_units(now.mono))
             .or_else(|| self.poll_retention(now.mono))
             .or_else(|| self.poll_index(now.mono))

@@ -80,18 +80,20 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns the log position up to which disk space should be allocated in advance. Its distance from the end of the log increases with the
     /// size of the log, because a large log may grow fast, and creating a segment file can take hundreds of milliseconds on a busy disk.
-    fn wanted(&self) -> LogPos {
+    fn wanted(&self, config: &BrokerConfig) -> LogPos {
         let grown = self.end().0 - self.begin().0;
-        self.end().plus(self.making.ahead.max((grown / 2).min(self.segment() / 8)))
+        // Where acknowledgements wait for flushes, room is made by writing zeros, which take the disk's time from those flushes.
+        let part = if config.acks_after_flush() { grown / 8 } else { grown / 2 };
+        self.end().plus(self.making.ahead.max(part.min(self.segment() / 8)))
     }
 
-    pub(super) fn poll_prepare(&mut self, now: Instant) -> Option<Disk> {
+    pub(super) fn poll_prepare(&mut self, now: Instant, config: &BrokerConfig) -> Option<Disk> {
         let due = self.making.again.is_none_or(|at| at <= now) && !self.retention.is_making_room();
         if self.failed || self.making.under_way || !due {
             return None;
         }
         self.making.again = None;
-        let upto = self.wanted();
+        let upto = self.wanted(config);
         match self.store.room(upto) {
             Room::Ready => {
                 self.room_made();
@@ -106,7 +108,7 @@ impl<S: Store, A> Log<S, A> {
 
     pub(super) fn prepared<T>(&mut self, now: Now, config: &BrokerConfig, result: &Result<T, StoreError>) {
         self.making.under_way = false;
-        let still = result.is_err() || self.store.room(self.wanted()) != Room::Ready;
+        let still = result.is_err() || self.store.room(self.wanted(config)) != Room::Ready;
         self.making.again = still.then(|| now.mono.plus_ms(RETRY_MS));
         match result {
             Err(StoreError::Full) => self.room_refused(now, config),

@@ -86,9 +86,12 @@ impl Side {
 }
 
 #[test]
-fn a_log_that_has_grown_asks_for_room_earlier() {
-    let (config, now, segment) = (BrokerConfig::default(), Now::default(), 1 << 30);
-    for (grown, ahead) in [(0, 8), (16, 8), (64, 32), (512, 128), (8000, 128)] {
+fn a_log_that_has_grown_asks_for_room_earlier_but_less_so_with_sync_flush() {
+    let (now, segment) = (Now::default(), 1 << 30);
+    let unflushed = [(0, 8), (16, 8), (64, 32), (512, 128), (8000, 128)].map(|case| (FlushMode::Async, case));
+    let flushed = [(64, 8), (512, 64), (8000, 128)].map(|case| (FlushMode::Sync, case));
+    for (flush, (grown, ahead)) in unflushed.into_iter().chain(flushed) {
+        let config = BrokerConfig { flush, ..BrokerConfig::default() };
         let opened = Opened { end: LogPos(grown << 20), ..Opened::empty(segment, true) };
         let mut log = Log::<_, u32>::new(&config, MemoryStore::new(0), opened, now);
         let asked = core::iter::from_fn(|| log.poll(now, &config)).find_map(|disk| match disk {
