@@ -6,10 +6,12 @@ import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.Map;
 import org.apache.rocketmq.broker.BrokerController;
+import org.apache.rocketmq.broker.schedule.ScheduleMessageService;
 import org.apache.rocketmq.common.BrokerConfig;
 import org.apache.rocketmq.common.MQVersion;
 import org.apache.rocketmq.common.TopicConfig;
 import org.apache.rocketmq.common.namesrv.NamesrvConfig;
+import org.apache.rocketmq.common.topic.TopicValidator;
 import org.apache.rocketmq.namesrv.NamesrvController;
 import org.apache.rocketmq.remoting.netty.NettyClientConfig;
 import org.apache.rocketmq.remoting.netty.NettyServerConfig;
@@ -19,6 +21,7 @@ import org.apache.rocketmq.store.DefaultMessageStore;
 import org.apache.rocketmq.store.config.BrokerRole;
 import org.apache.rocketmq.store.config.FlushDiskType;
 import org.apache.rocketmq.store.config.MessageStoreConfig;
+import org.apache.rocketmq.store.timer.TimerMessageStore;
 
 /**
  * Apache's broker over a folder: opens it, puts messages of mixed kinds into it, writes down all that is in it and stops, or
@@ -91,12 +94,13 @@ public final class Main {
             }, "the NameServer to know the broker");
             int half = Integer.parseInt(options.getOrDefault("count", "0")) / 2;
             Mixed mixed = half > 0 ? mixed(broker) : null;
-            if (half > 0) {
-                mixed.put(half, true);
-            }
+            int early = half > 0 ? mixed.put(half, true) : 0;
             report("serves", "addresses", address + " " + broker.getBrokerAddr());
             if (half > 0) {
-                mixed.put(half, true);
+                int soon = early + mixed.put(half, true);
+                // The test compares this store with a slave's, so it must have stopped changing.
+                DefaultMessageStore store = (DefaultMessageStore) broker.getMessageStore();
+                until(() -> delivered(store) >= soon && store.dispatchBehindBytes() == 0, "delayed messages to be delivered");
                 groups(broker);
                 report("put", "log", String.valueOf(broker.getMessageStore().getMaxPhyOffset()));
             }
@@ -111,6 +115,9 @@ public final class Main {
             long before = delivered(store);
             int soon = mixed.put(count, options.containsKey("later"));
             until(() -> delivered(store) == before + soon, "delayed messages to be delivered");
+            if (soon > 0) {
+                checkpointDeliveries(broker);
+            }
             groups(broker);
         }
         if (options.containsKey("await")) {
@@ -159,6 +166,10 @@ public final class Main {
         files.setMappedFileSizeConsumeQueue(Integer.parseInt(options.getOrDefault("queue-file", "6000000")));
         files.setFlushDiskType(FlushDiskType.valueOf(options.getOrDefault("flush", "ASYNC_FLUSH")));
         files.setHaListenPort(0);
+        if (options.containsKey("later")) {
+            // Without periodic checkpoints, what a kill leaves depends on checkpointDeliveries alone and not on timing.
+            files.setTimerFlushIntervalMs(Integer.MAX_VALUE);
+        }
         // A test machine's disk may be fuller than a broker would like.
         files.setDiskMaxUsedSpaceRatio(95);
         System.setProperty("rocketmq.broker.diskSpaceWarningLevelRatio", "0.99");
@@ -207,6 +218,25 @@ public final class Main {
                 }
             }
         }
+    }
+
+    /**
+     * Saves that the delayed messages have been delivered. The broker counts a delivery after the message is visible, and saves the
+     * count later still. If it were killed in between, the next broker would rightly deliver the message again.
+     */
+    private static void checkpointDeliveries(BrokerController broker) throws Exception {
+        DefaultMessageStore store = (DefaultMessageStore) broker.getMessageStore();
+        ScheduleMessageService levels = broker.getScheduleMessageService();
+        long firstLevel = store.getMaxOffsetInQueue(TopicValidator.RMQ_SYS_SCHEDULE_TOPIC, 0);
+        until(() -> levels.getOffsetTable().getOrDefault(1, 0L) >= firstLevel, "the first delay level to count its deliveries");
+        levels.persist();
+
+        TimerMessageStore timer = store.getTimerMessageStore();
+        long second = System.currentTimeMillis() / 1000 * 1000;
+        long timed = store.getMaxOffsetInQueue(TimerMessageStore.TIMER_TOPIC, 0);
+        until(() -> timer.getCommitReadTimeMs() >= second && timer.getCommitQueueOffset() >= timed, "the timer to count its deliveries");
+        timer.prepareTimerCheckPoint();
+        timer.getTimerCheckpoint().flush();
     }
 
     private static long delivered(DefaultMessageStore store) throws Exception {
