@@ -12,7 +12,7 @@ use super::*;
 use crate::ids::LogPos;
 use crate::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
 use crate::store::opening::{Found, Opening, Step};
-use crate::store::timer::{Memory, Part, SLOT, SLOTS, Save, UNIT, Unit};
+use crate::store::timer::{Check, Memory, Part, SLOT, SLOTS, Save, UNIT, Unit};
 use crate::store::{Missing, Read};
 
 const T0: i64 = 1_700_000_000_000;
@@ -447,6 +447,31 @@ fn after_java_the_timer_log_counts_as_far_as_its_units_are_whole() {
     let delivered = life.delivered();
     assert_eq!(delivered.len(), 49);
     assert!(delivered.values().all(|count| *count == 1), "{delivered:?}");
+}
+
+#[test]
+fn after_java_a_message_that_it_was_about_to_deliver_is_not_lost() {
+    // DEL-1
+    for (before, after) in [(0, 1), (1, 1), (40, 10)] {
+        let mut life = Life::new();
+        let mut times: Vec<i64> = (0..before + after).map(|n| 5_500 + n * 1000).collect();
+        times.insert(before as usize, 500);
+        for at in &times {
+            life.send_at(*at);
+        }
+        life.end(End::Stop);
+        // Java writes no unit for a message that is overdue, and goes on with the next while another thread delivers it.
+        let log = life.timer.load(Part::Log { at: 0, len: times.len() * UNIT }).expect("bytes");
+        let units = log.chunks_exact(UNIT).filter_map(Unit::decode).filter(|unit| unit.out() > T0 + 1000);
+        let log = units.flat_map(|unit| unit.encode()).collect();
+        life.timer.save(&Save { log, cut: true, blank: true, ..Save::default() });
+        let check = Check { read: T0 + 1000, ..Check::default() };
+        life.tables.insert(Table::TimerCheck, check.java().to_vec());
+        life.now.wall = Unix(T0 + 2000);
+        life.end(End::Kill);
+        life.run(60_000);
+        assert_eq!(life.delivered(), times.iter().map(|at| (*at, 1)).collect());
+    }
 }
 
 #[test]

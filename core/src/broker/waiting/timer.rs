@@ -26,6 +26,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 pub use count::Count;
+use recovery::JavaProgress;
 
 use super::{Delivery, RETRY_MS};
 use crate::ids::{LogPos, QueueOffset};
@@ -122,8 +123,7 @@ pub struct Timer {
     last: Option<LogPos>,
     /// A message was taken in.
     moved: bool,
-    /// Messages of these records and before have units, which Java wrote.
-    known: Option<LogPos>,
+    java: JavaProgress,
     /// Made again from the queue: of the messages before this offset those of slots before this time are delivered.
     again: Option<(QueueOffset, i64)>,
     /// Slots up to here are in `near`.
@@ -159,7 +159,7 @@ impl Timer {
             newest: None,
             last: None,
             moved: false,
-            known: None,
+            java: JavaProgress::default(),
             again: None,
             loaded: i64::MIN,
             walk: None,
@@ -432,9 +432,9 @@ impl Timer {
         self.newest = Some((at, size));
     }
 
-    /// Whether a message has no unit yet, as far as the files tell.
+    /// Whether a message has still to be taken in, as far as the files tell.
     pub fn is_new(&self, at: LogPos) -> bool {
-        self.known.is_none_or(|known| at > known)
+        !self.java.covers(at)
     }
 
     /// The next message is taken in.

@@ -3,11 +3,37 @@
 //! Parts are loaded one after the other, while the broker serves already; nothing is delivered before all is known.
 //! Start at [`Timer::wanted`].
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::{SCAN, SLOTS_READ, Stage, Timer};
+use crate::ids::LogPos;
 use crate::record::FILLER_MAGIC;
 use crate::store::timer::{self, Extent, Part, SLOT, SLOTS, Slot, UNIT, Unit};
+
+/// Java takes in at most this many messages at a time, and finishes them before it takes more (`TimerMessageStore`).
+const JAVA_BATCH: usize = 11;
+
+/// The messages that Java took in after its last check, as told by the records of the last units that it wrote.
+///
+/// An overdue message gets no unit: another thread delivers it while the rest of its batch get theirs. So a message without a
+/// unit counts as delivered only if it lies before the last batch.
+#[derive(Debug, Default)]
+pub(super) struct JavaProgress(VecDeque<LogPos>);
+
+impl JavaProgress {
+    fn push(&mut self, record: LogPos) {
+        if self.0.len() == JAVA_BATCH {
+            self.0.pop_front();
+        }
+        self.0.push_back(record);
+    }
+
+    /// Whether the message of this record has a unit or was delivered.
+    pub(super) fn covers(&self, record: LogPos) -> bool {
+        self.0.contains(&record) || (self.0.len() == JAVA_BATCH && self.0.iter().all(|last| record < *last))
+    }
+}
 
 impl Timer {
     /// A part of the files that is wanted before anything can be delivered.
@@ -95,7 +121,7 @@ impl Timer {
                         self.link(at, &unit);
                     }
                     if self.check.is_some_and(|check| check.digest.is_none()) {
-                        self.known = Some(unit.at);
+                        self.java.push(unit.at);
                     }
                     at += UNIT as u64;
                 }
@@ -135,7 +161,7 @@ impl Timer {
         self.near.clear();
         self.cancelled.clear();
         self.tail.clear();
-        (self.digest, self.walk, self.known) = (0, None, None);
+        (self.digest, self.walk, self.java) = (0, None, JavaProgress::default());
         (self.tail_at, self.queue, self.cut, self.blank) = (self.first, 0, true, true);
         self.stage = Stage::Running;
     }
