@@ -28,7 +28,8 @@ pub enum NoRoom {
 /// How room is made.
 #[derive(Debug)]
 pub struct Making {
-    under_way: bool,
+    /// The position up to which the store has been asked for room, until it answers.
+    asked: Option<LogPos>,
     /// How far ahead of the log's end room is wanted: far enough for what had to wait for it.
     ahead: u64,
     again: Option<Instant>,
@@ -36,7 +37,7 @@ pub struct Making {
 
 impl Default for Making {
     fn default() -> Self {
-        Self { under_way: false, ahead: AHEAD, again: None }
+        Self { asked: None, ahead: AHEAD, again: None }
     }
 }
 
@@ -82,14 +83,14 @@ impl<S: Store, A> Log<S, A> {
     /// size of the log, because a large log may grow fast, and creating a segment file can take hundreds of milliseconds on a busy disk.
     fn wanted(&self, config: &BrokerConfig) -> LogPos {
         let grown = self.end().0 - self.begin().0;
-        // Where acknowledgements wait for flushes, room is made by writing zeros, which take the disk's time from those flushes.
+        // Where acknowledgements wait for flushes, the native store makes room by writing zeros, which delays those flushes.
         let part = if config.acks_after_flush() { grown / 8 } else { grown / 2 };
         self.end().plus(self.making.ahead.max(part.min(self.segment() / 8)))
     }
 
     pub(super) fn poll_prepare(&mut self, now: Instant, config: &BrokerConfig) -> Option<Disk> {
         let due = self.making.again.is_none_or(|at| at <= now) && !self.retention.is_making_room();
-        if self.failed || self.making.under_way || !due {
+        if self.failed || self.making.asked.is_some() || !due {
             return None;
         }
         self.making.again = None;
@@ -102,14 +103,14 @@ impl<S: Store, A> Log<S, A> {
             Room::Failed => return None,
             Room::Later | Room::Full => {}
         }
-        self.making.under_way = true;
+        self.making.asked = Some(upto);
         Some(Disk::Prepare { upto })
     }
 
     pub(super) fn prepared<T>(&mut self, now: Now, config: &BrokerConfig, result: &Result<T, StoreError>) {
-        self.making.under_way = false;
-        let still = result.is_err() || self.store.room(self.wanted(config)) != Room::Ready;
-        self.making.again = still.then(|| now.mono.plus_ms(RETRY_MS));
+        // Only a refusal is a reason to pause. A log that has grown meanwhile needs its next step at once.
+        let short = self.making.asked.take().is_some_and(|upto| self.store.room(upto) != Room::Ready);
+        self.making.again = (short || result.is_err()).then(|| now.mono.plus_ms(RETRY_MS));
         match result {
             Err(StoreError::Full) => self.room_refused(now, config),
             _ => self.room_made(),
@@ -122,7 +123,7 @@ impl<S: Store, A> Log<S, A> {
     }
 
     pub(super) fn making_deadline(&self) -> Option<Instant> {
-        let asks = !self.making.under_way && !self.failed && !self.retention.is_making_room();
+        let asks = self.making.asked.is_none() && !self.failed && !self.retention.is_making_room();
         self.making.again.filter(|_| asks)
     }
 }

@@ -103,6 +103,21 @@ fn a_log_that_has_grown_asks_for_room_earlier_but_less_so_with_sync_flush() {
 }
 
 #[test]
+fn more_room_is_asked_for_at_once_unless_the_store_gave_less_than_was_asked() {
+    for (capacity, at_once) in [(8 << 20, true), (4 << 20, false)] {
+        let mut side = Side::new(FlushMode::Sync);
+        *side.log.store_mut() = MemoryStore::new(0);
+        assert!(side.run(Some(Op::Prepare)).contains(&Op::Prepare));
+        // The log grows while the store works, so more is wanted by the time it has finished.
+        *side.log.store_mut() = MemoryStore::new(capacity);
+        side.append(0, b"1");
+        side.log.handle_stored(side.now, &side.config, Op::Prepare, Ok(None));
+        assert_eq!(side.run(Some(Op::Prepare)).contains(&Op::Prepare), at_once);
+        assert_eq!(side.log.making_deadline(), (!at_once).then(|| side.now.mono.plus_ms(1000)));
+    }
+}
+
+#[test]
 fn each_waits_for_its_own_marks_and_for_its_time() {
     // DUR-3
     let mut side = Side::new(FlushMode::Async);
