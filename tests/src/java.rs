@@ -140,22 +140,30 @@ impl JavaClient {
 
     /// Starts the program with `logs` as its working and log directory.
     pub fn start(&self, logs: &Path, arguments: &[&str]) -> JavaRun {
-        let build = self.build.display();
-        let mut child = Command::new("java")
-            .args(["-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
-            .arg(format!("-Duser.home={}", logs.display()))
-            .arg(format!("-Drocketmq.client.logRoot={}", logs.display()))
-            .args(["-Drocketmq.client.logLevel=WARN", "-Drocketmq.log.level=WARN"])
-            .args(&self.options)
-            .args(["-cp", &format!("{build}/classes:{build}/lib/*"), "skylark.tests.Main"])
+        let mut child = self
+            .command(logs, "skylark.tests.Main")
             .args(arguments)
-            .current_dir(logs)
-            .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap_or_else(|error| panic!("cannot run java, which the Java tests need: {error}"));
         let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
         JavaRun { child, lines }
+    }
+
+    /// Returns the command that runs `main_class` from this build's class path, with `logs` as its working and log
+    /// directory.
+    pub fn command(&self, logs: &Path, main_class: &str) -> Command {
+        let (build, mut command) = (self.build.display(), Command::new("java"));
+        command
+            .args(["-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
+            .arg(format!("-Duser.home={}", logs.display()))
+            .arg(format!("-Drocketmq.client.logRoot={}", logs.display()))
+            .args(["-Drocketmq.client.logLevel=WARN", "-Drocketmq.log.level=WARN"])
+            .args(&self.options)
+            .args(["-cp", &format!("{build}/classes:{build}/lib/*"), main_class])
+            .current_dir(logs)
+            .stdin(Stdio::null());
+        command
     }
 
     /// Starts a program that runs test cases, and waits until its client is ready. Waiting keeps several JVMs from

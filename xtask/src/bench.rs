@@ -12,7 +12,7 @@ use anyhow::Result;
 /// Benchmark the broker against a no-op server and, optionally, other brokers.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench --seconds 1 --only '64 in flight' send\n  cargo xtask bench --peers --baseline /tmp/old/skylark send sync"
+    after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench --seconds 1 --only '64 in flight' send\n  cargo xtask bench --peers --baseline /tmp/old/skylark send sync\n  cargo xtask bench --peers --rounds 3 raft catch-up"
 )]
 pub(crate) struct Args {
     /// Duration of each measurement, in seconds.
@@ -24,13 +24,17 @@ pub(crate) struct Args {
     /// Size of the commit log for the restart benchmark, in GiB.
     #[arg(long)]
     log: Option<f64>,
+    /// Total size of the messages that the follower misses in the catch-up benchmark, from 1 to 10,000.
+    #[arg(long, value_name = "MB")]
+    backlog: Option<u32>,
     /// Another `skylark` binary to benchmark alongside this build, for comparison.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// Also measure Redis, NATS and Apache RocketMQ, if they are installed.
     #[arg(long)]
     peers: bool,
-    /// In the send, connections, sync and routes benchmarks, measure only the rows whose name contains this text.
+    /// In the send, connections, sync, routes, raft and catch-up benchmarks, measure only the rows whose name contains
+    /// this text.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run (default: all).
@@ -42,7 +46,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     let mut cargo = play::cargo(project);
     cargo.args(["run", "--quiet", "--release", "--package", "skylark-tests", "--bin", "bench", "--"]);
     cargo.env("SKYLARK_BIN", binary).current_dir(project.root.join("tests"));
-    for (flag, value) in [("--seconds", args.seconds), ("--rounds", args.rounds)] {
+    for (flag, value) in [("--seconds", args.seconds), ("--rounds", args.rounds), ("--backlog", args.backlog)] {
         if let Some(value) = value {
             cargo.arg(flag).arg(value.to_string());
         }

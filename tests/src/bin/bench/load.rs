@@ -12,7 +12,7 @@ use crate::connections::{Connections, remoting_frame_len};
 use crate::work::{PULL_BATCH, TOPIC, Workload, assert_success, parse_number};
 
 /// Warm-up time before each measurement.
-const WARM_UP: Duration = Duration::from_millis(300);
+pub(crate) const WARM_UP: Duration = Duration::from_millis(300);
 
 /// The result of one benchmark measurement against one server.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,7 +45,7 @@ pub(crate) fn cpu_seconds(pid: u32) -> f64 {
     (ticks(11) + ticks(12)) / 100.0
 }
 
-fn connect(address: &str) -> TcpStream {
+pub(crate) fn connect(address: &str) -> TcpStream {
     TcpStream::connect(address).unwrap_or_else(|error| panic!("cannot connect to {address}: {error}"))
 }
 
@@ -106,9 +106,13 @@ fn measure(pid: u32, seconds: f64, mut step: impl FnMut() -> u64) -> Sample {
 
 /// Sends `count` messages, spread evenly over all queues.
 pub(crate) fn fill(address: &str, count: usize) {
-    let mut workload = Workload::default_sends();
+    send_count(address, &mut Workload::default_sends(), 64, count);
+}
+
+/// Sends `count` requests of a remoting `workload`, with `window` of them in flight.
+pub(crate) fn send_count(address: &str, workload: &mut Workload, window: usize, count: usize) {
     let (mut peers, mut first, mut remaining) = (Connections::new(workload.frame_len), Vec::new(), count);
-    let mut in_flight = remaining.min(64);
+    let mut in_flight = remaining.min(window);
     (0..in_flight).for_each(|_| workload.write(&mut first));
     peers.add(connect(address), first);
     remaining -= in_flight;

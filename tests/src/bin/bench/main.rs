@@ -5,18 +5,26 @@
 //! other load on the host changes them.
 //!
 //! `throughput` measures send rates, `append` the append path without sockets, `restart` startup with a large log, and
-//! `replication` the cost of replicas. `load` generates the requests, and `null` is the server that only responds.
+//! `replication` the cost of replicas. `raft` compares a Raft group with other replicated systems, and `catch_up`
+//! measures a follower's recovery. `load` and `latency` generate the requests, and `null` is the server that only
+//! responds.
 
 #![allow(clippy::cast_precision_loss, reason = "statistics do not need exact integers")]
 
 mod append;
 mod browser;
+mod catch_up;
 mod connections;
+mod dledger;
+mod latency;
 mod load;
+mod nats;
 mod null;
 mod peers;
+mod raft;
 mod replication;
 mod restart;
+mod table;
 mod throughput;
 mod work;
 
@@ -45,17 +53,21 @@ struct Args {
     /// Size of the commit log for the restart benchmark, which runs only once.
     #[arg(long, default_value_t = 10.0, value_name = "GIB")]
     log: f64,
-    /// A second `skylark` binary to compare with. It runs in every benchmark round.
+    /// Total size of the messages that the follower misses in the catch-up benchmark, from 1 to 10,000.
+    #[arg(long, default_value_t = 200, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    backlog: u32,
+    /// A second `skylark` binary to compare with in the send, connections, sync and routes benchmarks.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// Also measure Redis, NATS and Apache RocketMQ, if they are installed.
     #[arg(long)]
     peers: bool,
-    /// In the send, connections, sync and routes benchmarks, measure only the rows whose name contains this text.
+    /// In the send, connections, sync, routes, raft and catch-up benchmarks, measure only the rows whose name contains
+    /// this text.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
-    /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, and copies, which
-    /// measures replication (default: all).
+    /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
+    /// and copies, which measures the cost of replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
@@ -115,7 +127,7 @@ const TARGETS: &[Target] = &[
     Target { unit: "of standalone", ..ratio("master with a sync slave, 64 in flight", 0.30, 0.50) },
 ];
 
-/// Names of the benchmarks that this module runs. `throughput::NAMES` lists the others.
+/// Names of the benchmarks that this module runs. The modules `throughput`, `raft` and `catch_up` run the others.
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 /// Benchmark results, keyed by the name of their row in the report. Each repetition of a benchmark adds one value.
@@ -174,7 +186,7 @@ fn main() -> ExitCode {
         null::serve(args.flushes.as_deref());
         return ExitCode::SUCCESS;
     }
-    let all = [&throughput::NAMES[..], &NAMES[..]].concat();
+    let all = [&throughput::NAMES[..], &[raft::NAME, catch_up::NAME], &NAMES[..]].concat();
     if let Some(unknown) = args.names.iter().find(|name| !all.contains(&name.as_str())) {
         eprintln!("unknown benchmark {unknown:?}; available benchmarks: {}", all.join(", "));
         return ExitCode::from(2);
@@ -184,24 +196,34 @@ fn main() -> ExitCode {
         report_panic(panic);
         kill_children();
     }));
-    if args.names.is_empty() || args.names.iter().any(|name| throughput::NAMES.contains(&name.as_str())) {
+    let is_selected = |name: &str| args.names.is_empty() || args.names.iter().any(|selected| selected == name);
+    let only = args.only.unwrap_or_default();
+    let rows = throughput::rows(&args.names, &only);
+    let raft_cases = if is_selected(raft::NAME) { raft::cases(&only) } else { Vec::new() };
+    let sizes = if is_selected(catch_up::NAME) { catch_up::sizes(&only) } else { Vec::new() };
+    let has_rows = all.iter().any(|name| !NAMES.contains(name) && is_selected(name));
+    if has_rows && rows.is_empty() && raft_cases.is_empty() && sizes.is_empty() {
+        eprintln!("no row name contains {only:?}; pass part of a row name to --only, such as \"64 in flight\"");
+        return ExitCode::from(2);
+    }
+    if !rows.is_empty() {
         let comparisons = throughput::Comparisons { baseline: args.baseline, peers: args.peers };
-        let only = args.only.unwrap_or_default();
-        let rows = throughput::rows(&args.names, &only);
-        if rows.is_empty() {
-            eprintln!("no row name contains {only:?}; pass part of a row name to --only, such as \"64 in flight\"");
-            return ExitCode::from(2);
-        }
         throughput::measure(&rows, &comparisons, args.rounds, args.seconds);
     }
-    if !args.names.is_empty() && !args.names.iter().any(|name| NAMES.contains(&name.as_str())) {
+    if !raft_cases.is_empty() {
+        raft::measure(&raft_cases, args.peers, args.rounds, args.seconds);
+    }
+    if !sizes.is_empty() {
+        catch_up::measure(&sizes, args.backlog, args.rounds);
+    }
+    if !NAMES.into_iter().any(is_selected) {
         return ExitCode::SUCCESS;
     }
     let mut results = Results::default();
     let null = NullServer::start(None);
     for round in 1..=args.rounds {
         for name in NAMES {
-            if args.names.is_empty() || args.names.iter().any(|selected| selected == name) {
+            if is_selected(name) {
                 eprint!("\rround {round} of {}: {name:<12}", args.rounds);
                 let _ = std::io::stderr().flush();
                 match name {

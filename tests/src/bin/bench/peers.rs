@@ -1,18 +1,18 @@
 //! Starts the servers to compare: Skylark builds, Redis streams, NATS JetStream and Apache RocketMQ.
 
 use std::any::Any;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use skylark_tests::{Java, Options, Server, TempDir, wait_for};
+use skylark_tests::{Java, JavaClient, Options, Server, TempDir, wait_for};
 
 use crate::ChildGuard;
-use crate::connections::Connections;
+use crate::nats::Nats;
 use crate::work::{SendSpec, Workload};
 
-const START_TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A running server under measurement.
 pub(crate) struct BenchServer {
@@ -24,9 +24,8 @@ pub(crate) struct BenchServer {
     pub(crate) pid: u32,
     /// Builds the workload for a given body size, if the server does not speak the remoting protocol.
     custom_workload: Option<fn(usize) -> Workload>,
-    /// Stops the server on drop.
+    /// Stops the server and then deletes its directory on drop.
     _running: Box<dyn Any>,
-    _dir: TempDir,
 }
 
 impl BenchServer {
@@ -35,7 +34,7 @@ impl BenchServer {
         let tmp = TempDir::new();
         let server = Server::start(&tmp, &Options { program: program.map(Path::to_owned), ..options.clone() });
         let (address, namesrv, pid) = (server.broker.clone(), server.namesrv.clone(), server.pid());
-        Self { name, address, namesrv, pid, custom_workload: None, _running: Box::new(server), _dir: tmp }
+        Self { name, address, namesrv, pid, custom_workload: None, _running: Box::new((server, tmp)) }
     }
 
     /// Returns the workload that sends messages to this server as `sends` specifies.
@@ -45,88 +44,57 @@ impl BenchServer {
 
     /// Starts Apache RocketMQ's broker. Returns `None` if Java or Maven is not installed.
     pub(crate) fn apache(sync_flush: bool) -> Option<Self> {
-        let is_installed = |program: &&str| {
-            Command::new(program).arg("-version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
-        };
-        if !["mvn", "java"].iter().all(is_installed) {
-            return None;
-        }
-        let tmp = TempDir::new();
+        let (java, tmp) = (apache_broker()?, TempDir::new());
         let dir = tmp.join("store").display().to_string();
-        let java = Java::BrokerLatest.prepare().with_server_options();
         let flush = if sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let mut run = java.start(tmp.path(), &["--dir", &dir, "--serve", "true", "--flush", flush]);
         let ready = run.wait_for_report("serves");
         let (namesrv, address) =
             ready["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
         let (address, namesrv, pid) = (address.into(), namesrv.into(), run.pid());
-        Some(Self { name: "Apache", address, namesrv, pid, custom_workload: None, _running: Box::new(run), _dir: tmp })
+        Some(Self { name: "Apache", address, namesrv, pid, custom_workload: None, _running: Box::new((run, tmp)) })
     }
 
     /// Starts a Redis server with an append-only file. Returns `None` if Redis is not installed.
     pub(crate) fn redis(sync_flush: bool) -> Option<Self> {
-        let (fsync, port) = (if sync_flush { "always" } else { "everysec" }, free_port());
-        let port_text = port.to_string();
-        let arguments =
-            ["--port", &port_text, "--bind", "127.0.0.1", "--save", "", "--appendonly", "yes", "--appendfsync", fsync];
-        Self::spawn_external("Redis", "redis-server", &arguments, "--dir", port, Workload::redis)
-    }
-
-    /// Starts a NATS server with a file-backed JetStream stream. Returns `None` if NATS is not installed or rejects the
-    /// configuration: versions before 2.10 cannot flush before acknowledging.
-    pub(crate) fn nats(sync_flush: bool) -> Option<Self> {
-        let (port, tmp) = (free_port(), TempDir::new());
-        let settings = tmp.join("nats.conf").display().to_string();
-        let text = if sync_flush { "jetstream { sync_interval: always }\n" } else { "jetstream {}\n" };
-        std::fs::write(&settings, text).expect("write the NATS config file");
-        Command::new("nats-server").args(["-t", "-c", &settings]).output().ok().filter(|test| test.status.success())?;
-        let arguments = ["-a", "127.0.0.1", "-p", &port.to_string(), "-c", &settings];
-        let peer = Self::spawn_external("NATS", "nats-server", &arguments, "-sd", port, Workload::nats)?;
-        let (workload, stream) = (Workload::nats_stream(), TcpStream::connect(&peer.address).expect("connect to NATS"));
-        let (mut nats, mut is_created) = (Connections::new(workload.frame_len), false);
-        nats.add(stream, workload.greeting.as_bytes().to_vec());
-        while !is_created {
-            let closed = nats.poll(|response, _| is_created |= (workload.is_response)(response), || ());
-            assert_eq!(closed, 0, "NATS closed the connection");
-        }
-        Some(peer)
-    }
-
-    fn spawn_external(
-        name: &'static str,
-        program: &str,
-        arguments: &[&str],
-        dir_flag: &str,
-        port: u16,
-        workload: fn(usize) -> Workload,
-    ) -> Option<Self> {
-        let tmp = TempDir::new();
-        let mut command = Command::new(program);
-        command
-            .args(arguments)
-            .arg(dir_flag)
-            .arg(tmp.path())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
+        let (tmp, address) = (TempDir::new(), free_addresses(1).remove(0));
+        let (ip, port) = address.split_once(':').expect("IP:PORT");
+        let fsync = if sync_flush { "always" } else { "everysec" };
+        let mut command = Command::new("redis-server");
+        command.args(["--port", port, "--bind", ip, "--save", "", "--appendonly", "yes", "--appendfsync", fsync]);
+        command.arg("--dir").arg(tmp.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let running = ChildGuard(command.spawn().ok()?);
-        let (address, pid) = (format!("127.0.0.1:{port}"), running.0.id());
-        wait_for(program, START_TIMEOUT, || TcpStream::connect(&address).ok());
-        let namesrv = address.clone();
-        Some(Self {
-            name,
-            address,
-            namesrv,
-            pid,
-            custom_workload: Some(workload),
-            _running: Box::new(running),
-            _dir: tmp,
-        })
+        wait_for("redis-server", START_TIMEOUT, || TcpStream::connect(&address).ok());
+        Some(Self::external("Redis", address, running.0.id(), Workload::redis, Box::new((running, tmp))))
+    }
+
+    /// Starts a NATS server. Returns `None` in the same cases as [`Nats::start`].
+    pub(crate) fn nats(sync_flush: bool) -> Option<Self> {
+        let nats = Nats::start(1, sync_flush)?;
+        Some(Self::external("NATS", nats.address.clone(), nats.pid, Workload::nats, Box::new(nats)))
+    }
+
+    fn external(
+        name: &'static str,
+        address: String,
+        pid: u32,
+        workload: fn(usize) -> Workload,
+        running: Box<dyn Any>,
+    ) -> Self {
+        Self { name, namesrv: address.clone(), address, pid, custom_workload: Some(workload), _running: running }
     }
 }
 
-/// Returns a currently free port, for servers that cannot pick one themselves.
-fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("local address").port()
+/// Builds the Java program that contains Apache RocketMQ's broker. Returns `None` if Java or Maven is not installed.
+pub(crate) fn apache_broker() -> Option<JavaClient> {
+    let is_installed = |program: &&str| {
+        Command::new(program).arg("-version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
+    };
+    ["mvn", "java"].iter().all(is_installed).then(|| Java::BrokerLatest.prepare().with_server_options())
+}
+
+/// Returns `count` distinct loopback addresses that are currently free, for servers that cannot pick a port themselves.
+pub(crate) fn free_addresses(count: usize) -> Vec<String> {
+    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
+    listeners.iter().map(|listener| listener.local_addr().expect("local address").to_string()).collect()
 }

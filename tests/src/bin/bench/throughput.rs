@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use skylark_tests::{Connection, Options, TempDir, wait_for};
 
+use crate::NullServer;
 use crate::load::{self, Sample};
 use crate::peers::BenchServer;
+use crate::table::{host_description, print_table, spread};
 use crate::work::{BODY, SendSpec, Workload};
-use crate::{NullServer, median};
 
 /// Number of topics in the routes benchmark.
 const TOPICS: usize = 10_000;
@@ -168,14 +169,16 @@ fn report(rows: &[Row], samples: &BTreeMap<(usize, &str), Vec<Sample>>) {
         SERVERS.into_iter().filter(|name| samples.keys().any(|(_, server)| server == name)).collect();
     let rounds = |at, name| samples.get(&(at, name)).into_iter().flatten();
     println!("{}. Medians of the rounds, with the minimum and maximum in parentheses.", host_description());
-    print_table("thousand messages per second", &servers, rows, |at| {
+    let names = || rows.iter().map(|row| row.name.clone());
+    let rates = (0..rows.len()).map(|at| {
         servers.iter().map(|name| spread(rounds(at, *name).map(|samples| samples.rate() / 1e3), 1)).collect()
     });
+    print_table("thousand messages per second", &servers, names().zip(rates));
     let mut columns = vec!["rate / null server", "goal, stretch goal", "CPU per message, us"];
     if servers.contains(&"baseline") {
         columns.extend(["rate / baseline", "CPU / baseline"]);
     }
-    print_table("Skylark", &columns, rows, |at| {
+    let ratios = (0..rows.len()).map(|at| {
         let ratio = |other, metric: fn(&Sample) -> f64| {
             spread(
                 rounds(at, "Skylark").zip(rounds(at, other)).map(|(skylark, other)| metric(skylark) / metric(other)),
@@ -190,34 +193,6 @@ fn report(rows: &[Row], samples: &BTreeMap<(usize, &str), Vec<Sample>>) {
             ratio("baseline", Sample::cpu_per_message),
         ]
     });
+    print_table("Skylark", &columns, names().zip(ratios));
     println!();
-}
-
-/// Prints a Markdown table. `cells` returns the cells of a row by index, and cells beyond the last column are ignored.
-fn print_table(title: &str, columns: &[&str], rows: &[Row], cells: impl Fn(usize) -> Vec<String>) {
-    println!("\n| {title} | {} |\n|---|{}", columns.join(" | "), "---|".repeat(columns.len()));
-    for (at, row) in rows.iter().enumerate() {
-        println!("| {} | {} |", row.name, cells(at)[..columns.len()].join(" | "));
-    }
-}
-
-/// Formats the median, minimum and maximum of `values` with `decimals` decimal places. Returns an empty string if there
-/// are no values.
-fn spread(values: impl Iterator<Item = f64>, decimals: usize) -> String {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    let (Some(min), Some(max)) = (values.first(), values.last()) else { return String::new() };
-    format!("{:.decimals$} ({min:.decimals$} to {max:.decimals$})", median(&values))
-}
-
-/// Describes the host's CPU and kernel.
-fn host_description() -> String {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let info = read("/proc/cpuinfo");
-    let model = info
-        .lines()
-        .find_map(|line| line.strip_prefix("model name"))
-        .map_or("", |text| text.trim_start_matches([':', ' ', '\t']));
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    format!("{cores} cores of {model}, Linux {}", read("/proc/sys/kernel/osrelease").trim())
 }

@@ -51,6 +51,8 @@ pub(crate) struct Workload {
     pub(crate) frame_len: FrameLen,
     /// Returns whether a frame is the response to a request. Panics on an error response.
     pub(crate) is_response: fn(&[u8]) -> bool,
+    /// Returns the id of the request that a response belongs to. Only numbered workloads have distinct ids.
+    pub(crate) request_id: fn(&[u8]) -> usize,
     /// Number of requests written so far.
     written: usize,
     next_id: u32,
@@ -63,7 +65,8 @@ impl Workload {
             found.map(|(at, _)| at + KEY.len() - COUNTER_DIGITS).collect()
         };
         let frames = frames.into_iter().map(|bytes| Frame { counter_positions: keys(&bytes), bytes }).collect();
-        Self { frames, messages: messages as u64, greeting: "", frame_len, is_response, written: 0, next_id: 0 }
+        let (messages, request_id) = (messages as u64, remoting_request_id);
+        Self { frames, messages, greeting: "", frame_len, is_response, request_id, written: 0, next_id: 0 }
     }
 
     /// Returns the default workload: 1 KiB sends with JSON headers, as Java clients use.
@@ -73,19 +76,24 @@ impl Workload {
 
     /// Returns a workload of send requests for a broker.
     pub(crate) fn sends(spec: SendSpec) -> Self {
+        Self::numbered_sends(spec, QUEUES as usize)
+    }
+
+    /// Like [`Self::sends`], with `count` distinct requests whose ids count from 0.
+    pub(crate) fn numbered_sends(spec: SendSpec, count: usize) -> Self {
         let properties = format!("UNIQ_KEY\u{1}{KEY}\u{2}WAIT\u{1}true\u{2}");
         let (text, mut batch_body) = (vec![b'x'; spec.body], Vec::new());
         for _ in 0..spec.batch {
             batch::write(&BatchEntry { flag: 0, body: &text, properties: &properties }, &mut batch_body);
         }
         let is_batch = spec.batch > 1;
-        let frame = |queue_id| {
+        let frame = |id| {
             let send = Request::Send(SendMessage {
                 group: "bench",
                 topic: TOPIC,
                 default_topic: "TBW102",
                 default_topic_queues: QUEUES,
-                queue_id,
+                queue_id: id % QUEUES,
                 sys_flag: 0,
                 born_at: Unix(1_700_000_000_000),
                 flag: 0,
@@ -96,10 +104,10 @@ impl Workload {
                 body: if is_batch { &batch_body } else { &text },
             });
             let (mut out, write) = (Vec::new(), if spec.json { encode::request } else { encode::binary_request });
-            write(&send, RequestId(queue_id + 1), false, &mut out);
+            write(&send, RequestId(id), false, &mut out);
             out
         };
-        Self::new((0..QUEUES).map(frame).collect(), spec.batch, (remoting_frame_len, assert_success))
+        Self::new((0..count as i32).map(frame).collect(), spec.batch, (remoting_frame_len, assert_success))
     }
 
     /// Returns a workload of route requests for a NameServer.
@@ -130,6 +138,11 @@ impl Workload {
 
     /// Returns a workload that publishes to a NATS JetStream stream, which acknowledges each message.
     pub(crate) fn nats(body: usize) -> Self {
+        Self::numbered_nats(body, 1)
+    }
+
+    /// Like [`Self::nats`], with `count` distinct requests whose ids count from 0. The id is part of the reply subject.
+    pub(crate) fn numbered_nats(body: usize, count: usize) -> Self {
         fn frame_len(bytes: &[u8]) -> Option<usize> {
             let line = line_len(bytes)?;
             let has_text = bytes.starts_with(b"MSG ");
@@ -141,17 +154,20 @@ impl Workload {
             assert!(!is_error, "NATS returned an error: {}", String::from_utf8_lossy(response));
             response.starts_with(b"MSG ")
         }
-        let request = format!("PUB bench _INBOX.1 {body}\r\n{}\r\n", "x".repeat(body));
-        let workload = Self::new(vec![request.into_bytes()], 1, (frame_len, is_response));
-        // All connections join one queue group, so that NATS delivers each acknowledgment to only one of them.
-        Self { greeting: "CONNECT {\"verbose\":false,\"pedantic\":false}\r\nSUB _INBOX.1 bench 1\r\n", ..workload }
+        let request = |id| format!("PUB bench _INBOX.{id} {body}\r\n{}\r\n", "x".repeat(body)).into_bytes();
+        Self {
+            // All connections join one queue group, so that NATS delivers each acknowledgment to only one of them.
+            greeting: "CONNECT {\"verbose\":false,\"pedantic\":false}\r\nSUB _INBOX.* bench 1\r\n",
+            request_id: |response| parse_number(&response["MSG _INBOX.".len()..]),
+            ..Self::new((0..count).map(request).collect(), 1, (frame_len, is_response))
+        }
     }
 
-    /// Returns a workload that creates the NATS JetStream stream that [`Self::nats`] publishes to. The create command
-    /// is sent once, when the connection opens.
-    pub(crate) fn nats_stream() -> Self {
-        const GREETING: &str = "CONNECT {\"verbose\":false,\"pedantic\":false}\r\nSUB _INBOX.0 1\r\nPUB $JS.API.STREAM.CREATE.BENCH _INBOX.0 87\r\n{\"name\":\"BENCH\",\"subjects\":[\"bench\"],\"retention\":\"limits\",\"storage\":\"file\",\"max_age\":0}\r\n";
-        Self { greeting: GREETING, ..Self::nats(0) }
+    /// Returns the next request.
+    pub(crate) fn next_request(&mut self) -> Vec<u8> {
+        let mut request = Vec::new();
+        self.write(&mut request);
+        request
     }
 
     /// Appends the next request to `out`.
@@ -180,6 +196,17 @@ fn line_len(bytes: &[u8]) -> Option<usize> {
 pub(crate) fn parse_number(text: &[u8]) -> usize {
     let digits = text.iter().take_while(|byte| byte.is_ascii_digit());
     digits.fold(0, |number, digit| number * 10 + usize::from(digit - b'0'))
+}
+
+/// Returns the `opaque` field of a remoting frame with a binary or JSON header.
+fn remoting_request_id(frame: &[u8]) -> usize {
+    const NAME: &[u8] = b"\"opaque\":";
+    if frame[4] == 1 {
+        // The field follows two length prefixes, the code, the language and the version.
+        return u32::from_be_bytes(*frame[13..].first_chunk().expect("a complete header")) as usize;
+    }
+    let at = frame.windows(NAME.len()).position(|name| name == NAME).expect("an opaque field");
+    parse_number(&frame[at + NAME.len()..])
 }
 
 /// Asserts that `frame` is a success response, so that errors never count as throughput. Always returns `true`.

@@ -1,0 +1,70 @@
+//! Measures send latency at a fixed rate.
+//!
+//! Requests follow a schedule that does not depend on the responses, and each latency runs from the scheduled time. A
+//! server that stalls is therefore charged for every request that was due during the stall.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use crate::load::{self, WARM_UP};
+use crate::work::Workload;
+
+/// Sends per second.
+pub(crate) const RATE: u32 = 1000;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Latency percentiles, in ms.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Percentiles {
+    pub(crate) p50: f64,
+    pub(crate) p99: f64,
+}
+
+/// Sends at [`RATE`] for `seconds` on one connection. `numbered` returns a workload with the given number of requests,
+/// whose ids count from 0.
+pub(crate) fn measure(address: &str, numbered: impl FnOnce(usize) -> Workload, seconds: f64) -> Percentiles {
+    let requests_in = |seconds: f64| (seconds * f64::from(RATE)).ceil().max(1.0) as usize;
+    let warm_up = requests_in(WARM_UP.as_secs_f64());
+    let count = warm_up + requests_in(seconds);
+    let (mut workload, stream) = (numbered(count), load::connect(address));
+    let mut sender = &stream;
+    stream.set_nodelay(true).expect("set TCP_NODELAY");
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("set the read timeout");
+    sender.write_all(workload.greeting.as_bytes()).expect("send the greeting");
+    let requests: Vec<Vec<u8>> = (0..count).map(|_| workload.next_request()).collect();
+    let started = Instant::now();
+    let due = |id: usize| started + Duration::from_secs(id as u64) / RATE;
+    let responses = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for (id, request) in requests.iter().enumerate() {
+                std::thread::sleep(due(id).saturating_duration_since(Instant::now()));
+                sender.write_all(request).expect("send a request");
+            }
+        });
+        receive(&stream, &workload, count)
+    });
+    let measured = responses.into_iter().filter(|(id, _)| *id >= warm_up);
+    let mut latencies: Vec<Duration> = measured.map(|(id, received_at)| received_at - due(id)).collect();
+    latencies.sort();
+    let percentile = |percent: usize| latencies[(latencies.len() * percent).div_ceil(100) - 1].as_secs_f64() * 1e3;
+    Percentiles { p50: percentile(50), p99: percentile(99) }
+}
+
+/// Reads `count` responses, which may arrive in any order. Returns the request id and arrival time of each.
+fn receive(mut stream: &TcpStream, workload: &Workload, count: usize) -> Vec<(usize, Instant)> {
+    let (mut responses, mut unread, mut buffer) = (Vec::with_capacity(count), Vec::new(), vec![0; 64 << 10]);
+    while responses.len() < count {
+        let len = stream.read(&mut buffer).expect("read a response");
+        let received_at = Instant::now();
+        assert!(len > 0, "the server closed the connection");
+        unread.extend_from_slice(&buffer[..len]);
+        while let Some(len) = (workload.frame_len)(&unread) {
+            if (workload.is_response)(&unread[..len]) {
+                responses.push(((workload.request_id)(&unread[..len]), received_at));
+            }
+            unread.drain(..len);
+        }
+    }
+    responses
+}
