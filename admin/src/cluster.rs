@@ -100,20 +100,70 @@ pub(super) async fn update_broker_config(cmd: &Invocation<impl Transport>) -> Re
 }
 
 pub(super) async fn ha_status(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
-    let mut rows = Vec::new();
-    for (_, address) in cmd.masters().await? {
-        let response = cmd.request(&address, &Request::Admin(Admin::HaStatus)).await?.json()?;
+    const COLUMNS: &[&str] =
+        &["master", "logEnd", "slaves", "inSyncSlaves", "mostBehind", "leader", "term", "toleratedFailures", "members"];
+    const RAFT_COLUMNS: usize = 4;
+    let leaderless = leaderless_groups(cmd).await?;
+    let masters = match cmd.masters().await {
+        Err(_) if !leaderless.is_empty() => Vec::new(),
+        masters => masters?,
+    };
+    let mut responses = Vec::new();
+    for (_, address) in masters {
+        responses.push((json!(address), cmd.request(&address, &Request::Admin(Admin::HaStatus)).await?.json()?));
+    }
+    responses.extend(leaderless.into_iter().map(|response| (Value::Null, response)));
+    let has_raft = responses.iter().any(|(_, response)| response["raft"].is_object());
+    let columns = &COLUMNS[..COLUMNS.len() - if has_raft { 0 } else { RAFT_COLUMNS }];
+    let row = |(master, response): (Value, Value)| {
         let slaves = response["haConnectionInfo"].as_array().map_or(&[][..], Vec::as_slice);
         let max_lag = slaves.iter().filter_map(|slave| slave["diff"].as_i64()).max();
-        rows.push(vec![
-            json!(address),
+        let raft = &response["raft"];
+        let members =
+            raft["members"].as_array().map(|all| all.iter().map(format_member).collect::<Vec<_>>().join("; "));
+        let mut row = vec![
+            master,
             response["masterCommitLogMaxOffset"].clone(),
             json!(slaves.len()),
             response["inSyncSlaveNums"].clone(),
             json!(max_lag),
-        ]);
+            raft["leader"].clone(),
+            raft["term"].clone(),
+            raft["toleratedFailures"].clone(),
+            json!(members),
+        ];
+        row.truncate(columns.len());
+        row
+    };
+    Ok(CommandOutput::Table(columns, responses.into_iter().map(row).collect()))
+}
+
+/// Returns the replication status of one responding node of each target Raft group that has no registered master.
+async fn leaderless_groups(cmd: &Invocation<impl Transport>) -> Result<Vec<Value>, CommandError> {
+    let mut responses = Vec::new();
+    if cmd.get("brokerAddr").is_some() {
+        return Ok(responses);
     }
-    Ok(CommandOutput::Table(&["master", "logEnd", "slaves", "inSyncSlaves", "mostBehind"], rows))
+    for broker in cmd.clusters().await?.brokers {
+        if broker.master().is_some() || cmd.get("clusterName").is_some_and(|cluster| cluster != broker.cluster) {
+            continue;
+        }
+        for (_, address) in &broker.addresses {
+            if let Ok(response) = cmd.request(address, &Request::Admin(Admin::HaStatus)).await {
+                responses.extend(response.json().ok().filter(|response: &Value| response["raft"].is_object()));
+                break;
+            }
+        }
+    }
+    Ok(responses)
+}
+
+/// Formats one member of a Raft group for the `members` column.
+fn format_member(member: &Value) -> String {
+    let text = |key: &str| member[key].as_str().unwrap_or_default();
+    let contact = member["lastContactMs"].as_u64().map(|ms| format!(", last contact {ms} ms ago"));
+    let lag = member["lagBytes"].as_u64().map(|bytes| format!(", lag {bytes} bytes"));
+    format!("{}: {}{}{}", text("id"), text("state"), contact.unwrap_or_default(), lag.unwrap_or_default())
 }
 
 pub(super) async fn add_member(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {

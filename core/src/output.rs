@@ -113,6 +113,20 @@ pub enum ServerEvent {
         peer: String,
         /// The peer's Raft address.
         address: String,
+        /// The error of the latest connection attempt.
+        reason: String,
+    },
+    /// The leader of the Raft group or the state of a member has changed.
+    #[cfg(feature = "raft")]
+    RaftStatus {
+        leader: Option<String>,
+        term: u64,
+        /// The number of further voters that can fail before the group loses its quorum.
+        tolerated_failures: u64,
+        /// The state, last contact and lag of each member.
+        members: String,
+        /// Whether a member is unreachable.
+        is_degraded: bool,
     },
     /// A Raft peer that was unreachable responds again.
     #[cfg(feature = "raft")]

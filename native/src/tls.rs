@@ -78,6 +78,17 @@ impl Socket {
     pub(crate) fn heap_size(&self) -> usize {
         if let Self::Tls(_) = self { SESSION_BYTES } else { 0 }
     }
+
+    /// Returns a value that only the two ends of this TLS session know (RFC 9266), or zeros for a plaintext stream.
+    pub(crate) fn channel_binding(&self) -> io::Result<[u8; 32]> {
+        const LABEL: &[u8] = b"EXPORTER-Channel-Binding";
+        let Self::Tls(stream) = self else { return Ok([0; 32]) };
+        match &**stream {
+            TlsStream::Client(stream) => stream.get_ref().1.export_keying_material([0; 32], LABEL, Some(&[])),
+            TlsStream::Server(stream) => stream.get_ref().1.export_keying_material([0; 32], LABEL, Some(&[])),
+        }
+        .map_err(io::Error::other)
+    }
 }
 
 macro_rules! delegate {
@@ -155,6 +166,13 @@ impl Acceptor {
             tokio::spawn(watch(Arc::downgrade(&acceptor), files));
         }
         Ok(Some(acceptor))
+    }
+
+    /// Creates an acceptor with a generated certificate that does not ask clients for theirs.
+    pub(crate) fn self_signed() -> Result<Self, TlsError> {
+        let settings = TlsServer { client_auth: ClientAuth::None, ..TlsServer::default() };
+        let config = RwLock::new(Arc::new(server_config(&settings, &read_pem_files(&settings))?));
+        Ok(Self { settings, config })
     }
 
     /// Returns whether plaintext connections are rejected.
@@ -395,8 +413,9 @@ impl Connector {
         Ok(Some(Self::from_config(config.map_err(|error| key_mismatch(&settings.cert, &settings.key, &error))?)))
     }
 
-    /// Returns a connector that skips verification, for connecting to a server in the same process.
-    pub(crate) fn in_process() -> Result<Self, TlsError> {
+    /// Returns a connector that skips verification, for a server in the same process or one that is authenticated by
+    /// other means.
+    pub(crate) fn unverified() -> Result<Self, TlsError> {
         let builder = client_builder()?.dangerous().with_custom_certificate_verifier(NoCertVerifier::new());
         Ok(Self::from_config(builder.with_no_client_auth()))
     }
@@ -406,7 +425,7 @@ impl Connector {
     }
 
     /// Performs the client side of a TLS handshake. The server's certificate must be valid for the host in `address`.
-    async fn connect(&self, address: &str, stream: TcpStream) -> io::Result<Socket> {
+    pub(crate) async fn connect(&self, address: &str, stream: TcpStream) -> io::Result<Socket> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let (read, write) = stream.into_split();

@@ -28,6 +28,8 @@ mod pop;
 mod power;
 mod raft_faults;
 mod raft_membership;
+mod raft_peers;
+mod registration;
 mod replication;
 mod scale;
 mod scenarios;

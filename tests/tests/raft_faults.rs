@@ -1,7 +1,7 @@
 //! Tests a Raft group of real processes with large messages, a lost log, another group's store and a restart of all nodes.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -132,9 +132,10 @@ fn store_of_another_group_is_refused() {
     let file = group.dir.join("n0.conf");
     let config = fs::read_to_string(&file).expect("the config file");
     fs::write(&file, config.replace("dLegerGroup=g", "dLegerGroup=other")).expect("write the config file");
+    // With `--attached`, a broker that wrongly starts stops again when its standard input closes.
     let mut command = Command::new(binary());
-    let output =
-        command.args(["broker", "--listen", "127.0.0.1:0", "--config"]).arg(&file).output().expect("run skylark");
+    command.args(["broker", "--attached", "--listen", "127.0.0.1:0", "--config"]).arg(&file);
+    let output = command.stdin(Stdio::piped()).output().expect("run skylark");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
         !output.status.success() && stderr.contains("belongs to Raft group g, but dLegerGroup is other"),

@@ -83,6 +83,14 @@ impl AccessControl {
         &self.users
     }
 
+    /// Returns the secret with which a Raft peer that presents `access_key` must authenticate. The key must be that of
+    /// the inner credentials or of an enabled super user.
+    pub fn peer_secret(&self, access_key: &str) -> Option<&crate::wire::sign::Secret> {
+        let inner = self.config.inner.as_ref().filter(|inner| inner.access_key == access_key);
+        let user = self.users.find(access_key).filter(|(_, user)| user.is_super && user.enabled);
+        inner.map(|inner| &inner.secret).or(user.map(|(_, user)| &user.secret))
+    }
+
     /// Handles a user or ACL request. A query returns the response body. An update replaces `access` and returns
     /// `None`. On an error, nothing changes.
     pub fn handle(access: &mut Arc<Self>, request: &Auth<'_>) -> Result<Option<Vec<u8>>, Refusal> {

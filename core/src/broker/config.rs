@@ -6,6 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use super::host_pattern::HostPattern;
 use crate::auth::AuthConfig;
 use crate::record::DelayLevels;
 use crate::settings::{TlsClient, TlsServer};
@@ -95,9 +96,9 @@ pub struct BrokerConfig {
     pub id: i64,
     /// Apache RocketMQ setting: `brokerRole`. Default: [`Role::AsyncMaster`].
     pub role: Role,
-    /// IP addresses that may replicate the log, in addition to the Raft peers. The replication port is closed if there
+    /// Hosts that may replicate the log, in addition to the Raft peers. The replication port is closed if there
     /// are neither.
-    pub slaves: Vec<IpAddr>,
+    pub slaves: Vec<HostPattern>,
     /// Replication port. In the settings, 0 means `listen_port + 1`; on a running broker, 0 means that the port is
     /// closed. Apache RocketMQ setting: `haListenPort`.
     pub ha_port: u16,

@@ -441,7 +441,7 @@ impl<S: Store> Machine for Broker<S> {
     fn handle_link_failed(&mut self, now: Now, link: LinkId, reason: &str) {
         self.now = now;
         match link {
-            _ if self.on_peer_link_failed(now, link) => {}
+            _ if self.on_peer_link_failed(now, link, reason) => {}
             MASTER_LINK | LOG_LINK if HAS_REPLICATION => self.on_master_link_failed(now, link, reason),
             _ => self.on_namesrv_link_failed(now, link, reason),
         }

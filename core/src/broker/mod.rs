@@ -25,6 +25,7 @@ pub mod config;
 mod consume;
 mod deferred;
 mod dispatch;
+pub mod host_pattern;
 pub mod log;
 mod machine;
 pub mod metrics;

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use super::config::{BrokerConfig, FlushMode, Role};
+use super::host_pattern::HostPattern;
 #[cfg(feature = "raft")]
 use super::replication::raft::settings::{
     format_member, format_members, parse_group_name, parse_member, parse_members,
@@ -33,7 +34,7 @@ settings_with_tls! {
     "brokerName" "name" fixed name = name(), "Broker name, shared by a master and its slaves.";
     "brokerId" "" fixed id = number(0..=1 << 30), "Broker ID: 0 for a master, or a unique positive number for a slave.";
     "brokerRole" "" fixed role = role() as format_role, "Replication role: ASYNC_MASTER, SYNC_MASTER (waits for slaves before acknowledging a send), or SLAVE (replicates the master with the same brokerName).";
-    "haSlaves" "" fixed slaves = ips() as format_ips, "IP addresses of the slaves that may replicate the log, separated by `;`. In a Raft group, additional addresses that nodes may connect from, for example through NAT. The replication protocol has no authentication, so these hosts can read all messages, and in a Raft group also modify the log.";
+    "haSlaves" "" fixed slaves = hosts() as format_hosts, "IP addresses, networks (such as 10.0.1.0/24) or host names of the slaves that may replicate the log, separated by `;`. Master-slave replication has no authentication, so these hosts can read all messages. In a Raft group, additional hosts that nodes may connect from, for example through NAT; these hosts can also modify the log unless innerClientAuthenticationCredentials is set.";
     "haListenPort" "" fixed ha_port = number(0..=65_535), "Replication port; 0 means listenPort + 1.";
     "inSyncReplicas" "" fixed in_sync_replicas = number(1..=9), "Number of replicas, including the master, that must have a message before a SYNC_MASTER acknowledges it.";
     "slaveTimeout" "" live slave_timeout = number(100..=HOURS), "Time that a send waits for replication before it returns FLUSH_SLAVE_TIMEOUT, in ms.";
@@ -102,7 +103,7 @@ settings_with_tls! {
     "useServerSideResetOffset" "" live server_side_reset = boolean(), "Apply consumer offset resets on the broker instead of forwarding them to the consumers.";
     "maxHeldPulls" "" live max_held_pulls = number(0..=10_000_000), "Maximum number of suspended (long-polling) requests; pulls and pops are counted separately. Requests over the limit return immediately.";
 
-    "tls.enable" "" fixed tls_client.enable = boolean(), "Use TLS for connections to NameServers.";
+    "tls.enable" "" fixed tls_client.enable = boolean(), "Use TLS for connections to NameServers and between Raft nodes.";
     "tls.client.authServer" "" fixed tls_client.verify = boolean(), "Verify NameServer certificates against the CA certificates in tls.client.trustCertPath. Verification is always on if that path is set.";
     "tls.client.trustCertPath" "" fixed tls_client.trust = file(), "PEM file with the CA certificates that verify NameServers.";
     "tls.client.certPath" "" fixed tls_client.cert = file(), "PEM file with the client certificate chain presented to NameServers.";
@@ -149,13 +150,13 @@ fn format_role(config: &BrokerConfig) -> String {
     ROLES.iter().find(|(_, role)| *role == config.role).map_or("", |(name, _)| name).into()
 }
 
-fn ips(text: &str) -> Result<Vec<IpAddr>, String> {
-    let ips = text.split([';', ',']).map(str::trim).filter(|item| !item.is_empty());
-    let ips = ips.map(|item| item.parse::<IpAddr>().map(|ip| ip.to_canonical())).collect::<Result<_, _>>();
-    ips.map_err(|_| "IP addresses, such as 10.0.0.4;10.0.0.5".into())
+fn hosts(text: &str) -> Result<Vec<HostPattern>, String> {
+    let items = text.split([';', ',']).map(str::trim).filter(|item| !item.is_empty());
+    let hosts: Option<_> = items.map(HostPattern::parse).collect();
+    hosts.ok_or_else(|| "IP addresses, networks or host names, such as 10.0.0.4;10.0.1.0/24;slave.example".into())
 }
 
-fn format_ips(config: &BrokerConfig) -> String {
+fn format_hosts(config: &BrokerConfig) -> String {
     config.slaves.iter().map(ToString::to_string).collect::<Vec<_>>().join(";")
 }
 

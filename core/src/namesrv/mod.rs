@@ -3,8 +3,8 @@
 //! each other.
 //!
 //! Like the broker, the NameServer is a sans-I/O state machine. This file handles connections, timeouts, registration
-//! and route requests. The route tables are in `routes`, the KV config in `kv`, the settings in `config`, and admin
-//! requests in `admin`.
+//! and route requests. The route tables are in `routes`, the KV config in `kv`, the settings in `config`, name
+//! conflicts in `names`, and admin requests in `admin`.
 //!
 //! Invariants: a registration lasts no longer than the connection that it arrived on, and a route lists only live
 //! brokers.
@@ -12,6 +12,7 @@
 mod admin;
 pub mod config;
 pub mod kv;
+mod names;
 pub mod routes;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use core::net::SocketAddr;
 
 pub use config::NamesrvConfig;
 use kv::Kv;
+use names::NameConflict;
 use routes::{RemovedBroker, RouteOptions, Routes};
 
 use crate::auth::{AccessControl, Users};
@@ -38,6 +40,7 @@ use crate::wire::body::{BrokerData, KeyValues, TopicList};
 use crate::wire::codes::Code;
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::{Namesrv, Request};
+use crate::wire::response::Response;
 use crate::wire::types::RegisterBroker;
 use crate::wire::{WireError, encode};
 
@@ -45,9 +48,6 @@ use crate::wire::{WireError, encode};
 const FIRST_SCAN_MS: u64 = 5_000;
 /// Default heartbeat timeout, for brokers that do not specify one in their registration.
 const EXPIRY_MS: u64 = 120_000;
-/// Time after a broker's last heartbeat, in ms, during which no other broker can register with the same name and ID.
-/// Brokers register every 30 s.
-const NAME_HOLD_MS: u64 = 40_000;
 /// Limits on the number of brokers and topics (SEC-10).
 const MAX_BROKERS: usize = 10_000;
 const MAX_TOPICS: usize = 1_000_000;
@@ -63,19 +63,6 @@ struct LiveBroker {
     expiry_ms: u64,
 }
 
-/// A registration that was rejected because another broker had the same name and ID.
-///
-/// The rejected broker keeps retrying. This record blocks it for a while, so that it cannot claim the name while the
-/// other broker is restarting.
-#[derive(Debug)]
-struct NameConflict {
-    name: String,
-    id: i64,
-    state_version: i64,
-    /// Until this time, the NameServer keeps refusing to register the rejected broker under `name`.
-    expires_at: Instant,
-}
-
 /// The NameServer state machine.
 #[derive(Debug)]
 pub struct NameServer {
@@ -85,6 +72,8 @@ pub struct NameServer {
     /// Name conflicts, keyed by the address of the rejected broker. Beyond [`MAX_BROKERS`] entries, conflicting
     /// registrations are still rejected but not recorded.
     conflicts: BTreeMap<String, NameConflict>,
+    /// The time at which each unanswered probe was sent, by connection.
+    probes: BTreeMap<ConnId, Instant>,
     conn_addrs: BTreeMap<ConnId, ConnAddrs>,
     kv: Kv,
     access: Arc<AccessControl>,
@@ -107,6 +96,7 @@ impl NameServer {
             routes: Routes::default(),
             live: BTreeMap::new(),
             conflicts: BTreeMap::new(),
+            probes: BTreeMap::new(),
             conn_addrs: BTreeMap::new(),
             kv: Kv::default(),
             last_request_id: 0,
@@ -168,35 +158,6 @@ impl NameServer {
         let body =
             ordered.map_or_else(Vec::new, |keys| KeyValues { entries: keys.clone().into_iter().collect() }.encode());
         Ok(Some(Reply::Registered { master: outcome.master, ha: outcome.ha, body }))
-    }
-
-    /// Rejects a registration if another broker already uses the same broker name and id.
-    ///
-    /// The NameServer keeps rejecting the new broker for [`EXPIRY_MS`] after the last conflict, because the original
-    /// broker may only be restarting.
-    fn check_name(&mut self, now: Instant, new: &RegisterBroker) -> Result<(), Refusal> {
-        let is_alive =
-            |address: &str| self.live.get(address).is_some_and(|live| now.ms_since(live.last_seen_at) <= NAME_HOLD_MS);
-        let (id, state_version) = (new.id, new.version.state_version);
-        if let Err(reason) = self.routes.check_holder(new, is_alive) {
-            if self.conflicts.len() < MAX_BROKERS || self.conflicts.contains_key(&new.address) {
-                let conflict =
-                    NameConflict { name: new.name.clone(), id, state_version, expires_at: now.plus_ms(EXPIRY_MS) };
-                self.conflicts.insert(new.address.clone(), conflict);
-            }
-            return Err(reason);
-        }
-        let is_same = |old: &NameConflict| old.name == new.name && (old.id, old.state_version) == (id, state_version);
-        if self.conflicts.get(&new.address).is_some_and(|old| is_same(old) && now < old.expires_at) {
-            let reason = format!(
-                "broker name {} is reserved for two minutes, because another broker used it recently and may be restarting; \
-                 choose a different name with --name or brokerName, or wait for the reservation to expire",
-                new.name.escape_debug()
-            );
-            return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
-        }
-        self.conflicts.remove(&new.address);
-        Ok(())
     }
 
     /// Rejects a request if it would exceed the broker limit (`brokers_full`) or if adding `topics` would exceed the
@@ -309,6 +270,7 @@ impl Machine for NameServer {
     /// Removes the brokers that registered over the closed connection.
     fn handle_closed(&mut self, _now: Now, conn: ConnId) {
         self.conn_addrs.remove(&conn);
+        self.probes.remove(&conn);
         self.remove_brokers_if(|live| live.conn == conn);
     }
 
@@ -340,6 +302,10 @@ impl Machine for NameServer {
         };
         self.finish(call, result);
         Admission::Accepted
+    }
+
+    fn handle_response(&mut self, _now: Now, conn: ConnId, _: RequestId, _: &Response<'_>) {
+        self.on_probe_response(conn);
     }
 
     fn handle_store_completion(&mut self, now: Now, done: StoreCompletion) {

@@ -150,7 +150,8 @@ impl Routes {
     ///
     /// The first of these rules that applies picks the winner. They let a newly elected or promoted master replace the
     /// old one.
-    /// 1. The broker with the higher state version (its Raft term) wins.
+    /// 1. The broker with the higher state version (its Raft term) wins. A follower that is not alive loses regardless,
+    ///    because its replacement may not know the current term yet.
     /// 2. The new broker wins if it is already registered under this name with another ID, as a promoted slave is.
     /// 3. The current holder wins if it is alive. Otherwise the new broker wins.
     pub fn check_holder(&self, new: &RegisterBroker, is_alive: impl Fn(&str) -> bool) -> Result<(), Refusal> {
@@ -159,21 +160,35 @@ impl Routes {
             return Ok(());
         };
         let is_member = broker.addresses.values().any(|member| member.address == new.address);
-        let holder_wins = match holder.version.state_version.cmp(&new.version.state_version) {
-            Ordering::Less => false,
-            Ordering::Equal => !is_member && is_alive(&holder.address),
-            Ordering::Greater => true,
-        };
-        if !holder_wins {
-            return Ok(());
+        match holder.version.state_version.cmp(&new.version.state_version) {
+            Ordering::Greater if new.id == 0 => {
+                let reason = format!(
+                    "stale Raft leader: {} has a leader of the later term {} at {}; this broker will step down and \
+                     register as a follower, unless it belongs to another group that needs its own brokerName",
+                    new.name.escape_debug(),
+                    holder.version.state_version,
+                    holder.address.escape_debug()
+                );
+                return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
+            }
+            Ordering::Less => return Ok(()),
+            Ordering::Equal if is_member => return Ok(()),
+            _ if !is_alive(&holder.address) => return Ok(()),
+            _ => {}
         }
         let (name, address, cluster) =
             (new.name.escape_debug(), holder.address.escape_debug(), broker.cluster.escape_debug());
         let reason = format!(
-            "duplicate broker name: {name} is already registered at {address} in cluster {cluster}; give one of the \
-             brokers a different name (--name or brokerName), because names must be unique across clusters"
+            "duplicate broker name: {name} is already registered at {address} in cluster {cluster}; if that broker is \
+             gone, a retry succeeds in a few seconds. Otherwise give one of the brokers a different name (--name or \
+             brokerName), because names must be unique across clusters"
         );
         Err(Refusal::new(Code::SYSTEM_ERROR, reason))
+    }
+
+    /// Returns the address of the broker that is registered with this name and ID.
+    pub fn holder(&self, name: &str, id: i64) -> Option<&str> {
+        Some(&self.brokers.get(name)?.addresses.get(&id)?.address)
     }
 
     /// Removes a broker that unregistered. Returns `None` if no registration matches.

@@ -1,5 +1,6 @@
 //! Tests of the NameServer state machine. The route table tests are in `routes.rs`.
 
+use super::names::{NAME_HOLD_MS, PROBE_TIMEOUT_MS};
 use super::*;
 use crate::store::{StoreError, StoreRequest, Table};
 use crate::time::Unix;
@@ -147,6 +148,7 @@ fn rejected_broker_cannot_take_name_while_holder_restarts() {
     let (first, second) = (broker("a", "10.0.0.1:1"), broker("a", "10.0.0.2:2"));
     assert_eq!(register_at(&mut namesrv, 0, first.clone()), Ok(()));
     assert!(register_at(&mut namesrv, 10_000, second.clone()).is_err());
+    namesrv.on_probe_response(ConnId(1));
     namesrv.handle_closed(at(15_000), ConnId(1));
     let reason = register_at(&mut namesrv, 20_000, second.clone()).expect_err("the name is reserved");
     assert!(reason.contains("--name"), "{reason}");
@@ -156,9 +158,28 @@ fn rejected_broker_cannot_take_name_while_holder_restarts() {
 
     // If the original broker does not come back, the rejected broker gets the name after `EXPIRY_MS`.
     assert!(register_at(&mut namesrv, 30_000, second.clone()).is_err());
+    namesrv.on_probe_response(ConnId(1));
     namesrv.handle_closed(at(30_000), ConnId(1));
     assert!(register_at(&mut namesrv, 29_999 + EXPIRY_MS, second.clone()).is_err());
     assert_eq!(register_at(&mut namesrv, 30_000 + EXPIRY_MS, second), Ok(()));
+}
+
+#[test]
+fn broker_whose_host_vanished_registers_at_a_new_address() {
+    // A master, a Raft follower, and a Raft follower that has lost its disk and with it the term.
+    for (id, old_term, new_term) in [(0, 0, 0), (2, 7, 7), (2, 7, 0)] {
+        let registration = |address: &str, state_version| {
+            let version = DataVersion { state_version, timestamp: 1, counter: 1 };
+            RegisterBroker { id, version, ..broker("a", address) }
+        };
+        let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+        assert_eq!(register_at(&mut namesrv, 0, registration("10.0.0.1:1", old_term)), Ok(()));
+        let moved = registration("10.0.0.2:2", new_term);
+        assert!(register_at(&mut namesrv, 1000, moved.clone()).is_err());
+        assert!(register_at(&mut namesrv, 999 + PROBE_TIMEOUT_MS, moved.clone()).is_err());
+        assert_eq!(register_at(&mut namesrv, 1000 + PROBE_TIMEOUT_MS, moved), Ok(()));
+        assert!(!addresses(&mut namesrv).contains("10.0.0.1"));
+    }
 }
 
 #[test]
@@ -170,7 +191,9 @@ fn new_master_replaces_hung_master() {
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
     assert_eq!(register_at(&mut namesrv, 0, registration("10.0.0.1:1", 0, 1)), Ok(()));
     assert_eq!(register_at(&mut namesrv, 0, registration("10.0.0.2:2", 0, 2)), Ok(()), "a higher state version wins");
-    assert!(register_at(&mut namesrv, 0, registration("10.0.0.1:1", 0, 1)).is_err(), "the old master is rejected");
+    let reason =
+        register_at(&mut namesrv, 0, registration("10.0.0.1:1", 0, 1)).expect_err("the old master is rejected");
+    assert!(reason.starts_with("stale Raft leader: a has a leader of the later term 2"), "{reason}");
     assert!(
         register_at(&mut namesrv, 100_000, registration("10.0.0.1:1", 0, 1)).is_err(),
         "an older version is rejected even after the holder times out"

@@ -27,8 +27,8 @@ const REPORT_BYTES: usize = 8;
 /// Size of the header before a chunk of log data.
 const HEADER_BYTES: usize = 12;
 /// The magic number that starts a Raft frame, followed by a 4-byte content length. No realistic log offset starts with
-/// these bytes, so a Raft frame cannot be confused with a slave's offset report.
-const RAFT_MAGIC: &[u8; 4] = b"RAFT";
+/// these bytes, so a Raft frame cannot be confused with a slave's offset report or a master's log data.
+pub const RAFT_MAGIC: &[u8; 4] = b"RAFT";
 /// Size of the magic number and the content length at the start of a Raft frame.
 pub const RAFT_HEADER_BYTES: usize = 8;
 /// Maximum size in bytes of an encoded Raft envelope. The largest Raft entry must fit: about 1 MiB of records, one more
@@ -70,7 +70,7 @@ impl ReplicationDecoder {
     /// the last is kept.
     pub fn split(&mut self, buf: &[u8]) -> Result<usize, WireError> {
         self.frames.clear();
-        if self.to_master && HAS_RAFT && buf.starts_with(&RAFT_MAGIC[..buf.len().min(RAFT_MAGIC.len())]) {
+        if HAS_RAFT && buf.starts_with(&RAFT_MAGIC[..buf.len().min(RAFT_MAGIC.len())]) {
             return self.split_raft(buf);
         }
         if self.to_master {
@@ -126,7 +126,7 @@ impl ReplicationDecoder {
     pub fn get<'a>(&self, index: usize, buf: &'a [u8]) -> Option<ReplicationFrame<'a>> {
         let (from, to) = *self.frames.get(index)?;
         let bytes = buf.get(from..to)?;
-        if self.to_master && HAS_RAFT && bytes.starts_with(RAFT_MAGIC) {
+        if HAS_RAFT && bytes.starts_with(RAFT_MAGIC) {
             return bytes.get(RAFT_HEADER_BYTES..).map(ReplicationFrame::Raft);
         }
         if self.to_master {

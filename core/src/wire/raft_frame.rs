@@ -1,6 +1,15 @@
 //! The messages that Raft nodes exchange on the replication port. `wire::ha` frames them.
 //!
 //! An append message carries raw CommitLog bytes, plus the term and end position of each entry.
+//!
+//! An envelope starts with the range of protocol versions that its sender speaks, followed by a length-prefixed
+//! [`Origin`], the payload's kind and the payload. These rules let the nodes of a group be upgraded one at a time:
+//! - A node accepts a peer whose version range overlaps its own.
+//! - A node ignores payload kinds and Raft message types that it does not know.
+//! - A node ignores extra bytes at the end of the origin, and at the end of a payload that does not end with log bytes.
+//!
+//! A release that adds a kind or a field raises [`MAX_VERSION`], and relies on the addition only once the peer has
+//! announced that version. It raises [`MIN_VERSION`] only to end support for older releases.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,21 +25,45 @@ pub const REMOVE_MEMBER: i32 = 190_001;
 /// Skylark's own request code for adding a node to a Raft group.
 pub const ADD_MEMBER: i32 = 190_002;
 
-/// The version of the envelope format.
-const VERSION: u8 = 2;
+/// The oldest protocol version that this release speaks. Versions 1 and 2 had no version range.
+pub const MIN_VERSION: u8 = 3;
+/// The newest protocol version that this release speaks.
+pub const MAX_VERSION: u8 = 3;
 /// Maximum number of log entries or Raft group members that one `RaftEnvelope` may list.
 const MAX_ITEMS: usize = 1 << 16;
 
 /// A message between Raft nodes, with the identity of its sender.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RaftEnvelope<'a> {
+    pub origin: Origin<'a>,
+    pub payload: RaftPayload<'a>,
+}
+
+/// Identifies the sender of an envelope, and lists the settings that all nodes of its Raft group must share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin<'a> {
+    /// The sender's node id.
+    pub id: u64,
     /// The name of the Raft group.
     pub group: &'a str,
-    /// The sender's node id.
-    pub from: u64,
+    /// The random ID of the Raft group, or 0 if the sender does not know it yet.
+    pub group_id: u64,
+    pub broker_name: &'a str,
+    /// The sender's log segment size in bytes.
+    pub segment_size: u64,
     /// The sender's client-facing address.
     pub address: &'a str,
-    pub payload: RaftPayload<'a>,
+}
+
+/// The reason that an envelope cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EnvelopeError {
+    /// The sender speaks only the protocol versions `min..=max`, and this release speaks none of them.
+    Incompatible {
+        min: u8,
+        max: u8,
+    },
+    Malformed,
 }
 
 /// The content of a [`RaftEnvelope`].
@@ -71,7 +104,16 @@ pub enum RaftPayload<'a> {
         received: u64,
         /// Whether the sender could serve clients if it became the leader.
         can_serve: bool,
+        /// Whether the sender is running Raft with a complete log, so that it can help to form a quorum.
+        is_current: bool,
     },
+    /// The leader's response to a `Ping` from a node that is not a member of the Raft group.
+    NotMember {
+        /// The term and index of the committed entry as of which the receiver is not a member.
+        as_of: (u64, u64),
+    },
+    /// A payload from a newer release, which the receiver ignores.
+    Unknown,
     /// A part of a large envelope. Splitting the envelope lets heartbeats pass between its parts.
     Fragment {
         /// The position of `bytes` in the encoded envelope.
@@ -97,8 +139,8 @@ pub struct NodeStatus {
     pub term: u64,
     /// The term and index of the node's last entry.
     pub last_entry: (u64, u64),
-    /// The node's log segment size in bytes.
-    pub segment_size: u64,
+    /// The random ID of the Raft group, or 0 if the node does not know it yet.
+    pub group_id: u64,
     /// The members of the Raft group, as known to the node.
     pub members: Vec<RaftMember>,
 }
@@ -123,7 +165,7 @@ impl RaftPayload<'_> {
         match self {
             Self::Raft { message, .. } => !message.entries.is_empty(),
             Self::LogData { .. } | Self::Fragment { .. } => true,
-            Self::Status(_) | Self::FetchLog(_) | Self::Ping(_) | Self::Pong { .. } => false,
+            _ => false,
         }
     }
 }
@@ -132,10 +174,8 @@ impl<'a> RaftEnvelope<'a> {
     /// Encodes the envelope as a complete frame.
     pub fn encode(&self) -> Vec<u8> {
         encode_raft(|out| {
-            out.push(VERSION);
-            put_u64s(out, &[self.from]);
-            put_str(out, self.group);
-            put_str(out, self.address);
+            out.extend_from_slice(&[MIN_VERSION, MAX_VERSION]);
+            put_origin(out, &self.origin);
             match &self.payload {
                 RaftPayload::Raft { message, ends, at, log } => {
                     out.push(0);
@@ -150,7 +190,7 @@ impl<'a> RaftEnvelope<'a> {
                             status.term,
                             status.last_entry.0,
                             status.last_entry.1,
-                            status.segment_size,
+                            status.group_id,
                             status.members.len() as u64,
                         ],
                     );
@@ -173,8 +213,8 @@ impl<'a> RaftEnvelope<'a> {
                     out.push(4);
                     put_u64s(out, &[*sent]);
                 }
-                RaftPayload::Pong { received, can_serve } => {
-                    out.extend_from_slice(&[5, (*can_serve).into()]);
+                RaftPayload::Pong { received, can_serve, is_current } => {
+                    out.extend_from_slice(&[5, (*can_serve).into(), (*is_current).into()]);
                     put_u64s(out, &[*received]);
                 }
                 RaftPayload::Fragment { offset, is_last, bytes } => {
@@ -182,18 +222,30 @@ impl<'a> RaftEnvelope<'a> {
                     put_u64s(out, &[*offset]);
                     out.extend_from_slice(bytes);
                 }
+                RaftPayload::NotMember { as_of } => {
+                    out.push(7);
+                    put_u64s(out, &[as_of.0, as_of.1]);
+                }
+                RaftPayload::Unknown => out.push(u8::MAX),
             }
         })
     }
 
-    /// Decodes the content of a frame. Returns `None` if it is malformed or has an unsupported version.
-    pub fn decode(content: &'a [u8]) -> Option<Self> {
-        let mut r = Reader(content);
-        if r.byte()? != VERSION {
-            return None;
+    /// Decodes the content of a frame.
+    pub fn decode(content: &'a [u8]) -> Result<Self, EnvelopeError> {
+        match *content {
+            [version, ..] if version < 3 => Err(EnvelopeError::Incompatible { min: version, max: version }),
+            [min, max, ..] if min > MAX_VERSION || max < MIN_VERSION => Err(EnvelopeError::Incompatible { min, max }),
+            [_, _, ref rest @ ..] => Self::read(Reader(rest)).ok_or(EnvelopeError::Malformed),
+            _ => Err(EnvelopeError::Malformed),
         }
-        let (from, group, address) = (r.u64()?, r.text()?, r.text()?);
+    }
+
+    fn read(mut r: Reader<'a>) -> Option<Self> {
+        let origin = r.origin()?;
+        let from = origin.id;
         let payload = match r.byte()? {
+            0 if usize::from(*r.0.first()?) >= TYPES.len() => RaftPayload::Unknown,
             0 => {
                 let (message, ends, at) = r.message()?;
                 RaftPayload::Raft { message: Box::new(Message { from, ..message }), ends, at, log: r.0 }
@@ -201,22 +253,35 @@ impl<'a> RaftEnvelope<'a> {
             1 => {
                 let (is_new, has_log, is_leader) = (r.byte()? == 1, r.byte()? == 1, r.byte()? == 1);
                 let (term, last_entry) = (r.u64()?, (r.u64()?, r.u64()?));
-                let (segment_size, count) = (r.u64()?, r.count()?);
+                let (group_id, count) = (r.u64()?, r.count()?);
                 let member = |r: &mut Reader<'a>| {
                     Some(RaftMember { id: r.u64()?, is_learner: r.byte()? == 1, address: r.text()?.into() })
                 };
                 let members = (0..count).map(|_| member(&mut r)).collect::<Option<_>>()?;
-                RaftPayload::Status(NodeStatus { is_new, has_log, is_leader, term, last_entry, segment_size, members })
+                RaftPayload::Status(NodeStatus { is_new, has_log, is_leader, term, last_entry, group_id, members })
             }
             2 => RaftPayload::FetchLog(LogPos(r.u64()?)),
             3 => RaftPayload::LogData { at: LogPos(r.u64()?), log: r.0 },
             4 => RaftPayload::Ping(r.u64()?),
-            5 => RaftPayload::Pong { can_serve: r.byte()? == 1, received: r.u64()? },
+            5 => RaftPayload::Pong { can_serve: r.byte()? == 1, is_current: r.byte()? == 1, received: r.u64()? },
             6 => RaftPayload::Fragment { is_last: r.byte()? == 1, offset: r.u64()?, bytes: r.0 },
-            _ => return None,
+            7 => RaftPayload::NotMember { as_of: (r.u64()?, r.u64()?) },
+            _ => RaftPayload::Unknown,
         };
-        Some(Self { group, from, address, payload })
+        Some(Self { origin, payload })
     }
+}
+
+/// Writes an origin with a two-byte length.
+fn put_origin(out: &mut Vec<u8>, origin: &Origin<'_>) {
+    out.extend_from_slice(&[0; 2]);
+    let start = out.len();
+    put_u64s(out, &[origin.id, origin.group_id, origin.segment_size]);
+    for text in [origin.group, origin.broker_name, origin.address] {
+        put_str(out, text);
+    }
+    let len = (out.len() - start) as u16;
+    out[start - 2..start].copy_from_slice(&len.to_be_bytes());
 }
 
 fn put_u64s(out: &mut Vec<u8>, numbers: &[u64]) {
@@ -277,6 +342,13 @@ impl<'a> Reader<'a> {
         core::str::from_utf8(self.bytes(len)?).ok()
     }
 
+    fn origin(&mut self) -> Option<Origin<'a>> {
+        let len = u16::from_be_bytes([self.byte()?, self.byte()?]);
+        let mut r = Reader(self.bytes(len.into())?);
+        let (id, group_id, segment_size) = (r.u64()?, r.u64()?, r.u64()?);
+        Some(Origin { id, group_id, segment_size, group: r.text()?, broker_name: r.text()?, address: r.text()? })
+    }
+
     fn message(&mut self) -> Option<(Message, Vec<LogPos>, LogPos)> {
         let msg_type = *TYPES.get(usize::from(self.byte()?))?;
         let (reject, len) = (self.byte()? == 1, self.byte()?.into());
@@ -320,7 +392,10 @@ mod tests {
     use alloc::vec;
 
     use super::*;
-    use crate::wire::ha::{ReplicationDecoder, ReplicationFrame};
+    use crate::wire::ha::{RAFT_HEADER_BYTES, ReplicationDecoder, ReplicationFrame};
+
+    const ORIGIN: Origin<'static> =
+        Origin { id: 1, group: "g", group_id: 77, broker_name: "b", segment_size: 1 << 30, address: "10.0.0.1:10911" };
 
     fn samples() -> Vec<RaftPayload<'static>> {
         let entry = |index, data: &[u8]| Entry {
@@ -362,13 +437,14 @@ mod tests {
                 is_leader: false,
                 term: 3,
                 last_entry: (2, 17),
-                segment_size: 9,
+                group_id: 9,
                 members: vec![member],
             }),
             RaftPayload::FetchLog(LogPos(1 << 40)),
             RaftPayload::LogData { at: LogPos(5), log: b"log" },
             RaftPayload::Ping(1 << 33),
-            RaftPayload::Pong { received: 7, can_serve: true },
+            RaftPayload::Pong { received: 7, can_serve: true, is_current: false },
+            RaftPayload::NotMember { as_of: (3, 90) },
             RaftPayload::Fragment { offset: 9, is_last: true, bytes: b"part" },
         ]
     }
@@ -376,20 +452,52 @@ mod tests {
     #[test]
     fn envelopes_round_trip_and_truncated_ones_fail() {
         for payload in samples() {
-            let envelope = RaftEnvelope { group: "g", from: 1, address: "10.0.0.1:10911", payload };
+            let envelope = RaftEnvelope { origin: ORIGIN, payload };
             let sent = envelope.encode();
             let mut decoder = ReplicationDecoder::new(true);
             assert_eq!((decoder.split(&sent), decoder.len()), (Ok(sent.len()), 1));
             let Some(ReplicationFrame::Raft(content)) = decoder.get(0, &sent) else { panic!("expected a Raft frame") };
-            assert_eq!(RaftEnvelope::decode(content).as_ref(), Some(&envelope));
+            assert_eq!(RaftEnvelope::decode(content).as_ref(), Ok(&envelope));
             let log = match &envelope.payload {
                 RaftPayload::Raft { log, .. } | RaftPayload::LogData { log, .. } => log.len(),
                 RaftPayload::Fragment { bytes, .. } => bytes.len(),
                 _ => 0,
             };
             for len in 0..content.len() - log {
-                assert_eq!(RaftEnvelope::decode(&content[..len]), None, "{len} bytes");
+                assert_eq!(RaftEnvelope::decode(&content[..len]), Err(EnvelopeError::Malformed), "{len} bytes");
             }
+        }
+    }
+
+    fn ping() -> (RaftEnvelope<'static>, Vec<u8>) {
+        let envelope = RaftEnvelope { origin: ORIGIN, payload: RaftPayload::Ping(5) };
+        let content = envelope.encode().split_off(RAFT_HEADER_BYTES);
+        (envelope, content)
+    }
+
+    #[test]
+    fn additions_of_a_newer_release_are_ignored() {
+        let (envelope, mut content) = ping();
+        content[1] = MAX_VERSION + 1;
+        // Add one field to the origin and one to the payload.
+        let kind_at = 4 + usize::from(content[3]) + 1;
+        content[3] += 1;
+        content.insert(kind_at - 1, 42);
+        content.push(42);
+        assert_eq!(RaftEnvelope::decode(&content), Ok(envelope));
+        let unknown = Ok(RaftEnvelope { origin: ORIGIN, payload: RaftPayload::Unknown });
+        content[kind_at] = 200;
+        assert_eq!(RaftEnvelope::decode(&content), unknown, "an unknown payload kind");
+        content[kind_at..kind_at + 2].copy_from_slice(&[0, 200]);
+        assert_eq!(RaftEnvelope::decode(&content), unknown, "an unknown Raft message type");
+    }
+
+    #[test]
+    fn disjoint_version_ranges_are_incompatible() {
+        let (_, mut content) = ping();
+        for (start, min, max) in [([1, 0], 1, 1), ([2, 0], 2, 2), ([MAX_VERSION + 1, 9], MAX_VERSION + 1, 9)] {
+            content[..2].copy_from_slice(&start);
+            assert_eq!(RaftEnvelope::decode(&content), Err(EnvelopeError::Incompatible { min, max }));
         }
     }
 }

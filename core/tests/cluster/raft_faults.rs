@@ -195,3 +195,35 @@ fn dead_follower_and_missing_leader_are_reported() {
     world.run(5000);
     assert_eq!(world.as_broker(leader).unhealthy_reason(), Some("this node knows of no Raft leader"));
 }
+
+#[test]
+fn nodes_agree_on_one_group_id_if_the_first_leader_fails() {
+    // The first leader is partitioned before, while and after it proposes the ID.
+    for delay_ms in [0, 50, 100, 150, 200, 400] {
+        let mut world = World::new();
+        let members = start_group(&mut world, 3);
+        world.bandwidth = Some(10);
+        let leader = loop {
+            world.run(10);
+            let is_leader = |member: &usize| {
+                world.as_broker(*member).raft_health().and_then(|health| health.leader)
+                    == Some(format!("n{}", member - 1))
+            };
+            if let Some(leader) = members.iter().copied().find(is_leader) {
+                break leader;
+            }
+        };
+        world.run(delay_ms);
+        world.blocked.extend(members.iter().flat_map(|member| [(leader, *member), (*member, leader)]));
+        world.disconnect_node(leader);
+        world.run(8000);
+        world.blocked.clear();
+        world.bandwidth = None;
+        world.run(8000);
+        send(&mut world, &members, b"first").expect("a leader is elected");
+        for member in members {
+            assert_eq!(world.as_broker(member).raft_health().map(|health| health.tolerated_failures), Some(1));
+        }
+        assert!(!world.server_events.iter().any(|event| matches!(event, ServerEvent::RaftError { .. })), "{delay_ms}");
+    }
+}

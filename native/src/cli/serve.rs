@@ -26,6 +26,7 @@ use crate::server::acl::SharedAcl;
 use crate::server::engine::Engine;
 use crate::server::http::HttpRouter;
 use crate::server::listen::Listener;
+use crate::server::peer_handshake::PeerAcceptor;
 use crate::server::replication_port;
 use crate::store::{self, OsFileSystem};
 use crate::tls::Connector;
@@ -189,8 +190,16 @@ fn log_event(event: &ServerEvent) {
         }
         ServerEvent::BecameLeader { term } => info!(term, "this broker became the Raft leader and is now the master"),
         ServerEvent::BecameFollower { term } => info!(term, "this broker is no longer the Raft leader"),
-        ServerEvent::RaftPeerUnreachable { peer, address } => {
-            warn!(%peer, %address, "a Raft peer is unreachable; check that it is running and that its Raft port is open");
+        ServerEvent::RaftPeerUnreachable { peer, address, reason } => {
+            warn!(%peer, %address, why = %reason, "a Raft peer is unreachable; check that it is running and that its Raft port is open");
+        }
+        ServerEvent::RaftStatus { leader, term, tolerated_failures, members, is_degraded } => {
+            let leader = leader.as_deref().unwrap_or("none");
+            if *is_degraded {
+                warn!(%leader, term, tolerated_failures, members, "the Raft group is degraded");
+            } else {
+                info!(%leader, term, tolerated_failures, members, "the Raft group's status changed");
+            }
         }
         ServerEvent::RaftPeerReachable { peer } => info!(%peer, "a Raft peer is reachable again"),
         ServerEvent::RaftLogIncomplete { last, required } => warn!(
@@ -449,6 +458,7 @@ impl RunningBroker {
         // runs the flush itself instead of handing it to a background thread.
         let (flush_inline, allowed) =
             (config.acks_after_flush(), replication_port::PeerAllowList::from_config(&config));
+        let handshake = config.raft.enabled.then(PeerAcceptor::new).transpose()?;
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         let (registered_tx, registered) = watch::channel(false);
         let acl = Arc::clone(router.acl());
@@ -465,7 +475,7 @@ impl RunningBroker {
         engine.with_machine(|machine, _| machine.measure_disk_usage());
         tokio::spawn(listener.serve(Arc::clone(&engine), router));
         if let Some(listener) = replication {
-            tokio::spawn(replication_port::serve(listener, allowed, Arc::clone(&engine)));
+            tokio::spawn(replication_port::serve(listener, allowed, handshake, Arc::clone(&engine)));
         }
         Ok(Self { engine, registered, file_store: backend })
     }

@@ -295,8 +295,8 @@ async fn serve_http<M: ServerMachine>(
         let (mut permit, mut timeout) = (None, Duration::MAX);
         match response.pending_endpoint() {
             Some(StatusEndpoint::Ready) => {
-                let reason = engine.unready_reason();
-                response.set_body(format!("{}\n", reason.unwrap_or("ok")), reason.is_none());
+                let (body, is_ready) = engine.readiness();
+                response.set_body(body, is_ready);
             }
             Some(StatusEndpoint::Metrics) => {
                 let len = engine.metrics().await.len();

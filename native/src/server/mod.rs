@@ -7,6 +7,7 @@ pub mod engine;
 pub mod http;
 pub mod listen;
 pub mod mailbox;
+pub mod peer_handshake;
 pub(super) mod process_metrics;
 pub(super) mod replication_port;
 pub mod traits;

@@ -1,14 +1,15 @@
 //! The replication port, on which slaves fetch the master's log or Raft peers exchange messages.
 //!
-//! Neither protocol has authentication, so the port accepts only allowlisted addresses (SEC-5): those in the settings,
-//! and Raft nodes that were added at run time. An accepted connection is served like any other, except that its session
-//! decodes replication frames instead of requests.
+//! The port accepts only allowlisted addresses (SEC-5): those in the settings, and Raft nodes that were added at run
+//! time. A Raft peer must also complete the handshake in `peer_handshake`. An accepted connection is served like any
+//! other, except that its session decodes replication frames instead of requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
+use skylark_core::broker::host_pattern::HostPattern;
 use skylark_core::broker::{BrokerConfig, Role};
 use skylark_core::ids::ConnAddrs;
 use tokio::net::{TcpListener, TcpStream};
@@ -18,18 +19,42 @@ use tracing::{debug, warn};
 use crate::server::conn::Connection;
 use crate::server::engine::Engine;
 use crate::server::listen::{BindError, Listener};
+use crate::server::peer_handshake::PeerAcceptor;
 use crate::server::traits::ServerMachine;
 use crate::tls::Socket;
 
 /// Maximum number of connections whose host name lookups are still running. Each lookup occupies a thread, so further
 /// connections that need one are closed, and their peers retry.
 const MAX_RESOLVING: usize = 16;
+/// Maximum number of Raft handshakes in progress. Further connections are closed, and their peers retry.
+const MAX_HANDSHAKES: usize = 64;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum interval between two log lines about the same rejection.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_mins(1);
+/// Maximum number of different rejections that are logged in that interval.
+const MAX_LOGGED_REJECTIONS: usize = 64;
+
+/// Logs rejected connections without repetition. A rejected peer retries several times a second.
+#[derive(Clone, Default)]
+struct RejectionLog(Arc<Mutex<BTreeMap<(IpAddr, String), Instant>>>);
+
+impl RejectionLog {
+    fn log(&self, peer: SocketAddr, reason: &str) {
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.retain(|_, at| at.elapsed() < REJECTION_LOG_INTERVAL);
+        let key = (peer.ip(), reason.to_owned());
+        if logged.len() < MAX_LOGGED_REJECTIONS && !logged.contains_key(&key) {
+            logged.insert(key, Instant::now());
+            warn!(%peer, "rejected a replication connection: {reason}");
+        }
+    }
+}
 
 /// The peers that the settings allow on the replication port.
 pub(crate) struct PeerAllowList {
-    /// The addresses in `haSlaves`. In a Raft group, these are additional source addresses of nodes, such as a NAT
+    /// The hosts in `haSlaves`. In a Raft group, these are additional source addresses of nodes, such as a NAT
     /// gateway's.
-    slaves: Vec<IpAddr>,
+    slaves: Vec<HostPattern>,
     /// Raft peers, as `HOST:PORT`.
     raft_peers: Vec<String>,
     /// Resolves `HOST:PORT`. May block.
@@ -60,10 +85,14 @@ impl PeerAllowList {
     /// Checks whether `ip` may connect. `current_members` is the Raft group's current membership, which includes nodes
     /// added at run time.
     fn check(&self, ip: IpAddr, current_members: &[String]) -> PeerCheck {
-        if self.slaves.contains(&ip) {
-            return PeerCheck::Allowed;
-        }
         let mut names = BTreeSet::new();
+        for slave in &self.slaves {
+            match slave {
+                HostPattern::Name(name) => drop(names.insert(format!("{name}:0"))),
+                _ if slave.contains(ip) => return PeerCheck::Allowed,
+                _ => {}
+            }
+        }
         for member in self.raft_peers.iter().chain(current_members) {
             match member.parse::<SocketAddr>() {
                 Ok(address) if address.ip().to_canonical() == ip => return PeerCheck::Allowed,
@@ -148,18 +177,42 @@ pub(crate) async fn bind(
     Ok((broker.with_vip_for_slaves().await, Some(port)))
 }
 
-/// Accepts and serves allowlisted peers until the task is dropped.
-pub(crate) async fn serve<M: ServerMachine>(listener: Listener, allowed: PeerAllowList, engine: Arc<Engine<M>>) {
-    let members = Arc::clone(&engine);
+/// Accepts and serves allowlisted peers until the task is dropped. A Raft node must pass a `handshake`.
+pub(crate) async fn serve<M: ServerMachine>(
+    listener: Listener,
+    allowed: PeerAllowList,
+    handshake: Option<PeerAcceptor>,
+    engine: Arc<Engine<M>>,
+) {
+    let (members, handshake) = (Arc::clone(&engine), handshake.map(Arc::new));
+    let (permits, rejections) = (Arc::new(Semaphore::new(MAX_HANDSHAKES)), RejectionLog::default());
     let admit = move |stream: TcpStream, peer| {
         let Ok(local) = stream.local_addr() else { return };
         let _ = stream.set_nodelay(true);
-        debug!(%peer, "accepted a replication connection");
-        let (conn, mailbox) = (engine.new_conn(), Arc::default());
-        engine.on_connected(conn, ConnAddrs::new(peer, local), &mailbox);
-        let reservation = engine.budgets().admit_established();
-        let connection = Connection::new(Arc::clone(&engine), Socket::Plain(stream), conn, mailbox, reservation);
-        tokio::spawn(connection.for_replication(true).run());
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+            return rejections.log(peer, "too many handshakes are in progress");
+        };
+        let (engine, handshake, rejections) = (Arc::clone(&engine), handshake.clone(), rejections.clone());
+        tokio::spawn(async move {
+            let socket = match handshake.zip(engine.peer_security()) {
+                None => Socket::Plain(stream),
+                Some((handshake, security)) => {
+                    match tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake.accept(&security, stream))).await {
+                        Ok(Ok(socket)) => socket,
+                        // A TCP health check connects and closes without sending anything.
+                        Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => return,
+                        Ok(Err(error)) => return rejections.log(peer, &error.to_string()),
+                        Err(_) => return rejections.log(peer, "the Raft handshake timed out"),
+                    }
+                }
+            };
+            drop(permit);
+            debug!(%peer, "accepted a replication connection");
+            let (conn, mailbox) = (engine.new_conn(), Arc::default());
+            engine.on_connected(conn, ConnAddrs::new(peer, local), &mailbox);
+            let reservation = engine.budgets().admit_established();
+            Connection::new(engine, socket, conn, mailbox, reservation).for_replication(true).run().await;
+        });
     };
     accept_allowed(listener.into_socket(), allowed, move || members.raft_peers(), admit).await;
 }
@@ -172,8 +225,12 @@ async fn accept_allowed(
     admit: impl Fn(TcpStream, SocketAddr) + Clone + Send + 'static,
 ) {
     let resolving = Arc::new(Semaphore::new(MAX_RESOLVING));
-    let log_rejection = |peer: SocketAddr| {
-        warn!(%peer, "rejected a replication connection: the peer's IP address is not listed in haSlaves or dLegerPeers and does not belong to a Raft group member");
+    let rejections = RejectionLog::default();
+    let log_rejection = move |peer: SocketAddr| {
+        rejections.log(
+            peer,
+            "the peer's IP address is not listed in haSlaves or dLegerPeers and does not belong to a Raft group member",
+        );
     };
     loop {
         let (stream, peer) = match socket.accept().await {
@@ -190,10 +247,11 @@ async fn accept_allowed(
             PeerCheck::Denied => log_rejection(peer),
             PeerCheck::Resolve(names) => {
                 let Ok(permit) = Arc::clone(&resolving).try_acquire_owned() else {
-                    warn!(%peer, "closed a replication connection: too many host name lookups are pending; check DNS for the names in dLegerPeers");
+                    warn!(%peer, "closed a replication connection: too many host name lookups are pending; check DNS for the names in dLegerPeers and haSlaves");
                     continue;
                 };
                 let (is_member, admit) = (allowed.any_resolves_to(ip, names, permit), admit.clone());
+                let log_rejection = log_rejection.clone();
                 tokio::spawn(async move { if is_member.await { admit(stream, peer) } else { log_rejection(peer) } });
             }
         }
@@ -210,7 +268,8 @@ mod tests {
     use super::*;
 
     fn allow_list(slaves: &[IpAddr], raft_peers: &[&str]) -> PeerAllowList {
-        let mut config = BrokerConfig { slaves: slaves.to_vec(), ..BrokerConfig::default() };
+        let slaves = slaves.iter().copied().map(HostPattern::Address).collect();
+        let mut config = BrokerConfig { slaves, ..BrokerConfig::default() };
         config.raft.enabled = !raft_peers.is_empty();
         let raft_peers = raft_peers.iter().map(|&peer| peer.to_owned()).collect();
         PeerAllowList { raft_peers, ..PeerAllowList::from_config(&config) }
@@ -226,6 +285,14 @@ mod tests {
         let allowed = allow_list(&[host(3)], &[]);
         assert_eq!(allowed.check(host(3), &[]), PeerCheck::Allowed);
         assert_eq!(allowed.check(host(4), &[]), PeerCheck::Denied);
+    }
+
+    #[test]
+    fn slaves_can_be_listed_by_network_or_name() {
+        let slaves = ["127.0.0.8/30", "slave.example"].map(|text| HostPattern::parse(text).expect(text)).into();
+        let allowed = PeerAllowList::from_config(&BrokerConfig { slaves, ..BrokerConfig::default() });
+        assert_eq!(allowed.check(host(11), &[]), PeerCheck::Allowed);
+        assert_eq!(allowed.check(host(12), &[]), PeerCheck::Resolve(["slave.example:0".into()].into()));
     }
 
     #[tokio::test]

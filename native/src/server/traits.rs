@@ -2,6 +2,7 @@
 //! requests.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use skylark_core::broker::Broker;
 use skylark_core::broker::metrics::prometheus::Metrics;
@@ -10,6 +11,7 @@ use skylark_core::store::{Store, StoreCompletion, StoreRequest};
 use skylark_core::time::Now;
 use skylark_core::wire::reply::Reply;
 
+use crate::server::peer_handshake::PeerSecurity;
 use crate::server::replication_port;
 use crate::store::fs::FileSystem;
 use crate::store::{FileStore, NamesrvStore};
@@ -22,6 +24,10 @@ pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
     fn unready_reason(&self) -> Option<&'static str> {
         None
     }
+    /// Returns the lines that follow the first line of the `/readyz` response.
+    fn readiness_details(&self) -> String {
+        String::new()
+    }
     /// Collects the next batch of metrics. Returns `true` if more remain.
     fn collect_metrics(&mut self, _: Now, _: &mut Metrics) -> bool {
         false
@@ -32,6 +38,10 @@ pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
     }
     /// Returns the local IP address to open replication connections from.
     fn replication_ip(&self) -> Option<IpAddr> {
+        None
+    }
+    /// Returns the security settings for Raft connections, or `None` if the server is not a Raft node.
+    fn peer_security(&self) -> Option<PeerSecurity> {
         None
     }
 }
@@ -62,6 +72,9 @@ where
     fn unready_reason(&self) -> Option<&'static str> {
         Broker::unhealthy_reason(self)
     }
+    fn readiness_details(&self) -> String {
+        self.raft_health().map(|health| health.to_string()).unwrap_or_default()
+    }
     fn collect_metrics(&mut self, now: Now, metrics: &mut Metrics) -> bool {
         Broker::collect(self, now, metrics)
     }
@@ -70,6 +83,9 @@ where
     }
     fn replication_ip(&self) -> Option<IpAddr> {
         Some(replication_port::local_ip(self.config()))
+    }
+    fn peer_security(&self) -> Option<PeerSecurity> {
+        self.config().raft.enabled.then(|| PeerSecurity::new(self.config(), Arc::clone(self.access())))
     }
 }
 

@@ -278,8 +278,10 @@ impl<S: Store> Broker<S> {
             let leader = label("leader", health.leader.as_deref().unwrap_or_default());
             metrics.add(RAFT_LEADER, &leader, health.leader.is_some().into());
             metrics.add(RAFT_TOLERANCE, "", health.tolerated_failures);
-            for (peer, elapsed_ms) in health.last_contacts {
-                metrics.add(RAFT_CONTACT, &label("peer", &peer), elapsed_ms);
+            for member in &health.members {
+                if let Some(elapsed_ms) = member.last_contact_ms {
+                    metrics.add(RAFT_CONTACT, &label("peer", &member.id), elapsed_ms);
+                }
             }
         }
         if let Some(earliest) = self.oldest_store_time() {

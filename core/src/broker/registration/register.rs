@@ -112,6 +112,16 @@ impl<S: Store> Broker<S> {
     pub(crate) fn on_namesrv_closed(&mut self, now: Now, conn: ConnId) {
         let closed = self.links.namesrvs.iter_mut().find(|n| n.conn() == Some(conn));
         if let Some(namesrv) = closed {
+            if namesrv.registered_version.is_none() && !self.stopping {
+                let hint = if self.config.tls_client.enable {
+                    "if it requires client certificates, check tls.client.certPath"
+                } else {
+                    "if it has tls.server.mode=enforcing, set tls.enable=true on this broker"
+                };
+                let reason = format!("the NameServer closed the connection without responding; {hint}");
+                self.out
+                    .push_back(Output::Event(ServerEvent::RegisterFailed { namesrv: namesrv.name.clone(), reason }));
+            }
             namesrv.disconnect(now.mono);
             self.finish_topic_waiters(now);
         }
@@ -120,9 +130,11 @@ impl<S: Store> Broker<S> {
     /// Dials NameServers, sends the registrations that are due, and closes connections whose registration timed out.
     pub(crate) fn poll_register(&mut self) {
         let (now, version) = (self.now.mono, self.tables.topics.version());
+        // A node that does not belong to its Raft group disconnects, which removes it from the routes.
+        let is_excluded = self.raft_exclusion().is_some();
         for at in 0..self.links.namesrvs.len() {
             let namesrv = &mut self.links.namesrvs[at];
-            if namesrv.pending.is_some_and(|pending| pending.deadline <= now)
+            if (is_excluded || namesrv.pending.is_some_and(|pending| pending.deadline <= now))
                 && let LinkState::Up(NamesrvConn { conn, .. }) = namesrv.state
             {
                 namesrv.disconnect(now);
@@ -130,6 +142,7 @@ impl<S: Store> Broker<S> {
             }
             let namesrv = &mut self.links.namesrvs[at];
             match &namesrv.state {
+                LinkState::Down(when) if *when <= now && is_excluded => namesrv.disconnect(now),
                 LinkState::Down(when) if *when <= now && !self.stopping => {
                     namesrv.state = LinkState::Dialing;
                     self.out.push_back(Output::Dial { link: LinkId(at as u32), address: namesrv.name.clone() });

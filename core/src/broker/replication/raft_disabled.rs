@@ -47,7 +47,7 @@ impl<S: Store> Broker<S> {
         false
     }
 
-    pub(crate) fn on_peer_link_failed(&mut self, _: Now, _: LinkId) -> bool {
+    pub(crate) fn on_peer_link_failed(&mut self, _: Now, _: LinkId, _: &str) -> bool {
         false
     }
 
@@ -83,6 +83,10 @@ impl<S: Store> Broker<S> {
 
     pub(crate) fn is_entry_full(&self) -> bool {
         false
+    }
+
+    pub(crate) fn raft_exclusion(&self) -> Option<&'static str> {
+        None
     }
 
     pub(crate) fn raft_unready_reason(&self) -> Option<&'static str> {

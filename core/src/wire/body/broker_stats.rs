@@ -124,6 +124,9 @@ pub struct HaStatus {
     /// `None` on a master. On a slave, the master's replication address, or an empty string while replication is
     /// inactive.
     pub master: Option<String>,
+    /// The broker's view of its Raft group, if it is in one.
+    #[cfg(feature = "raft")]
+    pub raft: Option<super::raft_health::RaftHealth>,
 }
 
 impl HaStatus {
@@ -154,6 +157,10 @@ impl HaStatus {
             o.int("inSyncSlaveNums", self.slaves.iter().filter(|slave| slave.in_sync).count() as i64);
             o.bool("master", self.master.is_none());
             o.int("masterCommitLogMaxOffset", if self.master.is_none() { self.end } else { 0 });
+            #[cfg(feature = "raft")]
+            if let Some(raft) = &self.raft {
+                o.object("raft", |o| raft.write(o));
+            }
         });
         out
     }

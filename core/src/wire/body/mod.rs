@@ -16,6 +16,8 @@ pub mod heartbeat;
 pub mod kv;
 pub mod pop;
 #[cfg(feature = "raft")]
+pub mod raft_health;
+#[cfg(feature = "raft")]
 pub mod raft_meta;
 pub mod register;
 pub mod route;

@@ -12,6 +12,8 @@ use crate::wire::json::{self, Reader};
 pub struct RaftMeta {
     /// The name of the Raft group that the store belongs to. Empty in a store from a release that did not record it.
     pub group: String,
+    /// The random ID of the Raft group, or 0 if the node does not know it yet. See `raft::identity`.
+    pub group_id: u64,
     /// The node's current term.
     pub term: u64,
     /// The node that received this node's vote in `term`, or 0 for none.
@@ -58,6 +60,9 @@ impl RaftMeta {
             if !self.group.is_empty() {
                 o.str("group", &self.group);
             }
+            if self.group_id != 0 {
+                o.str("groupId", &alloc::format!("{:016x}", self.group_id));
+            }
             o.int("term", self.term as i64);
             o.int("vote", self.vote as i64);
             o.int("needsTerm", self.min_vote_entry.0 as i64);
@@ -88,6 +93,10 @@ impl RaftMeta {
             let number = |r: &mut Reader<'_>| r.i64().map(|number| number.max(0) as u64);
             match &*key {
                 "group" => meta.group = r.string()?,
+                "groupId" => {
+                    let invalid = |_| WireError::Malformed { item: "Raft group ID", at: 0 };
+                    meta.group_id = u64::from_str_radix(&r.string()?, 16).map_err(invalid)?;
+                }
                 "term" => meta.term = number(r)?,
                 "vote" => meta.vote = number(r)?,
                 "needsTerm" => meta.min_vote_entry.0 = number(r)?,
@@ -140,6 +149,7 @@ mod tests {
         let empty_queues = vec![EmptyQueue { topic: "T".into(), queue: 3, next: 17 }];
         let meta = RaftMeta {
             group: "g".into(),
+            group_id: u64::MAX - 1,
             term: 7,
             vote: 2,
             min_vote_entry: (6, 900),

@@ -98,7 +98,7 @@ impl Up {
             namesrv_router,
         )?;
         let mode = config.tls.mode;
-        let connector = if mode == TlsMode::Enforcing { Some(Connector::in_process()?) } else { None };
+        let connector = if mode == TlsMode::Enforcing { Some(Connector::unverified()?) } else { None };
         let running = RunningBroker::start(config, opened, broker_listener, replication, broker_router, connector)?;
         tokio::select! {
             result = running.wait_registered() => result?,

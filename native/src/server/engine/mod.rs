@@ -30,6 +30,7 @@ use crate::clock::Clock;
 use crate::server::budget::Budgets;
 use crate::server::conn::Connection;
 use crate::server::mailbox::{Mailbox, Outbound};
+use crate::server::peer_handshake::PeerSecurity;
 use crate::server::traits::{ServerMachine, StoreExecutor};
 use crate::tls::{self, Connector};
 
@@ -518,11 +519,22 @@ impl<M: ServerMachine> Engine<M> {
         self.lock().machine.raft_peers()
     }
 
+    /// Returns the security settings for Raft connections, or `None` if the server is not a Raft node.
+    pub(crate) fn peer_security(&self) -> Option<PeerSecurity> {
+        self.lock().machine.peer_security()
+    }
+
     async fn dial(self: Arc<Self>, link: LinkId, address: String, is_replication: bool) {
         let tls = self.tls.as_ref().filter(|_| !is_replication);
         // The peer admits replication connections by their source address.
         let source = if is_replication { self.lock().machine.replication_ip() } else { None };
-        let reason = match tokio::time::timeout(DIAL_TIMEOUT, tls::dial_from(source, &address, tls)).await {
+        let security = if is_replication { self.peer_security() } else { None };
+        let connect = async {
+            let (stream, addrs) = tls::dial_from(source, &address, tls).await?;
+            let Some(security) = &security else { return Ok((stream, addrs)) };
+            Box::pin(security.connect(&address, stream)).await.map(|stream| (stream, addrs))
+        };
+        let reason = match tokio::time::timeout(DIAL_TIMEOUT, connect).await {
             Ok(Ok((stream, addrs))) => {
                 let (conn, mailbox) = (self.new_conn(), Arc::default());
                 self.on_dialed(link, conn, addrs, &mailbox);

@@ -13,9 +13,11 @@ use crate::server::traits::ServerMachine;
 const METRICS_TTL: Duration = Duration::from_secs(1);
 
 impl<M: ServerMachine> Engine<M> {
-    /// Returns the reason the server is not ready, or `None` if it is ready.
-    pub(crate) fn unready_reason(&self) -> Option<&'static str> {
-        self.lock().machine.unready_reason()
+    /// Returns the body of the `/readyz` response, and whether the server is ready.
+    pub(crate) fn readiness(&self) -> (String, bool) {
+        let machine = &self.lock().machine;
+        let reason = machine.unready_reason();
+        (format!("{}\n{}", reason.unwrap_or("ok"), machine.readiness_details()), reason.is_none())
     }
 
     /// Returns the state machine's and the process's metrics in Prometheus text format. Collects them in batches,

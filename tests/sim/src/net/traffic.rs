@@ -44,7 +44,7 @@ impl World {
             }
             Incoming::Replication(ReplicationFrame::LogData { bytes, .. }) => Some(("copy", count_records(bytes))),
             Incoming::Replication(ReplicationFrame::Raft(envelope)) => {
-                match RaftEnvelope::decode(envelope).map(|envelope| envelope.payload) {
+                match RaftEnvelope::decode(envelope).ok().map(|envelope| envelope.payload) {
                     Some(RaftPayload::Raft { log, .. } | RaftPayload::LogData { log, .. }) if !log.is_empty() => {
                         Some(("copy", count_records(log)))
                     }

@@ -30,6 +30,11 @@ use crate::wire::response::Response;
 impl<S: Store> Broker<S> {
     /// Refuses requests that only a master may handle: those that change any state other than consumer offsets.
     pub(crate) fn check_slave_allows(&self, request: &Request<'_>) -> Result<(), Refusal> {
+        if let Some(reason) = self.raft_exclusion()
+            && matches!(request, Request::Send(_) | Request::Pull(_) | Request::Pop(_))
+        {
+            return Err(Refusal::new(Code::SERVICE_NOT_AVAILABLE, reason));
+        }
         let is_write = match request {
             Request::UpdateTopic { .. } => true,
             Request::Admin(admin) => matches!(

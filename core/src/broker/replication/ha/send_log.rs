@@ -182,7 +182,13 @@ impl<S: Store> Broker<S> {
         slaves.extend(self.peer_status());
         let master =
             self.replication.master.as_ref().filter(|_| HAS_REPLICATION).map(|link| link.source_address().into());
-        HaStatus { end: end.0 as i64, slaves, master }
+        HaStatus {
+            end: end.0 as i64,
+            slaves,
+            master,
+            #[cfg(feature = "raft")]
+            raft: self.raft_health(),
+        }
     }
 
     /// Returns whether enough slaves are in sync with log position `end`, or `None` if sends do not wait for slaves.

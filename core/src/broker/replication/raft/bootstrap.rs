@@ -47,7 +47,9 @@ struct RecoveredEntries {
 impl<S: Store> Broker<S> {
     /// Starts the broker as a Raft follower, on which only committed messages are visible. Does nothing without Raft.
     pub(crate) fn init_raft(&mut self) {
-        let Some(node) = &self.replication.raft else { return };
+        let Some(node) = &mut self.replication.raft else { return };
+        node.identity.broker_name.clone_from(&self.config.name);
+        node.identity.segment_size = self.log.segment_size();
         (self.config.role, self.config.id) = (Role::Slave, node.id as i64);
         if !node.is_new() {
             self.forget_locks();
@@ -92,6 +94,7 @@ impl<S: Store> Broker<S> {
             // This node is the only member, so it can start the Raft group with the messages that its CommitLog already
             // has.
             node.meta.members = config.members.iter().map(RaftMember::from).collect();
+            node.meta.group_id = node.identity.candidate_id;
             writer.mark_changed(Table::Replica);
         }
         if newest > entries.last_term_index() && newest > node.meta.min_vote_entry {
@@ -191,11 +194,11 @@ impl<S: Store> Broker<S> {
 
     /// Sends this node's status to all peers while bootstrapping, or requests the next log chunk while catching up.
     pub(crate) fn probe_peers(&mut self) {
-        let (now, segment, has_log) = (self.now.mono, self.log.segment_size(), self.has_log());
+        let (now, has_log) = (self.now.mono, self.has_log());
         let Some(node) = &mut self.replication.raft else { return };
         let frames = match &mut node.state {
             NodeState::Bootstrapping(_) => {
-                let frame = node.encode_frame(RaftPayload::Status(node.status(node.id, segment, has_log, false)));
+                let frame = node.encode_frame(RaftPayload::Status(node.status(node.id, has_log, false)));
                 node.peers.0.keys().map(|id| (*id, frame.clone())).collect()
             }
             NodeState::CatchingUp(catch_up) if catch_up.last_received_at.plus_ms(CATCH_UP_TIMEOUT_MS) <= now => {
@@ -216,7 +219,7 @@ impl<S: Store> Broker<S> {
     /// Handles a status message from a peer. If the peer is bootstrapping, responds with this node's status. If this
     /// node is bootstrapping, completes the bootstrap once enough peers have reported.
     pub(crate) fn on_peer_status(&mut self, from: u64, status: NodeStatus) {
-        let (local_size, has_log) = (self.log.segment_size(), self.has_log());
+        let has_log = self.has_log();
         let Some(node) = &mut self.replication.raft else { return };
         if status.is_new {
             node.reset_peer_progress(from);
@@ -228,7 +231,7 @@ impl<S: Store> Broker<S> {
             // status would report an empty log, and the peer could then vote for a candidate that lacks committed
             // entries.
             if !node.is_new() && node.entries().is_some() {
-                let frame = node.encode_frame(RaftPayload::Status(node.status(from, local_size, has_log, false)));
+                let frame = node.encode_frame(RaftPayload::Status(node.status(from, has_log, false)));
                 node.peers.enqueue_control(from, frame);
                 node.request_read_index(from);
                 node.joining_peer = Some(from).filter(|_| !status.has_log);
@@ -236,13 +239,6 @@ impl<S: Store> Broker<S> {
         } else if node.matched(from).is_some_and(|matched| status.last_entry.1 < matched) {
             // The peer has lost entries that it had acknowledged.
             node.reset_peer_progress(from);
-        } else if status.segment_size != local_size && matches!(node.state, NodeState::Bootstrapping(_)) {
-            let remote_size = status.segment_size;
-            let reason = alloc::format!(
-                "segment size mismatch: the Raft group uses {remote_size} bytes, this broker uses {local_size}; restart with an empty store \
-                 directory and mappedFileSizeCommitLog={remote_size}"
-            );
-            return self.report_raft_error(&reason);
         }
         let (NodeState::Bootstrapping(statuses), config) = (&mut node.state, &self.config.raft) else { return };
         statuses.insert(from, status);
@@ -252,12 +248,18 @@ impl<S: Store> Broker<S> {
         let includes_self = |status: &&NodeStatus| status.members.iter().any(|member| member.id == config.id);
         let leader = statuses.iter().find(|(_, status)| status.is_leader && includes_self(status));
         let others = config.members.iter().filter(|(id, _)| *id != config.id);
-        let newest_term = statuses.values().map(|status| status.term).max().unwrap_or(0);
+        // If one peer runs with another group's store, the confirmed leader shows which ID is the right one.
+        let known_id = statuses.values().map(|status| status.group_id).max();
+        let group_id = leader.map(|(_, leader)| leader.group_id).filter(|id| *id != 0).or(known_id).unwrap_or(0);
+        let is_foreign = |status: &NodeStatus| status.group_id != 0 && status.group_id != group_id;
+        let terms = statuses.values().filter(|status| !is_foreign(status)).map(|status| status.term);
+        let newest_term = terms.max().unwrap_or(0);
         let meta = if let Some((id, leader)) = leader {
             // This node may have lost its disk, and with it the record of its vote. Assume that it has already voted in
             // the highest term that any peer reports, so that it cannot vote twice.
             RaftMeta {
                 group: config.group.clone(),
+                group_id: leader.group_id,
                 term: newest_term,
                 vote: if newest_term == leader.term { *id } else { config.id },
                 min_vote_entry: leader.last_entry,
@@ -265,6 +267,10 @@ impl<S: Store> Broker<S> {
                 members: leader.members.clone(),
                 empty_queues: Vec::new(),
             }
+        } else if statuses.values().any(is_foreign) {
+            return self.report_raft_error(
+                "cannot join the Raft group yet: the stores of the peers belong to different groups; see the peers' logs",
+            );
         } else if let Some(unlisted) = statuses
             .values()
             .flat_map(|status| &status.members)
@@ -292,6 +298,8 @@ impl<S: Store> Broker<S> {
             let min_vote_entry = statuses.values().map(|status| status.last_entry).max().unwrap_or_default();
             RaftMeta {
                 group: config.group.clone(),
+                // The node takes the ID from its first leader.
+                group_id: 0,
                 term: newest_term,
                 vote: config.id,
                 min_vote_entry,
@@ -327,6 +335,7 @@ impl<S: Store> Broker<S> {
         if others.all(|(id, _)| statuses.contains_key(id)) {
             node.meta.members =
                 config.members.iter().filter(|(id, _)| *id == config.id).map(RaftMember::from).collect();
+            node.meta.group_id = node.identity.candidate_id;
             node.peers.set(&node.meta.members, config.id, self.now.mono);
             node.state = NodeState::Recovering;
             self.tables.writer.mark_changed(Table::Replica);

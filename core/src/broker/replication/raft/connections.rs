@@ -1,7 +1,6 @@
 //! Exchanges frames with the Raft peers: handles incoming frames, sends queued messages, and replaces connections that
 //! have gone silent. `transport` holds the flow control state.
 
-use alloc::format;
 use alloc::vec::Vec;
 use core::mem::take;
 
@@ -19,7 +18,7 @@ use crate::output::{Output, ServerEvent};
 use crate::store::{CacheMiss, ReadResult, Store};
 use crate::time::{Instant, Now};
 use crate::wire::body::{EmptyQueue, RaftMeta};
-use crate::wire::raft_frame::{RaftEnvelope, RaftPayload};
+use crate::wire::raft_frame::{Origin, RaftEnvelope, RaftPayload};
 
 /// Interval between the `Ping`s that test each connection, in ms.
 const PING_INTERVAL_MS: u64 = 1000;
@@ -29,51 +28,55 @@ const MIN_CONNECTION_TIMEOUT_MS: u64 = 5000;
 impl<S: Store> Broker<S> {
     /// Handles a frame from a Raft peer.
     pub(crate) fn on_peer_frame(&mut self, now: Now, conn: ConnId, frame: &[u8]) -> Admission {
-        let Some(frame) = RaftEnvelope::decode(frame) else {
-            let reason = "the peer uses another version of the Raft protocol; stop all nodes, then start the same \
-                          Skylark release on each";
-            return self.refuse_peer(conn, reason);
+        let RaftEnvelope { origin, payload } = match RaftEnvelope::decode(frame) {
+            Ok(envelope) => envelope,
+            Err(error) => {
+                self.reject_envelope(conn, error);
+                return Admission::Accepted;
+            }
         };
         let Some(node) = &mut self.replication.raft else {
-            return self.refuse_peer(conn, "this broker is not in a Raft group");
+            self.out.push_back(Output::Close { conn });
+            return Admission::Accepted;
         };
-        if frame.group != node.meta.group {
-            let reason = format!(
-                "the peer is in Raft group {}, but this broker is in {}; check dLegerGroup",
-                frame.group, node.meta.group
-            );
-            return self.refuse_peer(conn, &reason);
+        if let Some(reason) = node.find_mismatch(&origin) {
+            self.reject_peer(conn, origin.id, &reason);
+            return Admission::Accepted;
         }
-        if let Some(peer) = node.peers.0.get_mut(&frame.from) {
-            if peer.client_address != frame.address {
-                peer.client_address = frame.address.into();
+        if let Some(peer) = node.peers.0.get_mut(&origin.id) {
+            if peer.client_address != origin.address {
+                peer.client_address = origin.address.into();
             }
             // On a slow link, the peer's `Pong` can wait for a long time behind its log data. As long as that data
             // arrives, a missing `Pong` is therefore no sign of a dead connection.
-            if frame.payload.has_log_data() {
+            if payload.has_log_data() {
                 (peer.verified_at, peer.last_contact) = (now.mono, now.mono);
             }
+        } else if let (RaftPayload::Ping(_), Some(response)) = (&payload, node.not_member_response()) {
+            // This node has no connection of its own to a node that is not a member.
+            self.out.push_back(Output::SendFrame { conn, frame: node.encode_frame(response) });
         }
-        let admission = match frame.payload {
+        let admission = match payload {
             RaftPayload::Fragment { offset, is_last, bytes } => {
-                self.on_fragment(now, conn, frame.from, offset, is_last, bytes)
+                self.on_fragment(now, conn, &origin, offset, is_last, bytes)
             }
-            payload => self.on_payload(now, frame.from, payload),
+            payload => self.on_payload(now, &origin, payload),
         };
         self.drive_raft();
         admission
     }
 
-    /// Collects a fragment from peer `from`. After the last fragment, handles the complete message.
+    /// Collects a fragment from a peer. After the last fragment, handles the complete message.
     fn on_fragment(
         &mut self,
         now: Now,
         conn: ConnId,
-        from: u64,
+        origin: &Origin<'_>,
         offset: u64,
         is_last: bool,
         bytes: &[u8],
     ) -> Admission {
+        let from = origin.id;
         let Some(node) = &mut self.replication.raft else { return Admission::Accepted };
         // On a slow link, heartbeats queue behind the data that is in transit. The arriving data shows just as well that
         // the leader is alive.
@@ -91,10 +94,11 @@ impl<S: Store> Broker<S> {
             return Admission::Accepted;
         }
         let complete = take(&mut peer.reassembler);
-        let Some(envelope) = RaftEnvelope::decode(complete.bytes()) else {
-            return self.refuse_peer(conn, "the peer's fragments do not form a valid message");
+        let Ok(envelope) = RaftEnvelope::decode(complete.bytes()) else {
+            self.reject_peer(conn, 0, "the peer's fragments do not form a valid message");
+            return Admission::Accepted;
         };
-        let admission = self.on_payload(now, from, envelope.payload);
+        let admission = self.on_payload(now, origin, envelope.payload);
         // If the message would block, the driver submits the last fragment again. Keep the earlier ones for that.
         let peer = self.replication.raft.as_mut().and_then(|node| node.peers.0.get_mut(&from));
         if let Some(peer) = peer.filter(|_| admission == Admission::WouldBlock) {
@@ -103,8 +107,10 @@ impl<S: Store> Broker<S> {
         admission
     }
 
-    /// Handles a complete message from peer `from`.
-    fn on_payload(&mut self, now: Now, from: u64, payload: RaftPayload<'_>) -> Admission {
+    /// Handles a complete message from a peer.
+    fn on_payload(&mut self, now: Now, origin: &Origin<'_>, payload: RaftPayload<'_>) -> Admission {
+        self.learn_from_leader(origin, &payload);
+        let from = origin.id;
         let can_serve = matches!(payload, RaftPayload::Ping(_)) && self.can_serve_clients();
         let Some(node) = &mut self.replication.raft else { return Admission::Accepted };
         match payload {
@@ -120,21 +126,27 @@ impl<S: Store> Broker<S> {
             // A halted node does not respond, so that its peers report it as unreachable.
             RaftPayload::Ping(_) if matches!(node.state, NodeState::Halted) => {}
             RaftPayload::Ping(received) => {
-                let frame = node.encode_frame(RaftPayload::Pong { received, can_serve });
+                let frame = node.encode_frame(RaftPayload::Pong { received, can_serve, is_current: node.is_current() });
                 node.peers.enqueue_control(from, frame);
             }
-            RaftPayload::Pong { received, can_serve } => self.on_pong(now.mono, from, received, can_serve),
+            RaftPayload::Pong { received, can_serve, is_current } => {
+                if let Some(peer) = node.peers.0.get_mut(&from) {
+                    (peer.can_serve, peer.is_current) = (can_serve, is_current);
+                }
+                self.on_pong(now.mono, from, received);
+            }
+            RaftPayload::NotMember { as_of } => node.on_not_member(as_of),
             // Fragments do not nest.
-            RaftPayload::Fragment { .. } => {}
+            RaftPayload::Fragment { .. } | RaftPayload::Unknown => {}
         }
         Admission::Accepted
     }
 
     /// Records that peer `from` is reachable and has received this node's data up to the byte count `received`.
-    fn on_pong(&mut self, now: Instant, from: u64, received: u64, can_serve: bool) {
+    fn on_pong(&mut self, now: Instant, from: u64, received: u64) {
         let Some(node) = &mut self.replication.raft else { return };
         let Some(peer) = node.peers.0.get_mut(&from) else { return };
-        (peer.verified_at, peer.last_contact, peer.can_serve) = (now, now, can_serve);
+        (peer.verified_at, peer.last_contact) = (now, now);
         if peer.is_reachable.replace(true) == Some(false) {
             self.out.push_back(Output::Event(ServerEvent::RaftPeerReachable { peer: member_name(from) }));
         }
@@ -159,8 +171,9 @@ impl<S: Store> Broker<S> {
         for id in ids {
             let Some(peer) = node.peers.0.get_mut(&id) else { continue };
             if now.ms_since(peer.last_contact) >= timeout_ms && peer.is_reachable.replace(false) != Some(false) {
+                let reason = peer.dial_error.clone().unwrap_or_else(|| "no response".into());
                 let (peer, address) = (member_name(id), peer.address.clone());
-                self.out.push_back(Output::Event(ServerEvent::RaftPeerUnreachable { peer, address }));
+                self.out.push_back(Output::Event(ServerEvent::RaftPeerUnreachable { peer, address, reason }));
             }
             let LinkState::Up(conn) = peer.state else { continue };
             if now.ms_since(peer.verified_at) >= timeout_ms {
@@ -171,13 +184,8 @@ impl<S: Store> Broker<S> {
                 node.peers.enqueue_control(id, node.encode_frame(ping));
             }
         }
-    }
-
-    fn refuse_peer(&mut self, conn: ConnId, reason: &str) -> Admission {
-        let peer = self.peer(conn);
-        self.report_raft_error(&format!("rejected Raft connection from {}: {reason}", peer.ip()));
-        self.out.push_back(Output::Close { conn });
-        Admission::Accepted
+        self.update_exclusion(now);
+        self.log_raft_status();
     }
 
     /// Sends each connected peer its control frames, and as much data as flow control allows.
@@ -190,8 +198,8 @@ impl<S: Store> Broker<S> {
             committed: node.committed.0.min(self.log.watermark(Watermark::Committed)),
             leader_term: node.raw().filter(|_| node.is_leader()).map(|raw| raw.raft.term),
         };
-        let (group, from, address) = (&*node.meta.group, node.id, &*node.address);
-        let encode = |payload: RaftPayload<'_>| RaftEnvelope { group, from, address, payload }.encode();
+        let origin = node.identity.origin(&node.meta, node.id, &node.address);
+        let encode = |payload: RaftPayload<'_>| RaftEnvelope { origin, payload }.encode();
         let mut missing = Vec::new();
         for peer in node.peers.0.values_mut() {
             let LinkState::Up(conn) = peer.state else { continue };
@@ -250,7 +258,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn on_peer_linked(&mut self, link: LinkId, conn: ConnId) -> bool {
         let (Some(id), Some(node)) = (Peers::id_of_link(link), &mut self.replication.raft) else { return false };
         if let Some(peer) = node.peers.0.get_mut(&id) {
-            (peer.state, peer.verified_at) = (LinkState::Up(conn), self.now.mono);
+            (peer.state, peer.verified_at, peer.dial_error) = (LinkState::Up(conn), self.now.mono, None);
         } else {
             self.out.push_back(Output::Close { conn });
         }
@@ -260,8 +268,11 @@ impl<S: Store> Broker<S> {
     }
 
     /// Handles a failed connection attempt. Returns `false` if the link is not a Raft peer link.
-    pub(crate) fn on_peer_link_failed(&mut self, now: Now, link: LinkId) -> bool {
+    pub(crate) fn on_peer_link_failed(&mut self, now: Now, link: LinkId, reason: &str) -> bool {
         let (Some(id), Some(node)) = (Peers::id_of_link(link), &mut self.replication.raft) else { return false };
+        if let Some(peer) = node.peers.0.get_mut(&id) {
+            peer.dial_error = Some(reason.into());
+        }
         node.report_unreachable(id, now.mono);
         self.drive_raft();
         true

@@ -152,7 +152,7 @@ impl<S: Store> Broker<S> {
         // so. Respond to these peers only if this node is still the leader.
         let is_leader = node.is_leader();
         for peer_id in confirmed.into_iter().filter(|_| is_leader) {
-            let status = node.status(peer_id, self.log.segment_size(), true, true);
+            let status = node.status(peer_id, true, true);
             let frame = node.encode_frame(RaftPayload::Status(status));
             node.peers.enqueue_control(peer_id, frame);
         }

@@ -1,48 +1,99 @@
-//! Summarizes the health of a Raft group as one node sees it, for metrics and the readiness check.
+//! Summarizes the health of a Raft group as one node sees it, for `haStatus`, metrics, the readiness check and the log.
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::node::NodeState;
+use super::node::{NodeState, RaftNode};
 use super::settings::member_name;
 use crate::broker::Broker;
+use crate::output::{Output, ServerEvent};
 use crate::store::Store;
+use crate::wire::body::RaftMember;
+use crate::wire::body::raft_health::{MemberHealth, MemberState, RaftHealth};
 
-/// One node's view of its Raft group.
-#[derive(Debug)]
-pub struct RaftHealth {
-    pub term: u64,
-    /// The leader's id, such as `n1`, if this node knows of a leader.
-    pub leader: Option<String>,
-    /// Each peer's id, and the time in ms since the peer last responded.
-    pub last_contacts: Vec<(String, u64)>,
-    /// The number of further voters that can fail before the reachable voters no longer form a majority.
-    pub tolerated_failures: u64,
+/// The parts of a group's health whose change is logged.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LoggedStatus {
+    /// The leader and its term.
+    leader: Option<(String, u64)>,
+    states: Vec<(String, MemberState)>,
+}
+
+impl RaftNode {
+    /// Returns whether this node runs Raft with a complete log, so that it can help to form a quorum.
+    pub(super) fn is_current(&self) -> bool {
+        self.raw().is_some() && !self.is_lagging()
+    }
+
+    fn state_of(&self, member: &RaftMember) -> MemberState {
+        let (is_reachable, is_current) = match self.peers.0.get(&member.id) {
+            Some(peer) => (peer.is_reachable == Some(true), peer.is_current),
+            None => (!matches!(self.state, NodeState::Halted), self.is_current()),
+        };
+        match () {
+            () if !is_reachable => MemberState::Unreachable,
+            () if self.leader() == Some(member.id) => MemberState::Leader,
+            () if member.is_learner => MemberState::Learner,
+            () if is_current => MemberState::Follower,
+            () => MemberState::Recovering,
+        }
+    }
 }
 
 impl<S: Store> Broker<S> {
     /// Returns this node's view of its Raft group, or `None` if the broker is not in a Raft group.
-    pub(crate) fn raft_health(&self) -> Option<RaftHealth> {
+    pub fn raft_health(&self) -> Option<RaftHealth> {
         let node = self.replication.raft.as_ref()?;
-        let voters = || node.meta.members.iter().filter(|member| !member.is_learner);
-        let is_reachable =
-            |id| id == node.id || node.peers.0.get(&id).is_some_and(|peer| peer.is_reachable == Some(true));
-        let reachable = voters().filter(|member| is_reachable(member.id)).count();
-        let peers = node.peers.0.iter();
+        let configured: Vec<RaftMember> = self.config.raft.members.iter().map(RaftMember::from).collect();
+        let members = if node.is_new() { &configured } else { &node.meta.members };
+        let health = |member: &RaftMember| {
+            let peer = node.peers.0.get(&member.id);
+            let acked = peer.and(node.matched(member.id)).zip(node.entries());
+            MemberHealth {
+                id: member_name(member.id),
+                address: member.address.clone(),
+                state: node.state_of(member),
+                last_contact_ms: peer.map(|peer| self.now.mono.ms_since(peer.last_contact)),
+                lag_bytes: acked.map(|(index, entries)| self.log.end().0.saturating_sub(entries.end_of(index).0)),
+            }
+        };
+        let quorum = members.iter().filter(|member| !member.is_learner).count() / 2 + 1;
+        let members: Vec<MemberHealth> = members.iter().map(health).collect();
+        let is_available = |member: &&MemberHealth| matches!(member.state, MemberState::Leader | MemberState::Follower);
         Some(RaftHealth {
             term: node.meta.term,
             leader: node.leader().map(member_name),
-            last_contacts: peers
-                .map(|(id, peer)| (member_name(*id), self.now.mono.ms_since(peer.last_contact)))
-                .collect(),
-            tolerated_failures: reachable.saturating_sub(voters().count() / 2 + 1) as u64,
+            tolerated_failures: members.iter().filter(is_available).count().saturating_sub(quorum) as u64,
+            members,
         })
+    }
+
+    /// Logs the group's health if the leader or the state of a member has changed. Waits until each peer has either
+    /// responded or timed out.
+    pub(super) fn log_raft_status(&mut self) {
+        let (Some(health), Some(node)) = (self.raft_health(), &mut self.replication.raft) else { return };
+        let status = Some(LoggedStatus {
+            leader: health.leader.clone().map(|leader| (leader, health.term)),
+            states: health.members.iter().map(|member| (member.id.clone(), member.state)).collect(),
+        });
+        if node.logged_status == status || node.peers.0.values().any(|peer| peer.is_reachable.is_none()) {
+            return;
+        }
+        node.logged_status = status;
+        self.out.push_back(Output::Event(ServerEvent::RaftStatus {
+            is_degraded: health.members.iter().any(|member| member.state == MemberState::Unreachable),
+            members: health.members.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
+            leader: health.leader,
+            term: health.term,
+            tolerated_failures: health.tolerated_failures,
+        }));
     }
 
     /// Returns why this Raft node is not ready for clients, or `None` if it is ready or not in a Raft group.
     pub(crate) fn raft_unready_reason(&self) -> Option<&'static str> {
         let node = self.replication.raft.as_ref()?;
         match node.state {
+            _ if self.raft_exclusion().is_some() => self.raft_exclusion(),
             NodeState::Halted => Some("this node has stopped participating in its Raft group; see the broker's log"),
             NodeState::Bootstrapping(_) => Some("this node is waiting for its peers in order to join the Raft group"),
             NodeState::CatchingUp(_) => Some("this node is catching up with the Raft leader"),

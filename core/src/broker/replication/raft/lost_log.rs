@@ -55,7 +55,7 @@ impl<S: Store> Broker<S> {
     pub(super) fn correct_leader_progress(&mut self, to: u64, commit: u64) {
         let Some(node) = &mut self.replication.raft else { return };
         if node.entries().is_some_and(|entries| entries.last() < commit) {
-            let status = node.status(to, self.log.segment_size(), true, false);
+            let status = node.status(to, true, false);
             node.peers.enqueue_control(to, node.encode_frame(RaftPayload::Status(status)));
         }
     }

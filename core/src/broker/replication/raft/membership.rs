@@ -141,6 +141,12 @@ impl<S: Store> Broker<S> {
         self.finish(call, result);
     }
 
+    /// Returns the users and inner credentials, with which the driver authenticates Raft peers.
+    #[must_use]
+    pub fn access(&self) -> &alloc::sync::Arc<crate::auth::AccessControl> {
+        &self.tables.access
+    }
+
     /// Returns the Raft addresses of the group's current members.
     #[must_use]
     pub fn raft_member_addresses(&self) -> Vec<String> {
@@ -174,6 +180,7 @@ impl RaftNode {
         if changes.is_empty() {
             return false;
         }
+        self.apply_group_id(changes);
         let address = |id: u64| {
             let proposed = changes.iter().rev().find(|change| change.changes.iter().any(|single| single.node_id == id));
             let proposed =
@@ -209,6 +216,9 @@ impl RaftNode {
 
     fn next_change(&self, configured: &[(u64, String)]) -> Option<ConfChangeV2> {
         let raw = self.raw().filter(|raw| !raw.raft.has_pending_conf())?;
+        if let Some(proposal) = self.group_id_proposal() {
+            return Some(proposal);
+        }
         let members = &self.meta.members;
         let is_member = |id: u64| members.iter().any(|member| member.id == id);
         let is_caught_up = |id: u64| {
@@ -226,6 +236,12 @@ impl RaftNode {
         }
         let (id, address) = configured.iter().find(|(id, _)| !is_member(*id) && self.joining_peer == Some(*id))?;
         Some(conf_change(ConfChangeType::AddLearnerNode, *id, address))
+    }
+}
+
+impl From<&(u64, String)> for RaftMember {
+    fn from((id, address): &(u64, String)) -> Self {
+        Self { id: *id, is_learner: false, address: address.clone() }
     }
 }
 

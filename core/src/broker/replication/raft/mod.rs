@@ -7,6 +7,7 @@ pub mod bootstrap;
 pub mod connections;
 pub mod drive;
 pub mod health;
+pub mod identity;
 pub mod leadership;
 pub mod lock_change;
 pub mod locks;

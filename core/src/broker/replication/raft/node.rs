@@ -10,6 +10,8 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::health::LoggedStatus;
+use super::identity::Identity;
 use super::lock_change::PendingLockChanges;
 use super::peers::{Peer, PeerMessage, Peers};
 use super::storage::{EntryMeta, RaftStorage, conf_state_of, decode_conf_change};
@@ -116,6 +118,7 @@ pub struct RaftNode {
     pub id: u64,
     /// The address that clients use to reach this broker.
     pub address: String,
+    pub identity: Identity,
     pub state: NodeState,
     /// Persistent state, saved in `replica.json`.
     pub meta: RaftMeta,
@@ -174,6 +177,8 @@ pub struct RaftNode {
     pub transfer_deadline: Option<Instant>,
     /// When this leader became unable to serve clients, if it still is.
     pub unfit_since: Option<Instant>,
+    /// The group status that this node last logged.
+    pub logged_status: Option<LoggedStatus>,
     /// The last Raft error, kept so that a repeated error is reported only once.
     pub last_error: String,
     unpersisted: VecDeque<UnpersistedReady>,
@@ -213,6 +218,7 @@ impl RaftNode {
         let mut node = Self {
             id: config.id,
             address,
+            identity: Identity::new(seed),
             state: NodeState::Recovering,
             meta,
             commit_record_version: None,
@@ -241,6 +247,7 @@ impl RaftNode {
             repair_request: None,
             transfer_deadline: None,
             unfit_since: None,
+            logged_status: None,
             last_error: String::new(),
             unpersisted: VecDeque::new(),
             ready: None,
@@ -576,12 +583,6 @@ impl RaftNode {
         let Some((_, next)) = candidates.max() else { return false };
         raw.transfer_leader(next);
         true
-    }
-}
-
-impl From<&(u64, String)> for RaftMember {
-    fn from((id, address): &(u64, String)) -> Self {
-        Self { id: *id, is_learner: false, address: address.clone() }
     }
 }
 

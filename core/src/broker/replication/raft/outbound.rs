@@ -52,12 +52,12 @@ impl RaftNode {
 
     /// Encodes `payload` in an envelope from this node.
     pub fn encode_frame(&self, payload: RaftPayload<'_>) -> Vec<u8> {
-        RaftEnvelope { group: &self.meta.group, from: self.id, address: &self.address, payload }.encode()
+        RaftEnvelope { origin: self.identity.origin(&self.meta, self.id, &self.address), payload }.encode()
     }
 
     /// Builds the status that this node reports to peer `peer_id`. Pass `is_leader` as `true` only after a majority has
     /// confirmed that this node is the leader.
-    pub fn status(&self, peer_id: u64, segment_size: u64, has_log: bool, is_leader: bool) -> NodeStatus {
+    pub fn status(&self, peer_id: u64, has_log: bool, is_leader: bool) -> NodeStatus {
         let mut members = self.meta.members.clone();
         // If the peer's removal is proposed but not yet committed, omit it from the member list. The peer then waits to
         // be added again, instead of rejoining only to be removed. A two-node group still lists the peer, because it
@@ -71,7 +71,7 @@ impl RaftNode {
             is_leader,
             term: self.meta.term,
             last_entry: self.entries().map_or((0, 0), RaftStorage::last_term_index),
-            segment_size,
+            group_id: self.meta.group_id,
             members,
         }
     }

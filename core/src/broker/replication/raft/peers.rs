@@ -62,6 +62,10 @@ pub struct Peer {
     pub is_reachable: Option<bool>,
     /// Whether the peer's latest `Pong` said that it could serve clients as the leader.
     pub can_serve: bool,
+    /// Whether the peer's latest `Pong` said that it runs Raft with a complete log.
+    pub is_current: bool,
+    /// Why the latest connection attempt failed, if it did.
+    pub dial_error: Option<String>,
     /// The position from which the peer has requested CommitLog bytes, for a catch-up or a repair.
     pub requested_from: Option<LogPos>,
     /// The log position that is being read from storage and verified, so that the data can be sent to this peer.
@@ -91,6 +95,8 @@ impl Peers {
                 last_contact: now,
                 is_reachable: None,
                 can_serve: false,
+                is_current: false,
+                dial_error: None,
                 requested_from: None,
                 loading: None,
                 snapshot_active_at: now,
