@@ -85,6 +85,8 @@ bugs! {
     StaleLeader,
     /// Planted bug: a replica copies the log but not the topic table, so it lacks the topics of some of its messages.
     LogWithoutTopics,
+    /// Planted bug: a broker ignores the sources that delivered messages name, so it delivers them again.
+    DeliverAgain,
     /// Planted bug: a Raft node makes uncommitted messages visible to consumers.
     ShowBeforeMajority,
     /// Planted bug: after a restart, a Raft node ignores the uncommitted messages in its log and reuses their queue

@@ -30,6 +30,7 @@ mod raft_faults;
 mod raft_membership;
 mod raft_peers;
 mod registration;
+mod replicated_state;
 mod replication;
 mod scale;
 mod scenarios;

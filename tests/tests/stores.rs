@@ -62,10 +62,10 @@ fn old_store_seeds_raft_group() {
     wait_for("all nodes to serve the messages", TIMEOUT, || {
         group.nodes.iter().all(|node| ends(node) == ends(&group.nodes[leader])).then_some(())
     });
-    // The checkpoint of a Raft node has format version 3, which makes releases without Raft support refuse the store.
+    // The checkpoint of a Raft node has format version 4, which makes earlier releases refuse the store.
     group.stop(0);
     let checkpoint = fs::read(group.dir.join("n0/checkpoint")).expect("a checkpoint");
-    assert_eq!(checkpoint[4040..4044], 3_u32.to_be_bytes());
+    assert_eq!(checkpoint[4040..4044], 4_u32.to_be_bytes());
 }
 
 #[test]

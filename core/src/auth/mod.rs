@@ -13,7 +13,7 @@
 //! Invariants:
 //! - When authentication is enabled, only valid credentials grant access (SEC-5).
 //! - A request is refused unless its sender has the permissions that the `rules` module requires (SEC-4).
-//! - Secrets are written only to the users file (SEC-13).
+//! - Secrets are written in plaintext only to the users file (SEC-13).
 
 mod config;
 mod policy;
@@ -100,6 +100,12 @@ impl AccessControl {
             *access = Arc::new(updated);
         }
         Ok(body)
+    }
+
+    /// Replaces the user `name` with the one in `source`, or removes the user if `source` has none.
+    #[cfg(feature = "raft")]
+    pub fn copy_user(access: &mut Arc<Self>, name: &str, source: &Users) {
+        Arc::make_mut(access).users.copy_from(name, source);
     }
 
     /// Authenticates a request by its signature, without decoding the body. `is_operator` means that the connection

@@ -166,6 +166,54 @@ impl Users {
         }
     }
 
+    /// Returns the usernames in ascending order.
+    #[cfg(feature = "raft")]
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| &**name)
+    }
+
+    /// Returns a table that contains only the user `name`, or `None` if there is no such user.
+    #[cfg(feature = "raft")]
+    pub fn only(&self, name: &str) -> Option<Self> {
+        Some(Self(self.0.get(self.position(name).ok()?).cloned().into_iter().collect()))
+    }
+
+    /// Replaces the user `name` with the one in `source`, or removes the user if `source` has none.
+    #[cfg(feature = "raft")]
+    pub(super) fn copy_from(&mut self, name: &str, source: &Self) {
+        match source.get(name) {
+            Some(user) => self.set(name, user.clone()),
+            None => self.0.retain(|(existing, _)| **existing != *name),
+        }
+    }
+
+    /// Returns the name of the user that `request` changes, or `None` if the request is a query.
+    #[cfg(feature = "raft")]
+    pub fn changed_by<'a>(request: &Auth<'a>) -> Option<&'a str> {
+        match *request {
+            Auth::CreateUser { name, .. } | Auth::UpdateUser { name, .. } | Auth::DeleteUser { name } => Some(name),
+            Auth::CreateAcl { subject, .. } | Auth::UpdateAcl { subject, .. } | Auth::DeleteAcl { subject, .. } => {
+                Some(parse_subject(subject).unwrap_or(subject))
+            }
+            Auth::GetUser { .. } | Auth::ListUsers { .. } | Auth::GetAcl { .. } | Auth::ListAcls { .. } => None,
+        }
+    }
+
+    /// Returns whether `request` would fail only because it has already taken effect.
+    #[cfg(feature = "raft")]
+    pub fn is_repeat(&self, request: &Auth<'_>) -> bool {
+        let Some(existing) = Self::changed_by(request).and_then(|name| self.get(name)) else { return false };
+        match *request {
+            Auth::CreateUser { user, .. } => {
+                let mut requested = User { policies: existing.policies.clone(), ..User::new("") };
+                UserSpec::from_body(user.0).and_then(|spec| spec.apply(&mut requested)).is_ok()
+                    && requested == *existing
+            }
+            Auth::DeleteAcl { .. } => existing.policies.is_empty(),
+            _ => false,
+        }
+    }
+
     /// Creates a super user, unless a user with that name exists.
     pub(super) fn ensure_super(&mut self, credentials: &Credentials) {
         if self.get(&credentials.access_key).is_none() {

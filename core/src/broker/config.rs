@@ -54,6 +54,9 @@ pub struct RaftConfig {
     pub election_timeout_ms: i64,
     /// Maximum size of one data frame to a peer, in bytes. Larger messages are sent as several fragments.
     pub fragment_bytes: usize,
+    /// Secret random bytes from the driver. The node derives a key from them if the group has none yet.
+    #[cfg(feature = "raft")]
+    pub key_material: crate::wire::body::LogKey,
 }
 
 impl Default for RaftConfig {
@@ -66,6 +69,8 @@ impl Default for RaftConfig {
             retained_entries: 1 << 14,
             election_timeout_ms: 1000,
             fragment_bytes: 128 << 10,
+            #[cfg(feature = "raft")]
+            key_material: crate::wire::body::LogKey::default(),
         }
     }
 }

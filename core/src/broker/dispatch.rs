@@ -25,6 +25,7 @@ impl<S: Store> Broker<S> {
                 pops.append(&mut self.parked.pops.take_matching(topic, queue_id, None, Some(tags)));
             }
         }
+        self.record_deliveries();
         self.wake_pulls(now, pulls);
         self.wake_pops(now, pops);
         while let Some((mut ack, outcome)) = self.log.next_ack(now.mono) {
@@ -67,6 +68,10 @@ impl<S: Store> Broker<S> {
                 }
             }
             self.queue_reply(ack.call, ack.reply);
+            if HAS_RAFT && !is_send {
+                // A user may have disabled or deleted their own account.
+                self.close_if_revoked(ack.call.conn);
+            }
         }
     }
 }

@@ -17,7 +17,7 @@ use core::net::SocketAddr;
 use super::clients::Clients;
 use super::config::{BrokerConfig, Role};
 use super::deferred::Deferred;
-use super::deferred::delay_levels::DelayProgress;
+use super::deferred::progress::DeliveryProgress;
 use super::deferred::timer::TimerWheel;
 use super::deferred::transaction::Transactions;
 use super::log::Log;
@@ -25,8 +25,6 @@ use super::metrics::counters::Statistics;
 use super::parked::ParkedRequests;
 use super::produce::types::unavailable;
 use super::registration::NamesrvLinks;
-#[cfg(feature = "raft")]
-use super::replication::DeliveryProgress;
 use super::replication::Replication;
 use super::replication::ha::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
 use super::replication::ha::slaves::Slaves;
@@ -42,12 +40,10 @@ use crate::auth::{AccessControl, Principal};
 use crate::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
 use crate::machine::{Admission, Machine, Never};
 use crate::output::Output;
-use crate::record::properties;
 use crate::record::unique_key::UniqueKeys;
+use crate::record::{TIMER_TOPIC, properties};
 use crate::store::recovery::RecoveredStore;
-use crate::store::table_writer::TableWriter;
-#[cfg(feature = "raft")]
-use crate::store::timer::TimerCheckpoint;
+use crate::store::table_writer::{TableVersions, TableWriter};
 use crate::store::{Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
 use crate::time::{Instant, Now, earliest};
 use crate::wire::WireError;
@@ -93,6 +89,13 @@ pub struct Broker<S: Store> {
     pub(super) now: Now,
     pub(super) log: Log<S, PendingAck<S::LogSlice>>,
     pub(super) tables: Tables,
+    /// Schedules the saving of changed tables, and tracks which changes are on disk.
+    pub(super) writer: TableWriter,
+    /// The write of a checkpoint, and the table versions that must be saved first.
+    pub(super) held_checkpoint: Option<(TableVersions, StoreRequest)>,
+    /// On a Raft leader, the responses whose table changes are not yet in an entry.
+    #[cfg(feature = "raft")]
+    pub(super) commit_waiters: alloc::vec::Vec<PendingAck<S::LogSlice>>,
     pub(super) deferred: Deferred,
     pub(super) clients: Clients,
     pub(super) parked: ParkedRequests<Continuation<S>>,
@@ -123,28 +126,19 @@ impl<S: Store> Broker<S> {
         let (deleted, deleted_changed) = DeletedTopics::restore(saved.deleted, queues, log_start, &existing_topics);
         let saved_user_count = saved.users.len();
         let access = AccessControl::new(config.auth.clone(), &config.cluster, saved.users);
-        let deferred = Deferred::new(
-            DelayProgress::new(config.delay_levels.len(), queues, &saved.delays),
-            TimerWheel::new(queues, saved.timer),
-            Transactions::new(queues, &saved.offsets),
-        );
+        let timer = TimerWheel::new(queues.topic_key(TIMER_TOPIC), saved.timer);
+        let mut progress = DeliveryProgress::restore(&saved.delays);
+        progress.add_mark(timer.saved_mark());
+        // A Raft node saves only committed progress, and gets the same records back if it has lost some.
+        if !config.raft.enabled {
+            progress.clamp(queues);
+        }
+        let deferred = Deferred::new(progress, timer, Transactions::new(queues, &saved.offsets));
         let topics = Topics::restore(saved.topics, |name| queues.intern(name));
         let queue_end = |topic: &str, id| queues.topic_key(topic).map_or(0, |key| queues.next_offset(key, id) as i64);
         let offsets = ConsumerOffsets::restore(saved.offsets, now, queue_end);
         #[cfg(feature = "raft")]
-        let (node, progress) = {
-            let raft = &config.raft;
-            let node =
-                raft.enabled.then(|| RaftNode::new(raft, config.address_for_peers(), saved.replica, seed, now.mono));
-            (
-                node,
-                DeliveryProgress {
-                    delays: saved.delays,
-                    timer: saved.timer.map(TimerCheckpoint::for_rebuild),
-                    ..DeliveryProgress::default()
-                },
-            )
-        };
+        let node = config.raft.enabled.then(|| RaftNode::new(&config, saved.replica, seed, now.mono));
         let mut broker = Self {
             defaults: MessageDefaults {
                 default_properties: properties::encode([
@@ -158,11 +152,10 @@ impl<S: Store> Broker<S> {
             links: NamesrvLinks::new(&config.namesrvs, now),
             replication: Replication {
                 slaves: Slaves::default(),
-                master: (HAS_REPLICATION && config.role == Role::Slave).then(|| MasterLink::new(now.mono)),
+                master: (HAS_REPLICATION && config.role == Role::Slave && !config.raft.enabled)
+                    .then(|| MasterLink::new(now.mono)),
                 #[cfg(feature = "raft")]
                 raft: node,
-                #[cfg(feature = "raft")]
-                progress,
             },
             log: Log::new(&config, store, recovered, now),
             config,
@@ -174,8 +167,11 @@ impl<S: Store> Broker<S> {
                 modes: RequestModes::restore(saved.modes),
                 deleted,
                 access: Arc::new(access),
-                writer: TableWriter::default(),
             },
+            writer: TableWriter::default(),
+            held_checkpoint: None,
+            #[cfg(feature = "raft")]
+            commit_waiters: alloc::vec::Vec::new(),
             deferred,
             clients: Clients::default(),
             parked: ParkedRequests::default(),
@@ -184,13 +180,12 @@ impl<S: Store> Broker<S> {
             stopping: false,
             out: VecDeque::new(),
         };
-        if broker.tables.access.users().len() == saved_user_count {
-            broker.publish_access_control();
-        } else {
-            broker.on_users_changed();
+        broker.publish_access_control();
+        if broker.tables.access.users().len() != saved_user_count {
+            broker.writer.mark_changed(Table::Users);
         }
         if deleted_changed {
-            broker.tables.writer.mark_changed(Table::DeletedTopics);
+            broker.writer.mark_changed(Table::DeletedTopics);
         }
         #[cfg(feature = "replication")]
         if broker.replication.master.is_some() || broker.config.raft.enabled {
@@ -198,9 +193,10 @@ impl<S: Store> Broker<S> {
         }
         broker.sync_table_versions();
         broker.init_raft();
+        broker.resume_delay_levels();
         broker.create_system_topics(now);
         broker.poll_register();
-        broker.deliver_due(now);
+        broker.advance();
         broker
     }
 
@@ -250,11 +246,23 @@ impl<S: Store> Broker<S> {
     pub(super) fn stop(&mut self, now: Now) {
         if !core::mem::replace(&mut self.stopping, true) {
             self.log.stop();
-            if !self.is_slave() {
+            if !self.is_slave() && !self.is_raft_node() {
                 self.deferred.timer.prepare_shutdown(now);
             }
             self.unregister();
         }
+    }
+
+    /// Runs everything that follows from a change of the log, in a fixed order: Raft, the dispatch to consumers and
+    /// producers, master-slave replication, and the delivery of deferred messages. Every input that can move a watermark
+    /// ends with this call. A request that only appends does not need it, because its write has yet to complete.
+    pub(super) fn advance(&mut self) {
+        let now = self.now;
+        self.drive_raft();
+        self.dispatch_and_ack(now);
+        self.send_log_to_slaves(now);
+        self.resume_fetch(now);
+        self.deliver_due(now);
     }
 
     /// Queues the next event or storage request, if any. This function is not inlined, so that `poll_output` stays
@@ -274,12 +282,23 @@ impl<S: Store> Broker<S> {
     fn poll_store_request(&mut self) -> Option<StoreRequest> {
         #[cfg(feature = "replication")]
         self.request_repairs();
-        self.propose_pending();
-        self.poll_tables().or_else(|| self.log.poll(self.now, &self.config)).or_else(|| {
-            let positions = (self.durable_offset(), self.log.end());
-            let timer = (!self.log.has_failed() && !self.is_slave()).then_some(&mut self.deferred.timer);
-            timer.and_then(|timer| timer.poll(self.now, self.stopping, positions))
-        })
+        if self.propose_pending() {
+            self.drive_raft();
+        }
+        if let Some(write) = self.poll_tables() {
+            return Some(write);
+        }
+        match self.log.poll(self.now, &self.config) {
+            Some(write @ StoreRequest::WriteTable { table: Table::Checkpoint, .. }) => {
+                self.hold_checkpoint(write);
+                self.poll_store_request()
+            }
+            None if self.has_timer_wheel() => {
+                let end = if self.is_slave() { self.derived_end() } else { self.log.end() };
+                self.deferred.timer.poll(self.now, self.stopping, (self.durable_offset(), end))
+            }
+            request => request,
+        }
     }
 }
 
@@ -309,6 +328,7 @@ impl<S: Store> Machine for Broker<S> {
         self.fail_forwarded_requests(conn);
         self.on_peer_closed(now, conn);
         self.on_namesrv_closed(now, conn);
+        self.advance();
     }
 
     fn handle_request(&mut self, now: Now, mut call: Call, request: Request<'_>) -> Admission {
@@ -378,32 +398,22 @@ impl<S: Store> Machine for Broker<S> {
                 if table != Table::Checkpoint =>
             {
                 self.on_table_written(now, table, &result);
-                self.drive_raft();
             }
             StoreCompletion::Stored { kind, result } => {
                 if let StoreRequestKind::Preallocate | StoreRequestKind::Truncate = kind {
                     self.deferred.request_rescan();
                 }
                 self.log.handle_stored(now, &self.config, kind, result);
-                if kind == StoreRequestKind::Truncate {
-                    self.on_log_truncated();
-                }
                 #[cfg(feature = "replication")]
                 if kind == StoreRequestKind::Repair {
                     self.resume_repair_waiters(now);
                 }
-                self.drive_raft();
-                self.dispatch_and_ack(now);
-                self.send_log_to_slaves(now);
-                self.resume_fetch(now);
             }
-            StoreCompletion::Loaded { id, result } => return self.handle_loaded(now, id, result),
-            StoreCompletion::Measured { id, usage } => {
-                return self.log.handle_measured(now, &self.config, id, &usage);
-            }
-            StoreCompletion::SegmentsDeleted { result } => return self.log.handle_segments_deleted(result),
+            StoreCompletion::Loaded { id, result } => self.handle_loaded(now, id, result),
+            StoreCompletion::Measured { id, usage } => self.log.handle_measured(now, &self.config, id, &usage),
+            StoreCompletion::SegmentsDeleted { result } => self.log.handle_segments_deleted(result),
         }
-        self.deliver_due(now);
+        self.advance();
     }
 
     fn handle_flush_started(&mut self) {
@@ -417,16 +427,16 @@ impl<S: Store> Machine for Broker<S> {
 
     fn handle_replication(&mut self, now: Now, conn: ConnId, frame: ReplicationFrame<'_>) -> Admission {
         self.now = now;
-        match frame {
+        let admission = match frame {
             ReplicationFrame::SlaveOffset(end) => {
                 self.on_slave_offset(now, conn, end);
-                self.dispatch_and_ack(now);
-                self.send_log_to_slaves(now);
                 Admission::Accepted
             }
             ReplicationFrame::LogData { at, bytes } => self.on_master_data(now, conn, at, bytes),
             ReplicationFrame::Raft(bytes) => self.on_peer_frame(now, conn, bytes),
-        }
+        };
+        self.advance();
+        admission
     }
 
     fn handle_linked(&mut self, now: Now, link: LinkId, conn: ConnId, addrs: ConnAddrs) {
@@ -436,6 +446,7 @@ impl<S: Store> Machine for Broker<S> {
             MASTER_LINK | LOG_LINK if HAS_REPLICATION => self.on_master_linked(now, link, conn),
             _ => self.on_namesrv_linked(now, link, conn, addrs),
         }
+        self.advance();
     }
 
     fn handle_link_failed(&mut self, now: Now, link: LinkId, reason: &str) {
@@ -445,6 +456,7 @@ impl<S: Store> Machine for Broker<S> {
             MASTER_LINK | LOG_LINK if HAS_REPLICATION => self.on_master_link_failed(now, link, reason),
             _ => self.on_namesrv_link_failed(now, link, reason),
         }
+        self.advance();
     }
 
     fn handle_timeout(&mut self, now: Now) {
@@ -455,7 +467,6 @@ impl<S: Store> Machine for Broker<S> {
         while let Some(pop) = self.parked.pops.pop_due(now.mono) {
             self.wake_pops(now, alloc::vec![pop]);
         }
-        self.dispatch_and_ack(now);
         #[cfg(feature = "replication")]
         self.resume_repair_waiters(now);
         self.expire_forwarded(now);
@@ -470,11 +481,11 @@ impl<S: Store> Machine for Broker<S> {
             // The wall clock may have changed, so check the deferred messages again.
             self.deferred.request_rescan();
         }
-        self.deliver_due(now);
         self.finish_topic_waiters(now);
         self.expire_and_ping_slaves(now);
         self.drive_slave(now);
         self.tick_raft(now);
+        self.advance();
         self.poll_register();
     }
 
@@ -484,11 +495,15 @@ impl<S: Store> Machine for Broker<S> {
         if !self.transfer_leadership(now) {
             self.stop(now);
         }
+        self.advance();
     }
 
     fn is_stopped(&self) -> bool {
-        // A slave need not save its timer state, because a broker that becomes master rebuilds that state from the log.
-        let is_timer_saved = self.is_slave() || self.deferred.timer.is_flushed();
+        // A slave rebuilds its timer wheel if it becomes master. A Raft node may be unable to commit what its wheel depends
+        // on, so it only finishes the write in progress.
+        let timer = &self.deferred.timer;
+        let is_timer_saved =
+            if self.is_raft_node() { !timer.is_writing() } else { self.is_slave() || timer.is_flushed() };
         let saved = self.log.is_quiescent() && self.are_tables_saved() && is_timer_saved;
         self.stopping && (self.log.has_failed() || saved) && self.is_unregistered()
     }
@@ -502,14 +517,14 @@ impl<S: Store> Machine for Broker<S> {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        let can_deliver = !self.log.has_failed() && !self.is_slave();
+        let can_deliver = self.has_timer_wheel();
         let delivery_deadline = self.deferred.deadline().filter(|_| can_deliver && !self.stopping);
         let deadlines = [
             Some(self.scan_at),
             self.parked.pulls.next_deadline(),
             self.parked.pops.next_deadline(),
             self.log.deadline(),
-            self.tables.writer.deadline(self.stopping),
+            self.writer.deadline(self.stopping),
             self.deferred.timer.flush_deadline().filter(|_| can_deliver),
             delivery_deadline,
             self.register_deadline(),

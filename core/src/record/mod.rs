@@ -5,8 +5,8 @@
 //! any field is detected (STO-2).
 //!
 //! Submodules cover message properties (`properties`), batch bodies (`batch`), client-generated message ids
-//! (`unique_key`), delays (`delay`) and Raft entry markers (`raft_marker`). ConsumeQueue entries are in
-//! `store::consume_queue`.
+//! (`unique_key`), delays (`delay`), the sources of delivered messages (`delivery`) and Raft entry markers
+//! (`raft_marker`). ConsumeQueue entries are in `store::consume_queue`.
 //!
 //! Invariants: every field of a record that passed [`Record::parse`] is readable without further errors, and no input
 //! causes a panic (SEC-14, SEC-16).
@@ -14,6 +14,7 @@
 pub mod batch;
 pub mod decode;
 pub mod delay;
+pub mod delivery;
 pub mod encode;
 pub mod properties;
 pub mod raft_marker;

@@ -22,7 +22,7 @@ pub enum EntryPayload<'a> {
     None,
     /// A membership change of the Raft group.
     ConfChange(&'a [u8]),
-    /// Topic changes and consumer offset commits.
+    /// Changes to the replicated tables.
     Metadata(&'a [u8]),
 }
 

@@ -27,8 +27,9 @@ const MAGIC: [u8; 8] = *b"SKYLARK\0";
 /// The format version that a broker without Raft writes.
 pub const VERSION: u32 = 2;
 /// The format version that a Raft node writes. Releases without Raft reject it, because they would treat the
-/// uncommitted tail of the log as committed.
-const RAFT_VERSION: u32 = 3;
+/// uncommitted tail of the log as committed. Releases that write version 3 reject it too, because they cannot decode
+/// the metadata changes in the entry markers.
+const RAFT_VERSION: u32 = 4;
 
 /// The content of a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,7 +107,7 @@ impl Checkpoint {
             flushed: LogPos(long(ext, 16)),
             queues: LogPos(long(bytes, 32)),
             digest: long(ext, 24),
-            raft: version == RAFT_VERSION,
+            raft: version > VERSION,
         };
         if version >= VERSION && checkpoint.queues <= checkpoint.flushed {
             let slots = bytes[CORRUPT_RANGES..].as_chunks::<16>().0.iter().take(corruption::MAX_RANGES);
@@ -217,11 +218,7 @@ mod tests {
         update_checksum(&mut newer);
         assert_eq!(Checkpoint::decode(&newer), CheckpointFile::UnsupportedVersion(7));
         let raft_node = Checkpoint { raft: true, ..sample() };
-        assert_eq!(
-            raft_node.encode(&[])[EXT + 8..EXT + 12],
-            [0, 0, 0, 3],
-            "releases without Raft must reject this version"
-        );
+        assert_eq!(raft_node.encode(&[])[EXT + 8..EXT + 12], [0, 0, 0, 4], "earlier releases must reject this version");
         assert_eq!(Checkpoint::decode(&raft_node.encode(&[])), CheckpointFile::Valid(raft_node, Vec::new()));
         newer[EXT + 8..EXT + 12].copy_from_slice(&1_u32.to_be_bytes());
         update_checksum(&mut newer);

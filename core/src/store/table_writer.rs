@@ -49,6 +49,16 @@ impl Slot {
     }
 }
 
+/// The versions that some tables had at one moment.
+#[derive(Clone, Debug)]
+pub struct TableVersions(Vec<(Table, Version)>);
+
+impl TableVersions {
+    pub fn contains(&self, table: Table) -> bool {
+        self.0.iter().any(|(listed, _)| *listed == table)
+    }
+}
+
 /// Tracks the save state of all tables of a broker or NameServer.
 #[derive(Debug, Default)]
 pub struct TableWriter {
@@ -84,6 +94,22 @@ impl TableWriter {
     /// Returns the persisted version of `table`.
     pub fn saved_version(&self, table: Table) -> Version {
         self.slots[table as usize].saved
+    }
+
+    /// Makes the unsaved changes of `tables` due at once. Pass the result to [`TableWriter::are_saved`] to find out when
+    /// they are on disk.
+    pub fn save_now(&mut self, tables: &[Table]) -> TableVersions {
+        let unsaved = tables.iter().filter_map(|table| {
+            let slot = Some(&mut self.slots[*table as usize]).filter(|slot| slot.version > slot.saved)?;
+            slot.due_at = Instant(0);
+            Some((*table, slot.version))
+        });
+        TableVersions(unsaved.collect())
+    }
+
+    /// Returns whether `versions` or later versions are saved.
+    pub fn are_saved(&self, versions: &TableVersions) -> bool {
+        versions.0.iter().all(|(table, version)| self.saved_version(*table) >= *version)
     }
 
     /// Registers `call` to wait until the current version of `table` is saved. Returns `false`, without registering, if
@@ -125,12 +151,6 @@ impl TableWriter {
             slot.saving = true;
             Some(StoreRequest::WriteTable { table, bytes })
         })
-    }
-
-    /// Handles a truncation of the log to `end`. Cancels each queued table save that was waiting for the log to be
-    /// flushed beyond `end`. Those tables are later encoded and saved again.
-    pub fn on_log_truncated(&mut self, end: LogPos) {
-        self.slots.iter_mut().for_each(|slot| _ = slot.snapshot.take_if(|(after, _)| *after > end));
     }
 
     /// Handles a completed save, and returns the calls that waited for it.
@@ -192,14 +212,19 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_that_depends_on_truncated_log_is_dropped() {
+    fn save_now_overrides_the_interval() {
         let (mut writer, now) = (TableWriter::default(), Instant(0));
         writer.mark_changed(T);
-        writer.submit(now, T, LogPos(9), b"1".into(), 0);
-        writer.on_log_truncated(LogPos(8));
-        // The table snapshot depended on the log up to position 9, which was truncated. The log has since grown past 9
-        // with different records, so the writer must not save that snapshot.
-        assert_eq!((writer.poll(LogPos(20)), writer.next_due(now, false)), (None, Some(T)));
+        writer.submit(now, T, LogPos(0), b"1".into(), 5000);
+        assert!(writer.poll(LogPos(0)).is_some());
+        writer.mark_changed(T);
+        let versions = writer.save_now(&[T, Table::Users]);
+        assert!(versions.contains(T) && !versions.contains(Table::Users));
+        writer.on_saved(now, T, true);
+        assert_eq!((writer.are_saved(&versions), writer.next_due(now, false)), (false, Some(T)));
+        writer.submit(now, T, LogPos(0), b"2".into(), 5000);
+        writer.on_saved(now, T, true);
+        assert!(writer.are_saved(&versions));
     }
 
     #[test]

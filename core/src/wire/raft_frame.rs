@@ -121,6 +121,48 @@ pub enum RaftPayload<'a> {
         is_last: bool,
         bytes: &'a [u8],
     },
+    /// A message about the replicated tables.
+    Tables(TableMessage<'a>),
+}
+
+/// A message between Raft nodes about the replicated tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableMessage<'a> {
+    /// The sender's log keys, 32 bytes each.
+    Keys(&'a [u8]),
+    /// Asks the leader to write a snapshot into the log. Contains the index of the sender's last applied entry.
+    NeedSnapshot(u64),
+    /// An admin request that a follower passes on to the leader, as a frame of the client protocol.
+    Forward { id: u64, frame: &'a [u8] },
+    /// The response to `Forward`. With code 0, the change takes effect once the log is committed up to `end`.
+    Forwarded { id: u64, end: LogPos, code: i32, remark: &'a str },
+}
+
+impl<'a> TableMessage<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (kind, numbers, rest): (u8, &[u64], &[u8]) = match *self {
+            Self::Keys(keys) => (0, &[], keys),
+            Self::NeedSnapshot(applied) => (1, &[applied], &[]),
+            Self::Forward { id, frame } => (2, &[id], frame),
+            Self::Forwarded { id, end, code, remark } => (3, &[id, end.0, code as u64], remark.as_bytes()),
+        };
+        out.push(kind);
+        put_u64s(out, numbers);
+        out.extend_from_slice(rest);
+    }
+
+    fn decode(r: &mut Reader<'a>) -> Option<Self> {
+        Some(match r.byte()? {
+            0 => Self::Keys(r.0),
+            1 => Self::NeedSnapshot(r.u64()?),
+            2 => Self::Forward { id: r.u64()?, frame: r.0 },
+            3 => {
+                let (id, end, code) = (r.u64()?, LogPos(r.u64()?), r.u64()? as i32);
+                Self::Forwarded { id, end, code, remark: core::str::from_utf8(r.0).ok()? }
+            }
+            _ => return None,
+        })
+    }
 }
 
 /// The status that a Raft node reports to its peers.
@@ -222,6 +264,10 @@ impl<'a> RaftEnvelope<'a> {
                     put_u64s(out, &[*offset]);
                     out.extend_from_slice(bytes);
                 }
+                RaftPayload::Tables(message) => {
+                    out.push(16);
+                    message.encode(out);
+                }
                 RaftPayload::NotMember { as_of } => {
                     out.push(7);
                     put_u64s(out, &[as_of.0, as_of.1]);
@@ -266,6 +312,7 @@ impl<'a> RaftEnvelope<'a> {
             5 => RaftPayload::Pong { can_serve: r.byte()? == 1, is_current: r.byte()? == 1, received: r.u64()? },
             6 => RaftPayload::Fragment { is_last: r.byte()? == 1, offset: r.u64()?, bytes: r.0 },
             7 => RaftPayload::NotMember { as_of: (r.u64()?, r.u64()?) },
+            16 => TableMessage::decode(&mut r).map_or(RaftPayload::Unknown, RaftPayload::Tables),
             _ => RaftPayload::Unknown,
         };
         Some(Self { origin, payload })

@@ -3,7 +3,9 @@
 mod clients;
 mod deployments;
 mod raft;
+mod raft_deferred;
 mod raft_faults;
+mod raft_tables;
 mod replication;
 mod world;
 

@@ -76,9 +76,6 @@ fn acked_offset_commit_survives_leader_failure() {
         send(&mut world, &members, &n.to_be_bytes()).expect("a leader is elected");
     }
     let (leader, _) = send(&mut world, &members, b"last").expect("a leader is elected");
-    // Wait until just after the followers' periodic table synchronization, so that only Raft can replicate the offset
-    // commit below before the leader fails.
-    world.run(3100);
     let queue = QueueRef { topic: "T", queue_id: 0 };
     world.request(leader, Request::UpdateOffset { group: "G", queue, offset: 7 });
     world.run(100);

@@ -16,7 +16,7 @@ use crate::replication::{message, read};
 use crate::world::World;
 
 /// Waits for the first election and returns the leader, which then has one message in topic `T`.
-fn elect(world: &mut World, members: &[usize]) -> usize {
+pub fn elect(world: &mut World, members: &[usize]) -> usize {
     world.run(5000);
     send(world, members, b"first").expect("a leader is elected").0
 }
@@ -25,7 +25,7 @@ fn elections(world: &World) -> usize {
     world.server_events.iter().filter(|event| matches!(event, ServerEvent::BecameLeader { .. })).count()
 }
 
-fn followers(members: &[usize], leader: usize) -> Vec<usize> {
+pub fn followers(members: &[usize], leader: usize) -> Vec<usize> {
     members.iter().copied().filter(|member| *member != leader).collect()
 }
 

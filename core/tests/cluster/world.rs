@@ -66,6 +66,8 @@ pub struct World {
     pub stalled_flush: Option<usize>,
     /// Every request sent between nodes: sender, receiver and request code.
     pub frames: Vec<(usize, usize, i32)>,
+    /// The total size of the table files that the brokers have written, in bytes.
+    pub table_bytes: usize,
     /// The bandwidth of each replication connection in bytes per ms, or `None` for no limit.
     pub bandwidth: Option<usize>,
     /// The bytes that wait to be transmitted on each connection with limited bandwidth.
@@ -104,6 +106,7 @@ impl World {
             server_events: Vec::new(),
             stalled_flush: None,
             frames: Vec::new(),
+            table_bytes: 0,
             bandwidth: None,
             backlogs: BTreeMap::new(),
             peak_backlog: 0,
@@ -229,6 +232,27 @@ impl World {
         self.disconnect_node(id);
     }
 
+    /// Closes all connections between `id` and the nodes in `others`, and blocks new ones until `blocked` is cleared.
+    pub fn isolate(&mut self, id: usize, others: &[usize]) {
+        self.blocked.extend(others.iter().flat_map(|other| [(id, *other), (*other, id)]));
+        let is_cut = |socket: &Socket| {
+            self.sockets.get(&socket.peer).is_some_and(|peer| self.blocked.contains(&(socket.node, peer.node)))
+        };
+        let cut: Vec<(ConnId, usize)> = self
+            .sockets
+            .iter()
+            .filter(|(_, socket)| is_cut(socket))
+            .map(|(conn, socket)| (*conn, socket.node))
+            .collect();
+        let now = self.now;
+        for (conn, node) in cut {
+            self.sockets.remove(&conn);
+            if let Some(node) = &mut self.nodes[node] {
+                any!(node, machine => machine.handle_closed(now, conn));
+            }
+        }
+    }
+
     /// Closes all connections of a node.
     pub fn disconnect_node(&mut self, id: usize) {
         let conns: Vec<ConnId> =
@@ -309,6 +333,9 @@ impl World {
                 Some(Node::Broker(machine)) => match machine.poll_output() {
                     Some(Output::Store(StoreRequest::Flush)) if self.stalled_flush == Some(id) => {}
                     Some(Output::Store(request)) => {
+                        if let StoreRequest::WriteTable { bytes, .. } = &request {
+                            self.table_bytes += bytes.len();
+                        }
                         let completion = machine.store_mut().execute(request);
                         machine.handle_store_completion(now, completion);
                     }

@@ -214,7 +214,7 @@ fn log_event(event: &ServerEvent) {
         ServerEvent::BrokerDown { broker, address } => info!(%broker, %address, "broker unregistered"),
         ServerEvent::SettingsChanged { keys } => warn!(
             settings = keys.join(", "),
-            "settings were changed by an admin request; add them to the configuration file to keep them after a restart"
+            "settings were changed by an admin request; add them to the configuration file to make them permanent"
         ),
         ServerEvent::TopicCreated { topic } => info!(%topic, "topic created"),
         ServerEvent::QueuesUnreadable { topic, queues, messages } => warn!(
@@ -451,6 +451,7 @@ impl RunningBroker {
             )));
         }
         let seed = u64::from_ne_bytes(random()?);
+        config.raft.key_material.0 = random()?;
         let bound = listener.address();
         config.advertise = config.advertise.map(|configured| advertised_address(&configured, bound.port()));
         config.host = config.advertise.as_ref().and_then(|address| address.parse().ok()).unwrap_or(bound);

@@ -251,7 +251,7 @@ fn persist_recovery<F: FileSystem>(
     }
     log.flush_from(recovered.report.scanned_from).map_err(io_error("flush the log in", &log_dir))?;
     units.flush().map_err(io_error("flush the consume queues in", &queue_dir))?;
-    if unchanged || recovered.queues.unsaved() > 0 {
+    if unchanged || recovered.defers_checkpoint() {
         return Ok(());
     }
     match tables::write(files, dir, Table::Checkpoint, &bytes) {

@@ -59,7 +59,8 @@ impl FileSystem for OsFileSystem {
             self.check_writable()?;
         }
         // Files that contain secrets are accessible only to their owner (SEC-13).
-        let secret = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"users.json"));
+        let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+        let secret = name.starts_with(b"users.json") || name.starts_with(b"replica.json");
         let mode = if secret { 0o600 } else { 0o666 };
         let mut options = OpenOptions::new();
         let file = options.read(true).write(!self.read_only).create(create).truncate(false).mode(mode).open(path)?;

@@ -255,11 +255,10 @@ async fn apply_recovery(conn: &IdbConnection, keys: &[LogPos], recovered: &Recov
             tx.delete(QUEUES, page_key(&stale.topic, stale.queue_id, page))?;
         }
     }
-    tx.put(
-        TABLES,
-        &Table::Checkpoint.name().into(),
-        &append_checksum(recovered.checkpoint.encode(&recovered.report.corrupt)),
-    )?;
+    if !recovered.defers_checkpoint() {
+        let checkpoint = append_checksum(recovered.checkpoint.encode(&recovered.report.corrupt));
+        tx.put(TABLES, &Table::Checkpoint.name().into(), &checkpoint)?;
+    }
     tx.complete().await
 }
 

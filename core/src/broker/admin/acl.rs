@@ -1,9 +1,10 @@
-//! Handles requests that manage users and ACL policies. A change is acknowledged after it is persisted.
+//! Handles requests that manage users and ACL policies. A change is acknowledged after it is durable.
 //!
 //! Also tracks the principal of each connection. The broker needs the principal to authorize requests that do not name
 //! their resource, and to authorize data that it pushes to a client. The authorization rules are in `crate::auth`.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use crate::auth::{AccessControl, Principal};
@@ -19,9 +20,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn set_principal(&mut self, conn: ConnId, principal: &Principal) {
         self.clients.principals.insert(conn, principal.clone());
         // The user may have been disabled or deleted since the request's signature was verified.
-        if *principal != Principal::Anonymous && !self.tables.access.is_active(principal) {
-            self.out.push_back(Output::Close { conn });
-        }
+        self.close_if_revoked(conn);
     }
 
     /// Returns the principal and IP address of a connection.
@@ -30,25 +29,36 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn handle_auth_request(&mut self, call: Call, request: &Auth<'_>) -> HandlerResult<S::LogSlice> {
+        #[cfg(feature = "raft")]
+        if self.is_raft_node() && crate::auth::Users::changed_by(request).is_some() {
+            return self.replicate_request(call, &crate::wire::request::Request::Auth(*request));
+        }
         if let Some(body) = AccessControl::handle(&mut self.tables.access, request)? {
             return Ok(Some(Reply::Body(body)));
         }
-        self.on_users_changed();
-        // Close the connections of disabled or deleted users, which also ends their suspended requests and group
-        // memberships. The caller's connection stays open for the response.
-        let revoked = self
-            .clients
-            .principals
-            .iter()
-            .filter(|(conn, principal)| **conn != call.conn && !self.tables.access.is_active(principal));
-        self.out.extend(revoked.map(|(conn, _)| Output::Close { conn: *conn }));
-        Ok((!self.tables.writer.wait(Table::Users, call)).then_some(Reply::Done))
+        self.writer.mark_changed(Table::Users);
+        self.enforce_access_control(Some(call.conn));
+        self.reply_when_durable(call, Table::Users)
     }
 
-    /// Schedules a write of the user table. The new permissions apply at once, before they are persisted.
-    pub(crate) fn on_users_changed(&mut self) {
-        self.tables.writer.mark_changed(Table::Users);
+    /// Applies changed permissions at once, before they are durable. Closes the connections of disabled or deleted users,
+    /// which also ends their suspended requests and group memberships. The connection of the request that made the
+    /// change stays open for the response.
+    pub(crate) fn enforce_access_control(&mut self, caller: Option<ConnId>) {
         self.publish_access_control();
+        let conns = self.clients.principals.keys().copied();
+        let others: Vec<ConnId> = conns.filter(|conn| Some(*conn) != caller && !self.awaits_forwarded(*conn)).collect();
+        for conn in others {
+            self.close_if_revoked(conn);
+        }
+    }
+
+    /// Closes a connection if its user is disabled or deleted.
+    pub(crate) fn close_if_revoked(&mut self, conn: ConnId) {
+        let principal = self.clients.principals.get(&conn).filter(|principal| **principal != Principal::Anonymous);
+        if principal.is_some_and(|principal| !self.tables.access.is_active(principal)) {
+            self.out.push_back(Output::Close { conn });
+        }
     }
 
     pub(crate) fn publish_access_control(&mut self) {

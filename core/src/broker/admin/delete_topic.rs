@@ -5,6 +5,8 @@ use alloc::format;
 use alloc::string::String;
 
 use crate::broker::consume::pop::retry_topic;
+#[cfg(feature = "raft")]
+use crate::broker::replication::raft::pending::Row;
 use crate::broker::tables::deleted::MAX_DELETED;
 use crate::broker::tables::topics::RETRY;
 use crate::broker::{Broker, HandlerResult};
@@ -34,12 +36,14 @@ impl<S: Store> Broker<S> {
             );
             return Err(Refusal::new(Code::SYSTEM_BUSY, reason));
         }
-        if names.is_empty() {
-            self.wait_for_topic(now, call, false);
-            return Ok(None);
+        if !names.is_empty() {
+            self.drop_topics(now, &names);
         }
-        self.drop_topics(now, &names);
-        self.tables.writer.wait(Table::DeletedTopics, call);
+        if names.is_empty() || self.is_raft_node() {
+            self.wait_for_topic(now, call, false);
+        } else {
+            self.writer.wait(Table::DeletedTopics, call);
+        }
         Ok(None)
     }
 
@@ -49,6 +53,8 @@ impl<S: Store> Broker<S> {
         let topics = self.tables.offsets.topics(group);
         let names = self.exclusive_retry_topics(topics.into_iter().map(|topic| (group, topic)));
         self.tables.offsets.remove_group(group);
+        #[cfg(feature = "raft")]
+        self.replicate_row(Row::GroupOffsetsRemoved(group.into()));
         if !names.is_empty() && self.tables.deleted.len() + names.len() <= MAX_DELETED {
             self.drop_topics(now, &names);
         }
@@ -82,21 +88,30 @@ impl<S: Store> Broker<S> {
             let next = (0..queues.queue_count(key)).map(|id| queues.next_offset(key, id));
             self.tables.deleted.add(name, self.log.end(), next);
             self.tables.offsets.remove_topic(name);
-            self.statistics.remove_topic(key, name);
-            self.log.clear_topic_size(key);
+            self.forget_topic_metrics(name);
             #[cfg(feature = "raft")]
-            if let Some(node) = self.replication.raft.as_mut().filter(|node| node.is_serving) {
-                node.deleted.extend(self.tables.deleted.get(name));
+            if let Some(leader) = self.replication.raft.as_mut().and_then(|node| node.serving.as_mut()) {
+                leader.mark_deleted(&self.tables, name);
+                leader.mark(Row::TopicRemoved(name.clone()));
             }
         }
-        self.tables.writer.mark_changed(Table::DeletedTopics);
+        self.writer.mark_changed(Table::DeletedTopics);
         self.trim_deleted();
     }
 
+    /// Drops the statistics and the stored size of a topic that no longer exists.
+    pub(crate) fn forget_topic_metrics(&mut self, name: &str) {
+        if let Some(key) = self.log.queues().topic_key(name) {
+            self.statistics.remove_topic(key, name);
+            self.log.clear_topic_size(key);
+        }
+    }
+
     /// Raises the minimum offset of each queue of a deleted topic to the offset recorded at deletion. This also hides
-    /// messages that were in the log at that time but not yet in their ConsumeQueue.
+    /// messages that were in the log at that time but not yet in their ConsumeQueue. Trimming cannot be undone, so a Raft
+    /// node considers only committed deletions.
     pub(crate) fn trim_deleted(&mut self) {
-        for (topic, queue_id, min) in self.tables.deleted.queues() {
+        for (topic, queue_id, min) in self.replication.committed_tables().unwrap_or(&self.tables).deleted.queues() {
             let Some(key) = self.log.queues().topic_key(topic) else { continue };
             self.log.trim(key, queue_id, min);
         }

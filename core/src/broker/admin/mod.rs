@@ -65,6 +65,10 @@ impl<S: Store> Broker<S> {
                 self.update_topics(now, call, configs)
             }
             Admin::DeleteTopic { topic } => self.delete_topic(now, call, topic),
+            #[cfg(feature = "raft")]
+            Admin::UpdateConfig { .. } if self.is_raft_node() => {
+                self.replicate_request(call, &crate::wire::request::Request::Admin(request))
+            }
             Admin::UpdateConfig { properties } => {
                 let changed = settings::update(SETTINGS, &mut self.config, properties.0)?;
                 self.statistics.config_changes += changed.len() as i64;
@@ -134,8 +138,6 @@ impl<S: Store> Broker<S> {
             Admin::GroupTopics { group } => self.group_topics(group),
             Admin::GroupSubscription { group, topic } => self.group_subscription(group, topic),
             Admin::AllOffsets => self.all_offsets(),
-            // A former Raft leader can still receive this request. Its local delay-level offsets may include deliveries
-            // that Raft never committed, so `encode_table` returns the committed offsets instead.
             Admin::DelayOffsets => Ok(Some(Reply::Body(self.encode_table(Table::DelayOffsets).0))),
             Admin::TimerCheckPoint => self.timer_checkpoint(),
             Admin::TimerMetrics => self.timer_metrics(call),
@@ -176,7 +178,7 @@ impl<S: Store> Broker<S> {
         let configs = validated.collect::<Result<Vec<_>, _>>()?;
         let current = |config: &TopicConfig| self.tables.topics.get(&config.name).map(|topic| &topic.config);
         if configs.iter().any(|config| current(config) == Some(config)) {
-            return Ok(Some(Reply::Done));
+            return self.reply_when_committed(call, Reply::Done);
         }
         let names = configs.iter().map(|config| &*config.name);
         let new: BTreeSet<&str> = names.filter(|name| self.tables.topics.get(name).is_none()).collect();

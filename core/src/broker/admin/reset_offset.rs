@@ -10,6 +10,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::broker::machine::not_master;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, ConnId};
 use crate::output::Output;
@@ -100,6 +101,10 @@ impl<S: Store> Broker<S> {
                 }
             }
         }
+        // The broker may have lost the leadership while the request waited for storage.
+        if self.is_raft_follower() {
+            return Err(not_master());
+        }
         let PendingReset { group, topic, queues, offsets, .. } = &reset;
         let mut targets: Vec<(u32, i64)> = queues.iter().copied().zip(offsets.iter().copied()).collect();
         if self.config.server_side_reset {
@@ -119,7 +124,8 @@ impl<S: Store> Broker<S> {
             }
             self.send_client_reset(&reset, &targets)?;
         }
-        Ok(Some(Reply::Body(encode_queue_offsets(&self.with_message_queues(topic, &targets)))))
+        let body = encode_queue_offsets(&self.with_message_queues(topic, &targets));
+        self.reply_when_committed(reset.call, Reply::Body(body))
     }
 
     fn with_message_queues(&self, topic: &str, targets: &[(u32, i64)]) -> Vec<(MessageQueue, i64)> {

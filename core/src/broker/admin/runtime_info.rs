@@ -54,10 +54,9 @@ impl<S: Store> Broker<S> {
         }
         add("EndTransactionQueueSize", "0".into());
         add("pageCacheLockTimeMills", "0".into());
-        let levels = self.deferred.levels.table(now, 0).levels;
         if let Some(topic) = self.log.queues().topic_key(SCHEDULE_TOPIC) {
-            for (level, next) in levels {
-                let end = self.log.queues().bounds(topic, level as u32 - 1).max;
+            for (index, next) in self.deferred.progress.levels() {
+                let (level, end) = (u32::from(index) + 1, self.log.queues().bounds(topic, index.into()).max);
                 add(&format!("scheduleMessageOffset_{level}"), format!("{next},{end}"));
             }
         }

@@ -46,16 +46,18 @@ impl<S: Store> Broker<S> {
                 if clean_offset {
                     self.delete_group_offsets(now, group);
                 }
-                Ok(self.reply_when_groups_saved(call))
+                self.reply_when_durable(call, Table::SubscriptionGroups)
             }
             Group::Forbidden { group, topic, readable } => {
                 check_group_name(group)?;
                 check_name("topic", topic)?;
-                if let Some(readable) = readable {
-                    self.tables.groups.set_forbidden(now.wall, group, topic, !readable)?;
+                let is_readable = readable.unwrap_or_else(|| !self.tables.groups.is_forbidden(group, topic));
+                let reply = Reply::Body(consumers::encode_readable(group, topic, is_readable));
+                if readable.is_none() {
+                    return Ok(Some(reply));
                 }
-                let readable = !self.tables.groups.is_forbidden(group, topic);
-                Ok(Some(Reply::Body(consumers::encode_readable(group, topic, readable))))
+                self.tables.groups.set_forbidden(now.wall, group, topic, !is_readable)?;
+                self.reply_when_committed(call, reply)
             }
             Group::Lock { queues } => self.lock_queues(now, call, queues.0, true),
             Group::Unlock { queues } => self.lock_queues(now, call, queues.0, false),
@@ -103,13 +105,6 @@ impl<S: Store> Broker<S> {
 
     fn set_groups(&mut self, now: Now, call: Call, configs: Vec<GroupConfig>) -> HandlerResult<S::LogSlice> {
         self.tables.groups.set_all(&self.config, now.wall, configs)?;
-        Ok(self.reply_when_groups_saved(call))
-    }
-
-    /// Defers the response until the subscription group table is persisted. Returns the response at once if no write is
-    /// needed.
-    fn reply_when_groups_saved(&mut self, call: Call) -> Option<Reply<S::LogSlice>> {
-        self.sync_table_versions();
-        (!self.tables.writer.wait(Table::SubscriptionGroups, call)).then_some(Reply::Done)
+        self.reply_when_durable(call, Table::SubscriptionGroups)
     }
 }

@@ -62,7 +62,7 @@ impl<S: Store> Broker<S> {
         }
         let locked: Vec<MessageQueue> = queues.into_iter().map(|(_, queue)| queue.clone()).collect();
         let reply = Reply::Body(consumers::encode_locked_queues(&locked));
-        Ok(if locked.is_empty() { Some(reply) } else { self.reply_when_replicated(call, reply) })
+        if locked.is_empty() { Ok(Some(reply)) } else { self.reply_when_committed(call, reply) }
     }
 
     /// Refuses an offset commit from this connection if another consumer holds or recently held the queue's lock

@@ -10,6 +10,8 @@ use alloc::vec::Vec;
 
 use crate::allocate::average;
 use crate::broker::clients::groups::ConsumerGroup;
+#[cfg(feature = "raft")]
+use crate::broker::replication::raft::pending::Row;
 use crate::broker::tables::subscription_groups::check_group_name;
 use crate::broker::tables::topics::{READ, RETRY, check_name};
 use crate::broker::{Broker, HandlerResult, bad_body};
@@ -37,10 +39,11 @@ impl<S: Store> Broker<S> {
         }
         self.existing_topic(&topic)?;
         self.tables.groups.get_or_create(&self.config, now.wall, &group)?;
-        self.tables.modes.set(topic, group, mode)?;
-        self.tables.writer.mark_changed(Table::RequestModes);
-        self.tables.writer.wait(Table::RequestModes, call);
-        Ok(None)
+        self.tables.modes.set(topic.clone(), group.clone(), mode)?;
+        #[cfg(feature = "raft")]
+        self.replicate_row(Row::Mode((topic, group)));
+        self.writer.mark_changed(Table::RequestModes);
+        self.reply_when_durable(call, Table::RequestModes)
     }
 
     pub(crate) fn query_assignment(&mut self, now: Now, call: Call, body: &[u8]) -> HandlerResult<S::LogSlice> {

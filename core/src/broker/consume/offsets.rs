@@ -2,6 +2,7 @@
 
 use alloc::format;
 
+use crate::broker::machine::not_master;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::Call;
 use crate::store::Store;
@@ -86,7 +87,9 @@ impl<S: Store> Broker<S> {
         queue: QueueRef<'_>,
         offset: i64,
     ) -> HandlerResult<S::LogSlice> {
-        self.check_offset_commit(call)?;
+        if self.is_raft_follower() {
+            return Err(not_master());
+        }
         self.tables.groups.get_or_create(&self.config, self.now.wall, group)?;
         let (key, id, bounds) = self.resolve_queue(queue)?;
         self.check_lock_holder(call.conn, group, queue.topic, (key, id))?;
@@ -102,7 +105,7 @@ impl<S: Store> Broker<S> {
         }
         let offset = offset.min(bounds.max as i64);
         self.tables.offsets.try_commit(self.config.max_offsets, group, queue.topic, id, offset)?;
-        self.ack_offset_commit(call, group, queue.topic, id)
+        self.reply_when_committed(call, Reply::Done)
     }
 
     pub(crate) fn search_offset(

@@ -20,6 +20,7 @@ use core::fmt::Write as _;
 
 use crate::broker::clients::filter::Filter;
 use crate::broker::clients::quotas::QuotaKey;
+use crate::broker::machine::not_master;
 use crate::broker::parked::loads::LoadWaiter;
 use crate::broker::parked::pops::{HeldPop, PopKind};
 use crate::broker::tables::offsets::in_flight::{GroupQueue, MAX_IN_FLIGHT_PER_QUEUE};
@@ -106,7 +107,7 @@ impl<S: Store> Broker<S> {
             Request::Ack { group, queue, receipt, offset } => {
                 let (group_queue, at) = self.receipt(group, queue, receipt, offset)?;
                 self.ack_popped(now, &group_queue, offset, at);
-                Ok(Some(Reply::Done))
+                self.reply_when_committed(call, Reply::Done)
             }
             Request::BatchAck { acks: body } => {
                 let acks = acks(body.0).map_err(|reason| bad_body("acks", &reason))?;
@@ -121,7 +122,7 @@ impl<S: Store> Broker<S> {
                         .iter()
                         .for_each(|offset| self.ack_popped(now, &group_queue, *offset, Unix(ack.popped_at)));
                 }
-                Ok(Some(Reply::Done))
+                self.reply_when_committed(call, Reply::Done)
             }
             Request::ChangeInvisible { group, queue, receipt, offset, invisible_ms } => {
                 let ms = self.validate_invisible_time(invisible_ms)?;
@@ -138,7 +139,8 @@ impl<S: Store> Broker<S> {
                 let invisible = (now.wall + ms as i64) - popped;
                 let fields =
                     [("popTime", popped.0), ("invisibleTime", invisible), ("reviveQid", revive_queue(receipt))];
-                Ok(Some(pop_reply(Code::SUCCESS, fields.map(|(name, value)| (name, value.to_string())), Vec::new())))
+                let fields = fields.map(|(name, value)| (name, value.to_string()));
+                self.reply_when_committed(call, pop_reply(Code::SUCCESS, fields, Vec::new()))
             }
             Request::PollingInfo { group, queue } => {
                 let topic = self.existing_topic(queue.topic)?.key;
@@ -226,6 +228,10 @@ impl<S: Store> Broker<S> {
     /// Responds to a pop, peek or notification request, or suspends it until a message arrives or data is loaded from
     /// storage.
     pub(crate) fn run_pop(&mut self, now: Now, pop: HeldPop) -> HandlerResult<S::LogSlice> {
+        // The broker may have lost the leadership while the request waited for storage.
+        if self.is_raft_follower() && pop.kind != PopKind::Peek {
+            return Err(not_master());
+        }
         let mut batch = PopBatch {
             slices: Vec::new(),
             bytes: 0,
@@ -407,7 +413,13 @@ impl<S: Store> Broker<S> {
             ("orderCountInfo", batch.order_count_info),
         ];
         let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
-        Ok(Some(pop_reply(code, fields, batch.slices)))
+        let reply = pop_reply(code, fields, batch.slices);
+        // A new Raft leader must know that these messages are in flight, or it would give them to a second consumer.
+        if has_messages && pop.kind != PopKind::Peek {
+            self.reply_when_committed(pop.call, reply)
+        } else {
+            Ok(Some(reply))
+        }
     }
 
     /// Validates a receipt. Returns the message's queue and the pop time in the receipt.

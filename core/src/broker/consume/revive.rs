@@ -7,7 +7,7 @@
 //! - The original stays in the table of in-flight messages until its copy is in the log.
 //! - The broker persists the removal from that table only after the copy is flushed. A crash between these two writes
 //!   produces a duplicate (DEL-2).
-//! - If a new Raft leader truncates the copy, the broker marks the original as in flight again.
+//! - In a Raft group, one entry carries both the copy and the removal.
 
 use alloc::borrow::{Cow, ToOwned};
 use alloc::format;
@@ -17,7 +17,6 @@ use super::pop::retry_topic;
 use crate::broker::Broker;
 use crate::broker::deferred::DeliveryPlan;
 use crate::broker::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
-use crate::broker::replication::RevivedMessage;
 use crate::broker::tables::offsets::in_flight::{Expired, GroupQueue};
 use crate::broker::tables::topics::{DLQ, RETRY};
 use crate::planted::{Bug, planted};
@@ -73,7 +72,6 @@ impl<S: Store> Broker<S> {
                 is_expected.then(|| broker.retry_plan(group, record, at))
             })?;
             self.tables.offsets.required_flush_pos = self.log.end();
-            self.track_revived(RevivedMessage { group_queue: group_queue.clone(), offset, popped_at: at });
         }
         self.tables.offsets.acknowledge(group_queue, offset, at);
         Ok(())

@@ -3,13 +3,12 @@
 
 use alloc::vec::Vec;
 
+use super::progress::DeliveryProgress;
 use crate::ids::QueueOffset;
 use crate::planted::{Bug, planted};
 use crate::record::SCHEDULE_TOPIC;
 use crate::store::consume_queue::{ConsumeQueues, TopicKey};
 use crate::time::{Instant, Now};
-use crate::wire::body::DelayTable;
-use crate::wire::types::DataVersion;
 
 /// The delivery progress of one delay level.
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,28 +20,26 @@ struct Level {
     head: Option<(QueueOffset, Instant)>,
 }
 
-/// The delivery progress of all delay levels.
-#[derive(Debug)]
+/// The master's position in each delay level. It includes deliveries that are not durable yet.
+#[derive(Debug, Default)]
 pub struct DelayProgress {
     topic: Option<TopicKey>,
     levels: Vec<Level>,
-    version: i64,
 }
 
 impl DelayProgress {
-    /// Restores the saved delivery offset of each delay level, clamped to the offset range of that level's queue.
+    /// Starts each delay level after its known deliveries, clamped to the offset range of that level's queue.
     /// Tracks `count` levels, or more if the schedule topic has more than `count` queues.
-    pub fn new(count: usize, queues: &ConsumeQueues, saved: &DelayTable) -> Self {
+    pub fn new(count: usize, queues: &ConsumeQueues, progress: &DeliveryProgress) -> Self {
         let topic = queues.topic_key(SCHEDULE_TOPIC);
         let used = topic.map_or(0, |topic| queues.queue_count(topic) as usize);
         let level = |index: usize| {
-            let saved = saved.levels.iter().find(|(level, _)| *level as usize == index + 1);
-            let next = saved.map_or(0, |(_, offset)| (*offset).max(0) as u64);
+            let next = u8::try_from(index).map_or(0, |index| progress.next_in_level(index));
             let range = topic.map_or(0..0, |key| queues.range(key, index as u32));
             let next = if planted(Bug::LostDelay) { range.end } else { next };
             Level { next: next.clamp(range.start, range.end), head: None }
         };
-        Self { topic, levels: (0..count.max(used)).map(level).collect(), version: saved.version.counter }
+        Self { topic, levels: (0..count.max(used)).map(level).collect() }
     }
 
     /// Looks up and caches the interned id of [`SCHEDULE_TOPIC`], which may have just been created.
@@ -88,14 +85,5 @@ impl DelayProgress {
         if let Some(level) = self.levels.get_mut(index) {
             level.next += 1;
         }
-    }
-
-    /// Returns the delivery offsets of all delay levels, for saving in `delayOffset.json`. `changes` is the number of
-    /// changes since startup, and is added to the restored version counter.
-    pub fn table(&self, now: Now, changes: u64) -> DelayTable {
-        let levels = self.levels.iter().enumerate().filter(|(_, level)| level.next > 0);
-        let levels = levels.map(|(index, level)| (index as i32 + 1, level.next as i64)).collect();
-        let counter = self.version + changes as i64;
-        DelayTable { version: DataVersion { state_version: 0, timestamp: now.wall.0, counter }, levels }
     }
 }

@@ -6,12 +6,13 @@
 //!
 //! Invariants:
 //! - No message is delivered early according to the broker's clock.
-//! - The saved delivery offsets cover only deliveries that are flushed to the log. A crash loses no message and
-//!   redelivers at most the messages delivered since the last save (DEL-1, DEL-2).
+//! - The saved progress covers only deliveries that are flushed to the log, and recovery finds the later ones in the
+//!   log. A crash therefore neither loses nor repeats a delay-level or timer message (DEL-1, DEL-2).
 //! - Unfinished work always resumes, either at a deadline or when a storage request completes.
 
 use alloc::vec::Vec;
 
+use super::delay_levels::DelayProgress;
 use super::transaction::HALF_TOPIC;
 use super::{DeliveryPlan, RETRY_MS};
 use crate::broker::Broker;
@@ -21,11 +22,13 @@ use crate::broker::produce::types::{Destination, PutError};
 use crate::broker::tables::topics::DLQ;
 use crate::ids::{LogPos, QueueOffset};
 use crate::output::{Output, ServerEvent};
+use crate::planted::{Bug, planted};
+use crate::record::delivery::Delivery;
 use crate::record::properties::{self, REAL_QID, REAL_TOPIC, SystemProperties};
 use crate::record::{NewRecord, Record, SCHEDULE_TOPIC, TIMER_TOPIC, sys_flag, tag_code};
 use crate::store::consume_queue::{CqUnit, MAX_QUEUES, TopicKey};
 use crate::store::corruption::CorruptRange;
-use crate::store::{ReadResult, Store, Table, is_valid_topic};
+use crate::store::{ReadResult, Store, is_valid_topic};
 use crate::time::{Instant, Now};
 use crate::wire::codes::Code;
 use crate::wire::names::BROKER_ONLY;
@@ -49,6 +52,17 @@ pub(crate) enum Blocked {
     /// The broker has reached the limit on the messages or bytes that it processes in one run of the delivery loop for
     /// deferred messages.
     BudgetSpent,
+}
+
+impl Blocked {
+    /// Returns when to try again, or `None` if a storage completion resumes the work.
+    fn resume_at(self, now: Now) -> Option<Instant> {
+        match self {
+            Self::Completion => None,
+            Self::Retry => Some(now.mono.plus_ms(RETRY_MS)),
+            Self::BudgetSpent => Some(now.mono),
+        }
+    }
 }
 
 impl From<PutError> for Blocked {
@@ -78,16 +92,47 @@ impl DeliveryBudget {
 }
 
 impl<S: Store> Broker<S> {
+    /// Returns whether this broker maintains a timer wheel. A master delivers from its wheel, and a Raft follower keeps
+    /// one so that it can take over at once.
+    pub(crate) fn has_timer_wheel(&self) -> bool {
+        !self.log.has_failed() && (!self.is_slave() || self.is_raft_node())
+    }
+
+    /// Adds the deliveries that have become visible in the log to the delivery progress.
+    pub(crate) fn record_deliveries(&mut self) {
+        while let Some(delivery) = self.log.next_delivery() {
+            if planted(Bug::DeliverAgain) {
+                continue;
+            }
+            self.deferred.progress.record(delivery);
+            if let Some(master) = &mut self.replication.master {
+                master.recent_deliveries.record(delivery);
+            }
+        }
+    }
+
+    /// Makes each delay level continue after the last delivery in the log.
+    pub(crate) fn resume_delay_levels(&mut self) {
+        self.record_deliveries();
+        self.deferred.levels =
+            DelayProgress::new(self.config.delay_levels.len(), self.log.queues(), &self.deferred.progress);
+    }
+
     /// Delivers the deferred messages that are due and schedules the next iteration.
     pub(crate) fn deliver_due(&mut self, now: Now) {
-        if self.log.has_failed() || self.stopping || self.is_slave() {
+        if !self.has_timer_wheel() || self.stopping {
             return;
         }
         let Some(first) = self.deferred.start_iteration(now.mono) else { return };
+        let mut budget = DeliveryBudget { work: BUDGET.0, bytes: BUDGET.1 };
+        #[cfg(feature = "raft")]
+        if self.is_slave() {
+            let next = self.follow_timer(now, &mut budget).err().and_then(|blocked| blocked.resume_at(now));
+            return self.deferred.finish_iteration(next, first);
+        }
         if self.is_entry_full() {
             return self.deferred.finish_iteration(Some(now.mono.plus_ms(FULL_ENTRY_RETRY_MS)), first);
         }
-        let mut budget = DeliveryBudget { work: BUDGET.0, bytes: BUDGET.1 };
         let (mut next, mut exhausted_at) = (None, None);
         let levels = self.deferred.levels.len();
         let source_count = levels + 3;
@@ -98,15 +143,10 @@ impl<S: Store> Broker<S> {
                 Some(1) => self.run_transaction_checks(now, &mut budget),
                 Some(_) => self.revive_expired(now, &mut budget),
             };
-            let at = match result {
-                Ok(at) => at,
-                Err(Blocked::Completion) => None,
-                Err(Blocked::Retry) => Some(now.mono.plus_ms(RETRY_MS)),
-                Err(Blocked::BudgetSpent) => {
-                    exhausted_at.get_or_insert(index);
-                    Some(now.mono)
-                }
-            };
+            if result == Err(Blocked::BudgetSpent) {
+                exhausted_at.get_or_insert(index);
+            }
+            let at = result.unwrap_or_else(|blocked| blocked.resume_at(now));
             next = next.into_iter().chain(at).min();
         }
         self.deferred.finish_iteration(next, exhausted_at.map_or(0, |index| (index + 1) % source_count));
@@ -140,7 +180,11 @@ impl<S: Store> Broker<S> {
                 })?;
             }
             self.deferred.levels.advance(index);
-            self.tables.writer.mark_changed(Table::DelayOffsets);
+            // A skipped message leaves no record in the log. Raft can still truncate the deliveries before it, so a Raft
+            // node lets the next delivery cover it.
+            if let Some(index) = u8::try_from(index).ok().filter(|_| !self.is_raft_node()) {
+                self.deferred.progress.advance_level(index, offset + 1);
+            }
         }
         Ok(None)
     }
@@ -236,7 +280,7 @@ impl<S: Store> Broker<S> {
             sys_flag: record.sys_flag | if committed { sys_flag::TRANSACTION_COMMIT } else { 0 },
             stored_at: now.wall,
             reconsume_times: record.reconsume_times.saturating_add(plan.added_retries),
-            prepared_offset: if committed { record.position.0 as i64 } else { 0 },
+            prepared_offset: if committed { record.position.0 as i64 } else { Delivery::header_for(record) },
             extra: &added,
             ..NewRecord::from_record(record, &text)
         };
@@ -255,6 +299,9 @@ impl<S: Store> Broker<S> {
         }
         self.deferred.resolve_topics(self.log.queues());
         let stored = result?;
+        if let Some(delivery) = Delivery::from_header(new_record.prepared_offset, now.wall, record.properties) {
+            self.log.track_delivery(delivery);
+        }
         if record.topic == TIMER_TOPIC && plan.topic.is_none() {
             self.count_topic_event(topic, TopicEvent::TimerOut);
         } else if let Some(group) = topic.strip_prefix(DLQ) {

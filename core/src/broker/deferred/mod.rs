@@ -6,6 +6,7 @@
 pub mod delay_levels;
 pub mod deliver;
 pub mod divert;
+pub mod progress;
 pub mod timer;
 pub mod transaction;
 
@@ -13,6 +14,7 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use delay_levels::DelayProgress;
+use progress::DeliveryProgress;
 use timer::TimerWheel;
 use transaction::Transactions;
 
@@ -44,6 +46,7 @@ pub struct Deferred {
     /// The index of the source (a delay level, the timer wheel, transaction checks or expired pops) that runs first in
     /// the next iteration. Rotating it keeps one source's backlog from starving the others.
     first_source: usize,
+    pub progress: DeliveryProgress,
     pub levels: DelayProgress,
     pub timer: TimerWheel,
     pub transactions: Transactions,
@@ -52,8 +55,9 @@ pub struct Deferred {
 impl Deferred {
     /// Creates the state of all deferred messages. Requests an immediate delivery scan, because some messages may
     /// already be due.
-    pub fn new(levels: DelayProgress, timer: TimerWheel, transactions: Transactions) -> Self {
-        Self { needs_rescan: true, due: None, first_source: 0, levels, timer, transactions }
+    pub fn new(progress: DeliveryProgress, timer: TimerWheel, transactions: Transactions) -> Self {
+        let levels = DelayProgress::default();
+        Self { needs_rescan: true, due: None, first_source: 0, progress, levels, timer, transactions }
     }
 
     /// Looks up and caches the `TopicKey` of each internal topic that stores delayed or half messages. Call this after

@@ -73,7 +73,7 @@ impl FlushState {
             next_checkpoint: None,
             units_due: None,
             writing_checkpoint: None,
-            checkpoint_due: now.mono.plus_ms(CHECKPOINT_MS),
+            checkpoint_due: now.mono.plus_ms(if checkpointed < checkpoint.queues { 0 } else { CHECKPOINT_MS }),
             checkpointed,
             corruption_changed: false,
             rebuild: false,

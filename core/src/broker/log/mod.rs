@@ -46,6 +46,7 @@ use crate::ids::{LogPos, QueueOffset};
 use crate::output::ServerEvent;
 use crate::planted::{Bug, planted};
 use crate::record::NewRecord;
+use crate::record::delivery::Delivery;
 use crate::record::properties::SystemProperties;
 use crate::store::commit_log::CommitLog;
 use crate::store::consume_queue::{ConsumeQueues, CqUnit, TopicKey};
@@ -91,6 +92,9 @@ pub struct Log<S: Store, A> {
     entries: VecDeque<Undispatched>,
     /// Number of messages at the front of `entries` that have been added to their ConsumeQueues.
     dispatched: usize,
+    /// The deliveries of deferred messages that [`Log::next_delivery`] has not returned yet, each with the end position
+    /// of its record.
+    deliveries: VecDeque<(LogPos, Delivery)>,
     /// The durability levels, such as flushed or committed, that a message must reach before consumers can read it.
     visibility: WatermarkSet,
     last_dispatched_at: Unix,
@@ -121,10 +125,12 @@ pub struct Log<S: Store, A> {
 impl<S: Store, A> Log<S, A> {
     /// Creates the log from a recovered store.
     pub fn new(config: &BrokerConfig, store: S, recovered: RecoveredStore, now: Now) -> Self {
-        let RecoveredStore { segment, first, end, last, queues, undispatched, checkpoint, report, .. } = recovered;
-        // Recovery may have rebuilt ConsumeQueue entries without saving them. In that case, the ConsumeQueue files
-        // cover the log only up to the position where recovery started scanning.
-        let checkpointed = if queues.unsaved() > 0 { report.scanned_from } else { checkpoint.queues };
+        let is_deferred = recovered.defers_checkpoint();
+        let RecoveredStore { segment, first, end, last, queues, undispatched, deliveries, checkpoint, report, .. } =
+            recovered;
+        // If the driver has not written recovery's checkpoint, the files cover the log only up to the position where
+        // recovery started scanning.
+        let checkpointed = if is_deferred { report.scanned_from } else { checkpoint.queues };
         let visibility = match config.flush {
             FlushMode::Sync if !planted(Bug::ShowBeforeFlush) => WatermarkSet::WRITTEN.with(Watermark::Flushed),
             _ => WatermarkSet::WRITTEN,
@@ -136,6 +142,7 @@ impl<S: Store, A> Log<S, A> {
             queues,
             entries: undispatched.into(),
             dispatched: 0,
+            deliveries,
             visibility,
             last_dispatched_at: Unix(checkpoint.log_time_ms),
             last,
@@ -307,6 +314,17 @@ impl<S: Store, A> Log<S, A> {
         self.dispatched = self.dispatched.checked_sub(1)?;
         let Undispatched { unit, topic, queue_id, .. } = self.entries.pop_front()?;
         Some(Dispatched { topic, queue_id, tags: unit.tags })
+    }
+
+    /// Records that the most recently appended record is the delivery of a deferred message.
+    pub fn track_delivery(&mut self, delivery: Delivery) {
+        self.deliveries.push_back((self.end(), delivery));
+    }
+
+    /// Returns the next delivery of a deferred message whose record has become readable by consumers, in log order.
+    pub fn next_delivery(&mut self) -> Option<Delivery> {
+        self.deliveries.front().filter(|(end, _)| *end <= self.visible())?;
+        self.deliveries.pop_front().map(|(_, delivery)| delivery)
     }
 
     /// Returns the next event to report to the operator.

@@ -8,6 +8,7 @@ use super::{AppendError, Log, WatermarkSet};
 use crate::broker::config::BrokerConfig;
 use crate::ids::{LogPos, QueueOffset};
 use crate::planted::{Bug, planted};
+use crate::record::delivery::Delivery;
 use crate::store::commit_log::FILLER_LEN;
 use crate::store::consume_queue::{CqUnit, TopicKey};
 use crate::store::recovery::{Probe, QueueSlot, Undispatched, probe};
@@ -68,6 +69,9 @@ impl<S: Store, A> Log<S, A> {
                 let unit = CqUnit { at, size: size as u32, tags: record.tag_code(&config.delay_levels) };
                 self.entries.push_back(Undispatched { unit, topic, queue_id, offset, stored: record.stored_at });
                 self.queues.advance_next_offset(topic, queue_id, offset + 1);
+            }
+            if let Some(delivery) = Delivery::of(&record) {
+                self.track_delivery(delivery);
             }
             i += size;
         }
@@ -153,6 +157,7 @@ impl<S: Store, A> Log<S, A> {
             self.acks.truncate(to);
         }
         self.last.take_if(|last| *last >= to);
+        self.deliveries.retain(|(end, _)| *end <= to);
         // Drop the corrupt ranges in the truncated part, because intact records may later be written there.
         self.corrupt_ranges.retain(|range| range.at < to);
         (self.replicated, self.committed) = (self.replicated.min(to), self.committed.min(to));

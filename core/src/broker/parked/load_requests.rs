@@ -63,8 +63,7 @@ impl<S: Store> Broker<S> {
             // Usually only the timer wheel needs this data and no client request waits for it. Pass it on without
             // cloning it.
             (CacheMiss::Timer(part), _) if parked.is_empty() => {
-                self.on_timer_loaded(now, *part, result);
-                return self.deliver_due(now);
+                return self.on_timer_loaded(now, *part, result);
             }
             (CacheMiss::Timer(part), _) => self.on_timer_loaded(now, *part, result.clone()),
             (CacheMiss::Units { topic, queue_id, from, .. }, Ok(bytes)) => {
@@ -89,6 +88,5 @@ impl<S: Store> Broker<S> {
             self.on_verified_for_peers(at);
         }
         self.drive_slave(now);
-        self.deliver_due(now);
     }
 }

@@ -248,11 +248,11 @@ impl<S: Store> Broker<S> {
         !self.links.namesrvs.iter().any(|n| n.conn().is_some() && is_pending(n))
     }
 
-    /// Delays the response to a topic change until the broker has saved the change and registered it with every
-    /// connected NameServer.
+    /// Delays the response to a topic change until the broker has registered the change with every connected
+    /// NameServer, and has saved it or committed it to the Raft log.
     pub(crate) fn wait_for_topic(&mut self, now: Now, call: Call, is_upsert: bool) {
         self.sync_table_versions();
-        let save_version = self.tables.writer.version(Table::Topics);
+        let save_version = self.writer.version(Table::Topics);
         let (version, deadline) = (self.tables.topics.version().counter, now.mono.plus_ms(MAX_WAIT_MS));
         self.links.waiters.push_back(TopicWaiter { call, save_version, topics_version: version, deadline, is_upsert });
         self.finish_topic_waiters(now);
@@ -263,10 +263,9 @@ impl<S: Store> Broker<S> {
         let linked = self.links.namesrvs.iter().filter(|namesrv| namesrv.conn().is_some());
         let min_registered = linked.map(|namesrv| namesrv.registered_version.unwrap_or(-1)).min();
         while let Some(waiter) = self.links.waiters.front() {
-            let saved = waiter.save_version <= self.tables.writer.saved_version(Table::Topics);
+            let saved = self.is_raft_node() || waiter.save_version <= self.writer.saved_version(Table::Topics);
             let registered = min_registered.is_none_or(|min_registered| waiter.topics_version <= min_registered);
-            let committed = self.are_topics_committed(waiter.topics_version);
-            if !(saved && registered && committed || waiter.deadline <= now.mono) {
+            if !(saved && registered || waiter.deadline <= now.mono) {
                 break;
             }
             let Some(waiter) = self.links.waiters.pop_front() else { break };
@@ -274,13 +273,12 @@ impl<S: Store> Broker<S> {
                 let remaining_ms = waiter.deadline.ms_since(now.mono);
                 self.statistics.create_latency[0].add(CREATE_LATENCIES, MAX_WAIT_MS - remaining_ms);
             }
-            let reason = if saved {
-                "the topic was changed on this broker, but the Raft group has not yet committed the change; retry the request"
+            let reason = "timed out saving the topic change to disk: the change is in effect, but a restart may undo it; see the broker's log";
+            let response = if saved {
+                self.reply_when_committed(waiter.call, Reply::Done)
             } else {
-                "timed out saving the topic change to disk: the change is in effect, but a restart may undo it; see the broker's log"
+                Err(Refusal::new(Code::SYSTEM_ERROR, reason))
             };
-            let response =
-                if saved && committed { Ok(Some(Reply::Done)) } else { Err(Refusal::new(Code::SYSTEM_ERROR, reason)) };
             self.finish(waiter.call, response);
         }
     }

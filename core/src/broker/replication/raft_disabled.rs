@@ -3,7 +3,6 @@
 
 use alloc::vec::Vec;
 
-use crate::broker::replication::RevivedMessage;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, ConnId, LinkId, LogPos};
 use crate::machine::Admission;
@@ -19,18 +18,16 @@ impl<S: Store> Broker<S> {
 
     pub(crate) fn drive_raft(&mut self) {}
 
-    pub(crate) fn propose_pending(&mut self) {}
-
-    pub(crate) fn track_revived(&mut self, _: RevivedMessage) {}
-
-    pub(crate) fn on_log_truncated(&mut self) {}
-
-    pub(crate) fn check_offset_commit(&self, _: Call) -> Result<(), Refusal> {
-        Ok(())
+    pub(crate) fn propose_pending(&mut self) -> bool {
+        false
     }
 
-    pub(crate) fn ack_offset_commit(&mut self, _: Call, _: &str, _: &str, _: u32) -> HandlerResult<S::LogSlice> {
-        Ok(Some(Reply::Done))
+    pub(crate) fn is_raft_follower(&self) -> bool {
+        false
+    }
+
+    pub(crate) fn awaits_forwarded(&self, _: ConnId) -> bool {
+        false
     }
 
     pub(crate) fn tick_raft(&mut self, _: Now) {}
@@ -71,16 +68,6 @@ impl<S: Store> Broker<S> {
         false
     }
 
-    pub(crate) fn needs_topic_sync(&self) -> bool {
-        true
-    }
-
-    pub(crate) fn mark_tables_synced(&mut self) {}
-
-    pub(crate) fn are_topics_committed(&self, _: i64) -> bool {
-        true
-    }
-
     pub(crate) fn is_entry_full(&self) -> bool {
         false
     }
@@ -103,8 +90,8 @@ impl<S: Store> Broker<S> {
 
     pub(crate) fn replicate_lock(&mut self, _: &str, _: (TopicKey, u32), _: &str, _: bool) {}
 
-    pub(crate) fn reply_when_replicated(&mut self, _: Call, reply: Reply<S::LogSlice>) -> Option<Reply<S::LogSlice>> {
-        Some(reply)
+    pub(crate) fn reply_when_committed(&mut self, _: Call, reply: Reply<S::LogSlice>) -> HandlerResult<S::LogSlice> {
+        Ok(Some(reply))
     }
 
     pub(crate) fn raft_term(&self) -> i64 {

@@ -1,8 +1,8 @@
 //! Repairs corrupt records by fetching them from another replica (STO-3).
 //!
 //! The broker finds corruption during recovery or when it reads a record. A read of a corrupt record waits until the
-//! record is repaired, or until it is clear that no replica can supply it. A slave or follower requests the record from
-//! its master. A Raft leader tries its peers one after another.
+//! record is repaired, or until it is clear that no replica can supply it. A slave requests the record from its
+//! master. A Raft node tries its peers one after another.
 
 use alloc::vec::Vec;
 
@@ -111,14 +111,13 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// On the Raft leader, asks a peer for an intact copy of the next corrupt record. If the request times out, asks
-    /// the next peer.
+    /// Asks a Raft peer for an intact copy of the next corrupt record. If the request times out, asks the next peer.
     #[cfg(feature = "raft")]
     pub(crate) fn request_peer_repair(&mut self) {
         let now = self.now;
         // A new leader requests repairs even before it serves clients. It serves them only after its first entry
         // commits, and the peers may need the repaired record before they can accept that entry.
-        let Some(node) = self.replication.raft.as_ref().filter(|node| node.is_leader()) else { return };
+        let Some(node) = self.replication.raft.as_ref().filter(|node| node.leader().is_some()) else { return };
         if self.log.is_repairing() || node.repair_request.is_some_and(|request| request.deadline > now.mono) {
             return;
         }
@@ -134,7 +133,7 @@ impl<S: Store> Broker<S> {
             let frame = node.encode_frame(RaftPayload::FetchLog(at));
             node.peers.enqueue_control(id, frame);
             node.repair_request = Some(RepairRequest { at, peer_id: id, deadline: now.mono.plus_ms(PEER_TIMEOUT_MS) });
-            return self.drive_raft();
+            return self.send_to_peers();
         }
         let is_peer_down = node.peers.0.values().any(|peer| !matches!(peer.state, LinkState::Up(_)));
         if is_peer_down && self.parked.loads.first_awaited_repair() == Some(at) {

@@ -32,7 +32,7 @@ const LOG_END: i32 = -1;
 type MinOffsets = BTreeMap<i32, i64>;
 
 /// The deleted topics by name. For each queue, stores the offset below which messages count as deleted.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct DeletedTopics(BTreeMap<String, MinOffsets>);
 
 impl DeletedTopics {
@@ -80,18 +80,26 @@ impl DeletedTopics {
         self.0.insert(topic.into(), min_offsets);
     }
 
-    /// Returns the end offset that each queue of `topic` had when the topic was deleted. The Raft leader replicates
-    /// these offsets to the other nodes.
+    /// Returns the values that are recorded for `topic`, by queue id. Id -1 holds the log position of the deletion.
     #[cfg(feature = "raft")]
-    pub fn get(&self, topic: &str) -> Option<GroupOffsets> {
-        let queues = self.0.get(topic)?.iter().map(|(id, min)| (*id, *min)).collect();
-        Some(GroupOffsets { topic: topic.into(), group: String::new(), queues })
+    pub fn get(&self, topic: &str) -> impl Iterator<Item = (i32, i64)> {
+        self.0.get(topic).into_iter().flatten().map(|(id, min)| (*id, *min))
     }
 
-    /// Records a topic deletion that was replicated from another broker.
+    /// Returns the names of the deleted topics.
     #[cfg(feature = "raft")]
-    pub fn set(&mut self, entry: GroupOffsets) {
-        self.0.insert(entry.topic, entry.queues.into_iter().collect());
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
+    /// Adds values that [`Self::get`] returned on another broker. A later deletion has higher values, so the higher value
+    /// wins.
+    #[cfg(feature = "raft")]
+    pub fn merge(&mut self, topic: &str, values: &[(i32, i64)]) {
+        let known = self.0.entry(topic.into()).or_default();
+        for (id, value) in values {
+            known.entry(*id).and_modify(|known| *known = (*known).max(*value)).or_insert(*value);
+        }
     }
 
     pub fn contains(&self, topic: &str) -> bool {

@@ -1,8 +1,9 @@
 //! The broker's metadata tables: topics, consumer groups, consumer offsets, request modes, deleted topics and users.
 //! Each table is persisted as a whole file.
 //!
-//! The tables are independent of each other. [`TableWriter`] decides when to write them.
+//! The tables are independent of each other. `persist` decides when to write them.
 
+pub mod change_set;
 pub mod deleted;
 pub mod offsets;
 pub mod persist;
@@ -20,7 +21,6 @@ use topics::Topics;
 
 use crate::auth::{AccessControl, Users};
 use crate::store::Table;
-use crate::store::table_writer::TableWriter;
 use crate::store::timer::TimerCheckpoint;
 use crate::wire::WireError;
 #[cfg(feature = "raft")]
@@ -29,7 +29,7 @@ use crate::wire::body::pop::ModeTable;
 use crate::wire::body::{DelayTable, GroupTable, OffsetTable, TopicConfigTable};
 
 /// The tables of a running broker.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Tables {
     pub topics: Topics,
     /// Consumer group configuration.
@@ -40,8 +40,6 @@ pub struct Tables {
     pub deleted: DeletedTopics,
     /// Users and their ACL policies.
     pub access: Arc<AccessControl>,
-    /// Schedules the saving of changed tables, and tracks which changes are on disk.
-    pub writer: TableWriter,
 }
 
 /// The tables as read from storage at startup.

@@ -1,29 +1,64 @@
 //! Persists the metadata tables: detects changes, encodes the files, and responds to the requests that wait for a save.
+//!
+//! Invariant: the store's checkpoint is written only after the tables include what the log below it implies. A restart
+//! reads the log from the checkpoint on, and finds the later deliveries and Raft entries there.
 
 use alloc::vec::Vec;
 
-use crate::broker::Broker;
 use crate::broker::log::Watermark;
 use crate::broker::metrics::counters::CREATE_LATENCIES;
-use crate::ids::LogPos;
+use crate::broker::{Broker, HandlerResult};
+use crate::ids::{Call, LogPos};
 use crate::output::Output;
 use crate::store::table_writer::not_saved;
-use crate::store::{Store, StoreError, StoreRequest, Table};
+use crate::store::{Store, StoreError, StoreRequest, StoreRequestKind, Table};
 use crate::time::Now;
 use crate::wire::codes::request;
 use crate::wire::json;
 use crate::wire::reply::Reply;
 
+/// The tables that a Raft node derives from its log.
+pub const REPLICATED_TABLES: [Table; 8] = [
+    Table::DeletedTopics,
+    Table::Topics,
+    Table::ConsumerOffsets,
+    Table::SubscriptionGroups,
+    Table::DelayOffsets,
+    Table::RequestModes,
+    Table::Users,
+    Table::Replica,
+];
+
 impl<S: Store> Broker<S> {
-    /// Tells the table writer which of the topic, subscription group and consumer offset tables have changed and need
-    /// saving. These three tables track their own changes, so this method polls them.
+    /// Tells the table writer about changes in the tables that track their own changes.
     pub(crate) fn sync_table_versions(&mut self) {
-        let tables = &mut self.tables;
-        tables.writer.track_counter(Table::Topics, tables.topics.version().counter);
-        tables.writer.track_counter(Table::SubscriptionGroups, tables.groups.version().counter);
+        let tables = self.replication.committed_tables_mut().unwrap_or(&mut self.tables);
+        self.writer.track_counter(Table::Topics, tables.topics.version().counter);
+        self.writer.track_counter(Table::SubscriptionGroups, tables.groups.version().counter);
         if tables.offsets.take_dirty() {
-            tables.writer.mark_changed(Table::ConsumerOffsets);
+            self.writer.mark_changed(Table::ConsumerOffsets);
         }
+        if self.deferred.progress.take_dirty() {
+            self.writer.mark_changed(Table::DelayOffsets);
+        }
+    }
+
+    /// Defers the response to a change of `table` until the table is saved or, in a Raft group, until the change is
+    /// committed.
+    pub(crate) fn reply_when_durable(&mut self, call: Call, table: Table) -> HandlerResult<S::LogSlice> {
+        if self.is_raft_node() {
+            return self.reply_when_committed(call, Reply::Done);
+        }
+        self.sync_table_versions();
+        Ok((!self.writer.wait(table, call)).then_some(Reply::Done))
+    }
+
+    /// Holds back the write of a checkpoint until the tables that it depends on are saved.
+    pub(crate) fn hold_checkpoint(&mut self, write: StoreRequest) {
+        self.record_deliveries();
+        self.sync_table_versions();
+        let tables: &[Table] = if self.is_raft_node() { &REPLICATED_TABLES } else { &[Table::DelayOffsets] };
+        self.held_checkpoint = Some((self.writer.save_now(tables), write));
     }
 
     /// Returns the next table write that is due.
@@ -32,11 +67,12 @@ impl<S: Store> Broker<S> {
             self.commit_transaction_offsets();
         }
         self.sync_table_versions();
-        while let Some(table) = self.tables.writer.next_due(self.now.mono, self.stopping) {
+        while let Some(table) = self.writer.next_due(self.now.mono, self.stopping) {
             let (content, after, interval_ms) = self.encode_table(table);
-            self.tables.writer.submit(self.now.mono, table, after, content, interval_ms);
+            self.writer.submit(self.now.mono, table, after, content, interval_ms);
         }
-        self.tables.writer.poll(self.durable_offset())
+        let checkpoint = self.held_checkpoint.take_if(|(versions, _)| self.writer.are_saved(versions));
+        checkpoint.map(|(_, write)| write).or_else(|| self.writer.poll(self.durable_offset()))
     }
 
     /// Returns the log position below which data can no longer be lost or truncated.
@@ -45,33 +81,33 @@ impl<S: Store> Broker<S> {
         if self.is_raft_node() { flushed.min(self.log.watermark(Watermark::Committed)) } else { flushed }
     }
 
+    /// Returns the end of the log range from which the delivery progress and a follower's timer wheel are derived.
+    pub(crate) fn derived_end(&self) -> LogPos {
+        if self.is_raft_node() { self.log.visible() } else { self.log.end() }
+    }
+
     /// Encodes a table for saving. Returns:
     ///
     /// - the file content,
     /// - the position up to which the log must be durable before the file is written,
     /// - the minimum time until the next save, in ms.
     pub(crate) fn encode_table(&self, table: Table) -> (Vec<u8>, LogPos, u64) {
-        let (tables, interval) = (&self.tables, self.config.offset_interval);
+        let tables = self.replication.committed_tables().unwrap_or(&self.tables);
+        let (version, interval) = (self.writer.version(table), self.config.offset_interval);
         let immediate = |content| (content, LogPos(0), 0);
+        // The log of a Raft node already makes each change durable, so no request waits for these files.
+        let config = |content| (content, LogPos(0), if self.is_raft_node() { interval } else { 0 });
         match table {
-            Table::Topics => immediate(tables.topics.table().to_file()),
-            Table::SubscriptionGroups => immediate(tables.groups.table().to_file()),
-            Table::DeletedTopics => immediate(tables.deleted.to_file(self.now.wall)),
-            Table::RequestModes => immediate(json::pretty(&tables.modes.encode())),
+            Table::Topics => config(tables.topics.table().to_file()),
+            Table::SubscriptionGroups => config(tables.groups.table().to_file()),
+            Table::DeletedTopics => config(tables.deleted.to_file(self.now.wall)),
+            Table::RequestModes => config(json::pretty(&tables.modes.encode())),
             Table::Users => immediate(tables.access.users().to_file()),
             Table::ConsumerOffsets => {
-                let version = tables.writer.version(table) as i64;
-                (tables.offsets.table(self.now, version).to_file(), tables.offsets.required_flush_pos, interval)
-            }
-            // A Raft follower persists the delay offsets replicated from the leader. Its local offsets may include
-            // deliveries that were truncated from the log.
-            #[cfg(feature = "raft")]
-            Table::DelayOffsets if self.is_raft_node() && self.is_slave() => {
-                immediate(self.replication.progress.delays.to_file())
+                (tables.offsets.table(self.now, version as i64).to_file(), tables.offsets.required_flush_pos, interval)
             }
             Table::DelayOffsets => {
-                let content = self.deferred.levels.table(self.now, tables.writer.version(table)).to_file();
-                (content, self.log.end(), interval)
+                (self.deferred.progress.table(self.now.wall, version).to_file(), self.derived_end(), interval)
             }
             #[cfg(feature = "raft")]
             Table::Replica => {
@@ -86,9 +122,10 @@ impl<S: Store> Broker<S> {
 
     /// Handles a completed or failed table write and responds to the requests that waited for it.
     pub(crate) fn on_table_written<T>(&mut self, now: Now, table: Table, result: &Result<T, StoreError>) {
-        let callers = self.tables.writer.on_saved(now.mono, table, result.is_ok());
-        if result.is_err() {
+        let callers = self.writer.on_saved(now.mono, table, result.is_ok());
+        if let Err(error) = result {
             self.log.check_store_failure();
+            self.on_checkpoint_blocked(now, table, error);
         }
         if table == Table::DeletedTopics {
             self.trim_deleted();
@@ -105,17 +142,32 @@ impl<S: Store> Broker<S> {
             }
             self.finish(call, result.as_ref().map(|_| Some(Reply::Done)).map_err(not_saved));
             // A user who disabled or deleted their own account is disconnected after the response.
-            if self.clients.principals.get(&call.conn).is_some_and(|principal| !self.tables.access.is_active(principal))
-            {
-                self.out.push_back(Output::Close { conn: call.conn });
-            }
+            self.close_if_revoked(call.conn);
         }
         self.finish_topic_waiters(now);
     }
 
+    /// Handles the failed save of a table that the held checkpoint may depend on. Retention needs checkpoints to free
+    /// disk space, so it must not wait for that table.
+    fn on_checkpoint_blocked(&mut self, now: Now, table: Table, error: &StoreError) {
+        let Some((_, write)) = self.held_checkpoint.take_if(|(versions, _)| versions.contains(table)) else { return };
+        if self.is_raft_node() {
+            self.log.handle_stored(
+                now,
+                &self.config,
+                StoreRequestKind::WriteTable(Table::Checkpoint),
+                Err(error.clone()),
+            );
+        } else {
+            // A crash before the next save repeats some deliveries, which is better than a disk that stays full.
+            self.out.push_back(Output::Store(write));
+        }
+    }
+
     /// Returns whether no table has unsaved changes.
     pub(crate) fn are_tables_saved(&self) -> bool {
-        let (tables, transactions_saved) = (&self.tables, self.is_slave() || self.deferred.transactions.is_saved());
-        tables.writer.is_clean() && !tables.offsets.is_dirty() && transactions_saved
+        let offsets = &self.replication.committed_tables().unwrap_or(&self.tables).offsets;
+        let transactions_saved = self.is_slave() || self.is_raft_node() || self.deferred.transactions.is_saved();
+        self.writer.is_clean() && !offsets.is_dirty() && !self.deferred.progress.is_dirty() && transactions_saved
     }
 }

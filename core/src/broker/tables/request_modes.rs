@@ -10,7 +10,7 @@ use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
 /// The configured request modes, by topic and consumer group.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct RequestModes(ModeTable);
 
 impl RequestModes {
@@ -21,6 +21,12 @@ impl RequestModes {
     /// Encodes the table as JSON.
     pub fn encode(&self) -> Vec<u8> {
         self.0.encode()
+    }
+
+    /// Returns the (topic, group) pairs that have a mode.
+    #[cfg(feature = "raft")]
+    pub fn keys(&self) -> impl Iterator<Item = &(String, String)> {
+        self.0.modes.keys()
     }
 
     /// Returns a consumer group's mode for a topic. The default is pull.

@@ -10,6 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use super::change_set::ChangeSet;
 use super::topics::{MAX_GROUP_TOPIC, RETRY, check_characters};
 use crate::broker::config::{BrokerConfig, limit_reached};
 use crate::store::consume_queue::MAX_QUEUES;
@@ -40,8 +41,12 @@ const MAX_SUBSCRIPTIONS: usize = 16 << 10;
 const NO_READ: i32 = 1 << 2;
 
 /// The configuration of all consumer groups on this broker.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SubscriptionGroups {
+    /// The groups that were created, updated or removed.
+    pub changes: ChangeSet<String>,
+    /// The (group, topic) pairs whose read restriction was set or removed.
+    pub forbidden_changes: ChangeSet<(String, String)>,
     table: BTreeMap<String, GroupConfig>,
     /// Bit masks of the operations that a consumer group may not perform on a topic, keyed by (group, topic).
     forbidden: BTreeMap<(String, String), i32>,
@@ -55,7 +60,8 @@ impl SubscriptionGroups {
             SYSTEM_GROUPS.iter().map(|name| ((*name).to_owned(), GroupConfig::new(name))).collect();
         table.extend(saved.groups.into_iter().map(|group| (group.name.clone(), group)));
         let forbidden = saved.forbidden.into_iter().map(|(group, topic, mask)| ((group, topic), mask)).collect();
-        Self { table, forbidden, version: saved.version }
+        let (changes, forbidden_changes) = (ChangeSet::default(), ChangeSet::default());
+        Self { changes, forbidden_changes, table, forbidden, version: saved.version }
     }
 
     /// Returns the table in its wire and file format.
@@ -103,15 +109,20 @@ impl SubscriptionGroups {
 
     /// Creates or updates a group. The caller must have validated the configuration.
     fn set(&mut self, config: &BrokerConfig, wall: Unix, group: GroupConfig) -> Result<(), Refusal> {
-        if self.table.get(&group.name) == Some(&group) {
-            return Ok(());
-        }
         if !self.table.contains_key(&group.name) && self.table.len() >= config.max_groups {
             return Err(limit_reached("consumer groups", config.max_groups, "maxGroups", "delete unused groups"));
         }
-        self.table.insert(group.name.clone(), group);
-        self.bump_version(wall);
+        self.put(wall, group);
         Ok(())
+    }
+
+    /// Creates or updates a group without validation and without checking the limit.
+    pub fn put(&mut self, wall: Unix, group: GroupConfig) {
+        self.changes.mark(|| group.name.clone());
+        if self.table.get(&group.name) != Some(&group) {
+            self.table.insert(group.name.clone(), group);
+            self.bump_version(wall);
+        }
     }
 
     /// Validates and then creates or updates several groups, either all or none.
@@ -126,8 +137,15 @@ impl SubscriptionGroups {
 
     /// Removes a group and its per-topic read restrictions.
     pub fn remove(&mut self, wall: Unix, name: &str) {
-        self.forbidden.retain(|(group, _), _| group != name);
-        if self.table.remove(name).is_some() {
+        self.changes.mark(|| name.into());
+        let count = self.forbidden.len();
+        self.forbidden.retain(|key, _| {
+            if key.0 == name {
+                self.forbidden_changes.mark(|| key.clone());
+            }
+            key.0 != name
+        });
+        if self.table.remove(name).is_some() || self.forbidden.len() < count {
             self.bump_version(wall);
         }
     }
@@ -142,23 +160,29 @@ impl SubscriptionGroups {
     /// Sets whether a group is forbidden to read a topic.
     pub fn set_forbidden(&mut self, wall: Unix, group: &str, topic: &str, forbidden: bool) -> Result<(), Refusal> {
         let key = (group.to_owned(), topic.to_owned());
-        let old = self.forbidden.get(&key).copied().unwrap_or(0);
-        let new = if forbidden { old | NO_READ } else { old & !NO_READ };
-        if new == old {
-            return Ok(());
-        }
-        if new == 0 {
-            self.forbidden.remove(&key);
-        } else if old == 0 && self.forbidden.len() >= MAX_ENTRIES {
+        let old = self.forbidden_mask(&key);
+        if forbidden && old == 0 && self.forbidden.len() >= MAX_ENTRIES {
             let remark = format!(
                 "cannot block the group from reading the topic: the broker has reached its limit of {MAX_ENTRIES} read restrictions; remove one first"
             );
             return Err(Refusal::new(Code::SYSTEM_BUSY, remark));
-        } else {
-            self.forbidden.insert(key, new);
         }
-        self.bump_version(wall);
+        self.put_forbidden(wall, key, if forbidden { old | NO_READ } else { old & !NO_READ });
         Ok(())
+    }
+
+    /// Returns the bit mask of the operations that are forbidden for a (group, topic) pair.
+    pub fn forbidden_mask(&self, key: &(String, String)) -> i32 {
+        self.forbidden.get(key).copied().unwrap_or(0)
+    }
+
+    /// Sets the bit mask for a (group, topic) pair without checking the limit.
+    pub fn put_forbidden(&mut self, wall: Unix, key: (String, String), mask: i32) {
+        self.forbidden_changes.mark(|| key.clone());
+        let old = if mask == 0 { self.forbidden.remove(&key) } else { self.forbidden.insert(key, mask) };
+        if old.unwrap_or(0) != mask {
+            self.bump_version(wall);
+        }
     }
 
     fn bump_version(&mut self, wall: Unix) {

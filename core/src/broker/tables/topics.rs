@@ -10,6 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use super::change_set::ChangeSet;
 use crate::broker::config::{BrokerConfig, limit_reached};
 use crate::sorted::sort;
 use crate::store::consume_queue::TopicKey;
@@ -47,7 +48,7 @@ const MAX_TOPIC: usize = 127;
 pub const MAX_GROUP_TOPIC: usize = 255;
 
 /// A topic on this broker.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Topic {
     pub config: TopicConfig,
     /// The topic's interned id, which identifies its ConsumeQueues.
@@ -77,8 +78,10 @@ impl SendRules {
 }
 
 /// All topics on this broker.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Topics {
+    /// The topics that were created or updated.
+    pub changes: ChangeSet<String>,
     table: BTreeMap<String, Topic>,
     version: DataVersion,
     by_change: BTreeMap<i64, String>,
@@ -163,6 +166,7 @@ impl Topics {
 
     /// Creates or updates a topic. `key` is the topic's interned id. Returns whether anything changed.
     pub fn set(&mut self, wall: Unix, config: TopicConfig, key: TopicKey) -> bool {
+        self.changes.mark(|| config.name.clone());
         if self.table.get(&config.name).is_some_and(|old| old.config == config) {
             return false;
         }
@@ -188,19 +192,16 @@ impl Topics {
         Some(topic.key)
     }
 
+    /// Raises the table's version above `version`, so that NameServers see this table as a change of an earlier one.
+    #[cfg(feature = "raft")]
+    pub fn supersede(&mut self, wall: Unix, version: DataVersion) {
+        (self.version.counter, self.version.timestamp) = (self.version.counter.max(version.counter) + 1, wall.0);
+    }
+
     /// Returns the topics that changed after table version `version`, oldest change first.
     pub fn changed_since(&self, version: i64) -> impl Iterator<Item = &TopicConfig> {
         let names = self.by_change.range(version.saturating_add(1)..).map(|(_, name)| name);
         names.filter_map(|name| self.table.get(name)).map(|topic| &topic.config)
-    }
-
-    /// Returns the table version after the first `changes` topic changes that follow `version`. If that covers all
-    /// changes since `version`, returns the current version.
-    #[cfg(feature = "raft")]
-    pub fn version_after(&self, version: i64, changes: usize) -> i64 {
-        let mut later = self.by_change.range(version.saturating_add(1)..).map(|(changed, _)| *changed);
-        let last = later.by_ref().take(changes).last();
-        last.filter(|_| later.next().is_some()).unwrap_or(self.version.counter)
     }
 
     /// Returns the configuration for a topic that a send creates automatically, or `None` if that is not allowed.

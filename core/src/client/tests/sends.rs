@@ -193,7 +193,7 @@ fn attempt_counts_match_npm_readme() {
         let (name, default_attempts, fixed_queue_attempts) =
             (row[1].split('`').nth(1).expect("a code"), row[2], row[3]);
         let matches_doc =
-            |count: u32, documented: &str| documented.parse().map_or(count > 3, |documented| count == documented);
+            |count: u32, documented: &str| documented.parse().map_or(count > 3, |documented: u32| count == documented);
         let (message, default_options) = (|| OutgoingMessage::new("T", "x"), SendOptions::default());
         for as_batch in [false, true] {
             let count = attempts(name, &default_options, message(), as_batch);

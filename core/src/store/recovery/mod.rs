@@ -24,7 +24,7 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -36,6 +36,7 @@ use super::trailer::TailScan;
 use super::{CacheMiss, StoreError, UnitRun};
 use crate::ids::{LogPos, QueueOffset};
 use crate::record::DelayLevels;
+use crate::record::delivery::Delivery;
 use crate::time::Unix;
 pub use check::{Probe, QueueSlot, probe};
 use queue_ends::EndSearch;
@@ -48,6 +49,9 @@ const SECTOR: usize = 4096;
 const SAVE_THRESHOLD: usize = 64 << 10;
 /// Maximum number of unsaved ConsumeQueue entries to keep in memory while the disk is full (about 100 MB).
 const MAX_UNSAVED: usize = 4 << 20;
+/// Maximum number of deliveries that recovery reports. The limit exceeds what fits between two checkpoints, so only a
+/// scan of the whole log reaches it, and the saved delivery progress covers the older deliveries.
+const MAX_DELIVERIES: usize = 1 << 21;
 
 /// Exclusive upper limit for queue offsets. The file position of a larger offset could overflow.
 pub(super) const MAX_OFFSET: u64 = i64::MAX as u64 / 32;
@@ -138,7 +142,7 @@ pub struct RecoveryReport {
 ///
 /// 1. Overwrite the ranges in `must_zero` and `stale` with zeros.
 /// 2. Flush (STO-5).
-/// 3. Write `checkpoint`.
+/// 3. Write `checkpoint`, unless [`RecoveredStore::defers_checkpoint`] returns `true`.
 #[derive(Debug)]
 pub struct RecoveredStore {
     /// Size of a log segment, in bytes.
@@ -152,12 +156,13 @@ pub struct RecoveredStore {
     /// The ConsumeQueues, complete up to log position `end`. If a topic has a queue here but is missing from the topic
     /// table, the broker must recreate the topic.
     ///
-    /// If the disk was full during recovery, some queue entries exist only in memory. The `checkpoint` field is not
-    /// valid until the broker has saved them.
+    /// If the disk was full during recovery, some queue entries exist only in memory.
     pub queues: ConsumeQueues,
     /// Messages that are not in their ConsumeQueues yet, because Raft may not have committed them. See
     /// [`Recovery::with_raft`].
     pub undispatched: Vec<Undispatched>,
+    /// The deliveries of deferred messages in the scanned part of the log, each with the end position of its record.
+    pub deliveries: VecDeque<(LogPos, Delivery)>,
     /// A range after the end of the log that the backend must zero, because it holds garbage that could be mistaken for
     /// records.
     pub must_zero: Option<Range<LogPos>>,
@@ -170,6 +175,12 @@ pub struct RecoveredStore {
 }
 
 impl RecoveredStore {
+    /// Returns whether `checkpoint` becomes valid only after the broker has saved state that recovery derived from the
+    /// log: ConsumeQueue entries that did not fit on the disk, or the progress of deliveries.
+    pub fn defers_checkpoint(&self) -> bool {
+        self.queues.unsaved() > 0 || self.deliveries.front().is_some_and(|(end, _)| *end <= self.checkpoint.queues)
+    }
+
     /// Returns an empty store. If `on_disk` is `false`, all ConsumeQueue entries stay in memory (see
     /// [`ConsumeQueues::new`]).
     pub fn empty(segment: u64, on_disk: bool) -> Self {
@@ -185,6 +196,7 @@ impl RecoveredStore {
             last: None,
             queues: ConsumeQueues::new(on_disk),
             undispatched: Vec::new(),
+            deliveries: VecDeque::new(),
             must_zero: None,
             stale: Vec::new(),
             checkpoint: Checkpoint::default(),
@@ -253,6 +265,7 @@ pub struct Recovery {
     levels: DelayLevels,
     raft: bool,
     undispatched: Vec<Undispatched>,
+    deliveries: VecDeque<(LogPos, Delivery)>,
     report: RecoveryReport,
 }
 
@@ -286,6 +299,7 @@ impl Recovery {
             levels: DelayLevels::default(),
             raft: false,
             undispatched: Vec::new(),
+            deliveries: VecDeque::new(),
             inventory,
         };
         match checkpoint {
@@ -407,6 +421,7 @@ impl Recovery {
                 raft: self.raft,
             },
             undispatched: self.undispatched,
+            deliveries: self.deliveries,
             report: core::mem::take(&mut self.report),
             queues: self.queues,
         }

@@ -1,10 +1,11 @@
 //! The second phase of recovery: scanning the log and classifying invalid data.
 
 use super::check::{Probe, QueueSlot, next_candidate, probe};
-use super::{Recovery, SECTOR, Stage, Undispatched, WINDOW};
+use super::{MAX_DELIVERIES, Recovery, SECTOR, Stage, Undispatched, WINDOW};
 use crate::ids::LogPos;
 use crate::planted::{Bug, planted};
 use crate::record::Record;
+use crate::record::delivery::Delivery;
 use crate::store::consume_queue::{CqUnit, MAX_GAP};
 use crate::store::corruption::{self, CorruptRange};
 use crate::store::trailer::TailScan;
@@ -217,6 +218,12 @@ impl Recovery {
             size: record.size() as u32,
             tags: if planted(Bug::TagsLost) { 0 } else { record.tag_code(&self.levels) },
         };
+        if let Some(delivery) = Delivery::of(record) {
+            if self.deliveries.len() == MAX_DELIVERIES {
+                self.deliveries.pop_front();
+            }
+            self.deliveries.push_back((unit.end(), delivery));
+        }
         if HAS_RAFT && self.raft {
             self.report.messages += 1;
             // With Raft, the message enters its ConsumeQueue only once it is known to be committed, so reserve its

@@ -36,7 +36,7 @@ pub use consume_stats::{ConsumeOffset, ConsumeStats, queue_offsets};
 pub use consumers::{LockRequest, locked_queues, topic_groups};
 pub use kv::KeyValues;
 #[cfg(feature = "raft")]
-pub use raft_meta::{EmptyQueue, RaftMember, RaftMeta};
+pub use raft_meta::{EmptyQueue, LogKey, RaftMember, RaftMeta, SettingOverride};
 pub use route::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 pub use tables::{DelayTable, GroupConfig, GroupTable, OffsetTable};
 pub use topics::{MessageQueue, QueueStats, TopicConfigTable, TopicStats, topic_configs};

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::try_push;
 use crate::wire::WireError;
+use crate::wire::id::{base64, from_base64};
 use crate::wire::json::{self, Reader};
 
 /// The persistent state of a Raft node.
@@ -21,14 +22,42 @@ pub struct RaftMeta {
     /// The term and index of a Raft entry that this node may have lost. Until the node has the entry again, it votes
     /// only for candidates that have it.
     pub min_vote_entry: (u64, u64),
-    /// Whether the node copied its log from peers and must still fetch the matching broker tables (such as topics and
-    /// consumer offsets) from the leader. Until then, the node cannot become leader.
+    /// Whether the node has skipped log entries, and still needs a snapshot of the tables (such as topics and consumer
+    /// offsets). Until it has one, the node cannot become leader.
     pub lacks_tables: bool,
     /// The members of the Raft group.
     pub members: Vec<RaftMember>,
     /// The next offset of each queue that has no messages in this node's log. Retention deleted those messages before
     /// the node copied the log from a peer, so recovery cannot derive these offsets from the log.
     pub empty_queues: Vec<EmptyQueue>,
+    /// Whether everything in this node's tables is known to have passed through the log. It is `false` for tables from a
+    /// standalone broker, an archive or store format 3.
+    pub tables_in_log: bool,
+    /// The keys that encrypt the users in the log.
+    pub keys: Vec<LogKey>,
+    /// The settings that admin requests have changed for the whole group.
+    pub settings: Vec<SettingOverride>,
+}
+
+/// A key that encrypts the users in the log (SEC-13). Its `Debug` output is redacted.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct LogKey(pub [u8; 32]);
+
+impl core::fmt::Debug for LogKey {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("LogKey(..)")
+    }
+}
+
+/// A setting that an admin request has changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SettingOverride {
+    pub key: String,
+    pub value: String,
+    /// Increases with each change of the setting.
+    pub version: u64,
+    /// The value in this node's startup configuration at the time of the change.
+    pub configured: String,
 }
 
 /// A queue whose messages have all been deleted.
@@ -82,6 +111,16 @@ impl RaftMeta {
                     o.int("next", queue.next as i64);
                 });
             });
+            o.bool("tablesInLog", self.tables_in_log);
+            o.list("keys", &self.keys, |out, key| json::object(out, |o| o.str("key", &base64(&key.0))));
+            o.list("settings", &self.settings, |out, setting| {
+                json::object(out, |o| {
+                    o.str("key", &setting.key);
+                    o.str("value", &setting.value);
+                    o.int("version", setting.version as i64);
+                    o.str("configured", &setting.configured);
+                });
+            });
         });
         json::pretty(&out)
     }
@@ -128,6 +167,24 @@ impl RaftMeta {
                     })?;
                     try_push(&mut meta.empty_queues, queue)
                 })?,
+                "tablesInLog" => meta.tables_in_log = r.bool()?,
+                "keys" => r.list(|r| {
+                    r.object(|r, _| {
+                        let key = from_base64(&r.text()?).and_then(|bytes| bytes.try_into().ok());
+                        try_push(&mut meta.keys, LogKey(key.ok_or(WireError::Malformed { item: "log key", at: 0 })?))
+                    })
+                })?,
+                "settings" => r.list(|r| {
+                    let mut setting = SettingOverride::default();
+                    r.object(|r, key| match &*key {
+                        "key" => r.string().map(|text| setting.key = text),
+                        "value" => r.string().map(|text| setting.value = text),
+                        "version" => number(r).map(|version| setting.version = version),
+                        "configured" => r.string().map(|text| setting.configured = text),
+                        _ => r.skip(),
+                    })?;
+                    try_push(&mut meta.settings, setting)
+                })?,
                 _ => r.skip()?,
             }
             Ok(())
@@ -156,6 +213,9 @@ mod tests {
             lacks_tables: true,
             members,
             empty_queues,
+            tables_in_log: true,
+            keys: vec![LogKey([0xFB; 32])],
+            settings: vec![SettingOverride { key: "k".into(), value: "2".into(), version: 9, configured: "1".into() }],
         };
         assert_eq!(RaftMeta::decode(&meta.to_file()), Ok(meta));
         assert!(RaftMeta::decode(b"{\"term\":").is_err());

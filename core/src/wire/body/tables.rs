@@ -176,12 +176,36 @@ impl OffsetTable {
     }
 }
 
-/// The delivery offsets of the delay levels, stored in `delayOffset.json`.
+/// The delivery progress of deferred messages, stored in `delayOffset.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DelayTable {
     pub version: DataVersion,
     /// Each level, starting at 1, with its next offset to deliver.
     pub levels: Vec<(i32, i64)>,
+    /// Pairs of a slot time and an offset in the timer topic. Every timer message below both is finished. Only Skylark
+    /// brokers read this.
+    pub timer_marks: Vec<[i64; 2]>,
+    /// Further delivered timer messages, as a slot time, a first offset and a count. Only Skylark brokers read this.
+    pub timer_ranges: Vec<[i64; 3]>,
+}
+
+/// Writes `rows` as a string in the form `1 2;3 4;`. Writes nothing if there are no rows.
+fn write_rows<const N: usize>(o: &mut Object<'_>, key: &str, rows: &[[i64; N]]) {
+    let mut text = String::new();
+    for (at, number) in rows.as_flattened().iter().enumerate() {
+        let _ = write!(text, "{number}{}", if (at + 1) % N == 0 { ';' } else { ' ' });
+    }
+    if !text.is_empty() {
+        o.str(key, &text);
+    }
+}
+
+fn read_rows<const N: usize>(r: &mut Reader<'_>) -> Result<Vec<[i64; N]>, WireError> {
+    let numbers: Result<Vec<i64>, _> = r.text()?.split_terminator([' ', ';']).map(str::parse).collect();
+    match numbers.as_deref().map(<[i64]>::as_chunks) {
+        Ok((rows, [])) => Ok(rows.into()),
+        _ => Err(WireError::Malformed { item: "timer progress", at: 0 }),
+    }
 }
 
 impl DelayTable {
@@ -195,6 +219,8 @@ impl DelayTable {
                     o.raw_key(|out| json::int(out, (*level).into()), |out| json::int(out, *offset));
                 }
             });
+            write_rows(o, "timerDelivered", &self.timer_ranges);
+            write_rows(o, "timerFinished", &self.timer_marks);
         });
         json::pretty(&out)
     }
@@ -210,6 +236,8 @@ impl DelayTable {
                     let offset = r.i64()?;
                     try_push(&mut table.levels, (level, offset))
                 })?,
+                "timerDelivered" => table.timer_ranges = read_rows(r)?,
+                "timerFinished" => table.timer_marks = read_rows(r)?,
                 _ => r.skip()?,
             }
             Ok(())

@@ -15,6 +15,7 @@ use crate::wire::types::DataVersion;
 
 impl TimerWheel {
     pub(super) fn mark_dirty(&mut self, now: Now) {
+        self.has_new_mark = true;
         self.dirty.get_or_insert(now.mono.plus_ms(FLUSH_MS));
     }
 
@@ -23,7 +24,6 @@ impl TimerWheel {
     }
 
     /// Returns whether a write of the timer files or the checkpoint is in progress.
-    #[cfg(feature = "raft")]
     pub fn is_writing(&self) -> bool {
         self.flush.as_ref().is_some_and(|flush| flush.writing_files || flush.writing_checkpoint)
     }
@@ -34,7 +34,8 @@ impl TimerWheel {
 
     /// Prepares the timer files for shutdown:
     ///
-    /// - Removes already delivered entries from the current and earlier timer wheel slots.
+    /// - Removes already delivered entries from the current and earlier timer wheel slots, so that a Java broker does
+    ///   not deliver them again.
     /// - Ensures that the last timer log entry points to the newest timer message. A Java broker that opens this store
     ///   resumes reading the timer topic after the message in that entry.
     pub fn prepare_shutdown(&mut self, now: Now) {
@@ -94,6 +95,10 @@ impl TimerWheel {
     /// are written first. The timer checkpoint is written last, once the CommitLog has flushed all messages that the
     /// checkpoint depends on.
     pub fn poll(&mut self, now: Now, stopping: bool, (flushed, end): (LogPos, LogPos)) -> Option<StoreRequest> {
+        #[cfg(feature = "raft")]
+        if self.is_stale() {
+            return None;
+        }
         if let Some(flush) = &mut self.flush {
             if flush.writing_files || flush.writing_checkpoint || flush.required_flush_pos > flushed {
                 return None;
@@ -111,7 +116,7 @@ impl TimerWheel {
         let started = slot_of(now.wall.0) + if stopping { PRECISION_MS } else { 0 };
         self.version += 1;
         let checkpoint = TimerCheckpoint {
-            read_time_ms: self.wheel.keys().next().map_or(started, |time| started.min(*time)),
+            read_time_ms: self.mark(started).slot,
             end: self.end(),
             queue_offset: self.queue,
             version: DataVersion { state_version: 0, timestamp: now.wall.0, counter: self.version },

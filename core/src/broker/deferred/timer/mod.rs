@@ -10,8 +10,8 @@
 //! Invariants:
 //! - An entry depends only on its message's record, so the timer log can be rebuilt from the timer topic's queue.
 //! - The checkpoint (`timercheck`) covers only deliveries and entries that are flushed.
-//! - After a crash, the broker redelivers the messages from the checkpoint's slot onward (DEL-2). After a clean
-//!   shutdown it redelivers none, because the shutdown rewrites the list of a partly delivered slot.
+//! - After a crash, the broker resumes at the checkpoint's slot, and skips the messages that `deferred::progress` knows
+//!   to be delivered (DEL-2).
 //!
 //! Recovery uses the wheel file if its digest matches the one in the checkpoint. Otherwise it rebuilds the wheel from
 //! the timer log. If an entry is corrupt or missing, it also rebuilds the timer log from the timer topic's queue. A
@@ -19,9 +19,13 @@
 
 mod count;
 mod flush;
+#[cfg(feature = "raft")]
+mod follow;
 mod recall;
 mod recovery;
 pub mod run;
+#[cfg(feature = "raft")]
+mod standby;
 mod stats;
 
 use alloc::borrow::Cow;
@@ -35,10 +39,11 @@ use recall::{Lookahead, Recall};
 use recovery::JavaProgress;
 
 use super::DeliveryPlan;
+use super::progress::{DeliveryProgress, TimerMark};
 use crate::ids::{LogPos, QueueOffset};
 use crate::record::delay::{PRECISION_MS, TimerDeadline, slot_of};
 use crate::record::{Record, TIMER_TOPIC, java_hash, properties};
-use crate::store::consume_queue::{ConsumeQueues, OffsetRange, TopicKey};
+use crate::store::consume_queue::{OffsetRange, TopicKey};
 use crate::store::timer::{
     CANCEL, DEFAULT, ROLL, ROLL_WINDOW_MS, Slot, TimerCheckpoint, TimerLoad, TimerLogUnit, UNIT, next_position,
 };
@@ -73,6 +78,10 @@ enum TimerState {
     /// progress has finished. The value is a Unix time in milliseconds: messages in timer wheel slots before that time
     /// were already delivered.
     Corrupt(i64),
+    /// The state in memory may include deliveries that Raft never committed. The broker loads the state from the files
+    /// again, after any write in progress has finished.
+    #[cfg(feature = "raft")]
+    Stale,
 }
 
 /// A timer wheel slot whose linked list of timer log entries is being read into memory.
@@ -154,6 +163,8 @@ pub struct TimerWheel {
     /// The recall request for each recalled message whose slot has started, keyed by `topic+key`.
     recalled: BTreeMap<String, Recall>,
     lookahead: Lookahead,
+    /// Whether [`Self::mark`] may have changed since a Raft entry last carried it.
+    has_new_mark: bool,
     dirty: Option<Instant>,
     /// The earliest time to retry after a failed flush.
     retry_at: Instant,
@@ -161,9 +172,10 @@ pub struct TimerWheel {
 }
 
 impl TimerWheel {
-    pub fn new(queues: &ConsumeQueues, checkpoint: Option<TimerCheckpoint>) -> Self {
+    /// Creates a wheel that has yet to load its files. `topic` is the interned id of the timer topic, if it exists.
+    pub fn new(topic: Option<TopicKey>, checkpoint: Option<TimerCheckpoint>) -> Self {
         Self {
-            topic: queues.topic_key(TIMER_TOPIC),
+            topic,
             state: TimerState::Starting,
             checkpoint,
             version: checkpoint.map_or(0, |checkpoint| checkpoint.version.counter),
@@ -187,6 +199,7 @@ impl TimerWheel {
             near: BTreeMap::new(),
             recalled: BTreeMap::new(),
             lookahead: Lookahead::default(),
+            has_new_mark: false,
             dirty: None,
             retry_at: Instant(0),
             flush: None,
@@ -199,6 +212,16 @@ impl TimerWheel {
 
     fn read_time(&self) -> i64 {
         self.checkpoint.map_or(0, |checkpoint| checkpoint.read_time_ms)
+    }
+
+    /// Returns the mark for the timer messages that the wheel has finished. No slot from `limit` on is included.
+    fn mark(&self, limit: i64) -> TimerMark {
+        TimerMark { slot: self.wheel.keys().next().map_or(limit, |time| limit.min(*time)), offset: self.queue }
+    }
+
+    /// Returns the mark that the last saved checkpoint states.
+    pub fn saved_mark(&self) -> TimerMark {
+        TimerMark { slot: self.read_time(), offset: self.saved_checkpoint().queue_offset }
     }
 
     fn set_slot(&mut self, time: i64, slot: Option<Slot>) {
@@ -340,6 +363,10 @@ impl TimerWheel {
     /// Returns `Ok` once the timer wheel has finished recovery. `Err(Some(part))` means that the caller must first read
     /// `part` of the timer files from storage. `Err(None)` means that a flush of those files must finish first.
     pub fn poll_ready(&mut self) -> Result<(), Option<TimerLoad>> {
+        #[cfg(feature = "raft")]
+        if self.is_stale() && !self.reload() {
+            return Err(None);
+        }
         if let TimerState::Corrupt(read) = self.state {
             if self.flush.is_some() {
                 return Err(None);
@@ -352,6 +379,8 @@ impl TimerWheel {
     /// Handles a completed load. Returns `false` if the load failed and must be retried later.
     pub fn handle_loaded(&mut self, part: TimerLoad, result: Result<Vec<u8>, StoreError>) -> bool {
         match (result, &self.state) {
+            #[cfg(feature = "raft")]
+            (_, TimerState::Stale) => {}
             (Ok(bytes), _) => self.on_part_loaded(part, bytes),
             (Err(_), TimerState::Starting) => return false,
             // If the wheel file is unreadable, rebuild the wheel from the timer log. Passing an inverted digest
@@ -399,9 +428,13 @@ impl TimerWheel {
         self.mark_dirty(now);
     }
 
-    /// Adds a timer message to the timer log and returns `None`. If the message is already due, does not add it and
-    /// returns a `DeliveryPlan`, so that the caller can deliver it now.
-    pub fn enqueue(&mut self, now: Now, record: &Record<'_>) -> Result<Option<DeliveryPlan>, NotTimerMessage> {
+    /// Returns the timer log entry for a message, and the time at which to handle it. Returns `None` if the message is
+    /// already finished.
+    fn entry_for(
+        &self,
+        record: &Record<'_>,
+        progress: &DeliveryProgress,
+    ) -> Result<Option<(TimerLogUnit, i64)>, NotTimerMessage> {
         let due = TimerDeadline::from_properties(record.properties).ok_or(NotTimerMessage)?;
         let get = |name| properties::get(record.properties, name);
         let base_time_ms = slot_of(record.stored_at.0);
@@ -421,7 +454,9 @@ impl TimerWheel {
             at = slot_of(out);
         }
         let time = slot_of(out);
-        if self.rebuild.is_some_and(|(_, read)| time < read) {
+        if self.rebuild.is_some_and(|(_, read)| time < read)
+            || progress.is_timer_finished(record.queue_offset as QueueOffset, time)
+        {
             return Ok(None);
         }
         let delay = i32::try_from(out.saturating_sub(base_time_ms)).unwrap_or(0);
@@ -435,9 +470,22 @@ impl TimerWheel {
             size: record.size() as u32,
             topic_hash,
         };
+        Ok(Some((unit, at)))
+    }
+
+    /// Adds a timer message to the timer log and returns `None`. If the message is already due, does not add it and
+    /// returns a `DeliveryPlan`, so that the caller can deliver it now.
+    pub fn enqueue(
+        &mut self,
+        now: Now,
+        record: &Record<'_>,
+        progress: &DeliveryProgress,
+    ) -> Result<Option<DeliveryPlan>, NotTimerMessage> {
+        let Some((unit, at)) = self.entry_for(record, progress)? else { return Ok(None) };
+        let time = timer::slot_for(&unit);
         // An overdue recall request still gets an entry if its slot has undelivered messages. The recall then survives
         // another restart before that slot is finished.
-        if at <= now.wall.0 && (magic & CANCEL == 0 || !self.wheel.contains_key(&time)) {
+        if at <= now.wall.0 && (unit.magic & CANCEL == 0 || !self.wheel.contains_key(&time)) {
             return self.plan_delivery(now, &unit, record, i64::MAX);
         }
         let position = self.append(&unit);

@@ -49,7 +49,7 @@ impl TimerWheel {
                 let rest = (end - at).min(self.segment - at % self.segment);
                 Some(TimerLoad::Log { at, len: rest.min(SCAN_BYTES) as usize })
             }
-            TimerState::Running | TimerState::Corrupt(_) => None,
+            _ => None,
         }
     }
 

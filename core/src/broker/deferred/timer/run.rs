@@ -9,7 +9,7 @@ use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, QueueOffset};
 use crate::record::{Record, java_hash};
 use crate::store::consume_queue::TopicKey;
-use crate::store::timer::{TimerLoad, TimerLogUnit};
+use crate::store::timer::{TimerLoad, TimerLogUnit, slot_for};
 use crate::store::{CacheMiss, ReadResult, Store, StoreError};
 use crate::time::{Instant, Now};
 use crate::wire::body::broker_stats::encode_timer_metrics;
@@ -22,12 +22,7 @@ impl<S: Store> Broker<S> {
     /// time at which to call this method again.
     pub(crate) fn run_timer(&mut self, now: Now, budget: &mut DeliveryBudget) -> Result<Option<Instant>, Blocked> {
         let Some(topic) = self.deferred.timer.topic else { return Ok(None) };
-        if let Err(part) = self.deferred.timer.poll_ready() {
-            if let Some(part) = part {
-                self.load(CacheMiss::Timer(part));
-            }
-            return Err(Blocked::Completion);
-        }
+        self.load_timer_files()?;
         let enqueued = self.enqueue_timer_messages(now, topic, budget);
         let chains = match self.deferred.timer.read_chains(now.wall.0) {
             Ok(next) => next,
@@ -46,6 +41,16 @@ impl<S: Store> Broker<S> {
         let near = self.deferred.timer.next_due(now);
         let next = chains.into_iter().chain(near).min();
         Ok(next.map(|at| now.mono.plus_ms((at - now.wall.0).max(0) as u64)))
+    }
+
+    /// Continues the recovery of the timer wheel. Returns `Ok` once it is complete.
+    pub(super) fn load_timer_files(&mut self) -> Result<(), Blocked> {
+        self.deferred.timer.poll_ready().map_err(|part| {
+            if let Some(part) = part {
+                self.load(CacheMiss::Timer(part));
+            }
+            Blocked::Completion
+        })
     }
 
     /// Creates timer log entries for the new messages in the timer topic. A message that is already due is delivered at
@@ -73,7 +78,7 @@ impl<S: Store> Broker<S> {
                     if must_wait {
                         return None;
                     }
-                    let delivery = broker.deferred.timer.enqueue(now, record);
+                    let delivery = broker.deferred.timer.enqueue(now, record, &broker.deferred.progress);
                     due = matches!(delivery, Ok(Some(_)));
                     delivery.unwrap_or_else(|NotTimerMessage| {
                         broker.skip_undeliverable(record.position);
@@ -133,6 +138,9 @@ impl<S: Store> Broker<S> {
     ) -> Result<(), Blocked> {
         let mut rescheduled = false;
         self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
+            if broker.deferred.progress.is_timer_finished(record.queue_offset as QueueOffset, slot_for(unit)) {
+                return None;
+            }
             let timer = &mut broker.deferred.timer;
             rescheduled = timer.reschedule(now, key, unit, record);
             let fired = if rescheduled { Ok(None) } else { timer.plan_delivery(now, unit, record, unit.base_time_ms) };
@@ -160,6 +168,10 @@ impl<S: Store> Broker<S> {
     /// Handles a completed write of the timer files or the timer checkpoint.
     pub(crate) fn on_timer_saved(&mut self, now: Now, succeeded: bool) {
         self.deferred.timer.on_written(now, succeeded);
+        // The marks of a Raft group travel in its log.
+        if !self.is_slave() && !self.is_raft_node() {
+            self.deferred.progress.add_mark(self.deferred.timer.saved_mark());
+        }
         if !succeeded {
             self.log.check_store_failure();
         }

@@ -14,6 +14,7 @@ use super::master_link::{
     REQUEST_TIMEOUT_MS, RETRY_MS, SYNCED_TABLES, WRITE_POLL_MS,
 };
 use super::sync_tables::log_range;
+use crate::broker::deferred::progress::DeliveryProgress;
 use crate::broker::log::{AppendError, ReplicaAppendError};
 use crate::broker::{Broker, FlushMode};
 use crate::ids::{ConnId, LinkId, LogPos, RequestId};
@@ -46,6 +47,7 @@ impl<S: Store> Broker<S> {
             ),
             Request::Group(group) => {
                 matches!(group, Group::Update { .. } | Group::UpdateList { .. } | Group::Delete { .. })
+                    || matches!(group, Group::Forbidden { readable: Some(_), .. }) && self.is_raft_node()
             }
             Request::Pop(pop) => {
                 !matches!(pop, Pop::Peek { .. } | Pop::PollingInfo { .. } | Pop::Assignment { .. } | Pop::Modes)
@@ -76,7 +78,7 @@ impl<S: Store> Broker<S> {
                 master.state = LinkState::Dialing;
                 self.out.push_back(Output::Dial { link: MASTER_LINK, address: address.clone() });
             }
-            (LinkState::Down(at), None) if at <= now.mono && !matches!(master.fetch, FetchState::Raft) => {
+            (LinkState::Down(at), None) if at <= now.mono => {
                 master.state = LinkState::Down(now.mono.plus_ms(2 * RETRY_MS));
                 // Register again now, because a NameServer's registration response includes the master's address once a
                 // master exists.
@@ -111,14 +113,12 @@ impl<S: Store> Broker<S> {
                 }
                 _ => MasterQuery::Record(at),
             },
-            FetchState::Up(_) | FetchState::Raft if master.tables_valid_at.is_some() => {
+            FetchState::Up(_) if master.tables_valid_at.is_some() => {
                 return self.apply_master_tables(now);
             }
             #[cfg(feature = "replication")]
-            FetchState::Up(_) | FetchState::Raft if corrupt.is_some() => {
-                MasterQuery::Repair(corrupt.unwrap_or_default())
-            }
-            FetchState::Up(_) | FetchState::Raft if master.next_sync_at <= now.mono => match master.tables.len() {
+            FetchState::Up(_) if corrupt.is_some() => MasterQuery::Repair(corrupt.unwrap_or_default()),
+            FetchState::Up(_) if master.next_sync_at <= now.mono => match master.tables.len() {
                 fetched if fetched < SYNCED_TABLES.len() => MasterQuery::Table(fetched),
                 _ => MasterQuery::LogEnd,
             },
@@ -143,10 +143,7 @@ impl<S: Store> Broker<S> {
         if let Some(master) = &mut self.replication.master {
             if query == MasterQuery::Table(0) {
                 master.sync_start_pos = end;
-                #[cfg(feature = "raft")]
-                {
-                    master.commits = Some(alloc::vec::Vec::new());
-                }
+                master.recent_deliveries = DeliveryProgress::default();
             }
             master.pending = Some(PendingQuery { request_id, query, deadline: now.mono.plus_ms(REQUEST_TIMEOUT_MS) });
         }
@@ -240,11 +237,6 @@ impl<S: Store> Broker<S> {
 
     /// Takes the master's addresses from a NameServer's registration response, and reconnects if they changed.
     pub(crate) fn set_master_address(&mut self, now: Now, response: &Response<'_>) {
-        // A Raft node ignores the master addresses in the response. It learns the leader's address through Raft, before
-        // any NameServer does.
-        if self.is_raft_node() {
-            return;
-        }
         let Some(master) = self.replication.master.as_mut().filter(|_| HAS_REPLICATION) else { return };
         let field = |name| response.field(name).filter(|text| !text.is_empty()).map(String::from);
         let addresses = field("masterAddr").zip(field("haServerAddr"));
@@ -380,7 +372,6 @@ impl<S: Store> Broker<S> {
         let has_capacity = self.append_buffered(now);
         let (end, visible) = (self.log.end(), self.log.visible());
         if end == visible
-            && !self.is_raft_node()
             && self.replication.master.as_mut().is_some_and(|master| core::mem::take(&mut master.needs_topic_scan))
         {
             self.recover_unsynced_topics(now);

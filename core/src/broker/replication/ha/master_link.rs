@@ -6,12 +6,11 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::broker::deferred::progress::DeliveryProgress;
 use crate::ids::{ConnId, LinkId, LogPos, RequestId};
 use crate::machine::LinkState;
 use crate::store::Table;
 use crate::time::Instant;
-#[cfg(feature = "raft")]
-use crate::wire::body::tables::GroupOffsets;
 
 /// Identifies the connection on which a slave sends requests to its master. Log data uses `LOG_LINK` instead.
 pub const MASTER_LINK: LinkId = LinkId(u32::MAX);
@@ -88,9 +87,6 @@ pub enum FetchState {
     Dialing(LogPos),
     /// Connected and receiving the log.
     Up(LogStream),
-    /// The node receives the log through Raft, so it does not use master-slave replication.
-    #[cfg_attr(not(feature = "raft"), expect(dead_code, reason = "constructed only with the raft feature"))]
-    Raft,
 }
 
 /// The incoming stream of the master's log.
@@ -178,10 +174,9 @@ pub struct MasterLink {
     pub tables: Vec<(Table, Vec<u8>)>,
     /// The slave applies the fetched `tables` only after its own log has reached this position.
     pub tables_valid_at: Option<LogPos>,
-    /// Consumer offset commits that arrived through Raft while this follower was fetching the leader's metadata tables.
-    /// The fetched offset table may not include them, so the follower applies them again on top of it.
-    #[cfg(feature = "raft")]
-    pub commits: Option<Vec<GroupOffsets>>,
+    /// The deliveries of deferred messages that this slave has received since the current round of table synchronization
+    /// began. The fetched tables may not include them.
+    pub recent_deliveries: DeliveryProgress,
     /// The position at which this slave's log ended when it requested the master's topic table for the metadata
     /// synchronization in progress.
     pub sync_start_pos: LogPos,
@@ -211,20 +206,12 @@ impl MasterLink {
             last_error: String::new(),
             tables: Vec::new(),
             tables_valid_at: None,
-            #[cfg(feature = "raft")]
-            commits: None,
+            recent_deliveries: DeliveryProgress::default(),
             sync_start_pos: LogPos(0),
             synced_pos: LogPos(0),
             next_sync_at: now,
             needs_topic_scan: false,
         }
-    }
-
-    /// Creates a Raft follower's link to its leader. The follower uses it to fetch tables and repair records; the log
-    /// itself arrives through Raft.
-    #[cfg(feature = "raft")]
-    pub fn for_raft(now: Instant) -> Self {
-        Self { fetch: FetchState::Raft, ..Self::new(now) }
     }
 
     /// Returns the log stream if `conn` is the replication connection.
@@ -248,10 +235,6 @@ impl MasterLink {
     pub fn disconnect(&mut self, now: Instant) -> Option<ConnId> {
         (self.pending, self.tables_valid_at, self.needs_topic_scan) = (None, None, true);
         self.tables.clear();
-        #[cfg(feature = "raft")]
-        {
-            self.commits = None;
-        }
         match core::mem::replace(&mut self.state, LinkState::Down(now.plus_ms(RETRY_MS))) {
             LinkState::Up(conn) => Some(conn),
             _ => None,
@@ -260,9 +243,6 @@ impl MasterLink {
 
     /// Stops log replication for `ms` milliseconds. Returns the connection to close, if any.
     pub fn pause_fetch(&mut self, now: Instant, ms: u64) -> Option<ConnId> {
-        if let FetchState::Raft = self.fetch {
-            return None;
-        }
         match core::mem::replace(&mut self.fetch, FetchState::Down(now.plus_ms(ms))) {
             FetchState::Up(stream) => Some(stream.conn),
             _ => None,
@@ -273,16 +253,12 @@ impl MasterLink {
     /// sync.
     pub fn deadline(&self) -> Option<Instant> {
         let request = match self.state {
-            // A Raft follower that knows no leader has no address to dial until the next election ends.
-            LinkState::Down(_) if matches!((&self.fetch, &self.addresses), (FetchState::Raft, None)) => None,
             LinkState::Down(at) => Some(at),
             LinkState::Dialing => None,
             LinkState::Up(_) => match (&self.pending, &self.fetch) {
                 (Some(pending), _) => Some(pending.deadline),
                 (None, FetchState::Down(at)) => Some(*at),
-                (None, FetchState::Up(_) | FetchState::Raft) if self.tables_valid_at.is_none() => {
-                    Some(self.next_sync_at)
-                }
+                (None, FetchState::Up(_)) if self.tables_valid_at.is_none() => Some(self.next_sync_at),
                 _ => None,
             },
         };

@@ -5,8 +5,8 @@
 //! has reached that position (DEL-9). Consumer offsets therefore never point past the local messages, even if this
 //! broker becomes the next master.
 //!
-//! A slave does not deliver delayed or timer messages itself. It writes the master's delivery progress directly to the
-//! files that a broker reads at startup.
+//! A slave does not deliver delayed or timer messages itself. It saves the master's delivery progress, together with
+//! the later deliveries that it finds in the log.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -15,6 +15,7 @@ use core::ops::Range;
 
 use super::master_link::SYNC_INTERVAL_MS;
 use crate::broker::Broker;
+use crate::broker::deferred::progress::DeliveryProgress;
 use crate::broker::tables::request_modes::RequestModes;
 use crate::broker::tables::subscription_groups::SubscriptionGroups;
 use crate::broker::tables::topics::{READ, WRITE, plain_config};
@@ -25,10 +26,8 @@ use crate::store::timer::TimerCheckpoint;
 use crate::store::{Store, StoreRequest, Table};
 use crate::time::Now;
 use crate::wire::WireError;
-#[cfg(feature = "raft")]
-use crate::wire::body::DelayTable;
 use crate::wire::body::pop::ModeTable;
-use crate::wire::body::{GroupTable, KeyValues, OffsetTable, TopicConfigTable};
+use crate::wire::body::{DelayTable, GroupTable, KeyValues, OffsetTable, TopicConfigTable};
 use crate::wire::response::Response;
 
 /// Reads the start and end of the master's log from the master's response to a runtime info request.
@@ -47,23 +46,15 @@ impl<S: Store> Broker<S> {
         if master.tables_valid_at.is_none_or(|at| at > visible) {
             return;
         }
-        let needs_topics = self.needs_topic_sync() && !planted(Bug::LogWithoutTopics);
-        let Some(master) = &mut self.replication.master else { return };
         master.tables_valid_at = None;
         master.synced_pos = master.sync_start_pos;
         master.next_sync_at = now.mono.plus_ms(SYNC_INTERVAL_MS);
-        #[cfg(feature = "raft")]
-        let commits = master.commits.take().unwrap_or_default();
         for (table, bytes) in core::mem::take(&mut master.tables) {
-            // Keep the local table if the master's is missing or cannot be decoded. A Raft node skips the topic table,
-            // because it receives topics through the log. It needs that table only after it has missed log entries.
-            if !bytes.is_empty() && (needs_topics || table != Table::Topics) {
+            // Keep the local table if the master's is missing or cannot be decoded.
+            if !(bytes.is_empty() || table == Table::Topics && planted(Bug::LogWithoutTopics)) {
                 let _ = self.apply_master_table(now, table, &bytes);
             }
         }
-        #[cfg(feature = "raft")]
-        self.apply_offset_commits(&commits);
-        self.mark_tables_synced();
         self.poll_register();
     }
 
@@ -80,23 +71,21 @@ impl<S: Store> Broker<S> {
                 let modes = RequestModes::restore(ModeTable::decode(bytes)?);
                 if modes.encode() != self.tables.modes.encode() {
                     self.tables.modes = modes;
-                    self.tables.writer.mark_changed(Table::RequestModes);
+                    self.writer.mark_changed(Table::RequestModes);
                 }
             }
             Table::DelayOffsets => {
-                #[cfg(feature = "raft")]
-                {
-                    self.replication.progress.delays = DelayTable::decode(bytes)?;
+                let mut progress = DeliveryProgress::restore(&DelayTable::decode(bytes)?);
+                if let Some(master) = &self.replication.master {
+                    progress.merge(&master.recent_deliveries.table(now.wall, 0));
                 }
-                self.write_table_file(table, bytes.into());
+                self.deferred.progress = progress;
+                self.writer.mark_changed(table);
             }
             Table::TimerCheck => {
                 let check = TimerCheckpoint::decode(bytes).ok_or(WireError::Malformed { item: "timercheck", at: 0 })?;
-                #[cfg(feature = "raft")]
-                {
-                    self.replication.progress.timer = Some(check.for_rebuild());
-                }
-                self.write_table_file(table, check.for_rebuild().encode());
+                self.out
+                    .push_back(Output::Store(StoreRequest::WriteTable { table, bytes: check.for_rebuild().encode() }));
             }
             _ => {}
         }
@@ -132,10 +121,6 @@ impl<S: Store> Broker<S> {
             let last = || queues.unit(key, id, range.end - 1).ok().flatten();
             range.end < next || !range.is_empty() && last().is_some_and(|unit| unit.at >= at)
         })
-    }
-
-    fn write_table_file(&mut self, table: Table, bytes: Vec<u8>) {
-        self.out.push_back(Output::Store(StoreRequest::WriteTable { table, bytes }));
     }
 
     fn apply_master_topics(&mut self, now: Now, table: TopicConfigTable) {

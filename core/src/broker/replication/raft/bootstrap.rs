@@ -17,8 +17,8 @@ use raft::eraftpb::{Message, MessageType};
 use super::node::{CatchUp, NodeState};
 use super::settings::member_name;
 use super::storage::{EntryMeta, RaftStorage};
+use super::table_sync::TableSync;
 use crate::broker::log::{Watermark, WatermarkSet};
-use crate::broker::replication::ha::master_link::MasterLink;
 use crate::broker::{Broker, Role};
 use crate::ids::LogPos;
 use crate::machine::Admission;
@@ -54,14 +54,13 @@ impl<S: Store> Broker<S> {
         if !node.is_new() {
             self.forget_locks();
         }
-        self.replication.master = Some(MasterLink::for_raft(self.now.mono));
+        self.restore_settings();
         let watermarks = WatermarkSet::WRITTEN;
         self.log.set_visibility(if planted(Bug::ShowBeforeMajority) {
             watermarks
         } else {
             watermarks.with(Watermark::Committed)
         });
-        self.drive_raft();
     }
 
     /// Recovers the latest Raft entries from the commit log, and starts Raft with them.
@@ -77,7 +76,7 @@ impl<S: Store> Broker<S> {
             Ok(found) => found,
             Err(missing) => return self.load(missing),
         };
-        let writer = &mut self.tables.writer;
+        let writer = &mut self.writer;
         let (Some(node), config) = (&mut self.replication.raft, &self.config.raft) else { return };
         if node.is_new() {
             if config.members.iter().any(|(id, _)| *id != config.id) {
@@ -109,7 +108,7 @@ impl<S: Store> Broker<S> {
         if writer.saved_version(Table::Replica) < writer.version(Table::Replica) {
             return;
         }
-        node.committed.0 = entries.end_of(entries.commit_index);
+        node.committed = entries.end_of(entries.commit_index);
         node.start(entries);
         self.report_missing_entries();
     }
@@ -266,6 +265,7 @@ impl<S: Store> Broker<S> {
                 lacks_tables: true,
                 members: leader.members.clone(),
                 empty_queues: Vec::new(),
+                ..node.meta.clone()
             }
         } else if statuses.values().any(is_foreign) {
             return self.report_raft_error(
@@ -306,13 +306,14 @@ impl<S: Store> Broker<S> {
                 lacks_tables: min_vote_entry > (0, 0),
                 members: newest.map_or_else(configured, |status| status.members.clone()),
                 empty_queues: Vec::new(),
+                ..node.meta.clone()
             }
         } else {
             return;
         };
         node.peers.set(&meta.members, config.id, self.now.mono);
         (node.meta, node.state) = (meta, NodeState::Recovering);
-        self.tables.writer.mark_changed(Table::Replica);
+        self.writer.mark_changed(Table::Replica);
     }
 
     fn has_log(&self) -> bool {
@@ -338,7 +339,7 @@ impl<S: Store> Broker<S> {
             node.meta.group_id = node.identity.candidate_id;
             node.peers.set(&node.meta.members, config.id, self.now.mono);
             node.state = NodeState::Recovering;
-            self.tables.writer.mark_changed(Table::Replica);
+            self.writer.mark_changed(Table::Replica);
         }
     }
 
@@ -368,10 +369,9 @@ impl<S: Store> Broker<S> {
             node.meta.min_vote_entry = node.meta.min_vote_entry.max((metadata.term, metadata.index));
             node.deferred_message = Some(message);
         }
-        // A catch-up copies raw log bytes and does not apply the topic and offset changes in them. This node must
-        // therefore fetch the metadata tables from the leader.
-        node.meta.lacks_tables = true;
-        self.tables.writer.mark_changed(Table::Replica);
+        // A catch-up copies raw log bytes and does not apply the table changes in them, so this node needs a snapshot.
+        (node.meta.lacks_tables, node.table_sync) = (true, TableSync::Idle);
+        self.writer.mark_changed(Table::Replica);
         let members = RaftMeta::decode(membership).map(|table| table.members).unwrap_or_default();
         node.state =
             NodeState::CatchingUp(CatchUp { from, target, next, retry_at: now, last_received_at: now, members });
@@ -386,7 +386,7 @@ impl<S: Store> Broker<S> {
     /// leader's log did. The new leader may have retained older segments, and would then send data from before that
     /// start.
     fn reset_log_to_zero(&mut self) -> Admission {
-        let (writer, Some(node)) = (&mut self.tables.writer, &mut self.replication.raft) else {
+        let (writer, Some(node)) = (&mut self.writer, &mut self.replication.raft) else {
             return Admission::Accepted;
         };
         if !node.meta.empty_queues.is_empty() {
@@ -413,7 +413,7 @@ impl<S: Store> Broker<S> {
             return Admission::Accepted;
         }
         catch_up.last_received_at = now.mono;
-        if self.tables.writer.saved_version(Table::Replica) < self.tables.writer.version(Table::Replica) {
+        if self.writer.saved_version(Table::Replica) < self.writer.version(Table::Replica) {
             return Admission::WouldBlock;
         }
         if at > catch_up.next {
@@ -425,9 +425,9 @@ impl<S: Store> Broker<S> {
             };
             if node.meta.empty_queues != meta.empty_queues {
                 node.meta.empty_queues = meta.empty_queues;
-                self.tables.writer.mark_changed(Table::Replica);
+                self.writer.mark_changed(Table::Replica);
             }
-            if self.tables.writer.saved_version(Table::Replica) < self.tables.writer.version(Table::Replica) {
+            if self.writer.saved_version(Table::Replica) < self.writer.version(Table::Replica) {
                 return Admission::WouldBlock;
             }
             node.state = NodeState::Halted;
@@ -459,7 +459,7 @@ impl<S: Store> Broker<S> {
             if !members.is_empty() {
                 node.peers.set(&members, node.id, now.mono);
                 node.meta.members = members;
-                self.tables.writer.mark_changed(Table::Replica);
+                self.writer.mark_changed(Table::Replica);
             }
         }
         // Mark the log as committed only up to the end of the last complete Raft entry. Although the leader sends only
@@ -471,7 +471,6 @@ impl<S: Store> Broker<S> {
         self.log
             .advance_watermark(Watermark::Committed, entry.or(is_before_entries.then_some(next)).unwrap_or_default());
         self.log.request_flush(next);
-        self.dispatch_and_ack(now);
         self.probe_peers();
         Admission::Accepted
     }

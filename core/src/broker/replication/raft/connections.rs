@@ -56,14 +56,12 @@ impl<S: Store> Broker<S> {
             // This node has no connection of its own to a node that is not a member.
             self.out.push_back(Output::SendFrame { conn, frame: node.encode_frame(response) });
         }
-        let admission = match payload {
+        match payload {
             RaftPayload::Fragment { offset, is_last, bytes } => {
                 self.on_fragment(now, conn, &origin, offset, is_last, bytes)
             }
             payload => self.on_payload(now, &origin, payload),
-        };
-        self.drive_raft();
-        admission
+        }
     }
 
     /// Collects a fragment from a peer. After the last fragment, handles the complete message.
@@ -121,7 +119,7 @@ impl<S: Store> Broker<S> {
                     (peer.requested_from, peer.loading, peer.snapshot_active_at) = (Some(at), None, now.mono);
                 }
             }
-            RaftPayload::LogData { at, log } if node.is_leader() => self.on_repair_data(from, at, log),
+            RaftPayload::LogData { at, log } if node.raw().is_some() => self.on_repair_data(from, at, log),
             RaftPayload::LogData { at, log } => return self.on_catch_up_data(now, from, at, log),
             // A halted node does not respond, so that its peers report it as unreachable.
             RaftPayload::Ping(_) if matches!(node.state, NodeState::Halted) => {}
@@ -136,6 +134,7 @@ impl<S: Store> Broker<S> {
                 self.on_pong(now.mono, from, received);
             }
             RaftPayload::NotMember { as_of } => node.on_not_member(as_of),
+            RaftPayload::Tables(message) => self.on_table_message(from, message),
             // Fragments do not nest.
             RaftPayload::Fragment { .. } | RaftPayload::Unknown => {}
         }
@@ -189,13 +188,13 @@ impl<S: Store> Broker<S> {
     }
 
     /// Sends each connected peer its control frames, and as much data as flow control allows.
-    pub(super) fn send_to_peers(&mut self) {
+    pub(crate) fn send_to_peers(&mut self) {
         let Some(node) = &mut self.replication.raft else { return };
         node.compact(self.log.start());
         let fragment_bytes = self.config.raft.fragment_bytes;
         let source = DataSource {
             log: &self.log,
-            committed: node.committed.0.min(self.log.watermark(Watermark::Committed)),
+            committed: node.committed.min(self.log.watermark(Watermark::Committed)),
             leader_term: node.raw().filter(|_| node.is_leader()).map(|raw| raw.raft.term),
         };
         let origin = node.identity.origin(&node.meta, node.id, &node.address);
@@ -251,7 +250,6 @@ impl<S: Store> Broker<S> {
             node.corrupt_record = Some(at);
             self.request_peer_repair();
         }
-        self.drive_raft();
     }
 
     /// Handles a newly established connection. Returns `false` if the link is not a Raft peer link.
@@ -259,11 +257,12 @@ impl<S: Store> Broker<S> {
         let (Some(id), Some(node)) = (Peers::id_of_link(link), &mut self.replication.raft) else { return false };
         if let Some(peer) = node.peers.0.get_mut(&id) {
             (peer.state, peer.verified_at, peer.dial_error) = (LinkState::Up(conn), self.now.mono, None);
+            node.share_keys();
+            self.log.retry_lost_records();
         } else {
             self.out.push_back(Output::Close { conn });
         }
         self.probe_peers();
-        self.drive_raft();
         true
     }
 
@@ -274,7 +273,6 @@ impl<S: Store> Broker<S> {
             peer.dial_error = Some(reason.into());
         }
         node.report_unreachable(id, now.mono);
-        self.drive_raft();
         true
     }
 
@@ -284,7 +282,6 @@ impl<S: Store> Broker<S> {
         node.peers.0.values_mut().for_each(|peer| peer.reassembler.on_closed(conn));
         if let Some(id) = node.peers.id_of_conn(conn) {
             node.report_unreachable(id, now.mono);
-            self.drive_raft();
         }
     }
 }

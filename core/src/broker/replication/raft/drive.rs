@@ -13,12 +13,8 @@
 //!   Raft append an entry.
 //! - This node truncates an entry that it has acknowledged only where the leader's log differs from it.
 
-use alloc::vec::Vec;
-
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::lock_change::take_changes;
-use super::metadata::MetadataDelta;
 use super::node::{NodeState, RaftNode, ReadyOutcome, TICK_MS};
 use super::storage::{EntryMeta, RaftStorage};
 use crate::broker::Broker;
@@ -39,15 +35,6 @@ use crate::wire::raft_frame::RaftPayload;
 pub(crate) const ENTRY_MARKER_BYTES: usize = 1024;
 /// Size in bytes at which the Raft entry being built takes no more messages. The last message may exceed this size.
 const FULL_ENTRY_BYTES: u64 = 1 << 20;
-/// Maximum bytes of consumer offset commits in one entry.
-const MAX_COMMIT_BYTES: usize = 8 << 10;
-/// Maximum bytes of queue lock changes in one entry.
-const MAX_LOCK_BYTES: usize = 8 << 10;
-/// Maximum number of topic changes in one entry.
-const MAX_TOPICS_PER_ENTRY: usize = 500;
-/// Minimum interval in ms between Raft entries that carry only consumer offset commits for which no client awaits a
-/// response.
-const COMMIT_INTERVAL_MS: u64 = 100;
 
 impl<S: Store> Broker<S> {
     /// Advances Raft as far as possible: handles `Ready`s, commits entries, updates the role and sends messages.
@@ -60,62 +47,13 @@ impl<S: Store> Broker<S> {
             return self.halt_raft("the local store failed");
         }
         self.start_raft();
-        while self.handle_ready() {}
+        self.append_ready_entries();
         self.truncate_uncommitted_tail();
         self.advance_commit();
         self.sync_raft_role();
         self.finish_member_change();
+        self.finish_forwarded();
         self.send_to_peers();
-    }
-
-    /// Proposes one Raft entry that covers all log records and metadata changes since the previous entry.
-    pub(crate) fn propose_pending(&mut self) {
-        let Some(node) = self.replication.raft.as_mut().filter(|node| node.can_propose()) else { return };
-        let has_records = node.entries().is_some_and(|entries| entries.end() < self.log.end());
-        let mut version = self.tables.topics.version().counter;
-        let has_topics = node.is_serving && (version > node.proposed_topics_version || !node.deleted.is_empty());
-        let (now, offsets) = (self.now.mono, &mut self.tables.offsets);
-        let has_commits = node.is_serving
-            && node.next_commit_at <= now
-            && (offsets.has_unreplicated() || !node.lock_changes.is_empty());
-        if !has_records && !has_topics && !has_commits {
-            return;
-        }
-        let mut changes = MetadataDelta::default();
-        if has_topics {
-            changes.topics = self
-                .tables
-                .topics
-                .changed_since(node.proposed_topics_version)
-                .take(MAX_TOPICS_PER_ENTRY)
-                .cloned()
-                .collect();
-            version = self.tables.topics.version_after(node.proposed_topics_version, MAX_TOPICS_PER_ENTRY);
-            changes.deleted.clone_from(&node.deleted);
-        }
-        let mut content = if has_topics { changes.encode() } else { Vec::new() };
-        if self.log.check_capacity(ENTRY_MARKER_BYTES + content.len()).is_err() {
-            return;
-        }
-        let lock_bytes = if node.lock_changes.is_empty() { 0 } else { MAX_LOCK_BYTES };
-        if has_commits
-            && self.log.check_capacity(ENTRY_MARKER_BYTES + content.len() + 2 * MAX_COMMIT_BYTES + lock_bytes).is_ok()
-        {
-            changes.commits = offsets.take_unreplicated(MAX_COMMIT_BYTES);
-            changes.locks = take_changes(&mut node.lock_changes, lock_bytes);
-            let has_more = offsets.has_unreplicated() || !node.lock_changes.is_empty();
-            node.next_commit_at = if has_more { now } else { now.plus_ms(COMMIT_INTERVAL_MS) };
-            content = changes.encode();
-        } else if !has_records && !has_topics {
-            return;
-        }
-        let are_locks_proposed = node.lock_changes.is_empty();
-        if node.propose(content, version) {
-            self.drive_raft();
-            if are_locks_proposed && !self.tables.offsets.has_unreplicated() {
-                self.park_commit_waiters();
-            }
-        }
     }
 
     /// Returns whether the records that are not yet part of a Raft entry already fill one. Further messages must then
@@ -126,9 +64,14 @@ impl<S: Store> Broker<S> {
         entries.is_some_and(|entries| self.log.end() >= entries.end().plus(FULL_ENTRY_BYTES))
     }
 
+    /// Appends the markers of the proposed entries to the log, and applies the committed entries.
+    pub(super) fn append_ready_entries(&mut self) {
+        while self.handle_ready() {}
+    }
+
     /// Handles one Raft `Ready`. Returns `false` if there was none or the node halted.
     fn handle_ready(&mut self) -> bool {
-        let (flushed, writer) = (self.log.watermark(Watermark::Flushed), &mut self.tables.writer);
+        let (flushed, writer) = (self.log.watermark(Watermark::Flushed), &mut self.writer);
         let Some(node) = &mut self.replication.raft else { return false };
         node.on_persisted(flushed, writer.saved_version(Table::Replica));
         let Some((entries, changed)) = node.ready() else { return false };
@@ -145,9 +88,8 @@ impl<S: Store> Broker<S> {
             node.push(meta);
         }
         let meta_version = self.required_meta_version();
-        let (writer, Some(node)) = (&mut self.tables.writer, &mut self.replication.raft) else { return false };
+        let (writer, Some(node)) = (&mut self.writer, &mut self.replication.raft) else { return false };
         let ReadyOutcome { flush_to, members_changed, changes, confirmed } = node.advance(meta_version);
-        let is_serving = node.is_serving;
         // Each peer in `confirmed` was waiting for a quorum to confirm this node as leader, and the quorum has now done
         // so. Respond to these peers only if this node is still the leader.
         let is_leader = node.is_leader();
@@ -159,11 +101,11 @@ impl<S: Store> Broker<S> {
         if members_changed {
             writer.mark_changed(Table::Replica);
         }
-        for changes in changes.iter().filter(|_| !is_serving) {
-            self.apply_metadata_delta(self.now, changes);
+        for payload in &changes {
+            self.apply_payload(payload);
         }
-        if members_changed || !changes.is_empty() {
-            self.require_tables_saved();
+        if !changes.is_empty() {
+            self.poll_register();
         }
         self.log.request_flush(flush_to);
         true
@@ -215,21 +157,17 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Advances the log's committed position to match Raft. The newly committed messages become visible to consumers,
-    /// and their sends are acknowledged.
+    /// Advances the log's committed position to match Raft, which makes the newly committed messages visible to consumers.
     fn advance_commit(&mut self) {
-        let Some(node) = &self.replication.raft else { return };
-        // A Raft entry may change metadata tables. Those tables must be saved to disk before the log's committed
-        // position moves past the entry.
-        let (mut committed_end, versions) = node.committed;
-        if planted(Bug::AckBeforeMajority) && node.is_serving {
-            committed_end = self.log.watermark(Watermark::Flushed);
+        let Some(node) = &mut self.replication.raft else { return };
+        let is_planted = planted(Bug::AckBeforeMajority) && node.is_serving();
+        let committed = if is_planted { self.log.watermark(Watermark::Flushed) } else { node.committed };
+        if committed > self.log.watermark(Watermark::Committed) {
+            self.log.advance_watermark(Watermark::Committed, committed);
         }
-        let are_saved = versions.iter().all(|(table, version)| self.tables.writer.saved_version(*table) >= *version);
-        if committed_end > self.log.watermark(Watermark::Committed) && are_saved {
-            self.log.advance_watermark(Watermark::Committed, committed_end);
-            self.dispatch_and_ack(self.now);
-            self.finish_topic_waiters(self.now);
+        // A queue can drop only messages that it already has, so this must follow the commit.
+        if core::mem::take(&mut node.has_deletions) {
+            self.trim_deleted();
         }
     }
 
@@ -249,13 +187,12 @@ impl<S: Store> Broker<S> {
             self.check_connections(now.mono);
             self.probe_peers();
             self.request_peer_repair();
-            self.update_delivery_progress();
+            self.sync_tables(now.mono);
             self.expire_commit_waiters(now.mono);
             self.reconcile_members();
             self.record_commit(now.mono);
             self.step_down_if_unfit(now.mono);
         }
-        self.drive_raft();
     }
 
     /// Returns the time of the next Raft tick or peer dial.

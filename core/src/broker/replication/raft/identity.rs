@@ -117,7 +117,7 @@ impl RaftNode {
     /// Returns the response to a `Ping` from a node that is not a member. Only a serving leader responds, because other
     /// nodes may have an outdated member list.
     pub(super) fn not_member_response(&self) -> Option<RaftPayload<'static>> {
-        let entries = self.entries().filter(|_| self.is_serving)?;
+        let entries = self.entries().filter(|_| self.is_serving())?;
         Some(RaftPayload::NotMember { as_of: (entries.get(entries.commit_index)?.term, entries.commit_index) })
     }
 
@@ -145,7 +145,7 @@ impl<S: Store> Broker<S> {
             node.identity.is_removed = false;
             if node.meta.group_id == 0 && origin.group_id != 0 {
                 node.meta.group_id = origin.group_id;
-                self.tables.writer.mark_changed(Table::Replica);
+                self.writer.mark_changed(Table::Replica);
             }
         }
     }

@@ -1,22 +1,18 @@
 //! Raft role changes: a node starts or stops serving as the master.
 //!
 //! A new leader serves clients only after an entry of its own term is committed, which guarantees that it has applied
-//! all earlier entries. A follower acts as a slave, except that its log comes from Raft. A new master rebuilds the
-//! deferred message state from the log and the previous master's delivery progress.
+//! all earlier entries. Its tables and its delivery progress then match the end of the log. A follower acts as a slave,
+//! except that its log and its tables come from Raft.
 
-use super::node::RaftNode;
-use crate::broker::deferred::Deferred;
-use crate::broker::deferred::delay_levels::DelayProgress;
-use crate::broker::deferred::timer::TimerWheel;
+use alloc::boxed::Box;
+
+use super::metadata::not_committed;
+use super::pending::LeaderState;
 use crate::broker::deferred::transaction::Transactions;
-use crate::broker::log::Watermark;
 use crate::broker::machine::not_master;
-use crate::broker::replication::RevivedMessage;
-use crate::broker::replication::ha::master_link::MasterLink;
 use crate::broker::{Broker, Role};
-use crate::machine::LinkState;
 use crate::output::{Output, ServerEvent};
-use crate::store::{Store, Table};
+use crate::store::Store;
 use crate::time::{Instant, Now};
 
 /// Time that a stopping leader waits for the leadership transfer, in ms.
@@ -34,123 +30,60 @@ impl<S: Store> Broker<S> {
             let last_committed = entries.get(entries.commit_index);
             last_committed.is_some_and(|meta| meta.term == term && meta.end <= visible)
         });
-        if node.is_serving && !is_leader {
+        if node.is_serving() && !is_leader {
             self.become_follower();
-        } else if !node.is_serving && is_leader && is_caught_up && !self.deferred.timer.is_writing() && !self.stopping {
+        } else if !node.is_serving() && is_leader && is_caught_up && !self.stopping {
             self.become_master();
         }
-        self.update_leader_address();
         self.stop_after_transfer();
     }
 
     fn become_master(&mut self) {
         let now = self.now;
+        let Some(node) = &mut self.replication.raft else { return };
+        node.serving = Some(Box::new(LeaderState::new(&mut self.tables, node.meta.term, now.mono)));
+        self.out.push_back(Output::Event(ServerEvent::BecameLeader { term: node.meta.term }));
+        (self.config.role, self.config.id) = (Role::SyncMaster, 0);
+        if !node.meta.tables_in_log {
+            self.write_snapshot(u64::MAX);
+        }
         // Create the built-in topics. Also create any topic that has messages but is missing from the topic table.
         // Deleted topics are not recreated, because their queues are empty.
         self.create_system_topics(now);
-        if let Some(master) = &mut self.replication.master {
-            let conn = master.disconnect(now.mono);
-            self.out.extend(conn.map(|conn| Output::Close { conn }));
-        }
-        (self.replication.master, self.replication.progress.uncommitted) = (None, None);
-        (self.config.role, self.config.id) = (Role::SyncMaster, 0);
-        let queues = self.log.queues();
-        let (delays, timer) = (&self.replication.progress.delays, self.replication.progress.timer);
-        self.deferred = Deferred::new(
-            DelayProgress::new(self.config.delay_levels.len(), queues, delays),
-            TimerWheel::new(queues, timer),
-            Transactions::new(queues, &self.tables.offsets.table(now, 0)),
-        );
-        self.tables.offsets.track_unreplicated(true);
+        self.resume_delay_levels();
+        self.deferred.transactions = Transactions::new(self.log.queues(), &self.tables.offsets.table(now, 0));
+        self.deferred.timer.drop_finished_slots(now, &self.deferred.progress);
+        self.deferred.resolve_topics(self.log.queues());
+        self.deferred.request_rescan();
         self.log.retry_lost_records();
-        if let Some(node) = &mut self.replication.raft {
-            node.start_serving();
-            self.out.push_back(Output::Event(ServerEvent::BecameLeader { term: node.meta.term }));
-        }
-        self.register_now(now);
-        self.deliver_due(now);
+        self.register_now();
     }
 
+    /// Stops serving, and discards every change that is not known to be committed. If such a change commits after all,
+    /// this node applies it like any follower.
     fn become_follower(&mut self) {
-        let now = self.now;
         let Some(node) = &mut self.replication.raft else { return };
-        (node.is_serving, node.repair_request, node.corrupt_record) = (false, None, None);
-        node.lock_changes.clear();
+        let Some(leader) = node.serving.take() else { return };
+        (node.repair_request, node.corrupt_record) = (None, None);
         (self.config.role, self.config.id) = (Role::Slave, node.id as i64);
         self.out.push_back(Output::Event(ServerEvent::BecameFollower { term: node.meta.term }));
-        self.tables.offsets.track_unreplicated(false);
+        self.deferred.timer.roll_back();
+        self.deferred.request_rescan();
         self.expire_commit_waiters(Instant(u64::MAX));
-        self.replication.progress.timer = Some(self.deferred.timer.saved_checkpoint().for_rebuild());
-        // Discard the delay-level offsets that Raft has not committed. They wait for a log position to be committed,
-        // and a new leader may commit different records at that position.
-        self.replication.progress.uncommitted = None;
-        self.replication.master = Some(MasterLink::for_raft(now.mono));
+        while let Some(waiter) = self.links.waiters.pop_front() {
+            self.finish(waiter.call, Err(not_committed()));
+        }
         // Fail suspended pops so that the consumers retry on the new master.
         while let Some(pop) = self.parked.pops.pop_due(Instant(u64::MAX)) {
             self.finish(pop.call, Err(not_master()));
         }
-        self.register_now(now);
-    }
-
-    /// Records how far each delay level has been delivered, counting only deliveries that Raft has committed. Raft may
-    /// still truncate the others.
-    pub(crate) fn update_delivery_progress(&mut self) {
-        let (committed, is_master) = (self.log.watermark(Watermark::Committed), !self.is_slave());
-        let progress = &mut self.replication.progress;
-        if let Some((_, delays)) = progress.uncommitted.take_if(|(end, _)| *end <= committed) {
-            progress.delays = delays;
-        }
-        if progress.uncommitted.is_none() && is_master {
-            let version = self.tables.writer.version(Table::DelayOffsets);
-            progress.uncommitted = Some((self.log.end(), self.deferred.levels.table(self.now, version)));
-        }
-        while progress.revived.pop_front_if(|(end, _)| *end <= committed).is_some() {}
-    }
-
-    /// Records that the broker has just copied an expired pop message to its retry topic. If Raft later truncates the
-    /// copy, the broker uses this record to mark the original as in flight again.
-    pub(crate) fn track_revived(&mut self, message: RevivedMessage) {
-        if self.is_raft_node() {
-            self.replication.progress.revived.push_back((self.log.end(), message));
-        }
-    }
-
-    /// Rolls back the state that depended on records after the new log end.
-    pub(crate) fn on_log_truncated(&mut self) {
-        let (end, now) = (self.log.end(), self.now.mono);
-        let revived = &mut self.replication.progress.revived;
-        let retained = revived.partition_point(|(retry_end, _)| *retry_end <= end);
-        for (_, message) in revived.split_off(retained) {
-            self.tables.offsets.restore_in_flight(&message.group_queue, message.offset, message.popped_at, now);
-        }
-        self.tables.writer.on_log_truncated(end);
-        self.tables.offsets.required_flush_pos = self.tables.offsets.required_flush_pos.min(end);
+        self.install_tables(leader.committed);
     }
 
     /// Registers the broker's current role with all NameServers immediately.
-    fn register_now(&mut self, now: Now) {
-        self.links.namesrvs.iter_mut().for_each(|namesrv| namesrv.register_at = now.mono);
+    pub(super) fn register_now(&mut self) {
+        self.links.namesrvs.iter_mut().for_each(|namesrv| namesrv.register_at = self.now.mono);
         self.poll_register();
-    }
-
-    /// Points a follower's request connection at the current leader. The follower uses that connection to fetch the
-    /// metadata tables that the Raft log does not replicate.
-    fn update_leader_address(&mut self) {
-        let now = self.now.mono;
-        let (Some(node), Some(master)) = (&self.replication.raft, &mut self.replication.master) else { return };
-        // Use a new leader only after an entry from its term has committed. Before that, it may not have all topics.
-        let last_committed = node.entries().and_then(|entries| entries.get(entries.commit_index));
-        let leader = node.leader().filter(|_| last_committed.is_some_and(|meta| meta.term == node.meta.term));
-        let leader = leader.and_then(|id| node.peers.0.get(&id)).filter(|peer| !peer.client_address.is_empty());
-        let leader = leader.map(|peer| &peer.client_address);
-        if master.addresses.as_ref().map(|(address, _)| address) == leader {
-            return;
-        }
-        // Disconnect from the previous leader, which may have restarted with an empty disk.
-        master.addresses = leader.map(|leader| (leader.clone(), leader.clone()));
-        let conn = master.disconnect(now);
-        master.state = LinkState::Down(now);
-        self.out.extend(conn.map(|conn| Output::Close { conn }));
     }
 
     /// Returns whether this node could serve clients as the leader. That requires a complete log, free disk space and a
@@ -167,7 +100,7 @@ impl<S: Store> Broker<S> {
     pub(super) fn step_down_if_unfit(&mut self, now: Instant) {
         let is_fit = self.can_serve_clients() || self.stopping;
         let Some(node) = &mut self.replication.raft else { return };
-        if is_fit || !node.is_serving {
+        if is_fit || !node.is_serving() {
             node.unfit_since = None;
         } else if now.ms_since(*node.unfit_since.get_or_insert(now)) >= UNFIT_TIMEOUT_MS {
             node.unfit_since = None;
@@ -177,13 +110,12 @@ impl<S: Store> Broker<S> {
 
     /// Starts a leadership transfer before shutdown. Returns `false` if there is no transfer to wait for.
     pub(crate) fn transfer_leadership(&mut self, now: Now) -> bool {
-        self.propose_pending();
-        let Some(node) = self.replication.raft.as_mut().filter(|node| node.is_serving) else { return false };
+        self.propose_now();
+        let Some(node) = self.replication.raft.as_mut().filter(|node| node.is_serving()) else { return false };
         if node.transfer_deadline.is_none()
             && (node.transfer_leadership(|peer| peer.can_serve) || node.transfer_leadership(|_| true))
         {
             node.transfer_deadline = Some(now.mono.plus_ms(TRANSFER_TIMEOUT_MS));
-            self.drive_raft();
         }
         self.is_transferring_leadership()
     }
@@ -196,7 +128,7 @@ impl<S: Store> Broker<S> {
     /// Begins the shutdown once the leadership transfer has completed or timed out.
     fn stop_after_transfer(&mut self) {
         let Some(node) = &mut self.replication.raft else { return };
-        if node.transfer_deadline.take_if(|deadline| !node.is_serving || *deadline <= self.now.mono).is_some() {
+        if node.transfer_deadline.take_if(|deadline| node.serving.is_none() || *deadline <= self.now.mono).is_some() {
             self.stop(self.now);
         }
     }
@@ -204,20 +136,6 @@ impl<S: Store> Broker<S> {
     /// Returns whether this broker belongs to a Raft group.
     pub(crate) fn is_raft_node(&self) -> bool {
         self.replication.raft.is_some()
-    }
-
-    /// Returns whether this broker must fetch the topic table from the master. A slave always must. A Raft node
-    /// normally receives topics through the Raft log, and must fetch them only if it missed log entries.
-    pub(crate) fn needs_topic_sync(&self) -> bool {
-        self.replication.raft.as_ref().is_none_or(|node| node.meta.lacks_tables)
-    }
-
-    /// Records that this Raft node has applied the leader's metadata tables, such as topics and consumer offsets.
-    pub(crate) fn mark_tables_synced(&mut self) {
-        let take_lacks_tables = |node: &mut RaftNode| core::mem::take(&mut node.meta.lacks_tables);
-        if self.replication.raft.as_mut().is_some_and(take_lacks_tables) {
-            self.tables.writer.mark_changed(Table::Replica);
-        }
     }
 
     /// Returns the Raft term, or 0 without Raft. NameServers use it to distinguish a new master from a stale one.

@@ -7,12 +7,13 @@
 //! leader within [`GRACE_PERIOD_MS`], it grants no lock on a queue for which it has seen no change.
 
 use alloc::format;
-use alloc::vec::Vec;
 
-use super::lock_change::LockChange;
+use super::change::Change;
+use super::pending::Row;
 use crate::broker::Broker;
 use crate::broker::clients::locks::QueueLocks;
 use crate::broker::machine::not_master;
+use crate::broker::tables::offsets::in_flight::GroupQueue;
 use crate::store::Store;
 use crate::store::consume_queue::TopicKey;
 use crate::wire::codes::Code;
@@ -28,7 +29,7 @@ impl<S: Store> Broker<S> {
     /// Refuses a lock request that this Raft node could not replicate. Accepts every request without Raft.
     pub(crate) fn check_lock_request(&self, client: &str) -> Result<(), Refusal> {
         match &self.replication.raft {
-            Some(node) if !node.is_serving => Err(not_master()),
+            Some(node) if !node.is_serving() => Err(not_master()),
             Some(_) if client.len() > MAX_CLIENT_ID_LEN => {
                 let reason = format!("invalid lock request: clientId is longer than {MAX_CLIENT_ID_LEN} bytes");
                 Err(Refusal::new(Code::INVALID_PARAMETER, reason))
@@ -44,18 +45,18 @@ impl<S: Store> Broker<S> {
 
     /// Queues a grant, renewal or release for the next Raft entry. Does nothing without Raft.
     pub(crate) fn replicate_lock(&mut self, group: &str, (topic, queue_id): (TopicKey, u32), client: &str, held: bool) {
-        let Some(node) = &mut self.replication.raft else { return };
-        let topic_name = self.log.queues().topic_name(topic).into();
-        let change = LockChange { group: group.into(), topic: topic_name, queue_id, client: client.into(), held };
-        node.lock_changes.insert((group.into(), topic, queue_id), change);
-        node.next_commit_at = self.now.mono;
+        let now = self.now.mono;
+        let Some(leader) = self.replication.raft.as_mut().and_then(|node| node.serving.as_mut()) else { return };
+        let queue: GroupQueue = (group.into(), self.log.queues().topic_name(topic).into(), queue_id);
+        leader.put(Row::Lock(queue.clone()), Change::Lock { queue, client: client.into(), held });
+        leader.propose_at = now;
     }
 
-    /// Applies the lock changes of a committed entry that another leader proposed.
-    pub(super) fn apply_lock_changes(&mut self, changes: Vec<LockChange>) {
-        for LockChange { group, topic, queue_id, client, held } in changes {
-            let queue = (self.log.topic(&topic), queue_id);
-            self.clients.locks.assign(self.now.mono, &group, queue, &client, held);
+    /// Applies a committed lock change on a follower.
+    pub(super) fn apply_lock(&mut self, (group, topic, queue_id): &GroupQueue, client: &str, held: bool) {
+        if self.is_raft_follower() {
+            let queue = (self.log.topic(topic), *queue_id);
+            self.clients.locks.assign(self.now.mono, group, queue, client, held);
         }
     }
 

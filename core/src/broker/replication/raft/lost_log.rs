@@ -19,7 +19,7 @@ const RECORD_INTERVAL_MS: u64 = 1000;
 impl<S: Store> Broker<S> {
     /// Schedules a write of the latest committed entry to `replica.json`, if one is due.
     pub(super) fn record_commit(&mut self, now: Instant) {
-        let (writer, Some(node)) = (&mut self.tables.writer, &mut self.replication.raft) else { return };
+        let (writer, Some(node)) = (&mut self.writer, &mut self.replication.raft) else { return };
         let is_saved = writer.saved_version(Table::Replica) == writer.version(Table::Replica);
         // A node without peers could never get lost entries back, so it must remain able to lead without them.
         if now < node.record_commit_at || !is_saved || node.peers.0.is_empty() {
@@ -36,7 +36,7 @@ impl<S: Store> Broker<S> {
     /// Returns the version of `replica.json` that must be saved before Raft messages are sent or entries count as
     /// committed. A version that only records the commit index is left out, so that sends never wait for that write.
     pub(super) fn required_meta_version(&self) -> Version {
-        let version = self.tables.writer.version(Table::Replica);
+        let version = self.writer.version(Table::Replica);
         let node = self.replication.raft.as_ref();
         version - Version::from(node.is_some_and(|node| node.commit_record_version == Some(version)))
     }

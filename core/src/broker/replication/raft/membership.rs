@@ -29,11 +29,12 @@ impl<S: Store> Broker<S> {
     /// Proposes the next automatic membership change, if this node is the leader and a change is due.
     pub(crate) fn reconcile_members(&mut self) {
         let has_capacity = self.log.check_capacity(ENTRY_MARKER_BYTES).is_ok();
-        let Some(node) = self.replication.raft.as_mut().filter(|node| node.is_serving && has_capacity) else { return };
+        let Some(node) = self.replication.raft.as_mut().filter(|node| node.is_serving() && has_capacity) else {
+            return;
+        };
         let configured = &self.config.raft.members;
         if let Some(change) = node.next_change(configured) {
             node.propose_change(change);
-            self.drive_raft();
         }
     }
 
@@ -88,7 +89,7 @@ impl<S: Store> Broker<S> {
         let Some(node) = &self.replication.raft else {
             return refuse("this broker is not in a Raft group".into());
         };
-        if !node.is_serving {
+        if !node.is_serving() {
             let Some(leader) = node.leader().and_then(|id| node.peers.0.get(&id)) else {
                 return refuse("the Raft group has no leader; start a majority of its nodes, then retry".into());
             };
@@ -118,14 +119,14 @@ impl<S: Store> Broker<S> {
         let change = conf_change(kind, id, address);
         node.pending_change = change.changes.first().map(|change| (call, change.clone()));
         node.propose_change(change);
-        self.drive_raft();
+        self.advance();
         Ok(None)
     }
 
     /// Completes the pending membership request once its change is applied or this node is no longer the leader.
     pub(crate) fn finish_member_change(&mut self) {
         let Some(node) = &mut self.replication.raft else { return };
-        let (members, is_serving) = (&node.meta.members, node.is_serving);
+        let (members, is_serving) = (&node.meta.members, node.is_serving());
         let is_done = |change: &ConfChangeSingle| {
             let is_member = members.iter().any(|member| member.id == change.node_id);
             is_member == (change.change_type != ConfChangeType::RemoveNode)

@@ -1,219 +1,142 @@
-//! Replicates topic changes, offset commits and queue locks through the Raft log.
+//! Proposes Raft entries on the leader, and holds responses until their changes are committed.
 //!
-//! The leader puts a topic change into the next Raft entry that it proposes. That entry also holds all messages
-//! appended since the previous entry, so a new leader knows the topic of every message in its log.
-//!
-//! The broker acknowledges a topic creation or an offset commit only after Raft has committed its entry (DEL-4).
+//! An entry covers all records since the previous entry, and the table changes that the same requests made. A new leader
+//! therefore knows the topic of every message, and never finds the retry copy of a popped message without its removal
+//! from the in-flight messages. Only changes that exceed [`Broker::max_payload_len`] continue in the next entry.
 
-use super::lock_change::LockChange;
-use super::node::CommitWaiter;
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::mem::take;
 
+use super::change::Change;
+use super::drive::ENTRY_MARKER_BYTES;
+use super::pending::{LeaderState, Row};
 use crate::broker::log::{Watermark, WatermarkSet};
 use crate::broker::machine::{PendingAck, not_master};
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::Call;
 use crate::store::{Store, Table};
-use crate::time::{Instant, Now};
-use crate::wire::body::tables::GroupOffsets;
-use crate::wire::body::{OffsetTable, TopicConfigTable};
+use crate::time::Instant;
 use crate::wire::codes::Code;
 use crate::wire::reply::{Refusal, Reply};
-use crate::wire::types::{DataVersion, TopicConfig};
 
-/// Metadata tables that a node must save before it treats a Raft entry that changed them as committed. A restarted node
-/// does not apply committed entries again, so an unsaved change would be lost.
-///
-/// Consumer offsets are not included. They may be a few seconds out of date after all nodes lose power at once.
-const DURABLE_TABLES: [Table; 3] = [Table::Topics, Table::DeletedTopics, Table::Replica];
-
-/// The metadata changes that one Raft entry carries.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct MetadataDelta {
-    /// Created or updated topics.
-    pub topics: Vec<TopicConfig>,
-    /// Deleted topics, each with the end offsets that its queues had when it was deleted.
-    pub deleted: Vec<GroupOffsets>,
-    /// Consumer offset commits.
-    pub commits: Vec<GroupOffsets>,
-    /// Grants, renewals and releases of queue locks.
-    pub locks: Vec<LockChange>,
-}
-
-impl MetadataDelta {
-    /// Encodes the changes as three length-prefixed tables, followed by the lock changes. Releases that do not replicate
-    /// locks ignore the bytes after the tables.
-    pub fn encode(&self) -> Vec<u8> {
-        let version = DataVersion::default();
-        let offsets =
-            |entries: &[_]| OffsetTable { version, entries: entries.to_vec(), in_flight: Vec::new() }.to_file();
-        let topics = TopicConfigTable { version, topics: self.topics.clone() }.encode();
-        let mut out = Vec::new();
-        for table in [topics, offsets(&self.deleted), offsets(&self.commits)] {
-            out.extend_from_slice(&(table.len() as u32).to_be_bytes());
-            out.extend_from_slice(&table);
-        }
-        self.locks.iter().for_each(|change| change.encode(&mut out));
-        out
-    }
-
-    fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mut next = || {
-            let (len, rest) = bytes.split_first_chunk()?;
-            let (table, rest) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
-            bytes = rest;
-            Some(table)
-        };
-        Some(Self {
-            topics: TopicConfigTable::decode(next()?).ok()?.topics,
-            deleted: OffsetTable::decode(next()?).ok()?.entries,
-            commits: OffsetTable::decode(next()?).ok()?.entries,
-            locks: LockChange::decode_all(bytes)?,
-        })
-    }
-}
+/// Size in bytes at which the payload of an entry takes no more changes.
+const FULL_PAYLOAD_BYTES: usize = 256 << 10;
+/// Minimum interval in ms between entries that carry only changes for which no client awaits a response.
+const PROPOSE_INTERVAL_MS: u64 = 100;
 
 impl<S: Store> Broker<S> {
-    /// Applies the topic changes and offset commits in a committed Raft entry that another node proposed as leader.
-    pub(crate) fn apply_metadata_delta(&mut self, now: Now, bytes: &[u8]) {
-        let Some(MetadataDelta { topics, deleted, commits, locks }) = MetadataDelta::decode(bytes) else { return };
-        self.apply_lock_changes(locks);
-        for entry in deleted {
-            let names = BTreeSet::from([entry.topic.clone()]);
-            self.drop_topics(now, &names);
-            // The topic may have been recreated, with new messages already in the local log. To keep those messages,
-            // delete only up to the queue offsets that the leader recorded when it deleted the topic.
-            self.tables.deleted.set(entry);
-        }
-        self.trim_deleted();
-        for topic in topics {
-            self.set_topic(now, topic);
-        }
-        self.apply_offset_commits(&commits);
-        // This node may be fetching the leader's consumer offset table. That table may be older than these commits and
-        // would overwrite them. Keep the commits, and apply them again after the table arrives.
-        if let Some(pending) = self.replication.master.as_mut().and_then(|master| master.commits.as_mut()) {
-            pending.extend(commits);
+    /// Returns the leader's state if this broker serves as the leader of a Raft group.
+    pub(crate) fn leader_state(&mut self) -> Option<&mut LeaderState> {
+        self.replication.raft.as_mut()?.serving.as_deref_mut()
+    }
+
+    /// Queues a changed row for the next Raft entry. Does nothing unless this broker is the Raft leader.
+    pub(crate) fn replicate_row(&mut self, row: Row) {
+        if let Some(leader) = self.leader_state() {
+            leader.mark(row);
         }
     }
 
-    /// Applies consumer offsets that were committed on the leader.
-    pub(crate) fn apply_offset_commits(&mut self, commits: &[GroupOffsets]) {
-        for GroupOffsets { topic, group, queues } in commits {
-            for (queue, offset) in queues {
-                self.tables.offsets.commit(group, topic, *queue as u32, *offset);
+    /// Returns the size limit for one change. A payload has at most twice this size, and then still fits in a segment.
+    pub(super) fn max_payload_len(&self) -> usize {
+        (self.log.max_append_len().saturating_sub(ENTRY_MARKER_BYTES) / 2).min(crate::record::MAX_BODY / 2)
+    }
+
+    /// Proposes Raft entries for all log records and table changes since the previous entry. Returns whether it proposed
+    /// any.
+    pub(crate) fn propose_pending(&mut self) -> bool {
+        let mut has_proposed = false;
+        while self.propose_entry() {
+            has_proposed = true;
+            self.append_ready_entries();
+            if self.leader_state().is_some_and(|leader| !leader.has_changes()) {
+                self.park_commit_waiters();
             }
         }
+        has_proposed
     }
 
-    /// Refuses an offset commit on a Raft node that is not serving as master, unless the request is one-way.
-    pub(crate) fn check_offset_commit(&self, call: Call) -> Result<(), Refusal> {
-        let is_follower = self.replication.raft.as_ref().is_some_and(|node| !node.is_serving);
-        if is_follower && !call.oneway { Err(not_master()) } else { Ok(()) }
-    }
-
-    /// Acknowledges an offset commit that was just applied locally. In a Raft group, the response is deferred until the
-    /// commit is replicated to a majority.
-    pub(crate) fn ack_offset_commit(
-        &mut self,
-        call: Call,
-        group: &str,
-        topic: &str,
-        queue_id: u32,
-    ) -> HandlerResult<S::LogSlice> {
-        if self.is_raft_node() && !call.oneway {
-            self.tables.offsets.mark_unreplicated(group, topic, queue_id);
+    /// Proposes one entry, if one is due and the log has space for its marker.
+    fn propose_entry(&mut self) -> bool {
+        let (now, len) = (self.now, self.max_payload_len().min(FULL_PAYLOAD_BYTES));
+        let Some(node) = self.replication.raft.as_mut().filter(|node| node.can_propose()) else { return false };
+        let has_records = node.entries().is_some_and(|entries| entries.end() < self.log.end());
+        let is_awaited = has_records || !self.commit_waiters.is_empty();
+        let Some(leader) = node.serving.as_deref_mut() else { return false };
+        leader.collect(&mut self.tables);
+        if let Some(mark) = self.deferred.timer.take_new_mark(now) {
+            leader.put(Row::TimerMark(0), Change::TimerMark(mark));
         }
-        Ok(self.reply_when_replicated(call, Reply::Done))
+        if !(is_awaited || leader.has_changes() && (leader.propose_at <= now.mono || self.stopping)) {
+            return false;
+        }
+        let (keys, mut is_secret) = (&mut node.meta.keys, false);
+        leader.fill_payload(&self.tables, now, len, || {
+            if keys.is_empty() {
+                keys.push(node.unused_key);
+                self.writer.mark_changed(Table::Replica);
+            }
+            is_secret = true;
+            keys[0]
+        });
+        let has_capacity = self.log.check_capacity(ENTRY_MARKER_BYTES + leader.payload.len()).is_ok();
+        let payload = has_capacity.then(|| take(&mut leader.payload));
+        leader.propose_at = if leader.has_changes() { now.mono } else { now.mono.plus_ms(PROPOSE_INTERVAL_MS) };
+        if is_secret {
+            node.share_keys();
+        }
+        payload.is_some_and(|payload| node.propose(payload))
     }
 
-    /// Defers `reply` until the pending offset commits and lock changes are committed by the Raft group. Returns the
-    /// reply at once without Raft, or if the request is one-way. `reply` must be `Done` or `Body`.
-    pub(crate) fn reply_when_replicated(
-        &mut self,
-        call: Call,
-        reply: Reply<S::LogSlice>,
-    ) -> Option<Reply<S::LogSlice>> {
+    /// Proposes the changes that would otherwise wait for [`PROPOSE_INTERVAL_MS`].
+    pub(super) fn propose_now(&mut self) {
         let now = self.now.mono;
-        let Some(node) = self.replication.raft.as_mut().filter(|_| !call.oneway) else { return Some(reply) };
-        let body = if let Reply::Body(body) = reply { Some(body) } else { None };
-        node.next_commit_at = now;
-        node.commit_waiters.push(CommitWaiter { call, deadline: now.plus_ms(self.config.slave_timeout), body });
-        None
+        if let Some(leader) = self.leader_state() {
+            leader.propose_at = now;
+        }
+        self.propose_pending();
     }
 
-    /// Makes the waiting offset commit and lock requests wait until the last Raft entry is committed. The caller must
-    /// ensure that all their changes have been proposed.
-    pub(crate) fn park_commit_waiters(&mut self) {
-        let (now, end) = (self.now.mono, self.log.end());
-        let waiters = self.replication.raft.as_mut().map(|node| core::mem::take(&mut node.commit_waiters));
-        for CommitWaiter { call, deadline, body } in waiters.into_iter().flatten() {
-            self.log.enqueue_ack(
-                WatermarkSet::WRITTEN.with(Watermark::Committed),
-                end,
-                deadline,
-                PendingAck { call, reply: body.map_or(Reply::Done, Reply::Body), started_at: now },
-            );
+    /// Returns whether this broker is a Raft node that does not serve as the master.
+    pub(crate) fn is_raft_follower(&self) -> bool {
+        self.replication.raft.as_ref().is_some_and(|node| !node.is_serving())
+    }
+
+    /// Defers `reply` until the Raft group has committed all table changes made so far. Returns the reply at once without
+    /// Raft, or if the request is one-way.
+    ///
+    /// The request gets an entry even if it changed nothing. That entry proves that this node is still the leader.
+    pub(crate) fn reply_when_committed(&mut self, call: Call, reply: Reply<S::LogSlice>) -> HandlerResult<S::LogSlice> {
+        if !self.is_raft_node() || call.oneway {
+            return Ok(Some(reply));
+        }
+        if self.is_raft_follower() {
+            return Err(not_master());
+        }
+        self.commit_waiters.push(PendingAck { call, reply, started_at: self.now.mono });
+        Ok(None)
+    }
+
+    /// Makes the deferred responses wait for the commit of the last entry.
+    fn park_commit_waiters(&mut self) {
+        for ack in take(&mut self.commit_waiters) {
+            let deadline = ack.started_at.plus_ms(self.config.slave_timeout);
+            self.log.enqueue_ack(WatermarkSet::WRITTEN.with(Watermark::Committed), self.log.end(), deadline, ack);
         }
     }
 
-    /// Fails the offset commit and lock requests whose changes have not been proposed yet and whose deadline is at or
-    /// before `until`.
-    pub(crate) fn expire_commit_waiters(&mut self, until: Instant) {
-        let Some(node) = &mut self.replication.raft else { return };
-        let expired = node.commit_waiters.partition_point(|waiter| waiter.deadline <= until);
-        let expired: Vec<_> = node.commit_waiters.drain(..expired).collect();
-        for CommitWaiter { call, .. } in expired {
-            let reason = "the change was not replicated to a majority of the Raft group; retry the request";
-            self.finish(call, Err(Refusal::new(Code::SYSTEM_ERROR, reason)));
+    /// Fails the requests whose changes have not been proposed yet and whose deadline is at or before `until`.
+    pub(super) fn expire_commit_waiters(&mut self, until: Instant) {
+        let timeout = self.config.slave_timeout;
+        let count = self.commit_waiters.partition_point(|ack| ack.started_at.plus_ms(timeout) <= until);
+        let expired: Vec<_> = self.commit_waiters.drain(..count).collect();
+        for PendingAck { call, .. } in expired {
+            self.finish(call, Err(not_committed()));
         }
-    }
-
-    /// Delays the commit of further log data on this node until the current versions of [`DURABLE_TABLES`] are saved to
-    /// disk.
-    pub(crate) fn require_tables_saved(&mut self) {
-        self.sync_table_versions();
-        let (writer, meta_version) = (&self.tables.writer, self.required_meta_version());
-        let versions = DURABLE_TABLES
-            .map(|table| (table, if table == Table::Replica { meta_version } else { writer.version(table) }));
-        if let Some(node) = &mut self.replication.raft {
-            node.committed.1 = versions;
-        }
-    }
-
-    /// Returns whether this version of the topic table is committed in the Raft group. Always `true` without Raft.
-    pub(crate) fn are_topics_committed(&self, version: i64) -> bool {
-        self.replication.raft.as_ref().is_none_or(|node| node.is_serving && version <= node.committed_topics_version)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use alloc::vec;
-
-    use super::*;
-
-    #[test]
-    fn metadata_delta_round_trips() {
-        let topic = crate::broker::tables::topics::plain_config("T", 3, 6);
-        let deleted =
-            GroupOffsets { topic: "G".into(), group: alloc::string::String::new(), queues: vec![(-1, 900), (0, 7)] };
-        let commit = GroupOffsets { group: "G".into(), ..deleted.clone() };
-        let all = || MetadataDelta {
-            topics: vec![topic.clone()],
-            deleted: vec![deleted.clone()],
-            commits: vec![commit.clone()],
-            locks: vec![LockChange {
-                group: "G".into(),
-                topic: "T".into(),
-                queue_id: 1,
-                client: "c".into(),
-                held: true,
-            }],
-        };
-        let bytes = all().encode();
-        assert_eq!(MetadataDelta::decode(&bytes), Some(all()));
-        assert_eq!(MetadataDelta::decode(&bytes[..20]), None);
-    }
+/// Returns the refusal for a change whose outcome is unknown.
+pub(super) fn not_committed() -> Refusal {
+    Refusal::new(Code::SYSTEM_ERROR, "the change was not replicated to a majority of the Raft group; retry the request")
 }

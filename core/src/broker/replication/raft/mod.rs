@@ -1,15 +1,19 @@
 //! Raft replication: leader election, log replication and membership changes, with the CommitLog as the Raft log.
 //!
 //! `node`, `storage` and `peers` hold the state. `drive` runs the `Ready` loop, and `leadership` acts on the result of
-//! an election.
+//! an election. The tables travel in the log as `change`s: `pending` and `metadata` collect and propose them on the
+//! leader, and `apply` executes them on every node.
 
+pub mod apply;
 pub mod bootstrap;
+pub mod change;
 pub mod connections;
 pub mod drive;
+pub mod forward;
 pub mod health;
 pub mod identity;
+pub mod keys;
 pub mod leadership;
-pub mod lock_change;
 pub mod locks;
 pub mod lost_log;
 pub mod membership;
@@ -17,6 +21,10 @@ pub mod metadata;
 pub mod node;
 mod outbound;
 pub mod peers;
+pub mod pending;
+pub mod runtime_settings;
 pub mod settings;
+pub mod snapshot;
 pub mod storage;
+pub mod table_sync;
 pub mod transport;

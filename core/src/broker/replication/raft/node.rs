@@ -12,21 +12,20 @@ use alloc::vec::Vec;
 
 use super::health::LoggedStatus;
 use super::identity::Identity;
-use super::lock_change::PendingLockChanges;
 use super::peers::{Peer, PeerMessage, Peers};
+use super::pending::LeaderState;
 use super::storage::{EntryMeta, RaftStorage, conf_state_of, decode_conf_change};
+use super::table_sync::TableSync;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{Config, ProgressState, RawNode, ReadState, SnapshotStatus, StateRole};
 
-use crate::broker::config::RaftConfig;
+use crate::broker::config::BrokerConfig;
 use crate::ids::{Call, LogPos};
 use crate::planted::{Bug, planted};
-use crate::store::Table;
 use crate::store::consume_queue::ConsumeQueues;
 use crate::store::table_writer::Version;
 use crate::time::Instant;
-use crate::wire::body::tables::GroupOffsets;
-use crate::wire::body::{EmptyQueue, RaftMember, RaftMeta};
+use crate::wire::body::{EmptyQueue, LogKey, RaftMember, RaftMeta};
 use crate::wire::raft_frame::NodeStatus;
 
 pub const TICK_MS: u64 = 100;
@@ -85,13 +84,15 @@ pub struct ReadyOutcome {
     pub confirmed: Vec<u64>,
 }
 
-/// A request that gets its response once its change is committed.
+/// An admin request that this follower has forwarded to the leader.
 #[derive(Debug)]
-pub struct CommitWaiter {
+pub struct ForwardedRequest {
+    pub id: u64,
     pub call: Call,
+    pub term: u64,
     pub deadline: Instant,
-    /// The body of the response, if it has one.
-    pub body: Option<Vec<u8>>,
+    /// The log position at which the entry with the change ends, once the leader has responded.
+    pub end: Option<LogPos>,
 }
 
 /// A request to a peer for an intact copy of a corrupt record.
@@ -133,29 +134,22 @@ pub struct RaftNode {
     /// The Raft snapshot message that made this node start copying the leader's log. The node passes it to Raft once
     /// the copy is complete and Raft is running again.
     pub deferred_message: Option<Message>,
-    /// The log position at which the committed Raft entries end, and the versions of the metadata tables that include
-    /// those entries' changes. The broker treats the log as committed up to that position only after it has saved those
-    /// table versions to disk.
-    pub committed: (LogPos, [(Table, Version); 3]),
-    /// The latest version of the topic table whose changes this node has proposed in a Raft entry.
-    pub proposed_topics_version: i64,
-    /// The last version of the topic table that Raft committed while this node was the leader. If the node is
-    /// reelected, it proposes all topic changes after this version again.
-    last_committed_topics_version: i64,
-    /// Topic deletions that are not yet proposed.
-    pub deleted: Vec<GroupOffsets>,
-    pub committed_topics_version: i64,
-    /// The uncommitted Raft entries that carry metadata changes, each as (Raft log index, topic table version).
-    uncommitted_topic_versions: VecDeque<(u64, i64)>,
-    /// Earliest time at which the next entry with consumer offset commits may be proposed.
-    pub next_commit_at: Instant,
-    /// The requests whose offset commits or lock changes have not been proposed yet.
-    pub commit_waiters: Vec<CommitWaiter>,
-    pub lock_changes: PendingLockChanges,
+    /// The log position at which the committed Raft entries end.
+    pub committed: LogPos,
+    /// Whether a committed entry has deleted messages that are still in their queues.
+    pub has_deletions: bool,
+    pub table_sync: TableSync,
+    /// Earliest time at which this node asks for a snapshot again.
+    pub request_snapshot_at: Instant,
+    pub forwarded: Vec<ForwardedRequest>,
+    /// The key that this node introduces if it needs one and knows none.
+    pub unused_key: LogKey,
+    /// The configuration before any change at runtime.
+    pub startup_config: Box<BrokerConfig>,
     /// The time from which this node's lock table is complete. See `raft::locks`.
     pub locks_known_at: Instant,
-    /// Whether the broker serves as the master.
-    pub is_serving: bool,
+    /// Set while the broker serves as the master.
+    pub serving: Option<Box<LeaderState>>,
     pub tick_at: Instant,
     /// When to send the next periodic `Ping` to the peers.
     pub ping_at: Instant,
@@ -199,14 +193,16 @@ impl core::fmt::Debug for RaftNode {
         let mut out = f.debug_struct("RaftNode");
         out.field("id", &self.id).field("state", &state).field("meta", &self.meta).field("leader", &self.leader());
         out.field("newest", &self.entries().map(RaftStorage::last_term_index))
-            .field("is_serving", &self.is_serving)
+            .field("is_serving", &self.is_serving())
             .finish_non_exhaustive()
     }
 }
 
 impl RaftNode {
     /// Creates a node from its configuration and its saved state.
-    pub fn new(config: &RaftConfig, address: String, saved: Option<RaftMeta>, seed: u64, now: Instant) -> Self {
+    pub fn new(broker: &BrokerConfig, saved: Option<RaftMeta>, seed: u64, now: Instant) -> Self {
+        let (config, mut unused_key) = (&broker.raft, broker.raft.key_material);
+        unused_key.0.iter_mut().zip(seed.to_be_bytes()).for_each(|(byte, seed)| *byte ^= seed);
         let mut meta = saved.unwrap_or_default();
         meta.group.clone_from(&config.group);
         // Configured addresses take precedence over saved ones.
@@ -217,7 +213,7 @@ impl RaftNode {
         let election_ticks = config.election_timeout_ms as usize / TICK_MS as usize;
         let mut node = Self {
             id: config.id,
-            address,
+            address: broker.address_for_peers(),
             identity: Identity::new(seed),
             state: NodeState::Recovering,
             meta,
@@ -226,17 +222,15 @@ impl RaftNode {
             peers: Peers::default(),
             staged: VecDeque::new(),
             deferred_message: None,
-            committed: (LogPos(0), [(Table::Replica, 0); 3]),
-            proposed_topics_version: 0,
-            last_committed_topics_version: i64::MIN,
-            deleted: Vec::new(),
-            committed_topics_version: 0,
-            uncommitted_topic_versions: VecDeque::new(),
-            next_commit_at: now,
-            commit_waiters: Vec::new(),
-            lock_changes: PendingLockChanges::new(),
+            committed: LogPos(0),
+            has_deletions: false,
+            table_sync: TableSync::Idle,
+            request_snapshot_at: now,
+            forwarded: Vec::new(),
+            unused_key,
+            startup_config: Box::new(broker.clone()),
             locks_known_at: now,
-            is_serving: false,
+            serving: None,
             tick_at: now,
             ping_at: now,
             election_ticks,
@@ -298,6 +292,17 @@ impl RaftNode {
         self.raw().map(|raw| raw.raft.leader_id).filter(|id| *id != raft::INVALID_ID)
     }
 
+    /// Returns whether the broker serves as the master.
+    pub fn is_serving(&self) -> bool {
+        self.serving.is_some()
+    }
+
+    /// Returns the next number of a sequence that derives from the broker's seed.
+    pub fn next_random(&mut self) -> u64 {
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.random
+    }
+
     pub fn is_leader(&self) -> bool {
         self.raw().is_some_and(|raw| raw.raft.state == StateRole::Leader)
     }
@@ -333,14 +338,14 @@ impl RaftNode {
     /// Advances the Raft clock by one tick.
     pub fn tick(&mut self) {
         let (is_lagging, min_ticks) = (self.is_lagging(), self.election_ticks);
-        let (mut timeout, mut random) = (self.election_timeout, self.random);
+        let Some((term, role)) = self.raw().map(|raw| (raw.raft.term, raw.raft.state)) else { return };
+        if (self.election_timeout.term, self.election_timeout.role) != (term, role) {
+            let ticks = min_ticks + (self.next_random() >> 33) as usize % min_ticks;
+            self.election_timeout = ElectionTimeout { term, role, ticks };
+        }
+        let timeout = self.election_timeout;
         let Some(raw) = self.raw_mut() else { return };
         let raft = &mut raw.raft;
-        if (timeout.term, timeout.role) != (raft.term, raft.state) {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let ticks = min_ticks + (random >> 33) as usize % min_ticks;
-            timeout = ElectionTimeout { term: raft.term, role: raft.state, ticks };
-        }
         let defer_election = is_lagging && raft.state != StateRole::Leader;
         // Override the timeout that the `raft` crate picks on each term or role change, because its choice is random
         // and would make simulations irreproducible.
@@ -351,7 +356,6 @@ impl RaftNode {
         if !defer_election || raft.election_elapsed < min_ticks {
             raw.tick();
         }
-        (self.election_timeout, self.random) = (timeout, random);
         self.retry_stalled_snapshots();
     }
 
@@ -409,30 +413,10 @@ impl RaftNode {
         self.raw().is_some_and(|raw| raw.raft.state == StateRole::Leader && raw.raft.lead_transferee.is_none())
     }
 
-    /// Proposes a Raft entry for the newly appended records. The entry also carries `changes`, the encoded metadata
-    /// changes. `version` is the topic table's version after those changes. Returns `false` if Raft drops the proposal.
-    pub fn propose(&mut self, changes: Vec<u8>, version: i64) -> bool {
-        let has_changes = !changes.is_empty();
-        let Some(raw) = self.raw_mut() else { return false };
-        if raw.propose(Vec::new(), changes).is_err() {
-            return false;
-        }
-        let index = raw.raft.raft_log.last_index();
-        if has_changes {
-            self.uncommitted_topic_versions.push_back((index, version));
-            self.proposed_topics_version = version;
-            self.deleted.clear();
-        }
-        true
-    }
-
-    /// Starts serving clients as the master. If some topic changes were still uncommitted when this node was last the
-    /// leader, the node proposes them again, because the other nodes may lack them.
-    pub fn start_serving(&mut self) {
-        (self.is_serving, self.proposed_topics_version, self.committed_topics_version) =
-            (true, self.last_committed_topics_version, self.last_committed_topics_version);
-        self.uncommitted_topic_versions.clear();
-        self.deleted.clear();
+    /// Proposes a Raft entry for the newly appended records. The entry also carries `payload`, the encoded table changes.
+    /// Returns `false` if Raft drops the proposal.
+    pub fn propose(&mut self, payload: Vec<u8>) -> bool {
+        self.raw_mut().is_some_and(|raw| raw.propose(Vec::new(), payload).is_ok())
     }
 
     /// Proposes a membership change.
@@ -492,20 +476,9 @@ impl RaftNode {
             }
         }
         raw.advance_apply();
-        if raw.raft.state != StateRole::Leader {
-            // This node is not the leader, so stop tracking its uncommitted topic changes. A new leader may overwrite
-            // those entries.
-            self.uncommitted_topic_versions.clear();
-        }
         if let Some(last) = committed.last() {
             raw.mut_store().commit_to(last.index);
-            self.committed.0 = raw.store().end_of(last.index);
-            while let Some((_, version)) =
-                self.uncommitted_topic_versions.pop_front_if(|(index, _)| *index <= last.index)
-            {
-                (self.last_committed_topics_version, self.committed_topics_version) =
-                    (version, self.committed_topics_version.max(version));
-            }
+            self.committed = raw.store().end_of(last.index);
         }
         let with_data =
             committed.into_iter().filter(|entry| entry.entry_type == EntryType::EntryNormal && !entry.data.is_empty());

@@ -9,7 +9,7 @@ use super::node::RaftNode;
 use super::peers::PeerMessage;
 use super::storage::RaftStorage;
 use crate::wire::body::RaftMeta;
-use crate::wire::raft_frame::{NodeStatus, RaftEnvelope, RaftPayload};
+use crate::wire::raft_frame::{NodeStatus, RaftEnvelope, RaftPayload, TableMessage};
 
 impl RaftNode {
     pub(super) fn send(&mut self, mut messages: Vec<Message>) {
@@ -48,6 +48,16 @@ impl RaftNode {
     /// Returns the index of the last entry that peer `id` has acknowledged, or `None` if this node is not the leader.
     pub fn matched(&self, id: u64) -> Option<u64> {
         Some(self.raw().filter(|_| self.is_leader())?.raft.prs().get(id)?.matched)
+    }
+
+    /// Sends this node's log keys to all connected peers, ahead of any queued entry.
+    pub fn share_keys(&mut self) {
+        let keys: Vec<u8> = self.meta.keys.iter().flat_map(|key| key.0).collect();
+        let frame = self.encode_frame(RaftPayload::Tables(TableMessage::Keys(&keys)));
+        let ids: Vec<u64> = self.peers.0.keys().copied().filter(|_| !keys.is_empty()).collect();
+        for id in ids {
+            self.peers.enqueue_control(id, frame.clone());
+        }
     }
 
     /// Encodes `payload` in an envelope from this node.

@@ -20,7 +20,7 @@ pub struct EntryMeta {
     pub end: LogPos,
     /// Whether the entry is a membership change.
     pub is_conf_change: bool,
-    /// The entry's encoded payload: either a membership change, or changes to topics and consumer offsets.
+    /// The entry's encoded payload: either a membership change, or changes to the tables.
     pub data: Vec<u8>,
 }
 

@@ -14,7 +14,7 @@
 //!
 //! For unordered pops, `consume::revive` redelivers the expired messages.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -22,6 +22,7 @@ use super::ConsumerOffsets;
 use crate::time::{Instant, Now, Unix};
 use crate::wire::body::MAX_ENTRIES;
 use crate::wire::body::tables::{InFlightRange, SavedInFlight};
+use crate::wire::ha::HAS_RAFT;
 
 /// A queue as one consumer group reads it: group, topic and queue id.
 pub type GroupQueue = (String, String, u32);
@@ -42,21 +43,49 @@ pub struct InFlightMessage {
     pub redeliveries: i32,
 }
 
+impl InFlightMessage {
+    /// Adds this message, which is at `offset`, to a list of ranges in ascending order.
+    pub(super) fn add_to(&self, ranges: &mut Vec<InFlightRange>, offset: i64, now: Now) {
+        let range = InFlightRange {
+            first: offset,
+            count: 1,
+            popped_at: self.popped_at,
+            visible_at: now.wall.0.saturating_add(self.expires_at.ms_since(now.mono) as i64),
+            redeliveries: self.redeliveries,
+        };
+        match ranges.last_mut() {
+            Some(last) if (InFlightRange { first: last.first + last.count, count: 1, ..*last }) == range => {
+                last.count += 1;
+            }
+            _ => ranges.push(range),
+        }
+    }
+
+    /// Returns the state that all messages of `range` share.
+    pub(super) fn from_range(range: &InFlightRange, now: Now) -> Self {
+        // If the clock was set back to before the pop, count from the pop time, so that the message does not stay
+        // invisible for longer than requested.
+        let remaining_ms = range.visible_at.saturating_sub(now.wall.max(range.popped_at).0).max(0);
+        let expires_at = now.mono.plus_ms(remaining_ms as u64);
+        Self { popped_at: range.popped_at, expires_at, redeliveries: range.redeliveries }
+    }
+}
+
 /// The in-flight messages of one queue.
-#[derive(Debug)]
-struct InFlightQueue {
+#[derive(Clone, Debug, Default)]
+pub(super) struct InFlightQueue {
     /// The next offset to pop.
-    next: i64,
+    pub(super) next: i64,
     /// In-flight messages by offset.
     ///
     /// With orderly pops, the map can also hold offsets at or after `next`. Those messages await redelivery, and their
     /// entries only preserve the redelivery count.
-    messages: BTreeMap<i64, InFlightMessage>,
+    pub(super) messages: BTreeMap<i64, InFlightMessage>,
     /// No popped message in this queue reaches the end of its invisible time before this instant.
-    due: Instant,
+    pub(super) due: Instant,
     /// The `attemptId` of the last orderly pop, by which a client's retry of that pop is recognized. May be empty.
     /// `None` for unordered pops.
-    order: Option<String>,
+    pub(super) order: Option<String>,
 }
 
 impl InFlightQueue {
@@ -72,14 +101,27 @@ impl InFlightQueue {
     }
 }
 
+/// The offsets whose in-flight state has changed, by queue. Collects nothing while it is `None`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct InFlightChanges(pub(super) Option<BTreeMap<GroupQueue, BTreeSet<i64>>>);
+
+impl InFlightChanges {
+    fn mark<'a>(&mut self, group_queue: &GroupQueue, offsets: impl IntoIterator<Item = &'a i64>) {
+        if let Some(changes) = self.0.as_mut().filter(|_| HAS_RAFT) {
+            changes.entry(group_queue.clone()).or_default().extend(offsets);
+        }
+    }
+}
+
 /// The in-flight messages of all queues.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct InFlight {
-    table: BTreeMap<GroupQueue, InFlightQueue>,
+    pub(super) changes: InFlightChanges,
+    pub(super) table: BTreeMap<GroupQueue, InFlightQueue>,
     /// The total number of in-flight messages.
-    count: usize,
+    pub(super) count: usize,
     /// No popped message in any queue reaches the end of its invisible time before this instant.
-    due: Instant,
+    pub(super) due: Instant,
 }
 
 impl InFlight {
@@ -91,6 +133,14 @@ impl InFlight {
         });
     }
 
+    /// Drops the in-flight messages of one queue.
+    pub(super) fn clear_queue(&mut self, group_queue: &GroupQueue) {
+        if let Some(state) = self.table.remove(group_queue) {
+            self.count -= state.messages.len();
+            self.changes.mark(group_queue, state.messages.keys());
+        }
+    }
+
     /// Handles an offset commit: stops tracking the unacked popped messages below `offset`. Returns the offset to store
     /// as committed.
     pub(super) fn on_commit(&mut self, group: &str, topic: &str, queue_id: u32, offset: i64) -> i64 {
@@ -100,7 +150,9 @@ impl InFlight {
         let group_queue = (group.into(), topic.into(), queue_id);
         let Some(state) = self.table.get_mut(&group_queue) else { return offset };
         let rest = state.messages.split_off(&offset);
-        self.count -= core::mem::replace(&mut state.messages, rest).len();
+        let consumed = core::mem::replace(&mut state.messages, rest);
+        self.count -= consumed.len();
+        self.changes.mark(&group_queue, consumed.keys());
         state.next = state.next.max(offset);
         self.update_committed(&group_queue).unwrap_or(offset)
     }
@@ -118,23 +170,10 @@ impl InFlight {
 
     /// Returns the in-flight state in its file format.
     pub(super) fn save(&self, now: Now) -> Vec<SavedInFlight> {
-        let wall = |until: Instant| now.wall.0.saturating_add(until.ms_since(now.mono) as i64);
         let state = |((group, topic, queue), state): (&GroupQueue, &InFlightQueue)| {
             let mut ranges: Vec<InFlightRange> = Vec::new();
             for (offset, message) in &state.messages {
-                let range = InFlightRange {
-                    first: *offset,
-                    count: 1,
-                    popped_at: message.popped_at,
-                    visible_at: wall(message.expires_at),
-                    redeliveries: message.redeliveries,
-                };
-                match ranges.last_mut() {
-                    Some(last) if (InFlightRange { first: last.first + last.count, count: 1, ..*last }) == range => {
-                        last.count += 1;
-                    }
-                    _ => ranges.push(range),
-                }
+                message.add_to(&mut ranges, *offset, now);
             }
             SavedInFlight {
                 topic: topic.clone(),
@@ -156,14 +195,7 @@ impl InFlight {
             let end = end(&topic, queue);
             let mut messages = BTreeMap::new();
             for range in ranges {
-                // If the clock was set back to before the pop, count from the pop time, so that the message does not
-                // stay invisible for longer than requested.
-                let remaining_ms = range.visible_at.saturating_sub(now.wall.max(range.popped_at).0).max(0);
-                let entry = InFlightMessage {
-                    popped_at: range.popped_at,
-                    expires_at: now.mono.plus_ms(remaining_ms as u64),
-                    redeliveries: range.redeliveries,
-                };
+                let entry = InFlightMessage::from_range(&range, now);
                 let offsets = range.first..range.first.saturating_add(range.count.min(MAX_ENTRIES as i64)).min(end);
                 messages.extend(offsets.map(|offset| (offset, entry)));
             }
@@ -236,6 +268,9 @@ impl ConsumerOffsets {
         });
         let repeated = order.is_some_and(|attempt| !attempt.is_empty() && state.order.as_deref() == Some(attempt));
         in_flight.count -= state.messages.len();
+        let replaced =
+            state.messages.keys().take(if order.is_some() || state.order.is_some() { usize::MAX } else { 0 });
+        in_flight.changes.mark(group_queue, replaced.chain(offsets));
         if order.is_none() && state.order.is_some() {
             // An unordered pop discards the state of earlier orderly pops.
             (state.messages, state.next, state.due) = (BTreeMap::new(), next, NEVER);
@@ -279,22 +314,9 @@ impl ConsumerOffsets {
         }
         state.messages.remove(&offset);
         self.in_flight.count -= 1;
+        self.in_flight.changes.mark(group_queue, [&offset]);
         self.sync_committed(group_queue);
         true
-    }
-
-    /// Marks a popped message as in flight again, with an expired invisible time, so that the broker redelivers it.
-    /// Called when Raft truncates the log and thereby removes the message's copy from the retry topic.
-    #[cfg(feature = "raft")]
-    pub fn restore_in_flight(&mut self, group_queue: &GroupQueue, offset: i64, popped_at: Unix, now: Instant) {
-        let next = self.get(&group_queue.0, &group_queue.1, group_queue.2).unwrap_or(0).max(offset + 1);
-        let new = || InFlightQueue { next, messages: BTreeMap::new(), due: now, order: None };
-        let state = self.in_flight.table.entry(group_queue.clone()).or_insert_with(new);
-        let before = state.messages.insert(offset, InFlightMessage { popped_at, expires_at: now, redeliveries: 0 });
-        state.due = now;
-        self.in_flight.count += usize::from(before.is_none());
-        self.in_flight.due = now;
-        self.sync_committed(group_queue);
     }
 
     /// Changes the time at which a popped, unacknowledged message becomes available for redelivery. `at` is the pop
@@ -315,6 +337,7 @@ impl ConsumerOffsets {
         (message.popped_at, message.expires_at) = (new, until);
         state.due = if state.order.is_some() { state.next_due() } else { state.due.min(until) };
         self.in_flight.due = self.in_flight.due.min(state.due);
+        self.in_flight.changes.mark(group_queue, [&offset]);
         self.dirty = true;
         Some(new)
     }
@@ -412,19 +435,6 @@ mod tests {
         assert!(offsets.acknowledge(&group_queue, 9, NOW.wall) && !offsets.acknowledge(&group_queue, 9, NOW.wall));
         assert_eq!((committed(&offsets), offsets.in_flight_stats("G", "T", 0)), (Some(10), None));
         assert_eq!(offsets.in_flight_count(), 0);
-    }
-
-    #[cfg(feature = "raft")]
-    #[test]
-    fn message_is_in_flight_again_after_retry_copy_is_lost() {
-        // This test covers guarantee DEL-1 in docs/guarantees.md.
-        let (mut offsets, group_queue, _) = popped(None);
-        for offset in [5, 6, 9] {
-            assert!(offsets.acknowledge(&group_queue, offset, NOW.wall));
-        }
-        offsets.restore_in_flight(&group_queue, 6, NOW.wall, NOW.mono);
-        assert_eq!((offsets.get("G", "T", 0), offsets.in_flight_stats("G", "T", 0)), (Some(6), Some((1, 10))));
-        assert_eq!(offsets.expired(NOW.mono, 9).0, [Expired::Message(group_queue, 6, NOW.wall)]);
     }
 
     #[test]

@@ -4,14 +4,17 @@
 //! exceed the end of its queue (DEL-4). `in_flight` tracks popped messages that are not yet acknowledged.
 
 pub mod in_flight;
+#[cfg(feature = "raft")]
+pub mod replicate;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use in_flight::InFlight;
+use in_flight::{GroupQueue, InFlight};
 
+use super::change_set::ChangeSet;
 use crate::broker::config::limit_reached;
 use crate::ids::LogPos;
 use crate::planted::{Bug, planted};
@@ -33,7 +36,7 @@ pub type QueueOffsets = BTreeMap<u32, i64>;
 type Table = BTreeMap<String, BTreeMap<String, QueueOffsets>>;
 
 /// The offsets of all consumer groups.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ConsumerOffsets {
     table: Table,
     /// Reverse index: the consumer groups that have offsets in each topic.
@@ -48,10 +51,8 @@ pub struct ConsumerOffsets {
     /// The number of queues in `pull_offsets`.
     pull_offset_count: usize,
     in_flight: InFlight,
-    /// Offsets that changed since they were last included in a Raft entry. `None` unless this broker is the Raft
-    /// leader.
-    #[cfg(feature = "raft")]
-    unreplicated: Option<Table>,
+    /// The queues whose offset or pending reset has changed.
+    pub changes: ChangeSet<GroupQueue>,
     /// The log must be flushed up to this position before the table is persisted.
     pub required_flush_pos: LogPos,
     dirty: bool,
@@ -98,7 +99,8 @@ impl ConsumerOffsets {
     pub fn reset(&mut self, max: usize, group: &str, topic: &str, queue_id: u32, offset: i64) -> Result<(), Refusal> {
         let group_queue = (group.into(), topic.into(), queue_id);
         self.resets.remove(&group_queue);
-        self.in_flight.retain(|other| *other != group_queue);
+        self.in_flight.clear_queue(&group_queue);
+        self.changes.mark(|| group_queue.clone());
         self.try_commit(max, group, topic, queue_id, offset)?;
         self.resets.insert(group_queue, offset);
         Ok(())
@@ -131,7 +133,9 @@ impl ConsumerOffsets {
         if self.resets.is_empty() {
             return None;
         }
-        self.resets.remove(&(group.into(), topic.into(), queue_id))
+        let (group_queue, offset) = self.resets.remove_entry(&(group.into(), topic.into(), queue_id))?;
+        self.changes.mark(|| group_queue);
+        Some(offset)
     }
 
     /// Returns a consumer group's offsets in a topic.
@@ -156,8 +160,6 @@ impl ConsumerOffsets {
         for topics in self.pull_offsets.values_mut() {
             self.pull_offset_count -= topics.remove(topic).map_or(0, |queues| queues.len());
         }
-        #[cfg(feature = "raft")]
-        self.unreplicated.iter_mut().flat_map(BTreeMap::values_mut).for_each(|topics| _ = topics.remove(topic));
         for group in self.groups_by_topic.remove(topic).unwrap_or_default() {
             let Some(topics) = self.table.get_mut(&group) else { continue };
             if let Some(queues) = topics.remove(topic) {
@@ -176,8 +178,6 @@ impl ConsumerOffsets {
         self.resets.retain(|(other, ..), _| other != group);
         self.pull_offset_count -=
             self.pull_offsets.remove(group).iter().flat_map(BTreeMap::values).map(BTreeMap::len).sum::<usize>();
-        #[cfg(feature = "raft")]
-        self.unreplicated.iter_mut().for_each(|changed| _ = changed.remove(group));
         for (topic, queues) in self.table.remove(group).into_iter().flatten() {
             self.count = (self.count.0 - 1, self.count.1 - queues.len());
             self.dirty = true;
@@ -208,67 +208,10 @@ impl ConsumerOffsets {
         };
         let old = queue_offsets.insert(queue_id, offset);
         self.count.1 += usize::from(old.is_none());
-        self.dirty |= old != Some(offset);
-        #[cfg(feature = "raft")]
         if old != Some(offset) {
-            self.mark_unreplicated(group, topic, queue_id);
+            self.dirty = true;
+            self.changes.mark(|| (group.into(), topic.into(), queue_id));
         }
-    }
-
-    /// Marks a consumer group's offset as changed, so that the next Raft entry replicates it. Does nothing unless this
-    /// broker is the Raft leader.
-    #[cfg(feature = "raft")]
-    pub fn mark_unreplicated(&mut self, group: &str, topic: &str, queue_id: u32) {
-        let offset = self.get(group, topic, queue_id);
-        let Some((unreplicated, offset)) = self.unreplicated.as_mut().zip(offset) else { return };
-        if !unreplicated.contains_key(group) {
-            unreplicated.insert(group.into(), BTreeMap::new());
-        }
-        let topics = unreplicated.get_mut(group).into_iter();
-        topics.for_each(|topics| match topics.get_mut(topic) {
-            Some(queues) => _ = queues.insert(queue_id, offset),
-            None => _ = topics.insert(topic.into(), BTreeMap::from([(queue_id, offset)])),
-        });
-    }
-
-    /// Starts or stops collecting offset changes for Raft followers.
-    #[cfg(feature = "raft")]
-    pub fn track_unreplicated(&mut self, is_leader: bool) {
-        self.unreplicated = is_leader.then(BTreeMap::new);
-    }
-
-    /// Returns whether any consumer offset has changed since the leader last proposed it in a Raft entry.
-    #[cfg(feature = "raft")]
-    pub fn has_unreplicated(&self) -> bool {
-        self.unreplicated.as_ref().is_some_and(|changed| !changed.is_empty())
-    }
-
-    /// Removes and returns offset changes for the next Raft entry, up to about `capacity` bytes.
-    #[cfg(feature = "raft")]
-    pub fn take_unreplicated(&mut self, mut capacity: usize) -> Vec<GroupOffsets> {
-        /// Approximate encoded sizes in bytes. The first is the overhead per (group, topic) pair, without the two
-        /// names. The second is the size per queue.
-        const SIZES: (usize, usize) = (64, 32);
-        let mut batch = Vec::new();
-        while let Some(mut topics) = self.unreplicated.as_mut().and_then(BTreeMap::first_entry) {
-            let group = topics.key().clone();
-            let Some(mut topic_entry) = topics.get_mut().first_entry() else {
-                topics.remove();
-                continue;
-            };
-            let topic = topic_entry.key().clone();
-            let max_queues = capacity.saturating_sub(SIZES.0 + group.len() + topic.len()) / SIZES.1;
-            let Some(last) = topic_entry.get().keys().take(max_queues).next_back().copied() else { break };
-            let rest = topic_entry.get_mut().split_off(&(last + 1));
-            let queues = core::mem::replace(topic_entry.get_mut(), rest);
-            if topic_entry.get().is_empty() {
-                topic_entry.remove();
-            }
-            capacity -= SIZES.0 + group.len() + topic.len() + SIZES.1 * queues.len();
-            let queues = queues.into_iter().map(|(id, offset)| (id as i32, offset)).collect();
-            batch.push(GroupOffsets { topic, group, queues });
-        }
-        batch
     }
 
     /// Returns the topics in which a consumer group has offsets.
@@ -371,22 +314,6 @@ mod tests {
         assert!(offsets.groups_of_topic("T").eq(["H"]));
         offsets.remove_topic("T");
         assert!(offsets.groups_by_topic.is_empty() && offsets.table.is_empty() && offsets.count == (0, 0));
-    }
-
-    #[cfg(feature = "raft")]
-    #[test]
-    fn changed_offsets_are_replicated_in_batches() {
-        // This test covers guarantee DEL-4 in docs/guarantees.md.
-        let mut offsets = ConsumerOffsets::default();
-        offsets.commit("G", "T", 0, 9);
-        offsets.track_unreplicated(true);
-        (0..9).for_each(|queue| offsets.commit("G", "T", queue, 9));
-        offsets.commit("H", "T", 0, 3);
-        let queues = |batch: &[GroupOffsets]| batch.iter().map(|entry| entry.queues.len()).collect::<Vec<_>>();
-        assert_eq!(queues(&offsets.take_unreplicated(64 + 2 + 32 * 6 + 9)), [6]);
-        assert!(offsets.has_unreplicated());
-        assert_eq!(queues(&offsets.take_unreplicated(1 << 10)), [2, 1], "queue 0 did not change");
-        assert!(!offsets.has_unreplicated() && offsets.take_unreplicated(1 << 10).is_empty());
     }
 
     #[test]

@@ -1,0 +1,110 @@
+//! Applies the table changes of committed Raft entries.
+//!
+//! The tables on disk contain only committed changes, and cover at least the store's checkpoint (see `tables::persist`).
+//! A restarted node applies the entries after its checkpoint again.
+
+use super::change::Change;
+use crate::auth::AccessControl;
+use crate::broker::Broker;
+use crate::broker::tables::Tables;
+use crate::output::{Output, ServerEvent};
+use crate::store::consume_queue::TopicKey;
+use crate::store::{Store, Table};
+use crate::time::Now;
+
+impl<S: Store> Broker<S> {
+    /// Applies the payload of a committed entry.
+    pub(super) fn apply_payload(&mut self, payload: &[u8]) {
+        let Some(node) = &self.replication.raft else { return };
+        for change in Change::decode_all(payload, &node.meta.keys) {
+            match change {
+                Change::SnapshotStart => self.start_snapshot(),
+                Change::SnapshotEnd => self.finish_snapshot(),
+                Change::Setting { key, value, version } => self.apply_setting(key, value, version),
+                Change::Lock { queue, client, held } => self.apply_lock(&queue, &client, held),
+                Change::DelayLevel(index, next) => self.deferred.progress.advance_level(index, next),
+                Change::TimerMark(mark) => {
+                    self.deferred.progress.add_mark(mark);
+                    if self.is_slave() {
+                        self.deferred.resolve_topics(self.log.queues());
+                        self.deferred.request_rescan();
+                    }
+                }
+                _ => self.apply_table_change(&change),
+            }
+        }
+    }
+
+    fn apply_table_change(&mut self, change: &Change) {
+        let Some(node) = &mut self.replication.raft else { return };
+        match change {
+            Change::Deleted(..) => {
+                node.has_deletions = true;
+                self.writer.mark_changed(Table::DeletedTopics);
+            }
+            Change::Mode(..) => self.writer.mark_changed(Table::RequestModes),
+            Change::User(..) => self.writer.mark_changed(Table::Users),
+            _ => {}
+        }
+        let (now, log) = (self.now, &mut self.log);
+        if let Some(leader) = &mut node.serving {
+            // The broker's own tables have had this change since the request.
+            return apply_to(&mut leader.committed, now, change, |name| log.topic(name));
+        }
+        if let Some(snapshot) = node.table_sync.tables_mut() {
+            apply_to(snapshot, now, change, |name| log.topic(name));
+        }
+        match change {
+            Change::Topic(config) if self.tables.topics.get(&config.name).is_none() => {
+                self.out.push_back(Output::Event(ServerEvent::TopicCreated { topic: config.name.clone() }));
+            }
+            Change::TopicRemoved(name) => self.forget_topic_metrics(name),
+            _ => {}
+        }
+        apply_to(&mut self.tables, now, change, |name| self.log.topic(name));
+        if let Change::User(..) = change {
+            self.enforce_access_control(None);
+        }
+    }
+
+    /// Replaces the broker's tables with committed ones, after a snapshot or the loss of the leadership.
+    pub(super) fn install_tables(&mut self, mut tables: Tables) {
+        tables.topics.supersede(self.now.wall, self.tables.topics.version());
+        let old = core::mem::replace(&mut self.tables, tables);
+        for topic in old.topics.iter() {
+            if self.tables.topics.get(&topic.name).is_none() {
+                self.forget_topic_metrics(&topic.name);
+            }
+        }
+        for table in [Table::SubscriptionGroups, Table::ConsumerOffsets, Table::RequestModes, Table::DeletedTopics] {
+            self.writer.mark_changed(table);
+        }
+        if old.access != self.tables.access {
+            self.writer.mark_changed(Table::Users);
+            self.enforce_access_control(None);
+        }
+        self.register_now();
+    }
+}
+
+/// Applies a change to `tables`. `intern` returns the interned id of a topic name.
+fn apply_to(tables: &mut Tables, now: Now, change: &Change, intern: impl FnOnce(&str) -> TopicKey) {
+    match change {
+        Change::Topic(config) => _ = tables.topics.set(now.wall, config.clone(), intern(&config.name)),
+        Change::TopicRemoved(name) => {
+            tables.topics.remove(now.wall, name);
+            tables.offsets.remove_topic(name);
+        }
+        Change::Deleted(topic, queues) => tables.deleted.merge(topic, queues),
+        Change::Group(config) => tables.groups.put(now.wall, config.clone()),
+        Change::GroupRemoved(name) => tables.groups.remove(now.wall, name),
+        Change::GroupOffsetsRemoved(name) => tables.offsets.remove_group(name),
+        Change::Forbidden(pair, mask) => tables.groups.put_forbidden(now.wall, pair.clone(), *mask),
+        // The leader has enforced the same size limit.
+        Change::Mode((topic, group), mode) => _ = tables.modes.set(topic.clone(), group.clone(), *mode),
+        Change::Offset(queue, offset, is_reset) => tables.offsets.apply_offset(queue, *offset, *is_reset),
+        Change::InFlight(queue, update) => tables.offsets.apply_in_flight(now, queue, update),
+        Change::User(name, source) => AccessControl::copy_user(&mut tables.access, name, source),
+        _ => {}
+    }
+}

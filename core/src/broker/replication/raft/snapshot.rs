@@ -1,0 +1,111 @@
+//! Snapshots of the tables, for a node that has skipped entries in a catch-up or has started with an empty store.
+//!
+//! The node asks the leader, which writes every row of every table into the log. The snapshot is therefore ordered with
+//! all other changes, and needs no transfer protocol. The other nodes apply it too, without effect.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+
+use super::change::Change;
+use super::pending::Row;
+use super::table_sync::TableSync;
+use crate::auth::{AccessControl, Users};
+use crate::broker::Broker;
+use crate::broker::tables::Tables;
+use crate::broker::tables::deleted::DeletedTopics;
+use crate::broker::tables::offsets::ConsumerOffsets;
+use crate::broker::tables::persist::REPLICATED_TABLES;
+use crate::broker::tables::request_modes::RequestModes;
+use crate::broker::tables::subscription_groups::SubscriptionGroups;
+use crate::broker::tables::topics::Topics;
+use crate::planted::{Bug, planted};
+use crate::store::{Store, Table};
+use crate::time::Instant;
+use crate::wire::body::{GroupTable, SettingOverride};
+use crate::wire::raft_frame::{RaftPayload, TableMessage};
+
+/// Interval between a node's requests for a snapshot, in ms.
+const REQUEST_INTERVAL_MS: u64 = 1000;
+
+impl<S: Store> Broker<S> {
+    /// On a node that lacks tables, requests a snapshot if one is due, or completes the snapshot once it is saved.
+    pub(super) fn sync_tables(&mut self, now: Instant) {
+        let Some(node) = self.replication.raft.as_mut().filter(|node| node.meta.lacks_tables) else { return };
+        match &node.table_sync {
+            TableSync::Saving(versions) if self.writer.are_saved(versions) => {
+                (node.table_sync, node.meta.lacks_tables, node.meta.tables_in_log) = (TableSync::Idle, false, true);
+                self.writer.mark_changed(Table::Replica);
+            }
+            TableSync::Saving(_) => {}
+            // A snapshot that started in an earlier term may never end.
+            TableSync::Receiving(term, _) if *term == node.meta.term => {}
+            _ => {
+                let Some((leader, entries)) = node.leader().zip(node.entries()) else { return };
+                if node.request_snapshot_at <= now {
+                    let request = RaftPayload::Tables(TableMessage::NeedSnapshot(entries.commit_index));
+                    node.peers.enqueue_control(leader, node.encode_frame(request));
+                    node.request_snapshot_at = now.plus_ms(REQUEST_INTERVAL_MS);
+                }
+            }
+        }
+    }
+
+    /// On the leader, queues a snapshot for a node that has applied the entries up to index `applied`. Does nothing if
+    /// that node has yet to reach the previous snapshot.
+    pub(super) fn write_snapshot(&mut self, applied: u64) {
+        let Some(node) = &mut self.replication.raft else { return };
+        let next_index = node.entries().map_or(0, |entries| entries.last() + 1);
+        let Some(leader) = node.serving.as_deref_mut().filter(|leader| leader.snapshot_index <= applied) else {
+            return;
+        };
+        (leader.snapshot_index, leader.propose_at) = (next_index, self.now.mono);
+        leader.mark_all(&self.tables);
+        for SettingOverride { key, value, version, .. } in node.meta.settings.iter().cloned() {
+            leader.put_if_absent(Row::Setting(key.clone()), Change::Setting { key, value, version });
+        }
+        // A node derives its delivery progress from the records in the log. Records from Apache RocketMQ or from store
+        // format 3 name no source, so the snapshot includes the progress too.
+        for (index, next) in self.deferred.progress.levels() {
+            leader.put(Row::DelayLevel(index), Change::DelayLevel(index, next));
+        }
+        for (number, mark) in (1..).zip(self.deferred.progress.marks()) {
+            leader.put(Row::TimerMark(number), Change::TimerMark(*mark));
+        }
+    }
+
+    /// Starts building new tables if this node needs the snapshot that begins here.
+    pub(super) fn start_snapshot(&mut self) {
+        let Some(node) = self.replication.raft.as_mut().filter(|node| node.meta.lacks_tables) else { return };
+        if !matches!(node.table_sync, TableSync::Saving(_)) {
+            let tables = Tables {
+                topics: Topics::default(),
+                groups: SubscriptionGroups::restore(GroupTable::default()),
+                offsets: ConsumerOffsets::default(),
+                modes: RequestModes::default(),
+                deleted: DeletedTopics::default(),
+                access: Arc::new(AccessControl::new(self.config.auth.clone(), &self.config.cluster, Users::default())),
+            };
+            node.table_sync = TableSync::Receiving(node.meta.term, Box::new(tables));
+        }
+    }
+
+    /// Installs the snapshot that ends here, if this node has applied all of it.
+    pub(super) fn finish_snapshot(&mut self) {
+        let Some(node) = &mut self.replication.raft else { return };
+        if node.is_serving() && !core::mem::replace(&mut node.meta.tables_in_log, true) {
+            self.writer.mark_changed(Table::Replica);
+        }
+        let tables = match core::mem::take(&mut node.table_sync) {
+            TableSync::Receiving(_, tables) => tables,
+            other => return node.table_sync = other,
+        };
+        if !planted(Bug::LogWithoutTopics) {
+            self.install_tables(*tables);
+        }
+        self.sync_table_versions();
+        let versions = self.writer.save_now(&REPLICATED_TABLES);
+        if let Some(node) = &mut self.replication.raft {
+            node.table_sync = TableSync::Saving(versions);
+        }
+    }
+}
