@@ -4,6 +4,7 @@ use serde_json::{Map, Value, json};
 use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 
+use super::fan_out::{FanOut, Target};
 use super::{CommandError, CommandOutput, Invocation, Transport, pluralize};
 
 async fn runtime_info(cmd: &Invocation<impl Transport>, address: &str) -> Result<Map<String, Value>, CommandError> {
@@ -66,7 +67,7 @@ pub(super) async fn status(cmd: &Invocation<impl Transport>) -> Result<CommandOu
 }
 
 /// Parses `key=value` lines into a JSON object.
-fn properties(text: &str) -> Map<String, Value> {
+pub(super) fn properties(text: &str) -> Map<String, Value> {
     let lines = text.lines().filter_map(|line| line.split_once('='));
     lines.map(|(key, value)| (key.to_owned(), Value::String(value.to_owned()))).collect()
 }
@@ -88,14 +89,18 @@ pub(super) async fn broker_config(cmd: &Invocation<impl Transport>) -> Result<Co
 pub(super) async fn update_broker_config(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
     let (key, value) = (cmd.require("key")?, cmd.require("value")?);
     let text = format!("{key}={value}\n");
-    let masters = cmd.masters().await?;
-    for (_, address) in &masters {
-        let properties = Body(text.as_bytes());
-        cmd.send_change(address, &Request::Admin(Admin::UpdateConfig { properties })).await?;
+    let request = Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) });
+    let (mut fan_out, mut reached) = (FanOut::to_brokers(cmd).await?, Vec::new());
+    for Target { name, address } in std::mem::take(&mut fan_out.targets) {
+        match cmd.send_change(&address, &request).await {
+            Ok(_) => reached.push(name),
+            Err(error) => fan_out.miss(name, error),
+        }
     }
+    fan_out.finish(&format!("updateBrokerConfig {key}"), &reached)?;
     Ok(CommandOutput::Done(format!(
-        "set {key} to {value} on {}; the change lasts until the next restart",
-        pluralize(masters.len(), "broker")
+        "set {key} to {value} on {}; outside a Raft group, the change lasts until the next restart",
+        pluralize(reached.len(), "broker")
     )))
 }
 

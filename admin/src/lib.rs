@@ -9,6 +9,7 @@
 
 mod cluster;
 mod commands;
+mod fan_out;
 mod groups;
 mod messages;
 mod topics;
@@ -94,6 +95,14 @@ fn pluralize(number: impl TryInto<u64>, noun: &str) -> String {
         1 => format!("1 {noun}"),
         number => format!("{number} {noun}s"),
     }
+}
+
+/// Returns the error for a command that found no broker in `cluster`, or no broker at all.
+fn no_brokers(cluster: Option<&str>) -> CommandError {
+    let scope = cluster.map(|cluster| format!(" in cluster {cluster}")).unwrap_or_default();
+    CommandError::Failed(format!(
+        "no broker is registered{scope}; start a broker, or list the registered ones with clusterList"
+    ))
 }
 
 /// Returns a warning if reducing a topic's read queues makes messages unreadable. `counts` holds the number of messages
@@ -272,13 +281,7 @@ impl<L: Transport> Invocation<L> {
             .filter_map(|broker| broker.master().map(|address| (broker.name.clone(), address.to_owned())))
             .collect();
         if masters.is_empty() {
-            let problem = cluster_filter.map_or_else(
-                || "no broker is registered".to_owned(),
-                |c| format!("no broker is registered in cluster {c}"),
-            );
-            return Err(CommandError::Failed(format!(
-                "{problem}; start a broker, or list the registered ones with clusterList"
-            )));
+            return Err(no_brokers(cluster_filter));
         }
         Ok(masters)
     }

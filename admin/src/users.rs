@@ -1,17 +1,30 @@
 //! Admin commands for users and ACLs.
 //!
-//! Each broker stores its own users, so a cluster-wide command is sent to every master. To manage a NameServer's users,
-//! pass its address with `-b`.
+//! A change goes to every server that stores its own users (see `fan_out`). A server that already has the change counts
+//! as done, so that an incomplete command can be repeated. A query goes to the masters.
 
 use serde_json::{Value, json};
 use skylark_core::wire::request::{Auth, Body, Request};
+use skylark_core::wire::sign::Credentials;
 
-use super::{CommandError, CommandOutput, Invocation, Transport};
+use super::fan_out::{FanOut, Target};
+use super::{CommandError, CommandOutput, Invocation, Transport, send_request};
 
 const USER_COLUMNS: &[&str] = &["broker", "userName", "userType", "userStatus"];
 const ACL_COLUMNS: &[&str] = &["broker", "subject", "policyType", "resource", "actions", "sourceIps", "decision"];
 
-/// Creates, updates or deletes a user or an ACL on each target broker.
+/// The result of a change on one server.
+enum Outcome {
+    /// The server has the change.
+    Done,
+    /// The server refused the change, but may not need it. The refusal counts only if no server has the change.
+    Unneeded(CommandError),
+    /// The server has a different user with the name of the new one.
+    Conflict(CommandError),
+    Failed(CommandError),
+}
+
+/// Creates, updates or deletes a user or an ACL on each target server.
 pub(super) async fn change(cmd: &Invocation<impl Transport>, name: &str) -> Result<CommandOutput, CommandError> {
     let mut user = serde_json::Map::new();
     for key in ["password", "userType", "userStatus"] {
@@ -39,14 +52,98 @@ pub(super) async fn change(cmd: &Invocation<impl Transport>, name: &str) -> Resu
             resources.iter().map(|item| Auth::DeleteAcl { subject: target, kind: None, resource: Some(item) }).collect()
         }
     };
-    let masters = cmd.masters().await?;
-    for (_, address) in &masters {
-        for request in &requests {
-            cmd.send_change(address, &Request::Auth(*request)).await?;
+    let username =
+        if name.ends_with("User") { target } else { target.split_once(':').map_or(target, |(_, name)| name) };
+    let mut fan_out = FanOut::to_brokers(cmd).await?;
+    let other_cluster =
+        if name.starts_with("delete") { cluster_with_user(cmd, &fan_out, username).await } else { None };
+    match other_cluster {
+        Some(cluster) => cmd.note(format!(
+            "the NameServers were not changed, because cluster {cluster} may still need user {username} there; to change a NameServer, pass its address with -b"
+        )),
+        None => fan_out.add_namesrvs(cmd, username).await,
+    }
+    let (mut reached, mut unneeded) = (Vec::new(), Vec::new());
+    let mut targets = std::mem::take(&mut fan_out.targets).into_iter();
+    while let Some(Target { name, address }) = targets.next() {
+        match apply(cmd, &address, &requests).await {
+            Outcome::Done => reached.push(name),
+            Outcome::Unneeded(error) => unneeded.push((name, error)),
+            Outcome::Failed(error) => fan_out.miss(name, error),
+            // Continuing would give one user different passwords on different servers.
+            Outcome::Conflict(error) if reached.is_empty() => return Err(error),
+            Outcome::Conflict(error) => {
+                let reason =
+                    CommandError::Failed(format!("not attempted, because {name} has a different user {target}"));
+                fan_out.miss(name, error);
+                targets.by_ref().for_each(|skipped| fan_out.miss(skipped.name, reason.clone()));
+            }
         }
     }
-    let names: Vec<_> = masters.iter().map(|(name, _)| name.as_str()).collect();
-    Ok(CommandOutput::Done(format!("{name} {target}: done on {}", names.join(", "))))
+    for (name, error) in unneeded {
+        if reached.is_empty() {
+            fan_out.miss(name, error);
+        } else {
+            cmd.note(format!("left {name} unchanged: {error}"));
+        }
+    }
+    fan_out.finish(&format!("{name} {target}"), &reached)?;
+    Ok(CommandOutput::Done(format!("{name} {target}: done on {}", reached.join(", "))))
+}
+
+/// Returns a cluster outside the selected one that has the user `name`, or whose users cannot be read. Clusters that
+/// share NameServers also share the NameServers' users.
+async fn cluster_with_user(cmd: &Invocation<impl Transport>, fan_out: &FanOut, name: &str) -> Option<String> {
+    for (address, cluster) in &fan_out.other_masters {
+        if !cmd.request(address, &Request::Auth(Auth::GetUser { name })).await.is_ok_and(|user| user.body.is_empty()) {
+            return Some(cluster.clone());
+        }
+    }
+    None
+}
+
+/// Sends the requests of one change to one server. Refusals are recognized by Apache's wording, which Skylark shares.
+async fn apply(cmd: &Invocation<impl Transport>, address: &str, requests: &[Auth<'_>]) -> Outcome {
+    for request in requests {
+        let Err(error) = cmd.send_change(address, &Request::Auth(*request)).await else { continue };
+        let has_remark = |remark: &str| error.to_string().contains(remark);
+        return match request {
+            _ if cmd.get("brokerAddr").is_some() => Outcome::Failed(error),
+            Auth::CreateUser { name, .. } if has_remark("The user is existed") => {
+                compare_user(cmd, address, name, error).await.unwrap_or_else(Outcome::Failed)
+            }
+            Auth::DeleteAcl { .. } if has_remark("The acl is not exist") => Outcome::Done,
+            Auth::DeleteAcl { .. } if has_remark("The user is not exist") => Outcome::Unneeded(error),
+            _ => Outcome::Failed(error),
+        };
+    }
+    Outcome::Done
+}
+
+/// Checks whether the existing user `name` on a server equals the one that `createUser` describes. `refusal` is the
+/// server's response to `createUser`. Servers never reveal a password, so the check signs a request with it.
+async fn compare_user(
+    cmd: &Invocation<impl Transport>,
+    address: &str,
+    name: &str,
+    refusal: CommandError,
+) -> Result<Outcome, CommandError> {
+    let request = Request::Auth(Auth::GetUser { name });
+    let user = cmd.request(address, &request).await?.json()?;
+    let has = |key: &str, value: &str| user[key].as_str().is_some_and(|actual| actual.eq_ignore_ascii_case(value));
+    if !has("userType", cmd.get("userType").unwrap_or("Normal")) || !has("userStatus", "enable") {
+        return Ok(Outcome::Conflict(refusal));
+    }
+    // A server without authentication accepts any signature, so the password cannot be checked.
+    if send_request(&cmd.transport, address, &request, None).await?.into_result().is_ok() {
+        return Ok(Outcome::Unneeded(refusal));
+    }
+    let credentials = Credentials::new(name, cmd.require("password")?);
+    Ok(match send_request(&cmd.transport, address, &request, Some(&credentials)).await?.into_result() {
+        // A server checks permissions only after it has accepted the signature.
+        Err(error) if !error.to_string().contains("has no permission") => Outcome::Conflict(refusal),
+        _ => Outcome::Done,
+    })
 }
 
 /// Shows one user, or lists all users.

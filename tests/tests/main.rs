@@ -10,6 +10,7 @@ mod cases;
 mod cli_errors;
 mod cli_input;
 mod clients;
+mod cluster_admin;
 mod clusters;
 mod crash;
 mod deferred_interop;

@@ -1,0 +1,183 @@
+//! Applies a change to every server that keeps its own copy of users, ACLs or settings.
+//!
+//! A master does not replicate this state to its slaves, and NameServers are independent of each other, so each of them
+//! is a target. A Raft group replicates the state, so only its leader is a target.
+//!
+//! Invariant: a failure on one server does not keep the change from the others, and the command then fails with an
+//! error that names every server that it missed.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use skylark_core::wire::body::{BrokerData, ClusterInfo};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{Admin, Auth, Request};
+
+use crate::cluster::properties;
+use crate::{CommandError, Invocation, Transport, no_brokers, pluralize};
+
+/// A server that must receive a change.
+pub(crate) struct Target {
+    /// The name that messages use for the server.
+    pub name: String,
+    pub address: String,
+}
+
+/// The servers that a change must reach.
+#[derive(Default)]
+pub(crate) struct FanOut {
+    pub targets: Vec<Target>,
+    /// The address of each master outside the selected cluster, with the name of its cluster.
+    pub other_masters: Vec<(String, String)>,
+    /// The name of each server that the change has missed, with the reason.
+    missed: Vec<(String, CommandError)>,
+    /// The NameServers that responded.
+    namesrvs: Vec<String>,
+    /// The NameServers that did not respond or refused the request.
+    failed_namesrvs: Vec<(String, CommandError)>,
+}
+
+impl FanOut {
+    /// Finds the target brokers: the one given by `-b`, those of the cluster given by `-c`, or else all brokers.
+    pub(crate) async fn to_brokers(cmd: &Invocation<impl Transport>) -> Result<Self, CommandError> {
+        let mut fan_out = Self::default();
+        if let Some(address) = cmd.get("brokerAddr") {
+            fan_out.targets.push(Target { name: address.into(), address: address.into() });
+            return Ok(fan_out);
+        }
+        let cluster = cmd.get("clusterName");
+        let (selected, others): (Vec<_>, Vec<_>) = (fan_out.registered_brokers(cmd).await?.into_iter())
+            .partition(|broker| cluster.is_none_or(|cluster| broker.cluster == cluster));
+        if selected.is_empty() {
+            return Err(no_brokers(cluster));
+        }
+        let master = |broker: &BrokerData| Some((broker.master()?.to_owned(), broker.cluster.clone()));
+        fan_out.other_masters = others.iter().filter_map(master).collect();
+        for broker in &selected {
+            fan_out.add_replicas(cmd, broker).await;
+        }
+        Ok(fan_out)
+    }
+
+    /// Merges the brokers of all NameServers, because a restarted NameServer may not know every broker yet.
+    async fn registered_brokers(&mut self, cmd: &Invocation<impl Transport>) -> Result<Vec<BrokerData>, CommandError> {
+        let mut brokers: Vec<BrokerData> = Vec::new();
+        for namesrv in &cmd.namesrvs {
+            let response = cmd.request(namesrv, &Request::ClusterInfo).await;
+            let info = match response.and_then(|response| Ok(ClusterInfo::decode(&response.body)?)) {
+                Ok(info) => info,
+                Err(error) => {
+                    self.failed_namesrvs.push((namesrv.clone(), error));
+                    continue;
+                }
+            };
+            self.namesrvs.push(namesrv.clone());
+            for broker in info.brokers {
+                let Some(known) = brokers.iter_mut().find(|known| known.name == broker.name) else {
+                    brokers.push(broker);
+                    continue;
+                };
+                for (id, address) in broker.addresses {
+                    if known.addresses.iter().all(|known| known.0 != id && known.1 != address) {
+                        known.addresses.push((id, address));
+                    }
+                }
+                known.addresses.sort();
+            }
+        }
+        if !self.namesrvs.is_empty() {
+            return Ok(brokers);
+        }
+        let no_address = || CommandError::Usage("no NameServer address; pass one with -n".into());
+        Err(self.failed_namesrvs.pop().map_or_else(no_address, |(_, error)| error))
+    }
+
+    /// Adds the brokers that share one broker name, and records those that should be registered but are not.
+    async fn add_replicas(&mut self, cmd: &Invocation<impl Transport>, broker: &BrokerData) {
+        let name = &broker.name;
+        let Some((_, first)) = broker.addresses.first() else { return };
+        // If the settings cannot be read, every registered broker is a target, which is also correct for a Raft group.
+        let response = cmd.request(first, &Request::Admin(Admin::Config)).await;
+        let settings = response.map(|response| properties(&response.text())).unwrap_or_default();
+        let setting = |key: &str| settings.get(key).and_then(Value::as_str);
+        // Only Skylark has `haSlaves`. Apache's DLedger groups replicate neither users nor settings.
+        let is_raft = setting("enableDLegerCommitLog") == Some("true") && setting("haSlaves").is_some();
+        for (id, address) in broker.addresses.iter().filter(|(id, _)| *id == 0 || !is_raft) {
+            let name = if *id == 0 { name.clone() } else { format!("{name} slave {id}") };
+            self.targets.push(Target { name, address: address.clone() });
+        }
+        if broker.master().is_none() {
+            let reason = if is_raft {
+                "the Raft group has no leader; start a majority of its nodes"
+            } else {
+                "the master is not registered; start it, or promote a slave"
+            };
+            self.miss(name.clone(), CommandError::Failed(reason.into()));
+        } else if !is_raft {
+            // NameServers drop a slave as soon as it stops, so only the master's settings reveal that it exists.
+            let listed = setting("haSlaves").unwrap_or_default();
+            // A network can contain any number of slaves, so it shows only that there is at least one.
+            let hosts: BTreeSet<&str> = listed.split(';').filter(|entry| !entry.contains('/')).collect();
+            let expected = if listed.is_empty() { 0 } else { hosts.len().max(1) };
+            let registered = broker.addresses.len() - 1;
+            if registered < expected {
+                let reason = format!(
+                    "the master has haSlaves={listed}, but the NameServers list {}; start the missing slave, or remove it from haSlaves",
+                    pluralize(registered, "slave")
+                );
+                self.miss(format!("a slave of {name}"), CommandError::Failed(reason));
+            }
+        }
+    }
+
+    /// Adds the NameServers that have their own users. They come last, so that a partly applied change of the caller's
+    /// own account does not keep the caller from looking up the brokers.
+    pub(crate) async fn add_namesrvs(&mut self, cmd: &Invocation<impl Transport>, user: &str) {
+        let mut has_users = false;
+        for address in std::mem::take(&mut self.namesrvs) {
+            let probe = cmd.request_raw(&address, &Request::Auth(Auth::ListUsers { filter: Some(user) })).await;
+            // The codes of a Skylark NameServer without users of its own, and of an Apache NameServer.
+            let without_users = [Code::ILLEGAL_OPERATION, Code::REQUEST_CODE_NOT_SUPPORTED];
+            match probe {
+                Ok(response) if without_users.contains(&response.code) => {}
+                Ok(_) => {
+                    has_users = true;
+                    self.targets.push(Target { name: format!("NameServer {address}"), address });
+                }
+                Err(error) => self.failed_namesrvs.push((address, error)),
+            }
+        }
+        // Assume that an unreachable NameServer is configured like the others.
+        for (address, error) in std::mem::take(&mut self.failed_namesrvs) {
+            if has_users {
+                self.miss(format!("NameServer {address}"), error);
+            } else {
+                cmd.note(format!(
+                    "skipped NameServer {address}, which needs this change only if it has authentication enabled: {error}"
+                ));
+            }
+        }
+    }
+
+    /// Records that the change did not reach the server `name`.
+    pub(crate) fn miss(&mut self, name: String, error: CommandError) {
+        self.missed.push((name, error));
+    }
+
+    /// Returns an error that names the missed servers, if there are any. `change` describes the change, and `reached`
+    /// names the servers that have it.
+    pub(crate) fn finish(mut self, change: &str, reached: &[String]) -> Result<(), CommandError> {
+        if reached.is_empty() && self.missed.len() == 1 {
+            return Err(self.missed.remove(0).1);
+        }
+        if self.missed.is_empty() {
+            return Ok(());
+        }
+        let missed: Vec<String> = self.missed.iter().map(|(name, error)| format!("Missed {name}: {error}.")).collect();
+        let reached = if reached.is_empty() { "no server".into() } else { reached.join(", ") };
+        Err(CommandError::Failed(format!(
+            "{change} is incomplete: done on {reached}. {} Repeat the command to reach the rest",
+            missed.join(" ")
+        )))
+    }
+}
