@@ -6,6 +6,7 @@
 
 mod address_space;
 mod admin;
+mod backup;
 mod cases;
 mod cli_errors;
 mod cli_input;

@@ -143,6 +143,9 @@ impl<F: FileSystem> StoreDir<F> {
             return Err(raft_store_error(&path.join(Table::Replica.name())));
         }
         let files = &store_dir.files;
+        if standalone {
+            remove_raft_backup(files, path)?;
+        }
         if let Some((base, _)) = segments.pop_if(|(_, len)| *len == 0) {
             let path = path.join("commitlog").join(segment_name(base));
             files.remove(&path).map_err(io("remove the empty file", &path))?;
@@ -198,6 +201,16 @@ impl<F: FileSystem> StoreDir<F> {
         self.files.remove(&self.path.join("abort"))?;
         self.files.sync_dir(&self.path)
     }
+}
+
+/// Removes the previous version of `replica.json` from the store of a former Raft node. If the store later joined a Raft
+/// group, the node would otherwise load that file and act as a member of its old group.
+fn remove_raft_backup<F: FileSystem>(files: &F, dir: &Path) -> Result<(), OpenError> {
+    let (config, backup) = (dir.join("config"), dir.join(format!("{}.bak", Table::Replica.name())));
+    if fs::list(files, &config).map_err(io("read", &config))?.iter().any(|entry| backup.ends_with(&entry.name)) {
+        files.remove(&backup).and_then(|()| files.sync_dir(&config)).map_err(io("remove", &backup))?;
+    }
+    Ok(())
 }
 
 /// Durably creates a directory and any missing parents.
@@ -273,7 +286,7 @@ fn raft_store_error(file: &Path) -> OpenError {
 
 /// Validates the log segments, and returns the segment size and each segment's position and length. The last file may
 /// be empty if a crash interrupted its creation.
-fn list_segments<F: FileSystem>(
+pub(super) fn list_segments<F: FileSystem>(
     files: &F,
     dir: &Path,
     configured: Option<u64>,

@@ -1,4 +1,5 @@
-//! `skylark store`: exports, imports and verifies a store. No broker may be using the store.
+//! `skylark store`: exports, imports and verifies a store. Only `export --online` works on a store that a broker is
+//! using.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -10,9 +11,9 @@ use skylark_core::record::DelayLevels;
 
 use crate::cli::args::paths;
 use crate::cli::{CommandError, escape, pluralize};
-use crate::store::archive::{Imported, TransferError, export, import, sync_parent_dir};
+use crate::store::archive::{Exported, Imported, TransferError, export, export_online, import, sync_parent_dir};
 use crate::store::verify::{VerifyReport, verify};
-use crate::store::{self, OsFileSystem};
+use crate::store::{self, OpenError, OsFileSystem};
 
 /// Options for `skylark store`.
 #[derive(Debug, Args)]
@@ -34,6 +35,9 @@ enum Command {
         store_dir: DirArg,
         #[command(flatten)]
         delay: DelayLevelArg,
+        /// Export the store of a running broker, without modifying it. In a Raft group, use the leader's store.
+        #[arg(long)]
+        online: bool,
         /// Archive file to create; must not exist.
         #[arg(value_parser = paths::parser())]
         file: PathBuf,
@@ -60,7 +64,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct DirArg {
-    /// Store directory; must not be in use by a broker.
+    /// Store directory; must not be in use by a broker, except for `export --online`.
     #[arg(long, value_name = "DIR", value_parser = paths::parser())]
     dir: PathBuf,
 }
@@ -76,7 +80,7 @@ struct DelayLevelArg {
 impl StoreCommand {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         let work = || match self.command {
-            Command::Export { store_dir, delay, file } => export_to(&store_dir.dir, delay, &file),
+            Command::Export { store_dir, delay, online, file } => export_to(&store_dir.dir, delay, online, &file),
             Command::Import { store_dir, delay, file } => import_from(&store_dir.dir, delay, &file),
             Command::Verify { store_dir } => verify_in(&store_dir.dir),
         };
@@ -103,42 +107,39 @@ fn require_store(dir: &Path) -> Result<(), CommandError> {
     Err(CommandError::Usage(format!("no store found in {}; pass a store directory to --dir", dir.display())))
 }
 
-fn export_to(dir: &Path, delay: DelayLevelArg, path: &Path) -> Result<(), CommandError> {
+fn export_to(dir: &Path, delay: DelayLevelArg, online: bool, path: &Path) -> Result<(), CommandError> {
     require_store(dir)?;
     if path.exists() {
         let message = format!("{} already exists; remove it or choose another file name", path.display());
         return Err(CommandError::Usage(message));
     }
     let mut report = progress_reporter();
-    let delay_levels = delay.message_delay_level.unwrap_or_default();
-    let options = store::Options { delay_levels, ..store::Options::default() };
-    let store = store::open(OsFileSystem::default(), dir, options, |p| report("opening", p.scanned, p.total))?;
-    for line in store::recovery_warnings(&store.recovered) {
-        eprint_line!("{}", escape::message(&line));
-    }
+    let store = if online { None } else { Some(open_for_export(dir, delay, &mut report)?) };
     // Write to a temporary name, and rename the file once it is complete.
     let mut temp_path = path.as_os_str().to_owned();
     temp_path.push(".part");
     let temp_path = PathBuf::from(temp_path);
     let mut write = || {
         let mut out = io::BufWriter::new(File::create(&temp_path).map_err(TransferError::File)?);
-        let warnings = export(&store, &mut out, |done, total| report("exporting", done, total))?;
+        let progress = |done, total| report("exporting", done, total);
+        let exported = match &store {
+            Some(store) => export(store, &mut out, progress)?,
+            None => export_online(dir, &mut out, progress)?,
+        };
         let file = out.into_inner().map_err(|error| TransferError::File(error.into_error()))?;
         file.sync_all().map_err(TransferError::File)?;
         fs::rename(&temp_path, path).and_then(|()| sync_parent_dir(path)).map_err(TransferError::File)?;
-        Ok((warnings, file.metadata().map_err(TransferError::File)?.len()))
+        Ok((exported, file.metadata().map_err(TransferError::File)?.len()))
     };
     let result: Result<_, TransferError> = write();
     if result.is_err() {
         let _ = fs::remove_file(&temp_path);
     }
-    store.backend.close()?;
-    let (warnings, size) = result?;
-    crate::cli::print_line(&format!(
-        "exported {} bytes of commit log to {} ({size} bytes)",
-        store.recovered.end.0 - store.recovered.first.0,
-        path.display()
-    ));
+    if let Some(store) = store {
+        store.backend.close()?;
+    }
+    let (Exported { log, warnings }, size) = result?;
+    crate::cli::print_line(&format!("exported {log} bytes of commit log to {} ({size} bytes)", path.display()));
     if warnings.is_empty() {
         return Ok(());
     }
@@ -148,6 +149,25 @@ fn export_to(dir: &Path, delay: DelayLevelArg, path: &Path) -> Result<(), Comman
     Err(CommandError::Failed(
         "the store has corrupt data, which was left out of the archive; everything else was exported".into(),
     ))
+}
+
+/// Locks and recovers the store in `dir`.
+fn open_for_export(
+    dir: &Path,
+    delay: DelayLevelArg,
+    report: &mut impl FnMut(&str, u64, u64),
+) -> Result<store::OpenedStore<OsFileSystem>, CommandError> {
+    let delay_levels = delay.message_delay_level.unwrap_or_default();
+    let options = store::Options { delay_levels, ..store::Options::default() };
+    let opened = store::open(OsFileSystem::default(), dir, options, |p| report("opening", p.scanned, p.total));
+    if let Err(OpenError::InUse { .. }) = opened {
+        eprint_line!("to export the store of a running broker, pass --online");
+    }
+    let store = opened?;
+    for line in store::recovery_warnings(&store.recovered) {
+        eprint_line!("{}", escape::message(&line));
+    }
+    Ok(store)
 }
 
 fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path) -> Result<(), CommandError> {

@@ -76,18 +76,14 @@ impl<S: Store> Broker<S> {
             Ok(found) => found,
             Err(missing) => return self.load(missing),
         };
+        if !self.close_inherited_log(entries.end(), newest.0) {
+            return;
+        }
         let writer = &mut self.writer;
         let (Some(node), config) = (&mut self.replication.raft, &self.config.raft) else { return };
         if node.is_new() {
             if config.members.iter().any(|(id, _)| *id != config.id) {
-                if newest == (0, 0) {
-                    node.state = NodeState::Bootstrapping(BTreeMap::new());
-                } else {
-                    self.halt_raft(
-                        "the store has Raft entries, but config/replica.json is missing; restore that file, or restart with an empty \
-                         store directory",
-                    );
-                }
+                node.state = NodeState::Bootstrapping(BTreeMap::new());
                 return;
             }
             // This node is the only member, so it can start the Raft group with the messages that its CommitLog already
@@ -320,11 +316,20 @@ impl<S: Store> Broker<S> {
         self.log.start() < self.log.end()
     }
 
-    /// Creates a Raft group from a standalone broker's existing store, with this node as the only member. The
-    /// configured peers are added to the group later. Reports an error if any of them already has data.
+    /// Creates a Raft group from a standalone broker's store or a restored backup, with this node as the only member.
+    /// The configured peers are added to the group later. Reports an error if any of them already has data.
     fn bootstrap_group(&mut self) {
+        let has_entries =
+            self.log.queues().topic_key(RAFT_TOPIC).is_some_and(|key| self.log.queues().next_offset(key, 0) > 0);
         let (Some(node), config) = (&mut self.replication.raft, &self.config.raft) else { return };
         let NodeState::Bootstrapping(statuses) = &node.state else { return };
+        // This node may be a member that has lost the record of its votes.
+        if has_entries && statuses.values().any(|status| !status.is_new) {
+            return self.halt_raft(
+                "the store has Raft entries, but config/replica.json is missing and the Raft group already exists; restore that file, \
+                 or restart with an empty store directory. To restore a backup, empty the store directories of all other nodes",
+            );
+        }
         if let Some((other, _)) = statuses.iter().find(|(_, status)| !status.is_new || status.has_log) {
             let reason = alloc::format!(
                 "cannot bootstrap the Raft group: this broker and node n{} both have existing data, and their logs are unrelated; restart one of them with an empty store directory",

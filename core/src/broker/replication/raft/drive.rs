@@ -80,7 +80,8 @@ impl<S: Store> Broker<S> {
         }
         for entry in entries {
             let staged = self.replication.raft.as_mut().and_then(|node| node.staged.pop_front());
-            let meta = staged.or_else(|| self.append_entry_marker(&entry));
+            let meta =
+                staged.or_else(|| self.append_entry_marker(&entry, self.replication.raft.as_ref()?.entries()?.end()));
             let Some((meta, node)) = meta.zip(self.replication.raft.as_mut()) else {
                 self.halt_raft("failed to append a Raft entry to the local log");
                 return false;
@@ -111,10 +112,9 @@ impl<S: Store> Broker<S> {
         true
     }
 
-    /// Appends a marker record to the commit log to mark the end of the Raft entry `entry`. Returns `None` if the
-    /// append fails.
-    fn append_entry_marker(&mut self, entry: &Entry) -> Option<EntryMeta> {
-        let start = self.replication.raft.as_ref()?.entries()?.end();
+    /// Appends a marker record to the commit log to mark the end of the Raft entry `entry`, which begins at `start`.
+    /// Returns `None` if the append fails.
+    pub(super) fn append_entry_marker(&mut self, entry: &Entry, start: LogPos) -> Option<EntryMeta> {
         let payload = match entry.entry_type {
             EntryType::EntryNormal if entry.data.is_empty() => EntryPayload::None,
             EntryType::EntryNormal => EntryPayload::Metadata(&entry.data),

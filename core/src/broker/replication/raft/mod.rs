@@ -10,6 +10,7 @@ pub mod change;
 pub mod connections;
 pub mod drive;
 pub mod forward;
+mod generation;
 pub mod health;
 pub mod identity;
 pub mod keys;

@@ -10,6 +10,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::generation::is_inherited;
 use super::health::LoggedStatus;
 use super::identity::Identity;
 use super::peers::{Peer, PeerMessage, Peers};
@@ -467,7 +468,8 @@ impl RaftNode {
         let NodeState::Running(raw) = &mut self.state else { return empty() };
         raw.advance_append_async(ready);
         let mut changes = Vec::new();
-        for entry in committed.iter().filter(|entry| entry.entry_type != EntryType::EntryNormal) {
+        let own = committed.iter().filter(|entry| !is_inherited(entry, self.meta.term));
+        for entry in own.filter(|entry| entry.entry_type != EntryType::EntryNormal) {
             let change = decode_conf_change(&entry.data);
             // Raft rejects a change that has no effect, which is harmless.
             if let Ok(state) = raw.apply_conf_change(&change) {

@@ -11,6 +11,10 @@ use raft::eraftpb::{ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, S
 use raft::{GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use crate::ids::LogPos;
+use crate::wire::ha::MAX_RAFT_BYTES;
+
+/// Maximum size in bytes of a committed entry that is sent in an append message.
+const MAX_ENTRY_BYTES: u64 = MAX_RAFT_BYTES as u64 / 2;
 
 /// The in-memory metadata of one Raft entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -135,6 +139,10 @@ impl Storage for RaftStorage {
         // entries' size in the CommitLog instead.
         let max_bytes = max_bytes.into().filter(|max_bytes| *max_bytes != raft::NO_LIMIT);
         let (start, mut entries) = (self.end_of(low - 1), Vec::new());
+        // The first entry of a restored group can contain any amount of data. A peer copies it in a catch-up instead.
+        if max_bytes.is_some() && low <= self.commit_index && self.end_of(low).0 - start.0 > MAX_ENTRY_BYTES {
+            return Err(StorageError::Compacted.into());
+        }
         for index in low..high {
             let meta = self.get(index).ok_or(StorageError::Unavailable)?;
             if !entries.is_empty() && max_bytes.is_some_and(|max_bytes| meta.end.0 - start.0 > max_bytes) {
@@ -206,6 +214,15 @@ mod tests {
         assert_eq!([1, 2, 3].map(|id| log.has_pending_removal(id)), [false, false, true]);
         log.commit_to(12);
         assert!(!log.has_pending_removal(3));
+    }
+
+    #[test]
+    fn oversized_entry_is_applied_but_not_sent_in_an_append() {
+        let mut log = log(10);
+        log.push(EntryMeta { term: 1, end: LogPos(1 << 30), ..EntryMeta::default() });
+        log.commit_to(11);
+        let entries = |max_bytes| log.entries(11, 12, max_bytes, GetEntriesContext::empty(false)).map(|all| all.len());
+        assert_eq!((entries(raft::NO_LIMIT), entries(1 << 20)), (Ok(1), Err(StorageError::Compacted.into())));
     }
 
     #[test]

@@ -4,6 +4,9 @@
 //! verifies every record and builds the queues. Only then is the staging directory renamed to the target, so a corrupt
 //! archive leaves no files behind.
 
+mod checkpointed;
+mod online;
+
 use std::fmt;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -11,15 +14,18 @@ use std::path::{Path, PathBuf};
 
 use skylark_core::broker::SavedTables;
 use skylark_core::ids::LogPos;
-use skylark_core::record::DelayLevels;
+use skylark_core::record::raft_marker::RAFT_TOPIC;
+use skylark_core::record::{DelayLevels, Record};
 use skylark_core::store::archive::{
     ArchiveError, Header, RangeScan, Reader, SECTION_SIZE, Section, Writer, scan_range,
 };
 use skylark_core::store::checkpoint::Checkpoint;
-use skylark_core::store::consume_queue::UNIT;
-use skylark_core::store::recovery::RecoveryProgress;
+use skylark_core::store::consume_queue::{ConsumeQueues, CqUnit, UNIT};
+use skylark_core::store::recovery::{RecoveredStore, RecoveryProgress};
 use skylark_core::store::{Table, UnitRun};
+use skylark_core::wire::body::RaftMeta;
 
+pub use self::online::export_online;
 use super::dir::{OpenError, StoreDir};
 use super::fs::FileSystem;
 use super::{
@@ -44,6 +50,12 @@ pub enum TransferError {
     File(io::Error),
     /// An I/O error on the store.
     Store(io::Error),
+    /// The store of a running broker has no valid checkpoint.
+    NoCheckpoint,
+    /// The store belongs to a running Raft node that lacks committed entries or tables.
+    Lagging,
+    /// The running broker replaced the end of its log during the export.
+    Changed,
 }
 
 impl fmt::Display for TransferError {
@@ -69,6 +81,11 @@ impl fmt::Display for TransferError {
                 write!(f, "not enough disk space for the store; free up space, or choose another directory with --dir")
             }
             Self::Store(error) => write!(f, "cannot read or write the store: {error}"),
+            Self::NoCheckpoint => {
+                write!(f, "the store has no valid checkpoint; stop the broker, and export the store without --online")
+            }
+            Self::Lagging => write!(f, "this Raft node lacks committed data; export the leader's store instead"),
+            Self::Changed => write!(f, "the broker replaced the end of its log during the export; repeat the export"),
         }
     }
 }
@@ -134,60 +151,113 @@ pub(super) fn scan_log<F: FileSystem, E>(
     Ok(corrupt)
 }
 
+/// The result of an export.
+#[derive(Debug)]
+pub struct Exported {
+    /// Size of the log, in bytes.
+    pub log: u64,
+    /// A warning for each corrupt item that was skipped.
+    pub warnings: Vec<String>,
+}
+
 /// Writes an archive of `store` to `out`. The store must not be written to meanwhile. `progress` receives the number of
-/// log bytes exported and the total. Returns a warning for each corrupt item that was skipped.
+/// log bytes exported and the total.
 pub fn export<F: FileSystem>(
     store: &OpenedStore<F>,
     out: &mut impl Write,
-    mut progress: impl FnMut(u64, u64),
-) -> Result<Vec<String>, TransferError> {
+    progress: impl FnMut(u64, u64),
+) -> Result<Exported, TransferError> {
     let OpenedStore { recovered, backend, .. } = store;
     let Shared { log, units, .. } = &*backend.0;
     let header = Header { segment: recovered.segment, first: recovered.first, end: recovered.end };
-    let (mut writer, encoded_header) = Writer::new(&header);
-    let mut put = |bytes: Vec<u8>| out.write_all(&bytes).map_err(TransferError::File);
-    put(encoded_header)?;
-    let mut warnings = Vec::new();
-    for table in Table::BROKER_TABLES.iter().filter(|table| table.is_archived()) {
+    let saved = read_tables(|table, accept| Ok(backend.table(table, accept)?))?;
+    let mut units = units.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let ends = queue_ends(&recovered.queues, &mut units, saved.raft.as_ref())?;
+    write_archive(header, saved, log, ends, out, progress)
+}
+
+/// The table files of the store that is being exported.
+#[derive(Default)]
+struct SourceTables {
+    archived: Vec<(Table, Vec<u8>)>,
+    /// The Raft state, if the store belongs to a Raft node.
+    raft: Option<RaftMeta>,
+    warnings: Vec<String>,
+}
+
+/// Reads the tables through `read`, which works like [`super::FileStore::table`].
+fn read_tables(
+    mut read: impl FnMut(Table, &mut dyn FnMut(&[u8]) -> bool) -> Result<Option<String>, TransferError>,
+) -> Result<SourceTables, TransferError> {
+    let mut saved = SourceTables::default();
+    // Reverse the order in which a broker saves the tables, so that an online export never sees the topic table without
+    // a deleted topic and the deletion table without its deletion.
+    for &table in Table::BROKER_TABLES.iter().rev().filter(|table| table.is_archived()) {
         let mut content = None;
-        let warning = backend.table(*table, |bytes| {
-            let is_valid = SavedTables::default().read(*table, bytes).is_ok();
-            content = is_valid.then(|| bytes.to_vec());
-            is_valid
-        })?;
-        warnings.extend(warning);
-        if let Some(content) = content {
-            put(writer.section(&Section::Table(*table, content)))?;
+        saved.warnings.extend(read(table, &mut |bytes| {
+            content = SavedTables::default().read(table, bytes).is_ok().then(|| bytes.to_vec());
+            content.is_some()
+        })?);
+        saved.archived.extend(content.map(|content| (table, content)));
+    }
+    saved.archived.reverse();
+    read(Table::Replica, &mut |bytes| {
+        saved.raft = RaftMeta::decode(bytes).ok();
+        saved.raft.is_some()
+    })?;
+    Ok(saved)
+}
+
+/// Returns each queue's last entry, because the log does not show where a queue ends once its messages are deleted.
+fn queue_ends<F: FileSystem>(
+    queues: &ConsumeQueues,
+    units: &mut consume_queue::ConsumeQueueFiles<F>,
+    raft: Option<&RaftMeta>,
+) -> Result<Vec<UnitRun>, TransferError> {
+    let max = |topic: &str, queue_id| queues.topic_key(topic).map_or(0, |key| queues.bounds(key, queue_id).max);
+    let run =
+        |topic: &str, queue_id, from, bytes| UnitRun { topic: topic.into(), queue_id, from, bytes, checksums: vec![] };
+    let mut runs = Vec::new();
+    for (topic, count) in queues.topics() {
+        for queue_id in 0..count {
+            let Some(from) = max(topic, queue_id).checked_sub(1) else { continue };
+            runs.push(run(topic, queue_id, from, units.read(topic, queue_id, from, 1).map_err(TransferError::Store)?));
         }
     }
+    // A Raft node has no entry for a queue that retention had emptied before the node copied the log. Any entry that
+    // points below the start of the log can stand in for it.
+    let deleted = CqUnit { at: LogPos(0), size: 1, tags: 0 };
+    let emptied =
+        raft.iter().flat_map(|meta| &meta.empty_queues).filter(|empty| empty.next > max(&empty.topic, empty.queue));
+    runs.extend(emptied.map(|empty| run(&empty.topic, empty.queue, empty.next - 1, deleted.encode().into())));
+    Ok(runs)
+}
+
+fn write_archive<F: FileSystem>(
+    header: Header,
+    SourceTables { archived, mut warnings, .. }: SourceTables,
+    log: &segments::Segments<F>,
+    ends: Vec<UnitRun>,
+    out: &mut impl Write,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<Exported, TransferError> {
+    let (mut writer, encoded_header) = Writer::new(&header);
+    out.write_all(&encoded_header).map_err(TransferError::File)?;
+    let mut put = |section: Section| out.write_all(&writer.section(&section)).map_err(TransferError::File);
+    archived.into_iter().try_for_each(|(table, content)| put(Section::Table(table, content)))?;
     let total = header.end.0 - header.first.0;
     let corrupt = scan_log(log, header, |at, records| {
         progress(at.0 - header.first.0, total);
-        put(writer.section(&Section::Log(at, records.to_vec())))
+        put(Section::Log(at, records.to_vec()))
     })?;
-    // Export each queue's last entry, because the log does not show where a queue ends once its messages are deleted.
-    for (topic, count) in recovered.queues.topics() {
-        for queue_id in 0..count {
-            let max = recovered.queues.topic_key(topic).map_or(0, |key| recovered.queues.bounds(key, queue_id).max);
-            let Some(from) = max.checked_sub(1) else { continue };
-            let mut units = units.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-            let bytes = units.read(topic, queue_id, from, 1).map_err(TransferError::Store)?;
-            put(writer.section(&Section::Units(UnitRun {
-                topic: topic.to_owned(),
-                queue_id,
-                from,
-                bytes,
-                checksums: Vec::new(),
-            })))?;
-        }
-    }
-    put(writer.section(&Section::End))?;
+    ends.into_iter().try_for_each(|run| put(Section::Units(run)))?;
+    put(Section::End)?;
     progress(total, total);
     let describe = |(at, len): (LogPos, u64)| {
         format!("corruption: skipped {len} bytes of the log at offset {} that hold no valid record", at.0)
     };
     warnings.extend(corrupt.into_iter().map(describe));
-    Ok(warnings)
+    Ok(Exported { log: total, warnings })
 }
 
 /// The result of [`import`].
@@ -265,11 +335,19 @@ fn build(
         }
     }
     reader.finish()?;
-    let Some(importer) = importer else { return Err(ArchiveError::Truncated.into()) };
-    let ends = importer.finish().map_err(TransferError::Store)?;
-    let on_progress = |recovery: RecoveryProgress| progress("checking", recovery.scanned, recovery.total);
-    let OpenedStore { mut recovered, backend, .. } =
-        open(OsFileSystem::default(), dir, Options { delay_levels, ..Options::default() }, on_progress)?;
+    let Some(mut importer) = importer else { return Err(ArchiveError::Truncated.into()) };
+    let (ends, log) = (std::mem::take(&mut importer.ends), importer.header.end.0 - importer.header.first.0);
+    let on_scanned = |scanned| progress("checking", scanned, log);
+    let mut recovered =
+        if let Some(recovered) = importer.finish(&delay_levels, on_scanned).map_err(TransferError::Store)? {
+            recovered
+        } else {
+            let on_progress = |recovery: RecoveryProgress| progress("checking", recovery.scanned, recovery.total);
+            let OpenedStore { recovered, backend, .. } =
+                open(OsFileSystem::default(), dir, Options { delay_levels, ..Options::default() }, on_progress)?;
+            backend.close().map_err(TransferError::Store)?;
+            recovered
+        };
     recovered.report.rebuilt = false;
     let mut warnings = recovery_warnings(&recovered);
     for (topic, queue_id, end) in ends {
@@ -280,8 +358,7 @@ fn build(
             ));
         }
     }
-    backend.close().map_err(TransferError::Store)?;
-    Ok(Imported { messages: recovered.report.messages, log: recovered.end.0 - recovered.first.0, warnings })
+    Ok(Imported { messages: recovered.report.messages, log, warnings })
 }
 
 /// Writes the sections of an archive into a new store directory.
@@ -291,7 +368,12 @@ struct Importer {
     units: consume_queue::ConsumeQueueFiles<OsFileSystem>,
     header: Header,
     written_end: LogPos,
+    /// The end offset of each queue in the archive.
     ends: Vec<(String, u32, u64)>,
+    /// The end of the last Raft entry in the log.
+    entries_end: LogPos,
+    /// The end of the last Raft entry that the checkpoint of the source store covered.
+    checkpointed: LogPos,
 }
 
 impl Importer {
@@ -307,7 +389,17 @@ impl Importer {
         log.on_recovered(header.first, header.first, Vec::new());
         let units =
             consume_queue::ConsumeQueueFiles::new(store_dir.files, dir.join("consumequeue"), dir.join("skylark/sums"));
-        Ok(Self { store_dir, log, units, header, written_end: header.first, ends: Vec::new() })
+        let first = header.first;
+        Ok(Self {
+            store_dir,
+            log,
+            units,
+            header,
+            written_end: first,
+            ends: Vec::new(),
+            entries_end: first,
+            checkpointed: first,
+        })
     }
 
     fn write_section(&mut self, section: Section) -> io::Result<()> {
@@ -315,12 +407,24 @@ impl Importer {
             Section::Table(table, bytes) => tables::write(&self.store_dir.files, &self.store_dir.path, table, &bytes),
             Section::Log(at, mut bytes) => {
                 self.written_end = at.plus(bytes.len() as u64);
+                let mut next = 0;
+                while let Ok((record, _)) = Record::parse(&bytes[next..]) {
+                    next += record.size();
+                    if record.topic == RAFT_TOPIC {
+                        self.entries_end = at.plus(next as u64);
+                    }
+                }
                 self.log.preallocate(self.written_end)?;
                 self.log.write(at, &mut bytes, LogPos(0))
             }
             Section::Units(run) => {
                 let end = run.from + (run.bytes.len() / UNIT) as u64;
                 self.units.write(std::slice::from_ref(&run))?;
+                if let Some(marker) =
+                    run.bytes.last_chunk().and_then(CqUnit::decode).filter(|_| run.topic == RAFT_TOPIC)
+                {
+                    self.checkpointed = self.checkpointed.max(marker.end());
+                }
                 self.ends.push((run.topic, run.queue_id, end));
                 Ok(())
             }
@@ -328,150 +432,44 @@ impl Importer {
         }
     }
 
-    /// Flushes the imported store and writes its checkpoint. The checkpoint records the end of the log, and makes the
-    /// next startup rebuild the ConsumeQueues. Returns the end offset of each queue in the archive.
-    fn finish(mut self) -> io::Result<Vec<(String, u32, u64)>> {
+    /// Flushes the imported store and writes its checkpoint.
+    ///
+    /// If Raft entries follow the checkpoint of the source store, builds the queues up to that position and returns the
+    /// result. Otherwise returns `None`, and the checkpoint makes the next startup build the queues.
+    fn finish(mut self, levels: &DelayLevels, mut progress: impl FnMut(u64)) -> io::Result<Option<RecoveredStore>> {
         self.log.preallocate(self.header.end)?;
         self.log.flush()?;
         self.units.flush()?;
-        let checkpoint = Checkpoint { flushed: self.header.end, digest: u64::MAX, ..Checkpoint::default() };
-        tables::write(&self.store_dir.files, &self.store_dir.path, Table::Checkpoint, &checkpoint.encode(&[]))?;
+        let rebuild = |flushed| Checkpoint { flushed, digest: u64::MAX, ..Checkpoint::default() };
+        let (mut checkpoint, mut result) = (rebuild(self.header.end).encode(&[]), None);
+        let tail = (self.entries_end > self.checkpointed)
+            .then(|| checkpointed::scan_tail(&self.log, self.checkpointed, self.header.end))
+            .transpose()?;
+        // A Raft node would truncate the log at a corrupt record after the checkpoint, so such a log gets no tail.
+        if let Some(tail) = tail.filter(|tail| tail.entries.end == self.entries_end) {
+            let until = rebuild(self.checkpointed);
+            let mut recovered = checkpointed::recover_queues(
+                &self.log,
+                &mut self.units,
+                until,
+                levels.clone(),
+                |units, runs, scanned| {
+                    progress(scanned);
+                    units.write(runs)
+                },
+            )?;
+            recovered.stale.iter().try_for_each(|stale| self.units.clear(stale))?;
+            self.units.flush()?;
+            checkpoint =
+                Checkpoint { flushed: self.header.end, ..recovered.checkpoint }.encode(&recovered.report.corrupt);
+            recovered.report.messages += tail.all.messages;
+            result = Some(recovered);
+        }
+        tables::write(&self.store_dir.files, &self.store_dir.path, Table::Checkpoint, &checkpoint)?;
         self.store_dir.close_cleanly()?;
-        Ok(self.ends)
+        Ok(result)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use skylark_core::store::conformance::sample;
-    use skylark_core::store::{ReadResult, Store as _, StoreRequest};
-
-    use super::super::faulty::{Faulty, TempDir};
-    use super::super::tests::{SIZE, append, max_offset, open_with, stored};
-    use super::*;
-
-    /// Creates a store with several segments, then deletes the first two, which removes all messages of topic U.
-    fn sample_store() -> (TempDir, OpenedStore<Faulty>) {
-        let dir = TempDir::new();
-        let store = open_with(&dir.0, SIZE);
-        let record = sample(LogPos(0), "U", 2, 6, b"the last of its queue");
-        let target = LogPos(SIZE);
-        stored(store.backend.execute(StoreRequest::Preallocate { end: target })).expect("preallocate");
-        let write = StoreRequest::Write { at: LogPos(0), bytes: record, flushed: LogPos(0) };
-        stored(store.backend.execute(write)).expect("written");
-        store.backend.close().expect("closed");
-        drop(store);
-        let store = open_with(&dir.0, SIZE);
-        append(&store, 0..500, 1000);
-        drop(store);
-        let store = open_with(&dir.0, SIZE);
-        let target = LogPos(2 * SIZE);
-        let (_, queues) = store.recovered.queues.plan_trim(target);
-        store.backend.execute(StoreRequest::DeleteSegments { new_start: target, queues });
-        for (table, bytes) in [(Table::Topics, "{\"topicConfigTable\":{}}"), (Table::SubscriptionGroups, "{}")] {
-            stored(store.backend.execute(StoreRequest::WriteTable { table, bytes: bytes.into() }))
-                .expect("write table");
-        }
-        drop(store);
-        let store = open_with(&dir.0, SIZE);
-        assert_eq!(store.recovered.first, LogPos(2 * SIZE));
-        (dir, store)
-    }
-
-    fn exported(store: &OpenedStore<Faulty>) -> (Vec<u8>, Vec<String>) {
-        let mut out = Vec::new();
-        let warnings = export(store, &mut out, |_, _| ()).expect("exported");
-        (out, warnings)
-    }
-
-    fn import_now(dir: &Path, mut file: &[u8]) -> Result<Imported, String> {
-        import(dir, &mut file, DelayLevels::default(), |_, _, _| ()).map_err(|error| error.to_string())
-    }
-
-    fn bounds(store: &OpenedStore<Faulty>, topic: &str, queue_id: u32) -> Option<(u64, u64)> {
-        let bounds = store.recovered.queues.bounds(store.recovered.queues.topic_key(topic)?, queue_id);
-        Some((bounds.min, bounds.max))
-    }
-
-    #[test]
-    fn export_then_import_preserves_the_store() {
-        let (_dir, store) = sample_store();
-        let (file, warnings) = exported(&store);
-        assert_eq!(warnings, Vec::<String>::new());
-        let target = TempDir::new();
-        let imported = import_now(&target.0, &file).expect("imported");
-        let copy = open_with(&target.0, SIZE);
-        assert_eq!(imported.messages, bounds(&store, "T", 0).map_or(0, |(min, max)| max - min));
-        assert_eq!((imported.warnings, copy.recovered.report.clean, copy.recovered.report.messages), (vec![], true, 0));
-        assert_eq!((copy.recovered.first, copy.recovered.end), (store.recovered.first, store.recovered.end));
-        for (topic, queue_id) in [("T", 0), ("U", 2)] {
-            assert_eq!(bounds(&copy, topic, queue_id), bounds(&store, topic, queue_id), "{topic}");
-        }
-        assert_eq!(bounds(&copy, "U", 2), Some((7, 7)), "ORD-1: no offset is reused");
-        for table in [Table::Topics, Table::ConsumerOffsets, Table::SubscriptionGroups] {
-            let content = |source: &OpenedStore<Faulty>| {
-                let mut content = None;
-                source.backend.table(table, |bytes| content.replace(bytes.to_vec()).is_none()).expect("readable");
-                content
-            };
-            assert_eq!(content(&copy), content(&store));
-        }
-        assert!(exported(&copy).0 == file, "the log is the same, byte for byte");
-    }
-
-    #[test]
-    fn failed_import_leaves_no_files() {
-        // This test covers guarantee STO-2 in docs/guarantees.md.
-        let (_dir, store) = sample_store();
-        let (file, _) = exported(&store);
-        let parent = TempDir::new();
-        let target = parent.0.join("target");
-        for at in (0..file.len()).step_by(file.len() / 40) {
-            let mut flipped = file.clone();
-            flipped[at] ^= 1;
-            for bad in [&file[..at], &flipped] {
-                import_now(&target, bad).expect_err("refused");
-                assert_eq!(fs::read_dir(&parent.0).expect("list directory").count(), 0, "byte {at}");
-            }
-        }
-        assert_eq!(import_now(&target, b"").expect_err("refused"), "the file is truncated; copy or export it again");
-        fs::create_dir(&target).expect("create directory");
-        fs::write(target.join("mine"), "x").expect("file");
-        assert!(import_now(&target, &file).expect_err("refused").contains("exists and is not empty"));
-        fs::remove_file(target.join("mine")).expect("removed");
-        import_now(&target.join(""), &file).expect("an empty directory is accepted, even with a trailing slash");
-        assert!(target.join("commitlog").is_dir());
-    }
-
-    #[test]
-    fn export_skips_corrupt_records_and_preserves_positions() {
-        // This test covers guarantees STO-3 and ORD-1 in docs/guarantees.md.
-        let (dir, store) = sample_store();
-        let end = store.recovered.end;
-        let len = sample(LogPos(0), "T", 0, 0, &[7; 1000]).len() as u64;
-        let (last, middle) = (LogPos(end.0 - len), LogPos(4 * SIZE));
-        let original_max = max_offset(&store);
-        store.backend.close().expect("closed");
-        drop(store);
-        for at in [last, middle] {
-            let path = dir.0.join("commitlog").join(segments::segment_name(at.0 / SIZE * SIZE));
-            let mut bytes = fs::read(&path).expect("segment");
-            bytes[(at.0 % SIZE) as usize + 300] ^= 1;
-            fs::write(&path, bytes).expect("segment");
-        }
-        let store = open_with(&dir.0, SIZE);
-        let (file, warnings) = exported(&store);
-        assert_eq!(warnings.len(), 2, "{warnings:?}");
-        let target = TempDir::new();
-        let imported = import_now(&target.0, &file).expect("imported");
-        let reported = imported.warnings.iter().filter(|line| line.starts_with("corruption: ")).count();
-        assert_eq!(reported, 2, "{:?}", imported.warnings);
-        assert!(imported.warnings.iter().any(|line| {
-            line.contains("queue 0 of topic T")
-                && line.ends_with(&format!("ends at offset {} instead of {original_max}", original_max - 1))
-        }));
-        let copy = open_with(&target.0, SIZE);
-        assert_eq!(copy.recovered.end, end);
-        assert!(!matches!(copy.log.read(last, len as usize), ReadResult::Ready(_)));
-    }
-}
+mod tests;
