@@ -191,6 +191,7 @@ impl<S: Store> Broker<S> {
         if broker.replication.master.is_some() || broker.config.raft.enabled {
             broker.log.enable_repairs();
         }
+        broker.restore_locks(saved.locks);
         broker.sync_table_versions();
         broker.init_raft();
         broker.resume_delay_levels();
@@ -472,7 +473,7 @@ impl<S: Store> Machine for Broker<S> {
         self.expire_forwarded(now);
         if self.scan_at <= now.mono {
             self.scan_at = now.mono.plus_ms(SCAN_MS);
-            self.clients.locks.expire(now.mono);
+            self.expire_locks();
             self.clients.quotas.expire(now.mono);
             self.clients.filters.evict_unused();
             self.statistics.sample(now.wall);

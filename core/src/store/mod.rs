@@ -164,6 +164,8 @@ pub enum Table {
     TimerCheck,
     /// `config/replica.json` (Skylark only): the persistent state of a Raft node.
     Replica,
+    /// `config/queueLocks.json` (Skylark only): the consumers that hold queue locks.
+    QueueLocks,
     /// `checkpoint`: 4096 bytes that start with Apache RocketMQ's five 64-bit fields. Records the log position up to
     /// which the ConsumeQueue files are valid.
     Checkpoint,
@@ -173,7 +175,7 @@ pub enum Table {
 
 impl Table {
     /// All variants, in declaration order.
-    pub const VARIANTS: [Self; 11] = [
+    pub const VARIANTS: [Self; 12] = [
         Self::DeletedTopics,
         Self::Topics,
         Self::ConsumerOffsets,
@@ -183,6 +185,7 @@ impl Table {
         Self::Users,
         Self::TimerCheck,
         Self::Replica,
+        Self::QueueLocks,
         Self::Checkpoint,
         Self::KvConfig,
     ];
@@ -192,7 +195,7 @@ impl Table {
     /// Returns whether the table is included in an exported archive. Tables that describe one store's local state, and
     /// tables with secrets (SEC-13), are excluded.
     pub const fn is_archived(self) -> bool {
-        !matches!(self, Self::Checkpoint | Self::Users | Self::Replica)
+        !matches!(self, Self::Checkpoint | Self::Users | Self::Replica | Self::QueueLocks)
     }
 
     /// Returns whether the file contains its own checksum and so needs no separate `.crc` file. This applies to the two
@@ -213,6 +216,7 @@ impl Table {
             Self::Users => "config/users.json",
             Self::TimerCheck => "config/timercheck",
             Self::Replica => "config/replica.json",
+            Self::QueueLocks => "config/queueLocks.json",
             Self::Checkpoint => "checkpoint",
             Self::KvConfig => "config/kvConfig.json",
         }

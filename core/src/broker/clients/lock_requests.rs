@@ -38,6 +38,7 @@ impl<S: Store> Broker<S> {
             for (key, _) in queues {
                 if self.clients.locks.unlock(now.mono, group, key, client) {
                     self.replicate_lock(group, key, client, false);
+                    self.save_locks();
                 }
             }
             return Ok(Some(Reply::Done));
@@ -53,12 +54,16 @@ impl<S: Store> Broker<S> {
                 "reduce the number of consumer groups that consume in order",
             ));
         }
-        let knows_all = self.knows_all_locks();
+        let knows_all = self.knows_all_locks() && self.clients.locks.incomplete_until.is_none_or(|at| at <= now.mono);
         let locks = &mut self.clients.locks;
         queues
             .retain(|(key, _)| (knows_all || locks.contains(group, *key)) && locks.lock(now.mono, group, *key, client));
         for (key, _) in &queues {
             self.replicate_lock(group, *key, client, true);
+        }
+        if self.saves_locks() {
+            let queues = queues.into_iter().map(|(key, queue)| (key, queue.clone())).collect();
+            return Ok(self.grant_when_saved(call, group, client, queues));
         }
         let locked: Vec<MessageQueue> = queues.into_iter().map(|(_, queue)| queue.clone()).collect();
         let reply = Reply::Body(consumers::encode_locked_queues(&locked));

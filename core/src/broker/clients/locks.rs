@@ -9,7 +9,7 @@
 //! switched away from orderly consumption. Such a consumer may commit offsets for a queue once the lock holder has left
 //! the group, whether or not the holder unlocked the queue.
 //!
-//! As in Apache RocketMQ, locks are not persisted, so consumers lock their queues again after a broker restart. A Raft
+//! Unlike in Apache RocketMQ, locks survive a restart. A master saves the holders (see `persist_locks`), and a Raft
 //! group replicates them (see `replication::raft::locks`).
 
 use alloc::borrow::ToOwned;
@@ -17,12 +17,18 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::ids::Call;
 use crate::planted::{Bug, planted};
 use crate::store::consume_queue::TopicKey;
+use crate::store::table_writer::Version;
 use crate::time::Instant;
+use crate::wire::body::MessageQueue;
 
 /// Lifetime of a lock in milliseconds. Java: `rocketmq.broker.rebalance.lockMaxLiveTime`.
 const LOCK_TTL_MS: u64 = 60_000;
+/// Time after which no consumer still relies on a lock that it has not renewed, in ms. Clients trust a lock for 30 s
+/// after the response, and the rest allows for a delayed response.
+pub const GRACE_PERIOD_MS: u64 = 35_000;
 /// Maximum number of previous holders remembered per lock. The oldest holder is evicted first.
 const MAX_PREVIOUS_HOLDERS: usize = 8;
 
@@ -34,12 +40,28 @@ struct Lock {
     /// The time at which the lock expires. After an unlock, the time at which this entry is removed from the table.
     expires_at: Instant,
     held: bool,
+    /// The first version of the lock file that names the holder, or `None` if no save is scheduled yet.
+    version: Option<Version>,
+}
+
+/// The response to a lock request, which lists the queues that `client` holds.
+#[derive(Debug)]
+pub struct PendingGrant {
+    pub call: Call,
+    pub group: String,
+    pub client: String,
+    pub queues: Vec<((TopicKey, u32), MessageQueue)>,
+    /// The version of the lock file that names `client` as the holder of all `queues`.
+    pub version: Version,
 }
 
 /// All queue locks, by consumer group and queue.
 #[derive(Debug, Default)]
 pub struct QueueLocks {
     table: BTreeMap<String, BTreeMap<(TopicKey, u32), Lock>>,
+    /// Set if this store's previous broker was a replica. Until this time, consumers may rely on locks that the table
+    /// does not contain.
+    pub incomplete_until: Option<Instant>,
 }
 
 impl QueueLocks {
@@ -55,6 +77,7 @@ impl QueueLocks {
             previous: Vec::new(),
             expires_at,
             held: true,
+            version: None,
         });
         if lock.client != client {
             if lock.held && now <= lock.expires_at && !planted(Bug::LockForAll) {
@@ -65,6 +88,7 @@ impl QueueLocks {
                 lock.previous.remove(0);
             }
             lock.previous.push(core::mem::replace(&mut lock.client, client.to_owned()));
+            lock.version = None;
         }
         (lock.held, lock.expires_at) = (true, expires_at);
         true
@@ -82,6 +106,33 @@ impl QueueLocks {
         }
     }
 
+    /// Restores a saved lock. It expires after [`GRACE_PERIOD_MS`] unless `client` renews it.
+    pub fn restore(&mut self, now: Instant, group: &str, queue: (TopicKey, u32), client: &str) {
+        let expires_at = now.plus_ms(GRACE_PERIOD_MS);
+        let lock = Lock { client: client.to_owned(), previous: Vec::new(), expires_at, held: true, version: Some(0) };
+        self.table.entry(group.to_owned()).or_default().insert(queue, lock);
+    }
+
+    /// Returns the first version of the lock file that names the holder of a queue. If no version does yet, that is
+    /// `next`, which the caller must then save.
+    pub fn schedule_save(&mut self, group: &str, queue: (TopicKey, u32), next: Version) -> Version {
+        let lock = self.table.get_mut(group).and_then(|locks| locks.get_mut(&queue));
+        lock.map_or(0, |lock| *lock.version.get_or_insert(next))
+    }
+
+    /// Returns whether `client` holds a queue, and version `saved` of the lock file records that.
+    pub fn is_saved(&self, group: &str, queue: (TopicKey, u32), client: &str, saved: Version) -> bool {
+        let lock = self.table.get(group).and_then(|locks| locks.get(&queue));
+        lock.is_some_and(|lock| lock.client == client && lock.version.is_some_and(|version| version <= saved))
+    }
+
+    /// Returns the consumer group, queue and holder of each held lock.
+    pub fn held(&self) -> impl Iterator<Item = (&str, (TopicKey, u32), &str)> {
+        self.table.iter().flat_map(|(group, locks)| {
+            locks.iter().filter(|(_, lock)| lock.held).map(move |(queue, lock)| (&**group, *queue, &*lock.client))
+        })
+    }
+
     /// Returns whether the table has an entry for the queue, for a lock that is held or was recently released.
     pub fn contains(&self, group: &str, queue: (TopicKey, u32)) -> bool {
         self.table.get(group).is_some_and(|locks| locks.contains_key(&queue))
@@ -91,7 +142,7 @@ impl QueueLocks {
     pub fn unlock(&mut self, now: Instant, group: &str, queue: (TopicKey, u32), client: &str) -> bool {
         let lock = self.table.get_mut(group).and_then(|locks| locks.get_mut(&queue));
         let Some(lock) = lock.filter(|lock| lock.client == client && lock.held) else { return false };
-        (lock.held, lock.expires_at) = (false, now.plus_ms(LOCK_TTL_MS));
+        (lock.held, lock.expires_at, lock.version) = (false, now.plus_ms(LOCK_TTL_MS), None);
         true
     }
 
@@ -119,12 +170,17 @@ impl QueueLocks {
         (is_member(&lock.client) || locks.values().any(orderly)).then_some(&*lock.client)
     }
 
-    /// Removes expired locks.
-    pub fn expire(&mut self, now: Instant) {
+    /// Removes expired locks. Returns whether that changed the content of the lock file.
+    pub fn expire(&mut self, now: Instant) -> bool {
+        let mut changed = self.incomplete_until.take_if(|until| *until <= now).is_some();
         self.table.retain(|_, locks| {
-            locks.retain(|_, lock| now <= lock.expires_at);
+            locks.retain(|_, lock| {
+                changed |= lock.held && now > lock.expires_at;
+                now <= lock.expires_at
+            });
             !locks.is_empty()
         });
+        changed
     }
 
     /// Returns the number of lock entries. A released lock still counts until its entry expires.

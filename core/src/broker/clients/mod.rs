@@ -1,5 +1,5 @@
 //! In-memory state of connected clients: group membership, subscriptions, queue locks, quotas and forwarded requests.
-//! None of it is persisted.
+//! Only the holders of queue locks are persisted.
 
 pub mod filter;
 pub mod forwarded;
@@ -7,6 +7,7 @@ pub mod groups;
 pub mod heartbeat;
 pub mod lock_requests;
 pub mod locks;
+pub mod persist_locks;
 pub mod quotas;
 pub mod throttle;
 
@@ -16,7 +17,7 @@ use alloc::vec::Vec;
 use filter::FilterCache;
 use forwarded::ForwardedRequest;
 use groups::ConnectedGroups;
-use locks::QueueLocks;
+use locks::{PendingGrant, QueueLocks};
 use quotas::Quotas;
 
 use crate::auth::Principal;
@@ -32,6 +33,8 @@ pub struct Clients {
     pub groups: ConnectedGroups,
     pub filters: FilterCache,
     pub locks: QueueLocks,
+    /// Lock requests that wait until their holder is saved, oldest first.
+    pub pending_grants: Vec<PendingGrant>,
     pub quotas: Quotas,
     /// Forwarded requests that are waiting for a response.
     pub forwarded: Vec<ForwardedRequest>,

@@ -25,6 +25,7 @@ use crate::store::timer::TimerCheckpoint;
 use crate::wire::WireError;
 #[cfg(feature = "raft")]
 use crate::wire::body::RaftMeta;
+use crate::wire::body::locks::LockTable;
 use crate::wire::body::pop::ModeTable;
 use crate::wire::body::{DelayTable, GroupTable, OffsetTable, TopicConfigTable};
 
@@ -54,6 +55,7 @@ pub struct SavedTables {
     pub(super) timer: Option<TimerCheckpoint>,
     #[cfg(feature = "raft")]
     pub(super) replica: Option<RaftMeta>,
+    pub(super) locks: LockTable,
     /// Users and their ACL policies.
     pub users: Users,
 }
@@ -83,6 +85,7 @@ impl SavedTables {
             Table::Replica => self.replica = Some(RaftMeta::decode(bytes)?),
             #[cfg(not(feature = "raft"))]
             Table::Replica => {}
+            Table::QueueLocks => self.locks = LockTable::decode(bytes)?,
             Table::Checkpoint | Table::KvConfig => {}
         }
         Ok(())

@@ -102,6 +102,7 @@ impl<S: Store> Broker<S> {
             Table::SubscriptionGroups => config(tables.groups.table().to_file()),
             Table::DeletedTopics => config(tables.deleted.to_file(self.now.wall)),
             Table::RequestModes => config(json::pretty(&tables.modes.encode())),
+            Table::QueueLocks => immediate(self.lock_table().to_file()),
             Table::Users => immediate(tables.access.users().to_file()),
             Table::ConsumerOffsets => {
                 (tables.offsets.table(self.now, version as i64).to_file(), tables.offsets.required_flush_pos, interval)
@@ -129,6 +130,9 @@ impl<S: Store> Broker<S> {
         }
         if table == Table::DeletedTopics {
             self.trim_deleted();
+        }
+        if table == Table::QueueLocks {
+            self.on_locks_written(result.is_ok());
         }
         for call in callers {
             if table == Table::DeletedTopics && result.is_ok() {

@@ -7,6 +7,7 @@ mod consumer_groups;
 mod deferred;
 mod failures;
 mod initial_offsets;
+mod locks;
 mod memberships;
 mod metrics;
 mod pop;

@@ -149,7 +149,7 @@ fn send_to_retry_topic_over_limit_is_dead_lettered() {
     assert!(world.broker.tables.topics.get("%RETRY%G").is_some_and(|topic| topic.config.read_queues == 1));
 }
 
-fn lock_body(client: &str, queues: &[(&str, i32)]) -> Vec<u8> {
+pub(super) fn lock_body(client: &str, queues: &[(&str, i32)]) -> Vec<u8> {
     let queues: Vec<String> = queues
         .iter()
         .map(|(topic, id)| format!("{{\"brokerName\":\"broker-a\",\"queueId\":{id},\"topic\":\"{topic}\"}}"))

@@ -11,7 +11,7 @@ use alloc::format;
 use super::change::Change;
 use super::pending::Row;
 use crate::broker::Broker;
-use crate::broker::clients::locks::QueueLocks;
+use crate::broker::clients::locks::{GRACE_PERIOD_MS, QueueLocks};
 use crate::broker::machine::not_master;
 use crate::broker::tables::offsets::in_flight::GroupQueue;
 use crate::store::Store;
@@ -19,9 +19,6 @@ use crate::store::consume_queue::TopicKey;
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
-/// Time after which no consumer still relies on a lock that it has not renewed, in ms. Clients trust a lock for 30 s
-/// after the response, and the rest allows for a delayed response.
-const GRACE_PERIOD_MS: u64 = 35_000;
 /// Maximum length in bytes of the client id in a lock request. The limit ensures that a lock change fits in an entry.
 const MAX_CLIENT_ID_LEN: usize = 1024;
 
