@@ -192,6 +192,7 @@ impl<S: Store> Broker<S> {
             broker.log.enable_repairs();
         }
         broker.restore_locks(saved.locks);
+        broker.record_synced_offsets();
         broker.sync_table_versions();
         broker.init_raft();
         broker.resume_delay_levels();

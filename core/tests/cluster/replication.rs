@@ -367,3 +367,55 @@ fn slave_behind_retention_resyncs_from_master_start() {
     let expected = format!("\"commitLogMinOffset\":\"{}\"", start.0);
     assert!(String::from_utf8_lossy(&runtime_info).contains(&expected), "{expected}");
 }
+
+/// Commits the offset of group `G` in queue 0 of topic `T`.
+fn commit(world: &mut World, broker: usize, offset: i64) {
+    let queue = QueueRef { topic: "T", queue_id: 0 };
+    assert_eq!(world.request(broker, Request::UpdateOffset { group: "G", queue, offset }), Some(Reply::Done));
+}
+
+fn assert_offsets(world: &mut World, brokers: [usize; 2], expected: i64) {
+    let queue = QueueRef { topic: "T", queue_id: 0 };
+    for broker in brokers {
+        let offset = world.request(broker, Request::QueryOffset { group: "G", queue, zero_if_none: false });
+        assert_eq!(offset, Some(Reply::Offset(expected)), "broker {broker}");
+    }
+}
+
+/// Returns a master with offset 10 that has just returned from an outage, and its slave with offset 90.
+fn pair_after_outage() -> (World, usize, usize) {
+    let (mut world, master, slave) = pair(Role::AsyncMaster, 100);
+    commit(&mut world, master, 10);
+    world.run(5000);
+    let away = world.nodes[master].take();
+    world.disconnect_node(master);
+    world.run(5000);
+    commit(&mut world, slave, 90);
+    world.nodes[master] = away;
+    (world, master, slave)
+}
+
+#[test]
+fn offset_committed_on_slave_reaches_returning_master() {
+    // This test covers guarantee DEL-4 in docs/guarantees.md.
+    let (mut world, master, slave) = pair_after_outage();
+    world.run(20_000);
+    assert_offsets(&mut world, [master, slave], 90);
+    commit(&mut world, master, 20);
+    world.run(20_000);
+    assert_offsets(&mut world, [master, slave], 20);
+}
+
+#[test]
+fn offset_committed_on_slave_does_not_undo_a_reset() {
+    for target in [0, 10, 50] {
+        let (mut world, master, slave) = pair_after_outage();
+        let (queue_id, offset) = (Some(0), Some(target));
+        let reset = Admin::ResetOffset { group: "G", topic: "T", queue_id, offset, timestamp: 0, force: true };
+        assert!(matches!(world.request(master, Request::Admin(reset)), Some(Reply::Body(_))));
+        // After this pull, the master accepts commits again.
+        pull(&mut world, master, "T", 90);
+        world.run(20_000);
+        assert_offsets(&mut world, [master, slave], target);
+    }
+}

@@ -189,6 +189,7 @@ impl<S: Store> Broker<S> {
             requested.filter(|name| connected.is_none_or(|connected| connected.subscription(name).is_some()));
         let names: Vec<String> =
             subscribed.filter(|name| self.tables.topics.get(name).is_some()).map(String::from).collect();
+        self.tables.offsets.count_reset();
         for name in names {
             let name = if name == alloc::format!("{RETRY}{from}") { continue } else { name };
             topics::check_name("topic", &name)?;

@@ -107,6 +107,7 @@ impl<S: Store> Broker<S> {
         }
         let PendingReset { group, topic, queues, offsets, .. } = &reset;
         let mut targets: Vec<(u32, i64)> = queues.iter().copied().zip(offsets.iter().copied()).collect();
+        self.tables.offsets.count_reset();
         if self.config.server_side_reset {
             for (id, offset) in &targets {
                 self.tables.offsets.reset(self.config.max_offsets, group, topic, *id, *offset)?;

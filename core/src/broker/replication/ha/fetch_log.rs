@@ -189,6 +189,9 @@ impl<S: Store> Broker<S> {
                 // which leaves the local table unchanged.
                 let body = if response.is_success() { response.body.into() } else { alloc::vec::Vec::new() };
                 master.tables.push((SYNCED_TABLES[at], body));
+                if SYNCED_TABLES[at] == Table::ConsumerOffsets {
+                    self.forward_offset_commits(conn, response.body);
+                }
             }
             MasterQuery::LogEnd => {
                 master.tables_valid_at = log_range(response).map(|log| log.end);

@@ -6,6 +6,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::synced_offsets::SyncedOffsets;
 use crate::broker::deferred::progress::DeliveryProgress;
 use crate::ids::{ConnId, LinkId, LogPos, RequestId};
 use crate::machine::LinkState;
@@ -190,6 +191,7 @@ pub struct MasterLink {
     /// function creates topics that have messages in the slave's log but whose configuration never arrived from the
     /// master.
     pub needs_topic_scan: bool,
+    pub offsets: SyncedOffsets,
 }
 
 impl MasterLink {
@@ -211,6 +213,7 @@ impl MasterLink {
             synced_pos: LogPos(0),
             next_sync_at: now,
             needs_topic_scan: false,
+            offsets: SyncedOffsets::default(),
         }
     }
 

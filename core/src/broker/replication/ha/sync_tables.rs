@@ -62,11 +62,7 @@ impl<S: Store> Broker<S> {
         match table {
             Table::Topics => self.apply_master_topics(now, TopicConfigTable::decode(bytes)?),
             Table::SubscriptionGroups => self.tables.groups = SubscriptionGroups::restore(GroupTable::decode(bytes)?),
-            Table::ConsumerOffsets => {
-                let (table, queues) = (OffsetTable::decode(bytes)?, self.log.queues());
-                let end = |topic: &str, id| queues.topic_key(topic).map_or(0, |key| queues.bounds(key, id).max as i64);
-                self.tables.offsets.replace_with(table, now, end);
-            }
+            Table::ConsumerOffsets => self.apply_master_offsets(now, OffsetTable::decode(bytes)?),
             Table::RequestModes => {
                 let modes = RequestModes::restore(ModeTable::decode(bytes)?);
                 if modes.encode() != self.tables.modes.encode() {

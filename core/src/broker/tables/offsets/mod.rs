@@ -56,6 +56,9 @@ pub struct ConsumerOffsets {
     /// The log must be flushed up to this position before the table is persisted.
     pub required_flush_pos: LogPos,
     dirty: bool,
+    /// The number of times that operators have overwritten offsets. Saved as `stateVersion`, plus one, so that a slave
+    /// can tell it from the 0 of an Apache master (see `ha::forward_offsets`).
+    reset_count: i64,
 }
 
 impl ConsumerOffsets {
@@ -104,6 +107,11 @@ impl ConsumerOffsets {
         self.try_commit(max, group, topic, queue_id, offset)?;
         self.resets.insert(group_queue, offset);
         Ok(())
+    }
+
+    /// Records that an operator is overwriting offsets, so that slaves do not forward their older commits.
+    pub fn count_reset(&mut self) {
+        (self.reset_count, self.dirty) = (self.reset_count.saturating_add(1), true);
     }
 
     /// Records the offset that a consumer group has pulled up to, whether or not it has committed that offset.
@@ -228,13 +236,13 @@ impl ConsumerOffsets {
                 entries.push(GroupOffsets { topic: topic.clone(), group: group.clone(), queues });
             }
         }
-        let version = DataVersion { state_version: 0, timestamp: now.wall.0, counter };
+        let version = DataVersion { state_version: self.reset_count.saturating_add(1), timestamp: now.wall.0, counter };
         OffsetTable { version, entries, in_flight: self.in_flight.save(now) }
     }
 
     /// Restores the table and clamps each offset to the end of its queue. Ignores negative queue ids and offsets.
     pub fn restore(table: OffsetTable, now: Now, end: impl Fn(&str, u32) -> i64) -> Self {
-        let mut offsets = Self::default();
+        let mut offsets = Self { reset_count: table.version.state_version.max(1) - 1, ..Self::default() };
         for entry in table.entries {
             for (id, offset) in entry.queues {
                 if let (Ok(id), 0..) = (u32::try_from(id), offset) {

@@ -1,0 +1,60 @@
+//! Forwards the offsets that consumers committed on a slave to its master (DEL-4).
+//!
+//! Consumers commit on a slave while the master is down. Each time the slave has fetched the master's offsets, it sends
+//! the commits that the master lacks as ordinary `UPDATE_CONSUMER_OFFSET` requests, which an Apache master accepts too.
+//! `synced_offsets` decides which commits those are.
+//!
+//! Invariant: a commit is forwarded only right after a comparison with the master's current offsets.
+
+use crate::broker::Broker;
+use crate::ids::ConnId;
+use crate::store::Store;
+use crate::time::Now;
+use crate::wire::body::OffsetTable;
+use crate::wire::ha::HAS_REPLICATION;
+use crate::wire::request::{QueueRef, Request};
+
+/// Maximum number of commits forwarded in one synchronization. The rest follow in the next ones.
+const MAX_FORWARDED: usize = 4096;
+
+impl<S: Store> Broker<S> {
+    /// Records the local offsets as the master's, so that later changes count as commits on this slave.
+    pub(crate) fn record_synced_offsets(&mut self) {
+        if let Some(master) = self.replication.master.as_mut().filter(|_| HAS_REPLICATION) {
+            master.offsets.table = self.tables.offsets.table(self.now, 0);
+        }
+    }
+
+    /// Sends the master the commits that `body`, its encoded offset table, lacks.
+    pub(super) fn forward_offset_commits(&mut self, conn: ConnId, body: &[u8]) {
+        let Some(master) = &self.replication.master else { return };
+        let Ok(table) = OffsetTable::decode(body) else { return };
+        let mut commits = master.offsets.missing_commits(&self.tables.offsets.table(self.now, 0), &table);
+        commits.truncate(MAX_FORWARDED);
+        for ((group, topic, id), offset) in &commits {
+            let queue = QueueRef { topic, queue_id: *id as i32 };
+            self.send_oneway(conn, &Request::UpdateOffset { group, queue, offset: *offset });
+        }
+        if let Some(master) = &mut self.replication.master {
+            master.offsets.forwarded = commits;
+        }
+    }
+
+    /// Replaces the local offsets with the master's, but keeps the commits that `table` lacks.
+    pub(super) fn apply_master_offsets(&mut self, now: Now, table: OffsetTable) {
+        let Some(master) = &mut self.replication.master else { return };
+        let missing = master.offsets.missing_commits(&self.tables.offsets.table(now, 0), &table);
+        let queues = self.log.queues();
+        let end = |topic: &str, id| queues.topic_key(topic).map_or(0, |key| queues.bounds(key, id).max as i64);
+        self.tables.offsets.replace_with(table, now, end);
+        // The master has since responded to later requests on the same connection, so it has received the forwarded
+        // commits. Sending them again could undo a consumer's rewind.
+        for ((group, topic, id), offset) in core::mem::take(&mut master.offsets.forwarded) {
+            self.tables.offsets.commit(&group, &topic, id, offset);
+        }
+        self.record_synced_offsets();
+        for ((group, topic, id), offset) in missing {
+            self.tables.offsets.commit(&group, &topic, id, offset);
+        }
+    }
+}
