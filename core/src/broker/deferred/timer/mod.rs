@@ -163,6 +163,8 @@ pub struct TimerWheel {
     /// The recall request for each recalled message whose slot has started, keyed by `topic+key`.
     recalled: BTreeMap<String, Recall>,
     lookahead: Lookahead,
+    /// The offset in the timer topic after the latest copy of a rolled message.
+    pub rolled_end: QueueOffset,
     /// Whether [`Self::mark`] may have changed since a Raft entry last carried it.
     has_new_mark: bool,
     dirty: Option<Instant>,
@@ -199,6 +201,7 @@ impl TimerWheel {
             near: BTreeMap::new(),
             recalled: BTreeMap::new(),
             lookahead: Lookahead::default(),
+            rolled_end: 0,
             has_new_mark: false,
             dirty: None,
             retry_at: Instant(0),
@@ -484,8 +487,15 @@ impl TimerWheel {
         let Some((unit, at)) = self.entry_for(record, progress)? else { return Ok(None) };
         let time = timer::slot_for(&unit);
         // An overdue recall request still gets an entry if its slot has undelivered messages. The recall then survives
-        // another restart before that slot is finished.
-        if at <= now.wall.0 && (unit.magic & CANCEL == 0 || !self.wheel.contains_key(&time)) {
+        // another restart before that slot is finished. An overdue rolled message gets one if its recall request may still
+        // be in the wheel.
+        let must_wait = if unit.magic & CANCEL != 0 {
+            self.wheel.contains_key(&time)
+        } else {
+            let is_rolled = || properties::get(record.properties, properties::TIMER_ROLL_TIMES).is_some();
+            self.wheel.keys().next().is_some_and(|first| *first <= time) && is_rolled()
+        };
+        if at <= now.wall.0 && !must_wait {
             return self.plan_delivery(now, &unit, record, i64::MAX);
         }
         let position = self.append(&unit);

@@ -9,7 +9,7 @@ use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, QueueOffset};
 use crate::record::{Record, java_hash};
 use crate::store::consume_queue::TopicKey;
-use crate::store::timer::{TimerLoad, TimerLogUnit, slot_for};
+use crate::store::timer::{ROLL, TimerLoad, TimerLogUnit, slot_for};
 use crate::store::{CacheMiss, ReadResult, Store, StoreError};
 use crate::time::{Instant, Now};
 use crate::wire::body::broker_stats::encode_timer_metrics;
@@ -23,7 +23,10 @@ impl<S: Store> Broker<S> {
     pub(crate) fn run_timer(&mut self, now: Now, budget: &mut DeliveryBudget) -> Result<Option<Instant>, Blocked> {
         let Some(topic) = self.deferred.timer.topic else { return Ok(None) };
         self.load_timer_files()?;
-        let enqueued = self.enqueue_timer_messages(now, topic, budget);
+        // A message and its recall request are rolled separately. While the copy of either is not yet visible, handle
+        // nothing but further rolls.
+        let is_rolling = |broker: &Self| broker.log.queues().bounds(topic, 0).max < broker.deferred.timer.rolled_end;
+        let enqueued = if is_rolling(self) { Ok(()) } else { self.enqueue_timer_messages(now, topic, budget) };
         let chains = match self.deferred.timer.read_chains(now.wall.0) {
             Ok(next) => next,
             Err(missing) => {
@@ -33,10 +36,19 @@ impl<S: Store> Broker<S> {
         };
         // Deliver nothing while part of the timer topic is unread, because that part may contain a recall request.
         enqueued?;
-        self.deferred.timer.forget_finished_recalls(now.wall.0);
+        if !is_rolling(self) {
+            self.deferred.timer.forget_finished_recalls(now.wall.0);
+        }
         while let Some((key, unit)) = self.deferred.timer.first_due(now.wall.0) {
+            let is_roll = unit.magic & ROLL != 0;
+            if !is_roll && is_rolling(self) {
+                return Err(Blocked::Completion);
+            }
             budget.spend(DELIVERY_COST)?;
             self.fire_timer(now, key, &unit, budget)?;
+            if is_roll {
+                self.deferred.timer.rolled_end = self.log.queues().next_offset(topic, 0);
+            }
         }
         let near = self.deferred.timer.next_due(now);
         let next = chains.into_iter().chain(near).min();

@@ -384,7 +384,7 @@ fn clean_restart_within_slot_causes_no_duplicates() {
 }
 
 #[test]
-fn crash_loses_nothing_and_repeats_only_since_checkpoint() {
+fn crash_neither_loses_nor_repeats_a_delivery() {
     // This test covers guarantees DEL-1 and DEL-2 in docs/guarantees.md.
     for kind in [Shutdown::Kill, Shutdown::PowerLoss] {
         let mut node = RestartableBroker::new();
@@ -398,16 +398,11 @@ fn crash_loses_nothing_and_repeats_only_since_checkpoint() {
         for _ in 0..8 {
             node.run(3_917);
             node.restart(kind);
-            // After each crash, the broker redelivers about two seconds' worth of timer messages. The timer checkpoint
-            // is up to one second old (the flush interval). Delivery also restarts at the beginning of the checkpoint's
-            // second.
-            let repeated = node.delivered().values().filter(|count| **count > 1).count();
-            assert!(repeated <= 8 * 2_300 / 41, "{repeated}");
         }
         node.run(30_000);
         let delivered = node.delivered();
-        assert!((1..1_000).all(|n| delivered.contains_key(&(n * 41))), "{kind:?}");
-        assert!(delivered[&5_000] >= 10);
+        assert!((1..1_000).all(|n| delivered.get(&(n * 41)) == Some(&1)), "{kind:?}");
+        assert_eq!(delivered[&5_000], 10);
     }
 }
 

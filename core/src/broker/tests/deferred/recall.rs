@@ -38,3 +38,22 @@ fn recall_holds_if_the_broker_stops_within_the_second_of_the_due_time() {
     assert_eq!(node.delivered().into_keys().collect::<Vec<_>>(), [5_900]);
     assert!(node.broker.deferred.timer.is_empty());
 }
+
+#[test]
+fn recall_of_a_rolled_message_holds_after_days_of_downtime() {
+    const DAY: i64 = 86_400_000;
+    // After the longer pause, the message needs a roll, but its recall request does not.
+    for pause_ms in [1_000, DAY * 3 / 4] {
+        let mut node = RestartableBroker::new();
+        let due = || (0..300).map(|n| DAY * 5 / 2 + 1 + 10 * n);
+        due().for_each(|at| node.send_at(at));
+        node.now.wall = node.now.wall + pause_ms;
+        due().step_by(2).for_each(|at| recall(&mut node, at));
+        node.run(2_000);
+        node.now.wall = node.now.wall + 4 * DAY;
+        node.restart(Shutdown::Kill);
+        node.run(5_000);
+        assert!(node.delivered().into_keys().eq(due().skip(1).step_by(2)), "pause of {pause_ms} ms");
+        assert!(node.broker.deferred.timer.is_empty());
+    }
+}
