@@ -56,6 +56,9 @@ pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
 pub(crate) fn check(project: &Project) -> Result<()> {
     let mut deny = project.cargo_at(find_or_install(project)?);
     project.run(deny.args(["--locked", "check", "licenses", "bans", "sources"]))?;
+    // The fuzz targets have their own lock file, which goes stale when core's dependencies change.
+    let tree = ["tree", "--locked", "--depth=0", "--manifest-path", "tests/fuzz/Cargo.toml"];
+    project.run(project.cargo().args(tree)).context("update tests/fuzz/Cargo.lock with `cargo update --workspace`")?;
 
     let read = |name| fs::read_to_string(project.root.join(name)).with_context(|| format!("cannot read {name}"));
     let config: Config = toml::from_str(&read("deny.toml")?).context("deny.toml")?;

@@ -43,5 +43,7 @@ mod tests;
 pub use config::{BrokerConfig, FlushMode, RaftConfig, Role};
 pub use machine::Broker;
 use machine::{HandlerResult, bad_body, not_supported};
+#[cfg(feature = "raft")]
+pub use replication::raft::change::count_table_changes;
 pub use status::Status;
 pub use tables::SavedTables;

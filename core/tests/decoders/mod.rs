@@ -5,6 +5,7 @@ use core::cell::RefCell;
 use std::sync::Arc;
 
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
+use skylark_core::broker::count_table_changes;
 use skylark_core::broker::sql::Expression;
 use skylark_core::ids::LogPos;
 use skylark_core::record::{DelayLevels, NewRecord, Record, batch, properties, scan};
@@ -15,10 +16,11 @@ use skylark_core::store::index::{IndexFile, IndexLayout, IndexQuery, IndexResult
 use skylark_core::store::trailer::{self, TailScan};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{
-    ClusterInfo, ConsumeStats, ConsumerIds, GroupTable, KeyValues, OffsetTable, TopicConfigTable, TopicList,
-    TopicRoute, TopicStats, connections, heartbeat, kv, pop, register,
+    ClusterInfo, ConsumeStats, ConsumerIds, DelayTable, GroupTable, KeyValues, OffsetTable, RaftMeta, TopicConfigTable,
+    TopicList, TopicRoute, TopicStats, connections, heartbeat, kv, pop, register,
 };
 use skylark_core::wire::frame::{Frames, MAX_FRAME};
+use skylark_core::wire::raft_frame::RaftEnvelope;
 use skylark_core::wire::request::{Auth, Body, Request};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::sign::Credentials;
@@ -70,6 +72,8 @@ pub(crate) fn read_bodies(bytes: &[u8]) {
     sink(ConsumeStats::decode(bytes));
     sink(OffsetTable::decode(bytes));
     sink(GroupTable::decode(bytes));
+    sink(DelayTable::decode(bytes));
+    sink(RaftMeta::decode(bytes));
     sink(pop::acks(bytes));
     sink(pop::AssignmentQuery::decode(bytes));
     sink(pop::ModeTable::decode(bytes));
@@ -139,6 +143,9 @@ fn read_headers(bytes: &[u8]) {
 
 /// Decodes store data other than records: the checkpoint, flush trailers, ConsumeQueue entries and archives.
 pub(crate) fn read_store(bytes: &[u8]) {
+    sink(count_table_changes(bytes));
+    sink(count_table_changes(&[&[0xFF], bytes].concat()));
+    sink(RaftEnvelope::decode(bytes));
     let mut checkpoint = vec![0; CHECKPOINT_LEN];
     let end = bytes.len().min(CHECKPOINT_LEN);
     checkpoint[CHECKPOINT_LEN - end..].copy_from_slice(&bytes[..end]);

@@ -173,6 +173,11 @@ impl Change {
     }
 }
 
+/// Decodes the payload of an entry marker without any key, and returns the number of changes. The fuzzer calls this.
+pub fn count_table_changes(payload: &[u8]) -> usize {
+    Change::decode_all(payload, &[]).len()
+}
+
 struct Writer(Vec<u8>);
 
 impl Writer {
