@@ -62,6 +62,13 @@ fn users_and_settings_survive_a_crash_of_all_nodes_and_reach_a_replaced_disk() {
     (0..3).for_each(|id| group.start(id, 0..3));
     (0..3).for_each(|id| wait_for_changes(&group, id));
 
+    group.stop(1);
+    for name in ["users.json", "users.json.bak"] {
+        fs::write(group.dir.join("n1/config").join(name), "corrupt").expect("overwrite the table");
+    }
+    group.start(1, 0..3);
+    wait_for_changes(&group, 1);
+
     group.stop(0);
     group.settings = "mappedFileSizeCommitLog=262144\nmaxTopics=88\n";
     group.start(0, 0..3);

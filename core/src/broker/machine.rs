@@ -195,6 +195,10 @@ impl<S: Store> Broker<S> {
         broker.record_synced_offsets();
         broker.sync_table_versions();
         broker.init_raft();
+        #[cfg(feature = "raft")]
+        if saved.is_outdated {
+            broker.distrust_tables();
+        }
         broker.resume_delay_levels();
         broker.create_system_topics(now);
         broker.poll_register();

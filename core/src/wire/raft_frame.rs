@@ -151,8 +151,8 @@ impl<'a> TableMessage<'a> {
         out.extend_from_slice(rest);
     }
 
-    fn decode(r: &mut Reader<'a>) -> Option<Self> {
-        Some(match r.byte()? {
+    fn decode(r: &mut Reader<'a>) -> Option<RaftPayload<'a>> {
+        Some(RaftPayload::Tables(match r.byte()? {
             0 => Self::Keys(r.0),
             1 => Self::NeedSnapshot(r.u64()?),
             2 => Self::Forward { id: r.u64()?, frame: r.0 },
@@ -160,8 +160,8 @@ impl<'a> TableMessage<'a> {
                 let (id, end, code) = (r.u64()?, LogPos(r.u64()?), r.u64()? as i32);
                 Self::Forwarded { id, end, code, remark: core::str::from_utf8(r.0).ok()? }
             }
-            _ => return None,
-        })
+            _ => return Some(RaftPayload::Unknown),
+        }))
     }
 }
 
@@ -312,7 +312,7 @@ impl<'a> RaftEnvelope<'a> {
             5 => RaftPayload::Pong { can_serve: r.byte()? == 1, is_current: r.byte()? == 1, received: r.u64()? },
             6 => RaftPayload::Fragment { is_last: r.byte()? == 1, offset: r.u64()?, bytes: r.0 },
             7 => RaftPayload::NotMember { as_of: (r.u64()?, r.u64()?) },
-            16 => TableMessage::decode(&mut r).map_or(RaftPayload::Unknown, RaftPayload::Tables),
+            16 => TableMessage::decode(&mut r)?,
             _ => RaftPayload::Unknown,
         };
         Some(Self { origin, payload })
@@ -492,6 +492,10 @@ mod tests {
             RaftPayload::Ping(1 << 33),
             RaftPayload::Pong { received: 7, can_serve: true, is_current: false },
             RaftPayload::NotMember { as_of: (3, 90) },
+            RaftPayload::Tables(TableMessage::Keys(&[7; 32])),
+            RaftPayload::Tables(TableMessage::NeedSnapshot(9)),
+            RaftPayload::Tables(TableMessage::Forward { id: 4, frame: b"frame" }),
+            RaftPayload::Tables(TableMessage::Forwarded { id: 4, end: LogPos(8), code: -1, remark: "refused" }),
             RaftPayload::Fragment { offset: 9, is_last: true, bytes: b"part" },
         ]
     }
@@ -507,7 +511,11 @@ mod tests {
             assert_eq!(RaftEnvelope::decode(content).as_ref(), Ok(&envelope));
             let log = match &envelope.payload {
                 RaftPayload::Raft { log, .. } | RaftPayload::LogData { log, .. } => log.len(),
-                RaftPayload::Fragment { bytes, .. } => bytes.len(),
+                RaftPayload::Fragment { bytes, .. }
+                | RaftPayload::Tables(TableMessage::Keys(bytes) | TableMessage::Forward { frame: bytes, .. }) => {
+                    bytes.len()
+                }
+                RaftPayload::Tables(TableMessage::Forwarded { remark, .. }) => remark.len(),
                 _ => 0,
             };
             for len in 0..content.len() - log {

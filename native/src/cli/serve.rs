@@ -418,6 +418,7 @@ fn open_blocking(dir: &Path, options: store::Options) -> Result<LoadedStore, Com
     for &table in Table::BROKER_TABLES {
         if let Some(line) = opened.backend.table(table, |bytes| tables.read(table, bytes).is_ok())? {
             warn!("{line}");
+            tables.is_outdated = true;
         }
     }
     Ok(LoadedStore { store: opened, tables })

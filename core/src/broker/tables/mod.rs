@@ -58,6 +58,8 @@ pub struct SavedTables {
     pub(super) locks: LockTable,
     /// Users and their ACL policies.
     pub users: Users,
+    /// Whether a table file was corrupt, so that its content is outdated or missing.
+    pub is_outdated: bool,
 }
 
 impl SavedTables {

@@ -54,7 +54,7 @@ impl core::fmt::Debug for LogKey {
 pub struct SettingOverride {
     pub key: String,
     pub value: String,
-    /// Increases with each change of the setting.
+    /// The index of the leader's last entry at the time of the change.
     pub version: u64,
     /// The value in this node's startup configuration at the time of the change.
     pub configured: String,

@@ -8,6 +8,7 @@ use alloc::boxed::Box;
 
 use super::metadata::not_committed;
 use super::pending::LeaderState;
+use super::table_sync::TableSync;
 use crate::broker::deferred::transaction::Transactions;
 use crate::broker::machine::not_master;
 use crate::broker::{Broker, Role};
@@ -44,6 +45,7 @@ impl<S: Store> Broker<S> {
         node.serving = Some(Box::new(LeaderState::new(&mut self.tables, node.meta.term, now.mono)));
         self.out.push_back(Output::Event(ServerEvent::BecameLeader { term: node.meta.term }));
         (self.config.role, self.config.id) = (Role::SyncMaster, 0);
+        (node.table_sync, node.outdated_until) = (TableSync::Idle, None);
         if !node.meta.tables_in_log {
             self.write_snapshot(u64::MAX);
         }

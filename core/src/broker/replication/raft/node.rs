@@ -140,6 +140,8 @@ pub struct RaftNode {
     /// Whether a committed entry has deleted messages that are still in their queues.
     pub has_deletions: bool,
     pub table_sync: TableSync,
+    /// Set while this node needs a snapshot because a table file was corrupt. The node starts no election before this time.
+    pub outdated_until: Option<Instant>,
     /// Earliest time at which this node asks for a snapshot again.
     pub request_snapshot_at: Instant,
     pub forwarded: Vec<ForwardedRequest>,
@@ -226,6 +228,7 @@ impl RaftNode {
             committed: LogPos(0),
             has_deletions: false,
             table_sync: TableSync::Idle,
+            outdated_until: None,
             request_snapshot_at: now,
             forwarded: Vec::new(),
             unused_key,
@@ -378,6 +381,7 @@ impl RaftNode {
     /// its metadata tables.
     pub fn is_lagging(&self) -> bool {
         self.meta.lacks_tables
+            || self.outdated_until.is_some_and(|until| self.tick_at < until)
             || self.entries().is_some_and(|entries| entries.last_term_index() < self.meta.min_vote_entry)
     }
 

@@ -58,6 +58,7 @@ pub struct LeaderState {
     /// A lower bound for the index at which this leader's latest snapshot starts.
     pub snapshot_index: u64,
     term: u64,
+    /// The number of nonces used in this term.
     serial: u32,
 }
 
@@ -71,12 +72,6 @@ impl LeaderState {
         tables.offsets.start_tracking();
         let (rows, in_flight) = (BTreeMap::new(), BTreeMap::new());
         Self { committed, rows, in_flight, payload: Vec::new(), propose_at: now, snapshot_index: 0, term, serial: 0 }
-    }
-
-    /// Returns a number that is higher than every earlier one in this Raft group.
-    pub fn next_serial(&mut self) -> u64 {
-        self.serial += 1;
-        self.term << 32 | u64::from(self.serial)
     }
 
     /// Queues a row of the broker's tables.
@@ -153,9 +148,10 @@ impl LeaderState {
 
     /// Returns a nonce that is unique in the Raft group, because each term has at most one leader.
     fn next_nonce(&mut self) -> Nonce {
+        self.serial += 1;
         let mut nonce = [0; 12];
         nonce[..8].copy_from_slice(&self.term.to_be_bytes());
-        nonce[8..].copy_from_slice(&(self.next_serial() as u32).to_be_bytes());
+        nonce[8..].copy_from_slice(&self.serial.to_be_bytes());
         nonce
     }
 

@@ -6,7 +6,9 @@
 use alloc::string::String;
 
 use super::change::Change;
+use super::node::RaftNode;
 use super::pending::Row;
+use super::storage::RaftStorage;
 use crate::broker::settings::SETTINGS;
 use crate::broker::{Broker, BrokerConfig};
 use crate::output::{Output, ServerEvent};
@@ -21,10 +23,11 @@ impl<S: Store> Broker<S> {
     pub(super) fn propose_settings(&mut self, text: &[u8]) -> Result<(), Refusal> {
         let mut config = self.config.clone();
         settings::update(SETTINGS, &mut config, text)?;
+        let version = self.replication.raft.as_ref().and_then(RaftNode::entries).map_or(0, RaftStorage::last);
         let Some(leader) = self.leader_state() else { return Ok(()) };
         for property in settings::properties(&String::from_utf8_lossy(text)) {
             let Some(setting) = settings::find(SETTINGS, &property.key) else { continue };
-            let (key, value, version) = (property.key, (setting.get)(&config), leader.next_serial());
+            let (key, value) = (property.key, (setting.get)(&config));
             leader.put(Row::Setting(key.clone()), Change::Setting { key, value, version });
         }
         Ok(())
@@ -33,7 +36,9 @@ impl<S: Store> Broker<S> {
     /// Applies a committed change of a setting, unless this node has already applied it or a later one.
     pub(super) fn apply_setting(&mut self, key: String, value: String, version: u64) {
         let (Some(node), Some(setting)) = (&mut self.replication.raft, live_setting(&key)) else { return };
-        if node.meta.settings.iter().any(|known| known.key == key && known.version >= version) {
+        let is_current =
+            |known: &SettingOverride| known.version > version || (known.version, &known.value) == (version, &value);
+        if node.meta.settings.iter().any(|known| known.key == key && is_current(known)) {
             return;
         }
         let configured = (setting.get)(&node.startup_config);
