@@ -1,7 +1,7 @@
 //! Checks that the modules in `core/src/broker/` have no import cycles.
 //!
-//! That directory has two kinds of files. Handler files contain `impl Broker` blocks. State files define data
-//! structures and must not mention `Broker`. The imports of state files must not form a cycle between top-level
+//! That directory has two kinds of files. Handler files contain `impl Broker` or `impl RaftContext` blocks. State
+//! files define data structures and must not mention `Broker`. The imports of state files must not form a cycle between top-level
 //! modules. Handler files are exempt, because they call each other through methods, which need no import.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
     let mut violations = Vec::new();
     for (module, path, text) in broker_files {
         let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        if text.contains("\nimpl<S: Store> Broker<S> {") {
+        if text.contains("\nimpl<S: Store> Broker<S> {") || text.contains("\nimpl<S: Store> RaftContext<'_, S> {") {
             continue;
         }
         // Build the prefix by which this file refers to the `broker` module: one `super::` per nesting level.

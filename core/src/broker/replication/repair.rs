@@ -145,8 +145,8 @@ impl<S: Store> Broker<S> {
         // Give up for now. If a peer still needs this record, its next request starts another repair.
         let blocks_peer = node.corrupt_record == Some(at);
         (node.repair_request, node.corrupt_record) = (None, node.corrupt_record.filter(|corrupt| *corrupt != at));
-        if blocks_peer {
-            self.report_raft_error(
+        if let Some(mut raft) = self.raft().filter(|_| blocks_peer) {
+            raft.report_error(
                 "a Raft peer cannot catch up: the log data that it needs is corrupt on this broker, and no reachable peer has an intact copy",
             );
         }

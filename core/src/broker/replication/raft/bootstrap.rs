@@ -14,21 +14,19 @@ use alloc::vec::Vec;
 
 use raft::eraftpb::{Message, MessageType};
 
+use super::context::RaftContext;
 use super::node::{CatchUp, NodeState};
 use super::settings::member_name;
 use super::storage::{EntryMeta, RaftStorage};
 use super::table_sync::TableSync;
-use crate::broker::log::{Watermark, WatermarkSet};
-use crate::broker::{Broker, Role};
+use crate::broker::log::Watermark;
 use crate::ids::LogPos;
 use crate::machine::Admission;
-use crate::output::Resync;
-use crate::planted::{Bug, planted};
+use crate::output::{Output, Resync};
 use crate::record::Record;
 use crate::record::raft_marker::{EntryMarker, EntryPayload, RAFT_TOPIC, decode_tag, index};
 use crate::store::consume_queue::CqUnit;
 use crate::store::{CacheMiss, ReadResult, Store, Table};
-use crate::time::Now;
 use crate::wire::body::{RaftMember, RaftMeta};
 use crate::wire::raft_frame::{NodeStatus, RaftPayload};
 
@@ -44,43 +42,23 @@ struct RecoveredEntries {
     newest: (u64, u64),
 }
 
-impl<S: Store> Broker<S> {
-    /// Starts the broker as a Raft follower, on which only committed messages are visible. Does nothing without Raft.
-    pub(crate) fn init_raft(&mut self) {
-        let Some(node) = &mut self.replication.raft else { return };
-        node.identity.broker_name.clone_from(&self.config.name);
-        node.identity.segment_size = self.log.segment_size();
-        (self.config.role, self.config.id) = (Role::Slave, node.id as i64);
-        if !node.is_new() {
-            self.forget_locks();
-        }
-        self.restore_settings();
-        let watermarks = WatermarkSet::WRITTEN;
-        self.log.set_visibility(if planted(Bug::ShowBeforeMajority) {
-            watermarks
-        } else {
-            watermarks.with(Watermark::Committed)
-        });
-    }
-
+impl<S: Store> RaftContext<'_, S> {
     /// Recovers the latest Raft entries from the commit log, and starts Raft with them.
-    pub(crate) fn start_raft(&mut self) {
-        let is_recovering = |broker: &Self| {
-            broker.replication.raft.as_ref().is_some_and(|node| matches!(node.state, NodeState::Recovering))
-        };
+    pub(super) fn start_raft(&mut self) {
+        let is_recovering = matches!(self.node.state, NodeState::Recovering);
         // The log can be read only after pending truncations and writes have completed.
-        if !is_recovering(self) || self.log.is_truncating() || self.log.watermark(Watermark::Written) < self.log.end() {
+        if !is_recovering || self.log.is_truncating() || self.log.watermark(Watermark::Written) < self.log.end() {
             return;
         }
         let RecoveredEntries { entries, newest } = match self.recover_entries() {
             Ok(found) => found,
-            Err(missing) => return self.load(missing),
+            Err(missing) => return self.node.missing.push(missing),
         };
         if !self.close_inherited_log(entries.end(), newest.0) {
             return;
         }
-        let writer = &mut self.writer;
-        let (Some(node), config) = (&mut self.replication.raft, &self.config.raft) else { return };
+        let writer = &mut *self.writer;
+        let (node, config) = (&mut *self.node, &self.config.raft);
         if node.is_new() {
             if config.members.iter().any(|(id, _)| *id != config.id) {
                 node.state = NodeState::Bootstrapping(BTreeMap::new());
@@ -188,9 +166,9 @@ impl<S: Store> Broker<S> {
     }
 
     /// Sends this node's status to all peers while bootstrapping, or requests the next log chunk while catching up.
-    pub(crate) fn probe_peers(&mut self) {
+    pub(super) fn probe_peers(&mut self) {
         let (now, has_log) = (self.now.mono, self.has_log());
-        let Some(node) = &mut self.replication.raft else { return };
+        let node = &mut *self.node;
         let frames = match &mut node.state {
             NodeState::Bootstrapping(_) => {
                 let frame = node.encode_frame(RaftPayload::Status(node.status(node.id, has_log, false)));
@@ -213,9 +191,9 @@ impl<S: Store> Broker<S> {
 
     /// Handles a status message from a peer. If the peer is bootstrapping, responds with this node's status. If this
     /// node is bootstrapping, completes the bootstrap once enough peers have reported.
-    pub(crate) fn on_peer_status(&mut self, from: u64, status: NodeStatus) {
+    pub(super) fn on_peer_status(&mut self, from: u64, status: NodeStatus) {
         let has_log = self.has_log();
-        let Some(node) = &mut self.replication.raft else { return };
+        let node = &mut *self.node;
         if status.is_new {
             node.reset_peer_progress(from);
             if matches!(&node.state, NodeState::CatchingUp(catch_up) if catch_up.from == from) {
@@ -264,7 +242,7 @@ impl<S: Store> Broker<S> {
                 ..node.meta.clone()
             }
         } else if statuses.values().any(is_foreign) {
-            return self.report_raft_error(
+            return self.report_error(
                 "cannot join the Raft group yet: the stores of the peers belong to different groups; see the peers' logs",
             );
         } else if let Some(unlisted) = statuses
@@ -280,7 +258,7 @@ impl<S: Store> Broker<S> {
                 member_name(unlisted.id),
                 unlisted.address
             );
-            return self.report_raft_error(&reason);
+            return self.report_error(&reason);
         } else if statuses
             .values()
             .any(|status| !status.is_new && !includes_self(&status) || status.is_new && status.has_log)
@@ -321,11 +299,11 @@ impl<S: Store> Broker<S> {
     fn bootstrap_group(&mut self) {
         let has_entries =
             self.log.queues().topic_key(RAFT_TOPIC).is_some_and(|key| self.log.queues().next_offset(key, 0) > 0);
-        let (Some(node), config) = (&mut self.replication.raft, &self.config.raft) else { return };
+        let (node, config) = (&mut *self.node, &self.config.raft);
         let NodeState::Bootstrapping(statuses) = &node.state else { return };
         // This node may be a member that has lost the record of its votes.
         if has_entries && statuses.values().any(|status| !status.is_new) {
-            return self.halt_raft(
+            return self.halt(
                 "the store has Raft entries, but config/replica.json is missing and the Raft group already exists; restore that file, \
                  or restart with an empty store directory. To restore a backup, empty the store directories of all other nodes",
             );
@@ -335,7 +313,7 @@ impl<S: Store> Broker<S> {
                 "cannot bootstrap the Raft group: this broker and node n{} both have existing data, and their logs are unrelated; restart one of them with an empty store directory",
                 other - 1
             );
-            return self.report_raft_error(&reason);
+            return self.report_error(&reason);
         }
         let mut others = config.members.iter().filter(|(id, _)| *id != config.id);
         if others.all(|(id, _)| statuses.contains_key(id)) {
@@ -350,9 +328,9 @@ impl<S: Store> Broker<S> {
 
     /// Starts copying the leader's CommitLog up to `target`, because this node lacks the log data that `message` refers
     /// to. If `message` is a Raft snapshot, `membership` is its encoded member list.
-    pub(crate) fn start_catch_up(&mut self, message: Message, target: LogPos, membership: &[u8]) -> Admission {
+    pub(super) fn start_catch_up(&mut self, message: Message, target: LogPos, membership: &[u8]) -> Admission {
         let (has_log, now) = (self.has_log(), self.now.mono);
-        let Some(node) = &mut self.replication.raft else { return Admission::Accepted };
+        let node = &mut *self.node;
         let Some(entries) = node.entries() else { return Admission::Accepted };
         // Committed data is identical on all nodes, so copying can start at the end of the locally committed entries.
         let next = entries.end_of(entries.commit_index);
@@ -360,7 +338,7 @@ impl<S: Store> Broker<S> {
             return self.reset_log_to_zero();
         }
         if target < next {
-            self.halt_raft(
+            self.halt(
                 "the local log conflicts with committed data of the Raft group; restart with an empty store directory",
             );
             return Admission::Accepted;
@@ -391,9 +369,7 @@ impl<S: Store> Broker<S> {
     /// leader's log did. The new leader may have retained older segments, and would then send data from before that
     /// start.
     fn reset_log_to_zero(&mut self) -> Admission {
-        let (writer, Some(node)) = (&mut self.writer, &mut self.replication.raft) else {
-            return Admission::Accepted;
-        };
+        let (writer, node) = (&mut *self.writer, &mut *self.node);
         if !node.meta.empty_queues.is_empty() {
             node.meta.empty_queues.clear();
             writer.mark_changed(Table::Replica);
@@ -402,17 +378,17 @@ impl<S: Store> Broker<S> {
             return Admission::WouldBlock;
         }
         node.state = NodeState::Halted;
-        self.reopen_store(self.now, Resync::ResetTo(LogPos(0)));
+        self.out.push_back(Output::Reopen(Resync::ResetTo(LogPos(0))));
         Admission::Accepted
     }
 
     /// Handles a chunk of the leader's log during catch-up.
-    pub(crate) fn on_catch_up_data(&mut self, now: Now, from: u64, at: LogPos, log: &[u8]) -> Admission {
-        let (end, segment) = (self.log.end(), self.log.segment_size());
+    pub(super) fn on_catch_up_data(&mut self, from: u64, at: LogPos, log: &[u8]) -> Admission {
+        let (now, end, segment) = (self.now, self.log.end(), self.log.segment_size());
         if self.log.is_truncating() || self.log.watermark(Watermark::Written) < end {
             return Admission::WouldBlock;
         }
-        let Some(node) = &mut self.replication.raft else { return Admission::Accepted };
+        let node = &mut *self.node;
         let NodeState::CatchingUp(catch_up) = &mut node.state else { return Admission::Accepted };
         if catch_up.from != from || at < catch_up.next {
             return Admission::Accepted;
@@ -436,7 +412,7 @@ impl<S: Store> Broker<S> {
                 return Admission::WouldBlock;
             }
             node.state = NodeState::Halted;
-            self.reopen_store(now, Resync::ResetTo(at));
+            self.out.push_back(Output::Reopen(Resync::ResetTo(at)));
             return Admission::Accepted;
         }
         let log = &log[..log.len().min(catch_up.target.0.saturating_sub(at.0) as usize)];
@@ -445,7 +421,7 @@ impl<S: Store> Broker<S> {
         let (mut next, differs) = match self.log.compare(at, log) {
             Ok(compared) => compared,
             Err(missing) => {
-                self.load(missing);
+                self.node.missing.push(missing);
                 return Admission::WouldBlock;
             }
         };
@@ -455,7 +431,7 @@ impl<S: Store> Broker<S> {
             let rest = log.get((end.0 - at.0) as usize..).unwrap_or_default();
             next = self.append_catch_up_data(rest);
         }
-        let Some(node) = &mut self.replication.raft else { return Admission::Accepted };
+        let node = &mut *self.node;
         let NodeState::CatchingUp(catch_up) = &mut node.state else { return Admission::Accepted };
         (catch_up.next, catch_up.retry_at) = (next, now.mono);
         if next >= catch_up.target {
@@ -485,7 +461,7 @@ impl<S: Store> Broker<S> {
         loop {
             let before = self.log.end();
             // Ignore errors: this node requests any data that it could not append from the peer again.
-            let _ = self.log.append_replicated(&self.config, log);
+            let _ = self.log.append_replicated(self.config, log);
             let appended = self.log.end().0 - before.0;
             if appended == 0 {
                 return before;

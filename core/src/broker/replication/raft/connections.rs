@@ -1,149 +1,32 @@
-//! Exchanges frames with the Raft peers: handles incoming frames, sends queued messages, and replaces connections that
-//! have gone silent. `transport` holds the flow control state.
+//! Maintains the connections to the Raft peers: sends queued messages, and replaces connections that have gone silent.
+//! `transport` holds the flow control state, and `inbound` handles incoming frames.
 
 use alloc::vec::Vec;
-use core::mem::take;
 
 use raft::StateRole;
 
-use super::bootstrap::CATCH_UP_RETRY_MS;
-use super::node::NodeState;
+use super::context::RaftContext;
 use super::peers::{Peer, PeerMessage, Peers};
 use super::settings::member_name;
 use crate::broker::Broker;
 use crate::broker::log::{Log, Watermark};
 use crate::ids::{ConnId, LinkId, LogPos};
-use crate::machine::{Admission, LinkState};
+use crate::machine::LinkState;
 use crate::output::{Output, ServerEvent};
 use crate::store::{CacheMiss, ReadResult, Store};
-use crate::time::{Instant, Now};
+use crate::time::Now;
 use crate::wire::body::{EmptyQueue, RaftMeta};
-use crate::wire::raft_frame::{Origin, RaftEnvelope, RaftPayload};
+use crate::wire::raft_frame::{RaftEnvelope, RaftPayload};
 
 /// Interval between the `Ping`s that test each connection, in ms.
 const PING_INTERVAL_MS: u64 = 1000;
 /// Minimum time without a `Pong` after which a connection is replaced, in ms.
 const MIN_CONNECTION_TIMEOUT_MS: u64 = 5000;
 
-impl<S: Store> Broker<S> {
-    /// Handles a frame from a Raft peer.
-    pub(crate) fn on_peer_frame(&mut self, now: Now, conn: ConnId, frame: &[u8]) -> Admission {
-        let RaftEnvelope { origin, payload } = match RaftEnvelope::decode(frame) {
-            Ok(envelope) => envelope,
-            Err(error) => {
-                self.reject_envelope(conn, error);
-                return Admission::Accepted;
-            }
-        };
-        let Some(node) = &mut self.replication.raft else {
-            self.out.push_back(Output::Close { conn });
-            return Admission::Accepted;
-        };
-        if let Some(reason) = node.find_mismatch(&origin) {
-            self.reject_peer(conn, origin.id, &reason);
-            return Admission::Accepted;
-        }
-        if let Some(peer) = node.peers.0.get_mut(&origin.id) {
-            if peer.client_address != origin.address {
-                peer.client_address = origin.address.into();
-            }
-            // On a slow link, the peer's `Pong` can wait for a long time behind its log data. As long as that data
-            // arrives, a missing `Pong` is therefore no sign of a dead connection.
-            if payload.has_log_data() {
-                (peer.verified_at, peer.last_contact) = (now.mono, now.mono);
-            }
-        } else if let (RaftPayload::Ping(_), Some(response)) = (&payload, node.not_member_response()) {
-            // This node has no connection of its own to a node that is not a member.
-            self.out.push_back(Output::SendFrame { conn, frame: node.encode_frame(response) });
-        }
-        match payload {
-            RaftPayload::Fragment { offset, is_last, bytes } => {
-                self.on_fragment(now, conn, &origin, offset, is_last, bytes)
-            }
-            payload => self.on_payload(now, &origin, payload),
-        }
-    }
-
-    /// Collects a fragment from a peer. After the last fragment, handles the complete message.
-    fn on_fragment(
-        &mut self,
-        now: Now,
-        conn: ConnId,
-        origin: &Origin<'_>,
-        offset: u64,
-        is_last: bool,
-        bytes: &[u8],
-    ) -> Admission {
-        let from = origin.id;
-        let Some(node) = &mut self.replication.raft else { return Admission::Accepted };
-        // On a slow link, heartbeats queue behind the data that is in transit. The arriving data shows just as well that
-        // the leader is alive.
-        if let Some(raw) = node.raw_mut().filter(|raw| raw.raft.leader_id == from) {
-            raw.raft.election_elapsed = 0;
-        }
-        // Likewise, a catch-up must not time out or repeat its request while the response is arriving.
-        if let NodeState::CatchingUp(catch_up) = &mut node.state
-            && catch_up.from == from
-        {
-            (catch_up.last_received_at, catch_up.retry_at) = (now.mono, now.mono.plus_ms(CATCH_UP_RETRY_MS));
-        }
-        let Some(peer) = node.peers.0.get_mut(&from) else { return Admission::Accepted };
-        if !peer.reassembler.push(conn, offset, bytes) || !is_last {
-            return Admission::Accepted;
-        }
-        let complete = take(&mut peer.reassembler);
-        let Ok(envelope) = RaftEnvelope::decode(complete.bytes()) else {
-            self.reject_peer(conn, 0, "the peer's fragments do not form a valid message");
-            return Admission::Accepted;
-        };
-        let admission = self.on_payload(now, origin, envelope.payload);
-        // If the message would block, the driver submits the last fragment again. Keep the earlier ones for that.
-        let peer = self.replication.raft.as_mut().and_then(|node| node.peers.0.get_mut(&from));
-        if let Some(peer) = peer.filter(|_| admission == Admission::WouldBlock) {
-            peer.reassembler = complete;
-        }
-        admission
-    }
-
-    /// Handles a complete message from a peer.
-    fn on_payload(&mut self, now: Now, origin: &Origin<'_>, payload: RaftPayload<'_>) -> Admission {
-        self.learn_from_leader(origin, &payload);
-        let from = origin.id;
-        let can_serve = matches!(payload, RaftPayload::Ping(_)) && self.can_serve_clients();
-        let Some(node) = &mut self.replication.raft else { return Admission::Accepted };
-        match payload {
-            RaftPayload::Raft { message, ends, at, log } => return self.step_raft(*message, &ends, at, log),
-            RaftPayload::Status(status) => self.on_peer_status(from, status),
-            RaftPayload::FetchLog(at) => {
-                if let Some(peer) = node.peers.0.get_mut(&from) {
-                    (peer.requested_from, peer.loading, peer.snapshot_active_at) = (Some(at), None, now.mono);
-                }
-            }
-            RaftPayload::LogData { at, log } if node.raw().is_some() => self.on_repair_data(from, at, log),
-            RaftPayload::LogData { at, log } => return self.on_catch_up_data(now, from, at, log),
-            // A halted node does not respond, so that its peers report it as unreachable.
-            RaftPayload::Ping(_) if matches!(node.state, NodeState::Halted) => {}
-            RaftPayload::Ping(received) => {
-                let frame = node.encode_frame(RaftPayload::Pong { received, can_serve, is_current: node.is_current() });
-                node.peers.enqueue_control(from, frame);
-            }
-            RaftPayload::Pong { received, can_serve, is_current } => {
-                if let Some(peer) = node.peers.0.get_mut(&from) {
-                    (peer.can_serve, peer.is_current) = (can_serve, is_current);
-                }
-                self.on_pong(now.mono, from, received);
-            }
-            RaftPayload::NotMember { as_of } => node.on_not_member(as_of),
-            RaftPayload::Tables(message) => self.on_table_message(from, message),
-            // Fragments do not nest.
-            RaftPayload::Fragment { .. } | RaftPayload::Unknown => {}
-        }
-        Admission::Accepted
-    }
-
+impl<S: Store> RaftContext<'_, S> {
     /// Records that peer `from` is reachable and has received this node's data up to the byte count `received`.
-    fn on_pong(&mut self, now: Instant, from: u64, received: u64) {
-        let Some(node) = &mut self.replication.raft else { return };
+    pub(super) fn on_pong(&mut self, from: u64, received: u64) {
+        let (node, now) = (&mut *self.node, self.now.mono);
         let Some(peer) = node.peers.0.get_mut(&from) else { return };
         (peer.verified_at, peer.last_contact) = (now, now);
         if peer.is_reachable.replace(true) == Some(false) {
@@ -161,10 +44,13 @@ impl<S: Store> Broker<S> {
     }
 
     /// Pings the peers, closes each connection whose `Ping`s get no response, and reports peers that became unreachable.
-    /// TCP can take many minutes to detect a connection whose packets are dropped.
-    pub(super) fn check_connections(&mut self, now: Instant) {
+    /// TCP can take many minutes to detect a connection whose packets are dropped. Returns `false` if no check is due.
+    pub(super) fn check_connections(&mut self) -> bool {
         let timeout_ms = MIN_CONNECTION_TIMEOUT_MS.max(3 * self.config.raft.election_timeout_ms as u64);
-        let Some(node) = self.replication.raft.as_mut().filter(|node| node.ping_at <= now) else { return };
+        let (node, now) = (&mut *self.node, self.now.mono);
+        if node.ping_at > now {
+            return false;
+        }
         node.ping_at = now.plus_ms(PING_INTERVAL_MS);
         let ids: Vec<u64> = node.peers.0.keys().copied().collect();
         for id in ids {
@@ -184,22 +70,21 @@ impl<S: Store> Broker<S> {
             }
         }
         self.update_exclusion(now);
-        self.log_raft_status();
+        true
     }
 
     /// Sends each connected peer its control frames, and as much data as flow control allows.
-    pub(crate) fn send_to_peers(&mut self) {
-        let Some(node) = &mut self.replication.raft else { return };
+    pub(super) fn send_queued(&mut self) {
+        let node = &mut *self.node;
         node.compact(self.log.start());
         let fragment_bytes = self.config.raft.fragment_bytes;
         let source = DataSource {
-            log: &self.log,
+            log: &*self.log,
             committed: node.committed.min(self.log.watermark(Watermark::Committed)),
             leader_term: node.raw().filter(|_| node.is_leader()).map(|raw| raw.raft.term),
         };
         let origin = node.identity.origin(&node.meta, node.id, &node.address);
         let encode = |payload: RaftPayload<'_>| RaftEnvelope { origin, payload }.encode();
-        let mut missing = Vec::new();
         for peer in node.peers.0.values_mut() {
             let LinkState::Up(conn) = peer.state else { continue };
             let mut send = |frame| self.out.push_back(Output::SendFrame { conn, frame });
@@ -212,7 +97,7 @@ impl<S: Store> Broker<S> {
                         Ok(None) => break,
                         Err(at) => {
                             peer.loading = Some(at);
-                            missing.push(at);
+                            node.missing.push(CacheMiss::Log { at, len: 0 });
                             break;
                         }
                     },
@@ -223,11 +108,10 @@ impl<S: Store> Broker<S> {
                 }
             }
         }
-        for at in missing {
-            self.load(CacheMiss::Log { at, len: 0 });
-        }
     }
+}
 
+impl<S: Store> Broker<S> {
     /// Called when the store has finished loading the log data at `at` and verifying its checksums. Resumes sending to
     /// the Raft peers that were waiting for this data.
     pub(crate) fn on_verified_for_peers(&mut self, at: LogPos) {
@@ -254,15 +138,15 @@ impl<S: Store> Broker<S> {
 
     /// Handles a newly established connection. Returns `false` if the link is not a Raft peer link.
     pub(crate) fn on_peer_linked(&mut self, link: LinkId, conn: ConnId) -> bool {
-        let (Some(id), Some(node)) = (Peers::id_of_link(link), &mut self.replication.raft) else { return false };
-        if let Some(peer) = node.peers.0.get_mut(&id) {
-            (peer.state, peer.verified_at, peer.dial_error) = (LinkState::Up(conn), self.now.mono, None);
-            node.share_keys();
-            self.log.retry_lost_records();
+        let (Some(id), Some(mut raft)) = (Peers::id_of_link(link), self.raft()) else { return false };
+        if let Some(peer) = raft.node.peers.0.get_mut(&id) {
+            (peer.state, peer.verified_at, peer.dial_error) = (LinkState::Up(conn), raft.now.mono, None);
+            raft.node.share_keys();
+            raft.log.retry_lost_records();
         } else {
-            self.out.push_back(Output::Close { conn });
+            raft.out.push_back(Output::Close { conn });
         }
-        self.probe_peers();
+        raft.probe_peers();
         true
     }
 

@@ -1,59 +1,106 @@
-//! The Raft `Ready` loop. The CommitLog is the Raft log, and each Raft entry is a sequence of records in it.
-//!
-//! After each batch of requests, the leader appends a record called an entry marker ([`Broker::propose_pending`]). The
-//! marker groups the records since the previous marker into one Raft entry. Followers store the same bytes at the same
-//! positions.
-//!
-//! A node's copy of an entry counts toward the quorum once the node has flushed it. When the entry commits, the broker
-//! acknowledges its messages and makes them visible to consumers. A node truncates an uncommitted entry if another
-//! leader replaces it.
-//!
-//! Invariants:
-//! - While the log has no space for an entry, the broker passes no tick or message to Raft, because either can make
-//!   Raft append an entry.
-//! - This node truncates an entry that it has acknowledged only where the leader's log differs from it.
+//! The broker's entry points into Raft: startup, the periodic tick, and the steps that follow every input.
 
-use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-
-use super::node::{NodeState, RaftNode, ReadyOutcome, TICK_MS};
-use super::storage::{EntryMeta, RaftStorage};
-use crate::broker::Broker;
-use crate::broker::log::{AppendError, ReplicaAppendError, Watermark};
-use crate::ids::LogPos;
-use crate::machine::Admission;
-use crate::output::{Output, ServerEvent};
+use super::entries::ENTRY_MARKER_BYTES;
+use super::node::{NodeState, RaftNode, TICK_MS};
+use crate::broker::log::{Watermark, WatermarkSet};
+use crate::broker::{Broker, Role};
+use crate::output::Output;
 use crate::planted::{Bug, planted};
-use crate::record::NewRecord;
-use crate::record::properties::SystemProperties;
-use crate::record::raft_marker::{EntryMarker, EntryPayload, RAFT_TOPIC};
-use crate::store::{Store, Table};
+use crate::store::Store;
 use crate::time::{Instant, Now};
-use crate::wire::raft_frame::RaftPayload;
 
-/// Log space reserved for an entry marker (the record that ends a Raft entry), in bytes, excluding the metadata changes
-/// that the marker carries.
-pub(crate) const ENTRY_MARKER_BYTES: usize = 1024;
 /// Size in bytes at which the Raft entry being built takes no more messages. The last message may exceed this size.
 const FULL_ENTRY_BYTES: u64 = 1 << 20;
 
 impl<S: Store> Broker<S> {
+    /// Starts the broker as a Raft follower, on which only committed messages are visible. Does nothing without Raft.
+    pub(crate) fn init_raft(&mut self) {
+        let Some(node) = &mut self.replication.raft else { return };
+        node.identity.broker_name.clone_from(&self.config.name);
+        node.identity.segment_size = self.log.segment_size();
+        (self.config.role, self.config.id) = (Role::Slave, node.id as i64);
+        if let Some(mut raft) = self.raft().filter(|raft| !raft.node.is_new()) {
+            raft.forget_locks();
+        }
+        self.restore_settings();
+        let watermarks = WatermarkSet::WRITTEN;
+        self.log.set_visibility(if planted(Bug::ShowBeforeMajority) {
+            watermarks
+        } else {
+            watermarks.with(Watermark::Committed)
+        });
+    }
+
     /// Advances Raft as far as possible: handles `Ready`s, commits entries, updates the role and sends messages.
     pub(crate) fn drive_raft(&mut self) {
-        if self.replication.raft.is_none() {
-            return;
-        }
-        if self.log.has_failed() {
+        let Some(mut raft) = self.raft() else { return };
+        if raft.log.has_failed() {
             // After a storage failure nothing more can be made durable (DUR-5).
-            return self.halt_raft("the local store failed");
+            raft.halt("the local store failed");
+            return self.sync_raft_role();
         }
-        self.start_raft();
+        raft.start_raft();
         self.append_ready_entries();
-        self.truncate_uncommitted_tail();
-        self.advance_commit();
+        let Some(mut raft) = self.raft() else { return };
+        raft.truncate_uncommitted_tail();
+        raft.advance_commit();
+        // A queue can drop only messages that it already has, so this must follow the commit.
+        if core::mem::take(&mut raft.node.has_deletions) {
+            self.trim_deleted();
+        }
         self.sync_raft_role();
         self.finish_member_change();
         self.finish_forwarded();
         self.send_to_peers();
+    }
+
+    /// Appends the markers of the proposed entries to the log, and applies the committed entries.
+    pub(super) fn append_ready_entries(&mut self) {
+        while let Some(payloads) = self.raft().and_then(|mut raft| raft.handle_ready()) {
+            for payload in &payloads {
+                self.apply_payload(payload);
+            }
+            if !payloads.is_empty() {
+                self.poll_register();
+            }
+        }
+    }
+
+    /// Sends the queued messages to the peers, and starts the storage reads that Raft is waiting for.
+    pub(crate) fn send_to_peers(&mut self) {
+        let Some(mut raft) = self.raft() else { return };
+        raft.send_queued();
+        for missing in core::mem::take(&mut raft.node.missing) {
+            self.load(missing);
+        }
+    }
+
+    /// Dials peers and, if a tick is due, advances the Raft clock and runs the periodic Raft tasks.
+    pub(crate) fn tick_raft(&mut self, now: Now) {
+        let Some(mut raft) = self.raft() else { return };
+        while let Some((link, address)) = raft.node.peers.dial(now.mono) {
+            raft.out.push_back(Output::DialReplication { link, address });
+        }
+        if raft.node.tick_at > now.mono {
+            return;
+        }
+        raft.node.tick_at = now.mono.plus_ms(TICK_MS);
+        // Skip the tick if the log has no space for an entry. A tick can start an election, and the winner must append
+        // one.
+        if raft.log.check_capacity(ENTRY_MARKER_BYTES).is_ok() {
+            raft.node.tick();
+        }
+        let is_checked = raft.check_connections();
+        raft.probe_peers();
+        raft.reconcile_members();
+        raft.record_commit(now.mono);
+        if is_checked {
+            self.log_raft_status();
+        }
+        self.request_peer_repair();
+        self.sync_tables(now.mono);
+        self.expire_commit_waiters(now.mono);
+        self.step_down_if_unfit(now.mono);
     }
 
     /// Returns whether the records that are not yet part of a Raft entry already fill one. Further messages must then
@@ -64,260 +111,9 @@ impl<S: Store> Broker<S> {
         entries.is_some_and(|entries| self.log.end() >= entries.end().plus(FULL_ENTRY_BYTES))
     }
 
-    /// Appends the markers of the proposed entries to the log, and applies the committed entries.
-    pub(super) fn append_ready_entries(&mut self) {
-        while self.handle_ready() {}
-    }
-
-    /// Handles one Raft `Ready`. Returns `false` if there was none or the node halted.
-    fn handle_ready(&mut self) -> bool {
-        let (flushed, writer) = (self.log.watermark(Watermark::Flushed), &mut self.writer);
-        let Some(node) = &mut self.replication.raft else { return false };
-        node.on_persisted(flushed, writer.saved_version(Table::Replica));
-        let Some((entries, changed)) = node.ready() else { return false };
-        if changed {
-            writer.mark_changed(Table::Replica);
-        }
-        for entry in entries {
-            let staged = self.replication.raft.as_mut().and_then(|node| node.staged.pop_front());
-            let meta =
-                staged.or_else(|| self.append_entry_marker(&entry, self.replication.raft.as_ref()?.entries()?.end()));
-            let Some((meta, node)) = meta.zip(self.replication.raft.as_mut()) else {
-                self.halt_raft("failed to append a Raft entry to the local log");
-                return false;
-            };
-            node.push(meta);
-        }
-        let meta_version = self.required_meta_version();
-        let (writer, Some(node)) = (&mut self.writer, &mut self.replication.raft) else { return false };
-        let ReadyOutcome { flush_to, members_changed, changes, confirmed } = node.advance(meta_version);
-        // Each peer in `confirmed` was waiting for a quorum to confirm this node as leader, and the quorum has now done
-        // so. Respond to these peers only if this node is still the leader.
-        let is_leader = node.is_leader();
-        for peer_id in confirmed.into_iter().filter(|_| is_leader) {
-            let status = node.status(peer_id, true, true);
-            let frame = node.encode_frame(RaftPayload::Status(status));
-            node.peers.enqueue_control(peer_id, frame);
-        }
-        if members_changed {
-            writer.mark_changed(Table::Replica);
-        }
-        for payload in &changes {
-            self.apply_payload(payload);
-        }
-        if !changes.is_empty() {
-            self.poll_register();
-        }
-        self.log.request_flush(flush_to);
-        true
-    }
-
-    /// Appends a marker record to the commit log to mark the end of the Raft entry `entry`, which begins at `start`.
-    /// Returns `None` if the append fails.
-    pub(super) fn append_entry_marker(&mut self, entry: &Entry, start: LogPos) -> Option<EntryMeta> {
-        let payload = match entry.entry_type {
-            EntryType::EntryNormal if entry.data.is_empty() => EntryPayload::None,
-            EntryType::EntryNormal => EntryPayload::Metadata(&entry.data),
-            _ => EntryPayload::ConfChange(&entry.data),
-        };
-        let marker = EntryMarker { term: entry.term, start, payload };
-        let (body, host, now) = (marker.encode(), self.config.host, self.now.wall);
-        let record = NewRecord {
-            topic: RAFT_TOPIC,
-            queue_id: 0,
-            queue_offset: 0,
-            flag: 0,
-            sys_flag: 0,
-            born_at: now,
-            born_host: host,
-            stored_at: now,
-            store_host: host,
-            reconsume_times: 0,
-            prepared_offset: 0,
-            body: &body,
-            properties: "",
-            extra: "",
-            crc: true,
-        };
-        let (topic, len) = (self.log.topic(RAFT_TOPIC), record.size().ok()?);
-        let appended =
-            self.log.append((topic, 0), &mut [(record, marker.tag(), &SystemProperties::parse(""))], len).ok()?;
-        Some(EntryMeta::new(entry, appended.end))
-    }
-
-    /// Truncates any records that follow the last complete Raft entry in the log, unless this node is the leader. Those
-    /// records belong to no entry, so they were never committed.
-    fn truncate_uncommitted_tail(&mut self) {
-        let Some(node) = self.replication.raft.as_mut().filter(|node| !node.is_leader()) else { return };
-        node.staged.clear();
-        if let Some(end) = node.entries().map(RaftStorage::end)
-            && end < self.log.end()
-        {
-            self.log.truncate(end);
-        }
-    }
-
-    /// Advances the log's committed position to match Raft, which makes the newly committed messages visible to consumers.
-    fn advance_commit(&mut self) {
-        let Some(node) = &mut self.replication.raft else { return };
-        let is_planted = planted(Bug::AckBeforeMajority) && node.is_serving();
-        let committed = if is_planted { self.log.watermark(Watermark::Flushed) } else { node.committed };
-        if committed > self.log.watermark(Watermark::Committed) {
-            self.log.advance_watermark(Watermark::Committed, committed);
-        }
-        // A queue can drop only messages that it already has, so this must follow the commit.
-        if core::mem::take(&mut node.has_deletions) {
-            self.trim_deleted();
-        }
-    }
-
-    /// Dials peers and, if a tick is due, advances the Raft clock and runs the periodic Raft tasks.
-    pub(crate) fn tick_raft(&mut self, now: Now) {
-        let Some(node) = &mut self.replication.raft else { return };
-        while let Some((link, address)) = node.peers.dial(now.mono) {
-            self.out.push_back(Output::DialReplication { link, address });
-        }
-        if node.tick_at <= now.mono {
-            node.tick_at = now.mono.plus_ms(TICK_MS);
-            // Skip the tick if the log has no space for an entry. A tick can start an election, and the winner must
-            // append one.
-            if self.log.check_capacity(ENTRY_MARKER_BYTES).is_ok() {
-                node.tick();
-            }
-            self.check_connections(now.mono);
-            self.probe_peers();
-            self.request_peer_repair();
-            self.sync_tables(now.mono);
-            self.expire_commit_waiters(now.mono);
-            self.reconcile_members();
-            self.record_commit(now.mono);
-            self.step_down_if_unfit(now.mono);
-        }
-    }
-
     /// Returns the time of the next Raft tick or peer dial.
     pub(crate) fn raft_deadline(&self) -> Option<Instant> {
         let node = self.replication.raft.as_ref().filter(|node| !matches!(node.state, NodeState::Halted))?;
         node.peers.deadline().into_iter().chain([node.tick_at]).min()
-    }
-
-    /// Reports a Raft error, unless it repeats the previous one.
-    pub(crate) fn report_raft_error(&mut self, reason: &str) {
-        if let Some(node) = self.replication.raft.as_mut().filter(|node| node.last_error != reason) {
-            node.last_error = reason.into();
-            self.out.push_back(Output::Event(ServerEvent::RaftError { reason: reason.into() }));
-        }
-    }
-
-    /// Stops this node's participation in Raft until the broker restarts.
-    pub(crate) fn halt_raft(&mut self, reason: &str) {
-        let Some(raft_node) = self.replication.raft.as_mut().filter(|node| !matches!(node.state, NodeState::Halted))
-        else {
-            return;
-        };
-        raft_node.state = NodeState::Halted;
-        self.report_raft_error(reason);
-        self.sync_raft_role();
-    }
-
-    /// Appends the entries of a Raft message to the local log, then passes the message to Raft. `log` holds the entries
-    /// as commit log bytes, starting at log position `at`. `ends` holds the end position of each entry.
-    pub(super) fn step_raft(&mut self, message: Message, ends: &[LogPos], at: LogPos, log: &[u8]) -> Admission {
-        let Some(node) = &mut self.replication.raft else { return Admission::Accepted };
-        // Raft may append an entry of its own while it handles the message. Each entry ends with a marker record in the
-        // commit log, so first make sure that the log has space for one.
-        match self.log.check_capacity(ENTRY_MARKER_BYTES) {
-            Ok(()) => {}
-            Err(AppendError::Preallocating) => return Admission::WouldBlock,
-            Err(_) => return Admission::Accepted,
-        }
-        let Some(raw) = node.raw() else {
-            return if matches!(node.state, NodeState::Recovering) {
-                Admission::WouldBlock
-            } else {
-                Admission::Accepted
-            };
-        };
-        let entries = raw.store();
-        let is_current = message.term >= raw.raft.term;
-        match message.msg_type {
-            MessageType::MsgHeartbeat if is_current => self.correct_leader_progress(message.from, message.commit),
-            MessageType::MsgSnapshot if is_current => {
-                let snapshot = &message.snapshot.metadata;
-                let has_entry = entries.get(snapshot.index).is_some_and(|meta| meta.term == snapshot.term);
-                if !has_entry && snapshot.index > entries.commit_index {
-                    return self.start_catch_up(message, ends.first().copied().unwrap_or_default(), log);
-                }
-            }
-            MessageType::MsgAppend if is_current && message.index >= raw.raft.raft_log.committed => {
-                let previous = entries.get(message.index).filter(|meta| meta.term == message.log_term);
-                let is_new = |entry: &&Entry| entries.get(entry.index).is_none_or(|meta| meta.term != entry.term);
-                let start = previous.map(|meta| meta.end);
-                if let Some((start, first)) = start.zip(message.entries.iter().find(is_new)) {
-                    if start != at {
-                        return self.start_catch_up(message, at, &[]);
-                    }
-                    let first_new = (first.index - message.index - 1) as usize;
-                    let from = entries.end_of(first.index - 1);
-                    if first.index <= entries.last() {
-                        // The conflicting local entry came from another leader and was never committed.
-                        return self.truncate_conflicting_entries(from);
-                    }
-                    match self.append_leader_entries(from, at, *ends.last().unwrap_or(&at), log) {
-                        Ok(()) => {}
-                        Err(admission) => return admission,
-                    }
-                    let new = message.entries[first_new..].iter().zip(&ends[first_new..]);
-                    let staged = new.map(|(entry, end)| EntryMeta::new(entry, *end)).collect();
-                    if let Some(node) = &mut self.replication.raft {
-                        node.staged = staged;
-                    }
-                }
-            }
-            _ => {}
-        }
-        if let Some(node) = &mut self.replication.raft {
-            node.step(message);
-        }
-        Admission::Accepted
-    }
-
-    /// Truncates the log at `from` to remove Raft entries that conflict with the leader's. The node then reloads its
-    /// remaining entries from the log. Halts Raft if the truncation would remove committed data.
-    fn truncate_conflicting_entries(&mut self, from: LogPos) -> Admission {
-        if !self.log.truncate(from) {
-            self.halt_raft(
-                "the local log conflicts with committed data of the Raft group; restart with an empty store directory",
-            );
-            return Admission::Accepted;
-        }
-        if let Some(node) = &mut self.replication.raft {
-            node.state = NodeState::Recovering;
-        }
-        Admission::WouldBlock
-    }
-
-    /// Appends the leader's log range `from..to`. The bytes in `log` start at position `at`.
-    fn append_leader_entries(&mut self, from: LogPos, at: LogPos, to: LogPos, log: &[u8]) -> Result<(), Admission> {
-        if self.log.end() != from {
-            self.log.truncate(from);
-            return Err(Admission::WouldBlock);
-        }
-        while self.log.end() < to {
-            let end = self.log.end();
-            let rest = log.get((end.0 - at.0) as usize..).unwrap_or_default();
-            let admission = match self.log.append_replicated(&self.config, rest) {
-                _ if self.log.end() > end => continue,
-                Err(ReplicaAppendError::Append(AppendError::Preallocating)) => Admission::WouldBlock,
-                Ok(_) | Err(ReplicaAppendError::Diverged | ReplicaAppendError::Append(AppendError::TooLong(_))) => {
-                    self.report_raft_error("cannot append the leader's data to the local log: the data is invalid, or the two logs have diverged");
-                    Admission::Accepted
-                }
-                Err(_) => Admission::Accepted,
-            };
-            self.log.truncate(from);
-            return Err(admission);
-        }
-        Ok(())
     }
 }

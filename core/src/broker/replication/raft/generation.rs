@@ -7,7 +7,7 @@
 
 use raft::eraftpb::Entry;
 
-use crate::broker::Broker;
+use super::context::RaftContext;
 use crate::broker::log::Watermark;
 use crate::ids::LogPos;
 use crate::record::raft_marker::RAFT_TOPIC;
@@ -21,7 +21,7 @@ pub(super) fn is_inherited(entry: &Entry, term: u64) -> bool {
     entry.term / GENERATION_TERMS < term / GENERATION_TERMS
 }
 
-impl<S: Store> Broker<S> {
+impl<S: Store> RaftContext<'_, S> {
     /// Starts the next generation if this node is bootstrapping a group on an inherited log. Returns `false` while Raft
     /// must wait for that. `entries_end` is the end of the recovered entries, and `last_term` is the term of the last
     /// entry in the log.
@@ -31,7 +31,7 @@ impl<S: Store> Broker<S> {
     /// new term only after the marker is flushed, so a crash merely repeats these steps.
     pub(super) fn close_inherited_log(&mut self, entries_end: LogPos, last_term: u64) -> bool {
         let (topic, end) = (self.log.topic(RAFT_TOPIC), self.log.end());
-        let Some(node) = &mut self.replication.raft else { return false };
+        let node = &mut *self.node;
         let is_first_node = node.meta.term == 0 && node.peers.0.is_empty();
         if !is_first_node || self.log.queues().next_offset(topic, 0) == 0 {
             return true;
@@ -48,7 +48,7 @@ impl<S: Store> Broker<S> {
             return false;
         }
         if entries_end < end {
-            self.halt_raft(
+            self.halt(
                 "cannot bootstrap the Raft group: the end of the log is corrupt; restore an intact backup, or run this store without Raft",
             );
             return false;

@@ -16,6 +16,7 @@ use alloc::string::String;
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, MessageType};
 
+use super::context::RaftContext;
 use super::node::{NodeState, RaftNode};
 use super::settings::member_name;
 use crate::broker::Broker;
@@ -129,10 +130,10 @@ impl RaftNode {
     }
 }
 
-impl<S: Store> Broker<S> {
+impl<S: Store> RaftContext<'_, S> {
     /// If the frame comes from this node's leader, takes the group's ID from it and notes that this node is a member.
     pub(super) fn learn_from_leader(&mut self, origin: &Origin<'_>, payload: &RaftPayload<'_>) {
-        let Some(node) = &mut self.replication.raft else { return };
+        let node = &mut *self.node;
         let is_from_leader = match (&node.state, payload) {
             (NodeState::Running(raw), RaftPayload::Raft { message, .. }) => {
                 let kinds = [MessageType::MsgAppend, MessageType::MsgHeartbeat, MessageType::MsgSnapshot];
@@ -150,6 +151,28 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Decides whether this node belongs to its group, and logs when it stops belonging.
+    pub(super) fn update_exclusion(&mut self, now: Instant) {
+        let (node, configured) = (&mut *self.node, &self.config.raft.members);
+        let identity = &mut node.identity;
+        identity.rejections.retain(|_, (_, at)| now.ms_since(*at) < REJECTION_MEMORY_MS);
+        // A peer counts only if the real member with its id is silent. Otherwise, another group that dials this node by
+        // mistake could take it out of service.
+        let is_mismatched = |id: u64| {
+            identity.rejections.values().any(|(rejected, _)| *rejected == id)
+                && node.peers.0.get(&id).is_none_or(|peer| peer.is_reachable == Some(false))
+        };
+        let mismatched = configured.iter().filter(|(id, _)| *id != node.id && is_mismatched(*id)).count();
+        let exclusion =
+            if identity.is_removed { Some(REMOVED) } else { (mismatched > configured.len() / 2).then_some(MISMATCHED) };
+        let previous = core::mem::replace(&mut identity.exclusion, exclusion);
+        if let Some(reason) = exclusion.filter(|_| previous != exclusion) {
+            self.report_error(reason);
+        }
+    }
+}
+
+impl<S: Store> Broker<S> {
     /// Closes a connection on which an undecodable frame arrived.
     pub(super) fn reject_envelope(&mut self, conn: ConnId, error: EnvelopeError) {
         let reason = match error {
@@ -166,31 +189,11 @@ impl<S: Store> Broker<S> {
     pub(super) fn reject_peer(&mut self, conn: ConnId, id: u64, reason: &str) {
         self.out.push_back(Output::Close { conn });
         let reason = format!("rejected Raft connection from {}: {reason}", self.peer(conn).ip());
-        let Some(node) = &mut self.replication.raft else { return };
-        let rejections = &mut node.identity.rejections;
+        let Some(mut raft) = self.raft() else { return };
+        let rejections = &mut raft.node.identity.rejections;
         let has_capacity = rejections.len() < MAX_REJECTIONS || rejections.contains_key(&reason);
-        if has_capacity && rejections.insert(reason.clone(), (id, self.now.mono)).is_none() {
-            self.report_raft_error(&reason);
-        }
-    }
-
-    /// Decides whether this node belongs to its group, and logs when it stops belonging.
-    pub(super) fn update_exclusion(&mut self, now: Instant) {
-        let (Some(node), configured) = (&mut self.replication.raft, &self.config.raft.members) else { return };
-        let identity = &mut node.identity;
-        identity.rejections.retain(|_, (_, at)| now.ms_since(*at) < REJECTION_MEMORY_MS);
-        // A peer counts only if the real member with its id is silent. Otherwise, another group that dials this node by
-        // mistake could take it out of service.
-        let is_mismatched = |id: u64| {
-            identity.rejections.values().any(|(rejected, _)| *rejected == id)
-                && node.peers.0.get(&id).is_none_or(|peer| peer.is_reachable == Some(false))
-        };
-        let mismatched = configured.iter().filter(|(id, _)| *id != node.id && is_mismatched(*id)).count();
-        let exclusion =
-            if identity.is_removed { Some(REMOVED) } else { (mismatched > configured.len() / 2).then_some(MISMATCHED) };
-        let previous = core::mem::replace(&mut identity.exclusion, exclusion);
-        if let Some(reason) = exclusion.filter(|_| previous != exclusion) {
-            self.report_raft_error(reason);
+        if has_capacity && rejections.insert(reason.clone(), (id, raft.now.mono)).is_none() {
+            raft.report_error(&reason);
         }
     }
 

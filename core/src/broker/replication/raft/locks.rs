@@ -9,6 +9,7 @@
 use alloc::format;
 
 use super::change::Change;
+use super::context::RaftContext;
 use super::pending::Row;
 use crate::broker::Broker;
 use crate::broker::clients::locks::{GRACE_PERIOD_MS, QueueLocks};
@@ -21,6 +22,14 @@ use crate::wire::reply::Refusal;
 
 /// Maximum length in bytes of the client id in a lock request. The limit ensures that a lock change fits in an entry.
 const MAX_CLIENT_ID_LEN: usize = 1024;
+
+impl<S: Store> RaftContext<'_, S> {
+    /// Clears the lock table and starts the grace period, because this node may have missed lock changes.
+    pub(super) fn forget_locks(&mut self) {
+        *self.locks = QueueLocks::default();
+        self.node.locks_known_at = self.now.mono.plus_ms(GRACE_PERIOD_MS);
+    }
+}
 
 impl<S: Store> Broker<S> {
     /// Refuses a lock request that this Raft node could not replicate. Accepts every request without Raft.
@@ -54,14 +63,6 @@ impl<S: Store> Broker<S> {
         if self.is_raft_follower() {
             let queue = (self.log.topic(topic), *queue_id);
             self.clients.locks.assign(self.now.mono, group, queue, client, held);
-        }
-    }
-
-    /// Clears the lock table and starts the grace period, because this node may have missed lock changes.
-    pub(super) fn forget_locks(&mut self) {
-        self.clients.locks = QueueLocks::default();
-        if let Some(node) = &mut self.replication.raft {
-            node.locks_known_at = self.now.mono.plus_ms(GRACE_PERIOD_MS);
         }
     }
 }

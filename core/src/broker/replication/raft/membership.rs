@@ -10,7 +10,8 @@ use alloc::vec::Vec;
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 
-use super::drive::ENTRY_MARKER_BYTES;
+use super::context::RaftContext;
+use super::entries::ENTRY_MARKER_BYTES;
 use super::node::RaftNode;
 use super::peers::Peer;
 use super::settings::{member_name, parse_member, parse_members};
@@ -25,19 +26,19 @@ use crate::wire::reply::{Refusal, Reply};
 /// Maximum lag, in entries, at which a node counts as caught up. A learner within this lag is promoted to voter.
 const MAX_LAG_ENTRIES: u64 = 64;
 
-impl<S: Store> Broker<S> {
+impl<S: Store> RaftContext<'_, S> {
     /// Proposes the next automatic membership change, if this node is the leader and a change is due.
-    pub(crate) fn reconcile_members(&mut self) {
-        let has_capacity = self.log.check_capacity(ENTRY_MARKER_BYTES).is_ok();
-        let Some(node) = self.replication.raft.as_mut().filter(|node| node.is_serving() && has_capacity) else {
-            return;
-        };
-        let configured = &self.config.raft.members;
-        if let Some(change) = node.next_change(configured) {
-            node.propose_change(change);
+    pub(super) fn reconcile_members(&mut self) {
+        if self.log.check_capacity(ENTRY_MARKER_BYTES).is_ok()
+            && self.node.is_serving()
+            && let Some(change) = self.node.next_change(&self.config.raft.members)
+        {
+            self.node.propose_change(change);
         }
     }
+}
 
+impl<S: Store> Broker<S> {
     /// Handles a request to add a member. Responds once the change is committed, after which the new node can be
     /// started.
     pub(crate) fn add_member(&mut self, call: Call, text: &str) -> HandlerResult<S::LogSlice> {

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::change::Change;
-use super::drive::ENTRY_MARKER_BYTES;
+use super::entries::ENTRY_MARKER_BYTES;
 use super::pending::{LeaderState, Row};
 use crate::broker::log::{Watermark, WatermarkSet};
 use crate::broker::machine::{PendingAck, not_master};

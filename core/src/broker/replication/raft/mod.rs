@@ -1,18 +1,21 @@
 //! Raft replication: leader election, log replication and membership changes, with the CommitLog as the Raft log.
 //!
-//! `node`, `storage` and `peers` hold the state. `drive` runs the `Ready` loop, and `leadership` acts on the result of
-//! an election. The tables travel in the log as `change`s: `pending` and `metadata` collect and propose them on the
-//! leader, and `apply` executes them on every node.
+//! `node`, `storage` and `peers` hold the state. `drive` connects them to the broker, `entries` runs the `Ready` loop, and
+//! `leadership` acts on the result of an election. The tables travel in the log as `change`s: `pending` and `metadata`
+//! collect and propose them on the leader, and `apply` executes them on every node.
 
 pub mod apply;
 pub mod bootstrap;
 pub mod change;
 pub mod connections;
+mod context;
 pub mod drive;
+mod entries;
 pub mod forward;
 mod generation;
 pub mod health;
 pub mod identity;
+mod inbound;
 pub mod keys;
 pub mod leadership;
 pub mod locks;

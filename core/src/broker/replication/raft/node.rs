@@ -23,6 +23,7 @@ use raft::{Config, ProgressState, RawNode, ReadState, SnapshotStatus, StateRole}
 use crate::broker::config::BrokerConfig;
 use crate::ids::{Call, LogPos};
 use crate::planted::{Bug, planted};
+use crate::store::CacheMiss;
 use crate::store::consume_queue::ConsumeQueues;
 use crate::store::table_writer::Version;
 use crate::time::Instant;
@@ -144,6 +145,8 @@ pub struct RaftNode {
     pub outdated_until: Option<Instant>,
     /// Earliest time at which this node asks for a snapshot again.
     pub request_snapshot_at: Instant,
+    /// Data that the node needs from storage and has not requested yet.
+    pub missing: Vec<CacheMiss>,
     pub forwarded: Vec<ForwardedRequest>,
     /// The key that this node introduces if it needs one and knows none.
     pub unused_key: LogKey,
@@ -230,6 +233,7 @@ impl RaftNode {
             table_sync: TableSync::Idle,
             outdated_until: None,
             request_snapshot_at: now,
+            missing: Vec::new(),
             forwarded: Vec::new(),
             unused_key,
             startup_config: Box::new(broker.clone()),
