@@ -54,7 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     command("clusterList", "m moreStats?, c clusterName", "List brokers with their version, throughput and disk usage", "", None),
     command("brokerStatus", "b brokerAddr, c clusterName", "Show a broker's runtime statistics", "-b 127.0.0.1:10911", None),
     command("getBrokerConfig", "b brokerAddr, c clusterName", "Show a broker's configuration", "-b 127.0.0.1:10911", None),
-    command("updateBrokerConfig", "b brokerAddr, c clusterName, k key!, v value!", "Change a setting of a running broker, until it restarts", "-b 127.0.0.1:10911 -k fileReservedTime -v 48", None),
+    command("updateBrokerConfig", "b brokerAddr, c clusterName, k key!, v value!", "Change a setting of a running broker. Outside a Raft group, the change lasts until a restart", "-b 127.0.0.1:10911 -k fileReservedTime -v 48", None),
     command("haStatus", "b brokerAddr, c clusterName", "Show a master's replication status and replica lag", "-b 127.0.0.1:10911", None),
     command("addMember", "b brokerAddr!, m member!", "Add a node to a Raft group; run this against the leader before starting the node", "-b 127.0.0.1:10911 -m n3-10.0.0.6:40911", None),
     command("removeMember", "b brokerAddr!, m member!", "Remove a permanently failed node from a Raft group; run this against the leader", "-b 127.0.0.1:10911 -m n2", None),

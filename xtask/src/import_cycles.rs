@@ -1,8 +1,9 @@
 //! Checks that the modules in `core/src/broker/` have no import cycles.
 //!
 //! That directory has two kinds of files. Handler files contain `impl Broker` or `impl RaftContext` blocks. State
-//! files define data structures and must not mention `Broker`. The imports of state files must not form a cycle between top-level
-//! modules. Handler files are exempt, because they call each other through methods, which need no import.
+//! files define data structures and must not mention `Broker`. The imports of state files must not form a cycle
+//! between top-level modules. Handler files are exempt, because they call each other through methods, which need no
+//! import.
 
 use std::collections::{BTreeMap, BTreeSet};
 
