@@ -149,10 +149,10 @@ impl<S: Store> Broker<S> {
             if let TargetTopic::New(config) = &destination.topic {
                 self.set_topic(now, (**config).clone());
             }
-            if diversion.timer_out.is_some()
-                && properties::get(send.properties, properties::TIMER_DEL_UNIQKEY).is_none()
-            {
-                self.count_topic_event(send.topic, TopicEvent::TimerIn);
+            match (stored.due, properties::get(send.properties, properties::TIMER_DEL_UNIQKEY)) {
+                (Some(due), Some(target)) => self.deferred.timer.on_recall_appended(now.wall.0, target, due),
+                (Some(_), None) => self.count_topic_event(send.topic, TopicEvent::TimerIn),
+                (None, _) => {}
             }
             return Ok(stored);
         }

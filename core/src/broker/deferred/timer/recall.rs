@@ -4,6 +4,9 @@
 //! long before they are due. After downtime, however, it can reach a message that is already overdue while the recall
 //! request is still unread. Before the broker delivers such a message, it therefore looks ahead through the rest of the
 //! timer topic for recall requests.
+//!
+//! A recall request that is not yet flushed or committed is not visible in the timer topic. The broker therefore also
+//! remembers a request when it appends it.
 
 use super::TimerWheel;
 use crate::ids::QueueOffset;
@@ -20,7 +23,7 @@ const HORIZON_MS: i64 = 60_000;
 pub struct Recall {
     /// The time of the slot in which the recalled message is due.
     pub slot: i64,
-    /// The timer log entry of the recall request, or `None` if only the lookahead has seen the request.
+    /// The timer log entry of the recall request, or `None` if the request is not enqueued yet.
     pub unit: Option<TimerLogUnit>,
 }
 
@@ -36,6 +39,15 @@ pub struct Lookahead {
 }
 
 impl TimerWheel {
+    /// Remembers a newly appended request to recall the message `target`, which is due at `due`. Otherwise the broker
+    /// could deliver the message while the request waits for its flush or commit, and then confirm the recall.
+    pub fn on_recall_appended(&mut self, wall: i64, target: &str, due: i64) {
+        if due <= wall + HORIZON_MS {
+            let recall = Recall { slot: slot_of(TimerDeadline::new(due).out_ms), unit: None };
+            self.recalled.entry(target.into()).or_insert(recall);
+        }
+    }
+
     /// Returns whether `record`, the next message to enqueue, is overdue and must wait for a lookahead. If so, starts
     /// the lookahead. `end` is the end offset of the timer topic's queue.
     pub fn needs_lookahead(&mut self, wall: i64, record: &Record<'_>, end: QueueOffset) -> bool {

@@ -34,6 +34,8 @@ pub(super) struct RestartableBroker {
     sent_frames: Vec<Vec<u8>>,
     /// Whether writes of the timer files fail.
     fail_timer_writes: bool,
+    /// If set, log flushes are collected here instead of being executed.
+    held_flushes: Option<Vec<StoreRequest>>,
     /// The peak number of timer log entries in memory.
     peak_near: usize,
 }
@@ -59,6 +61,7 @@ impl RestartableBroker {
             replies,
             sent_frames,
             fail_timer_writes,
+            held_flushes: None,
             peak_near,
         };
         node.drain();
@@ -80,6 +83,10 @@ impl RestartableBroker {
                 }
                 _ => continue,
             };
+            if let (StoreRequest::Flush, Some(held)) = (&request, &mut self.held_flushes) {
+                held.push(request);
+                continue;
+            }
             let completion = match request {
                 StoreRequest::Timer { .. } if self.fail_timer_writes => request.fail_with(StoreError::Full),
                 StoreRequest::Timer { write } => {

@@ -57,3 +57,27 @@ fn recall_of_a_rolled_message_holds_after_days_of_downtime() {
         assert!(node.broker.deferred.timer.is_empty());
     }
 }
+
+#[test]
+fn recall_holds_if_its_flush_completes_after_the_due_time() {
+    let mut node = RestartableBroker::new();
+    node.config.flush = FlushMode::Sync;
+    node.restart(Shutdown::Clean);
+    node.send_at(5_800);
+    node.send_at(5_900);
+    node.run(5_700);
+    node.held_flushes = Some(Vec::new());
+    let time = (T0 + 5_800).to_string();
+    let text =
+        properties::encode([("UNIQ_KEY", "recall"), ("TIMER_DELIVER_MS", &time), ("TIMER_DEL_UNIQKEY", "T+5800")]);
+    assert!(node.request(Request::Send(message("T", &text, b"recall"))).is_none(), "the ack waits for the flush");
+    node.run(300);
+    for flush in node.held_flushes.take().unwrap_or_default() {
+        let completion = node.broker.store_mut().execute(flush);
+        node.broker.handle_store_completion(node.now, completion);
+    }
+    node.run(5_000);
+    assert_eq!(node.replies.pop().map(|reply| reply.code()), Some(Code::SUCCESS));
+    assert_eq!(node.delivered().into_keys().collect::<Vec<_>>(), [5_900]);
+    assert!(node.broker.deferred.timer.is_empty());
+}
