@@ -55,7 +55,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use skylark_core::ids::LogPos;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::record::DelayLevels;
-use skylark_core::store::checkpoint::{index_time, set_index_time};
+use skylark_core::store::checkpoint::{Checkpoint, CheckpointFile, index_time, set_index_time};
 use skylark_core::store::index::IndexLayout;
 use skylark_core::store::recovery::{
     RecoveredStore, Recovery, RecoveryProgress, RecoveryStep, StoreInventory, UnsupportedVersion,
@@ -142,6 +142,10 @@ pub fn open<F: FileSystem>(
     let log_dir = dir.join("commitlog");
     let mut log = segments::Segments::open(files.clone(), log_dir.clone(), segment, &segment_starts, options.zero_fill)
         .map_err(io_error("open the log in", &log_dir))?;
+    // A Raft node must not claim entries that it has lost. Without the checkpoint, recovery finds the real end of the
+    // log and rebuilds the queues, and the node then fetches the missing entries from the leader.
+    let checkpoint =
+        checkpoint.filter(|bytes| options.raft != Some(true) || !ends_before_checkpoint(&log, segment, bytes));
     let queue_dir = dir.join("consumequeue");
     let mut units = consume_queue::ConsumeQueueFiles::new(files.clone(), queue_dir.clone(), dir.join("skylark/sums"))
         .after_crash(!store_dir.clean);
@@ -194,6 +198,22 @@ pub fn open<F: FileSystem>(
         store_dir,
     });
     Ok(OpenedStore { log: LogReader(shared.clone()), backend: FileStore(shared), recovered })
+}
+
+/// Returns whether the log of a Raft node was deleted, shortened or zeroed up to the position from which recovery would
+/// scan it. That position follows an entry marker, whose last byte is never zero, or the padding of a segment.
+fn ends_before_checkpoint<F: FileSystem>(log: &segments::Segments<F>, segment: u64, checkpoint: &[u8]) -> bool {
+    let CheckpointFile::Valid(Checkpoint { queues: LogPos(position), .. }, _) = Checkpoint::decode(checkpoint) else {
+        return false;
+    };
+    let (extent, mut last_byte) = (log.extent(), [0]);
+    if position <= extent.start.0 {
+        false
+    } else if position.is_multiple_of(segment) {
+        extent.end.0 + segment <= position
+    } else {
+        extent.end.0 < position || log.load(LogPos(position - 1), &mut last_byte).is_ok() && last_byte == [0]
+    }
 }
 
 /// Reads the log range or ConsumeQueue entries that `miss` identifies, and passes the result to `recovery`.
