@@ -98,6 +98,16 @@ bugs! {
     /// Planted bug: a Raft node that copies the leader's log reuses the queue offsets of messages that retention has
     /// already deleted.
     EmptiedQueuesAgain,
+    /// Planted bug: a recall takes effect only once its request is flushed or committed.
+    RecallTooLate,
+    /// Planted bug: a Raft follower ignores the queue locks that the leader grants.
+    LocksNotReplicated,
+    /// Planted bug: a Raft follower ignores changes to users.
+    UsersNotReplicated,
+    /// Planted bug: a Raft follower ignores the acks of popped messages.
+    PopAcksNotReplicated,
+    /// Planted bug: a Raft node never replaces a connection that has gone silent.
+    NoReconnect,
 }
 
 #[cfg(feature = "planted")]

@@ -135,7 +135,7 @@ impl Cluster {
         let step = Plan::parse(&format!("0 {line}")).ok().and_then(|plan| plan.steps.into_iter().next());
         let step = step.ok_or_else(|| format!("invalid command [{line}]; usage:\n{COMMANDS}"))?;
         validate_step(&self.world, &step)?;
-        if step.kind != StepKind::Send {
+        if !step.kind.is_workload() {
             self.world.oracle.expect_faults();
         }
         self.world.apply_step(&step);
@@ -190,7 +190,7 @@ fn validate_step(world: &World, step: &Step) -> Result<(), String> {
     let (config, nodes) = (&world.plan.cluster, world.nodes.len() as u64 - 1);
     let (name, number, limit) = match step.kind {
         StepKind::Send if step.c / 16 >= config.topics => ("topic", step.c / 16, config.topics),
-        StepKind::Send => ("producer", step.a, config.producers),
+        kind if kind.is_workload() => ("producer", step.a, config.producers),
         StepKind::Power | StepKind::Cut => return Ok(()),
         _ => ("node", step.a, nodes),
     };

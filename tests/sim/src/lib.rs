@@ -15,6 +15,7 @@ mod oracle;
 pub mod plan;
 mod pop_consumer;
 pub mod random;
+mod requests;
 pub mod shrink;
 mod trace;
 mod transactions;

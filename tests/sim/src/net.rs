@@ -1,10 +1,11 @@
-//! Simulated network: latency, split frames, connection resets, one-way and two-way partitions, and half-open
-//! connections.
+//! Simulated network: latency, limited bandwidth, split frames, connection resets, one-way and two-way partitions, and
+//! half-open connections.
 //!
 //! As in TCP, the bytes of each direction arrive in order. Bytes sent across a partition are buffered until it heals. A
 //! killed process closes its connections. A host that loses power does not, so its peers notice only on their next
 //! write or after two idle minutes. [`World::write`] is the entry point.
 
+mod hosts;
 mod links;
 mod traffic;
 
@@ -16,7 +17,6 @@ use skylark_core::session::{Incoming, Session};
 use skylark_core::wire::encode;
 use skylark_core::wire::reply::Reply;
 
-use crate::node::{self, address};
 use crate::random::Random;
 use crate::world::{Event, World};
 
@@ -29,6 +29,11 @@ const DIAL_TIMEOUT_US: u64 = 3_000_000;
 pub struct Socket {
     pub node: usize,
     peer: ConnId,
+    /// The node at the other end.
+    peer_node: usize,
+    is_replication: bool,
+    /// Whether the network silently drops everything that this socket sends.
+    is_half_open: bool,
     session: Session,
     buffer: Vec<u8>,
     /// The complete frames at the front of `buffer`: total bytes, frame count, and index of the next frame to handle.
@@ -59,6 +64,9 @@ impl World {
     pub fn write(&mut self, conn: ConnId, bytes: Option<Vec<u8>>) {
         let Some(socket) = self.sockets.get_mut(&conn) else { return };
         socket.last_active_at = self.time;
+        if socket.is_half_open {
+            return self.cover("write dropped on a half-open connection");
+        }
         let (from, other) = (socket.node, socket.peer);
         let Some(to) = self.sockets.get(&other).map(|peer| peer.node) else {
             // The peer no longer has this connection, so its host responds with a reset.
@@ -85,6 +93,10 @@ impl World {
         let split_at = bytes.as_ref().filter(|_| split).map(|bytes| random.below(bytes.len() as u64) as usize);
         let Some(peer) = self.sockets.get_mut(&other) else { return };
         at = at.max(peer.last_arrival_at);
+        let len = bytes.as_ref().map_or(0, Vec::len) as u64;
+        let transfer_us = (len * 1_000_000).checked_div(config.bandwidth << 10).unwrap_or_default();
+        self.coverage.hit_if(transfer_us > 10_000, "frame delayed by limited bandwidth");
+        at += transfer_us;
         peer.last_arrival_at = at;
         match (bytes, split_at) {
             (None, _) => self.push(at, Event::Closed { to: other }),
@@ -140,19 +152,18 @@ impl World {
     /// Starts connecting `node` to the address `to`. `is_replication` selects the replication protocol.
     pub fn dial(&mut self, node: usize, link: LinkId, to: &str, is_replication: bool) {
         let incarnation = self.nodes[node].incarnation;
-        let target = node::from_address(to).filter(|target| *target < self.nodes.len());
-        let (at, event) = match target {
+        let (at, event) = match self.resolve(node, to) {
             Some(target) if self.is_partitioned(node, target) || self.is_partitioned(target, node) => {
                 (DIAL_TIMEOUT_US, Event::LinkFailed { node, incarnation, link, reason: "connect timed out after 3 s" })
             }
             Some(target) if self.nodes[target].machine.is_some() => {
                 (2 * self.plan.cluster.latency, Event::Linked { node, incarnation, link, target, is_replication })
             }
-            Some(target) if self.nodes[target].powered_off => {
-                (DIAL_TIMEOUT_US, Event::LinkFailed { node, incarnation, link, reason: "connect timed out after 3 s" })
+            Some(target) if !self.nodes[target].powered_off => {
+                (self.plan.cluster.latency, Event::LinkFailed { node, incarnation, link, reason: "connection refused" })
             }
             _ => {
-                (self.plan.cluster.latency, Event::LinkFailed { node, incarnation, link, reason: "connection refused" })
+                (DIAL_TIMEOUT_US, Event::LinkFailed { node, incarnation, link, reason: "connect timed out after 3 s" })
             }
         };
         if let Event::LinkFailed { .. } = event {
@@ -169,12 +180,15 @@ impl World {
         }
         self.conn_count += 1;
         let (local, remote) = (ConnId(2 * self.conn_count), ConnId(2 * self.conn_count + 1));
-        for (conn, node, peer) in [(local, node, remote), (remote, target, local)] {
+        for (conn, node, peer, peer_node) in [(local, node, remote, target), (remote, target, local, node)] {
             let session =
                 if is_replication { Session::for_replication(conn, conn == remote) } else { Session::new(conn) };
             let socket = Socket {
                 node,
                 peer,
+                peer_node,
+                is_replication,
+                is_half_open: false,
                 session,
                 buffer: Vec::new(),
                 frames: (0, 0, 0),
@@ -187,7 +201,7 @@ impl World {
             self.sockets.insert(conn, Box::new(socket));
             self.push(self.time + IDLE_TIMEOUT_US, Event::Idle { conn });
         }
-        let (a, b) = (address(node), address(target));
+        let (a, b) = (self.address(node), self.address(target));
         self.with(target, |machine, now| machine.connected(now, remote, ConnAddrs::new(a, b)));
         self.with(node, |machine, now| machine.linked(now, link, local, ConnAddrs::new(b, a)));
     }
@@ -273,7 +287,9 @@ impl World {
             }
             if let Incoming::Refused(call, refusal) = incoming {
                 refused.push((call, refusal));
-            } else if !self.intercept_transaction(node, conn, &incoming) && !self.handle_incoming(node, conn, incoming)
+            } else if !self.intercept_transaction((node, socket.peer_node), conn, &incoming)
+                && !self.intercept_response(node, conn, &incoming)
+                && !self.handle_incoming(node, conn, incoming)
             {
                 socket.blocked = true;
                 self.coverage.hit("request blocked by backpressure");

@@ -14,7 +14,6 @@ use skylark_core::machine::{Admission, Machine as _};
 use skylark_core::namesrv::NameServer;
 use skylark_core::output::Resync;
 use skylark_core::record::{self, ScanResult};
-use skylark_core::store::recovery::RecoveredStore;
 use skylark_core::store::{StoreCompletion, Table};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::tables::GroupOffsets;
@@ -24,13 +23,15 @@ use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
 
 use crate::disk::SimFs;
-use crate::plan::ClusterConfig;
+use crate::plan::{ClusterConfig, Plan};
 use crate::pop_consumer::PopConsumer;
 use crate::random::Random;
 use crate::workload::{group_name, topic_name};
 
 /// Path of the store directory on a broker's disk.
 pub const STORE: &str = "store";
+/// The port of every server, for clients and for replication.
+const PORT: u16 = 10911;
 /// Wall-clock time at the start of a simulation, in ms since the Unix epoch.
 pub const EPOCH: i64 = 1_700_000_000_000;
 
@@ -73,6 +74,8 @@ pub struct Node {
     pub machine: Option<Machine>,
     pub role: Role,
     pub disk: SimFs,
+    /// The third byte of the host's IP address. It changes each time the host moves.
+    pub subnet: u8,
     /// Incremented each time the process ends. Events for an earlier incarnation are dropped.
     pub incarnation: u64,
     /// Start time of the process, in microseconds.
@@ -114,15 +117,17 @@ pub struct Node {
 
 impl Node {
     /// Creates a node that has not been started.
-    pub fn new(seed: u64, id: usize, role: Role) -> Self {
-        let mut random = Random::salted(seed, "node", id as u64);
+    pub fn new(plan: &Plan, id: usize, role: Role) -> Self {
+        let mut random = Random::salted(plan.seed, "node", id as u64);
+        let max_skew = if plan.cluster.ntp == 1 { 50 } else { 10_000 };
         Self {
             machine: None,
             role,
-            disk: SimFs::new(seed ^ (id as u64) << 32),
+            disk: SimFs::new(plan.seed ^ (id as u64) << 32),
+            subnet: 0,
             incarnation: 0,
             started_at: 0,
-            skew: random.below(20_000) as i64 - 10_000,
+            skew: random.below(2 * max_skew) as i64 - max_skew as i64,
             set_back_ms: 0,
             paused_until: 0,
             powered_off: false,
@@ -152,11 +157,22 @@ impl Node {
     }
 }
 
-pub fn address(node: usize) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::new(10, 0, 0, node as u8 + 1), 10911))
+/// Returns the address of `node` while it is in `subnet`.
+pub fn address(node: usize, subnet: u8) -> SocketAddr {
+    SocketAddr::from((Ipv4Addr::new(10, 0, subnet, node as u8 + 1), PORT))
 }
 
-/// Returns the node that has `address`.
+/// Returns the `host:port` of `node` with a host name, which always resolves to the node's current address.
+pub fn named_address(node: usize) -> String {
+    format!("node-{node}:{PORT}")
+}
+
+/// Returns the `host:port` by which the configuration of other nodes refers to `node`.
+fn configured_address(cluster: &ClusterConfig, node: usize) -> String {
+    if cluster.hostnames == 1 { named_address(node) } else { address(node, 0).to_string() }
+}
+
+/// Returns the node that has or had the IP address in `address`.
 pub fn from_address(address: &str) -> Option<usize> {
     let SocketAddr::V4(address) = address.parse().ok()? else { return None };
     usize::from(address.ip().octets()[3]).checked_sub(1)
@@ -180,7 +196,7 @@ pub fn broker_of(name: &str) -> usize {
 }
 
 fn namesrvs(cluster: &ClusterConfig) -> Vec<String> {
-    (0..cluster.namesrvs as usize).map(|node| address(node).to_string()).collect()
+    (0..cluster.namesrvs as usize).map(|node| configured_address(cluster, node)).collect()
 }
 
 /// Opens a broker's store with the native store code, and loads its tables.
@@ -228,8 +244,12 @@ pub fn log_segments(disk: &SimFs) -> BTreeMap<String, Vec<u8>> {
 /// Returns whether the Raft node that owns `disk` knows its group's members and has synchronized its topics and
 /// consumer offsets. Reads both facts from `config/replica.json`.
 pub fn has_tables(disk: &SimFs) -> bool {
-    let table = fs::read(disk, &Path::new(STORE).join(Table::Replica.name())).unwrap_or_default();
-    RaftMeta::decode(&table).is_ok_and(|table| !table.lacks_tables && !table.members.is_empty())
+    raft_meta(disk).is_some_and(|table| !table.lacks_tables && !table.members.is_empty())
+}
+
+/// Reads `config/replica.json` from the disk of a Raft node.
+pub fn raft_meta(disk: &SimFs) -> Option<RaftMeta> {
+    RaftMeta::decode(&fs::read(disk, &Path::new(STORE).join(Table::Replica.name())).ok()?).ok()
 }
 
 /// Returns the names of the topics in `0..topics` that exist in a broker's store.
@@ -255,16 +275,8 @@ pub fn group_offsets(disk: &SimFs, groups: u64) -> BTreeMap<(String, String, i32
     queues.collect()
 }
 
-/// Creates a broker on a recovered store.
-pub fn broker(
-    cluster: &ClusterConfig,
-    (node, role): (usize, Role),
-    log: LogReader<SimFs>,
-    recovered: RecoveredStore,
-    tables: SavedTables,
-    seed: u64,
-    now: Now,
-) -> Broker<LogReader<SimFs>> {
+/// Returns the configuration of the broker on `node`, whose host has `address`.
+pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: SocketAddr) -> BrokerConfig {
     let (of, role, id) = match role {
         Role::Slave { of } => (of, broker::Role::Slave, 1),
         Role::Member { of, id } => (of, broker::Role::AsyncMaster, id),
@@ -275,19 +287,20 @@ pub fn broker(
         enabled: cluster.members > 0,
         group: broker_name(of),
         id: id + 1,
-        members: (0..cluster.members).map(|id| (id + 1, address(member(cluster, of, id)).to_string())).collect(),
+        members: (0..cluster.members)
+            .map(|id| (id + 1, configured_address(cluster, member(cluster, of, id))))
+            .collect(),
         // Retain few Raft entries, so that lagging nodes often have to catch up by fetching commit log data instead.
         retained_entries: 20,
-        // Small fragments make the simulator's short messages exercise fragmentation and flow control.
-        fragment_bytes: 4 << 10,
+        fragment_bytes: if cluster.large_fragments == 1 { RaftConfig::default().fragment_bytes } else { 4 << 10 },
         ..RaftConfig::default()
     };
-    let config = BrokerConfig {
+    BrokerConfig {
         name: broker_name(of),
         role,
         id: id as i64,
         raft,
-        host: address(node),
+        host: if cluster.wildcard == 1 { (Ipv4Addr::UNSPECIFIED, PORT).into() } else { address },
         namesrvs: namesrvs(cluster),
         flush: if cluster.sync == 1 { FlushMode::Sync } else { FlushMode::Async },
         flush_interval: cluster.flush,
@@ -302,8 +315,7 @@ pub fn broker(
         transaction_check_interval: 3000,
         transaction_check_max: 5,
         ..BrokerConfig::default()
-    };
-    Broker::new(config, log, recovered, tables, seed, now)
+    }
 }
 
 /// Creates a client whose id is unique to this node and incarnation.

@@ -8,25 +8,34 @@
 //! successful flush. This period is the *loss window*. Recovery reuses the queue offsets of the lost messages, so only
 //! offsets from the loss window may refer to two different messages.
 
+mod deferred;
 mod final_check;
 mod leaders;
+mod locks;
 mod offsets;
 mod ordering;
+mod pops;
+mod requests;
 mod restart;
+mod settings;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use skylark_core::client::SendId;
 
+use crate::coverage::Coverage;
 use crate::plan::Plan;
 use crate::workload::{DISCARDED, RETRY, subscribes_to};
 use leaders::Leaders;
 pub use leaders::MAX_STALENESS_US;
 use ordering::{DeliveryOrder, QueueOwners};
+pub use pops::PopAttempt;
+pub use requests::ObservedRequest;
+pub use settings::Setting;
 use transactions::TransactionState;
 
-/// Upper bound on the size of a record in the simulation, in bytes.
+/// Upper bound on the size of a record in a log that the simulator corrupts, in bytes.
 const MAX_RECORD_BYTES: u64 = 8_192;
 
 /// The result of a check. An error holds the id of the violated guarantee and a description.
@@ -233,6 +242,12 @@ pub struct Oracle {
     max_clocks: Vec<i64>,
     /// The current wall-clock time of each broker.
     current_clocks: Vec<i64>,
+    deliveries: deferred::Deliveries,
+    locks: locks::Locks,
+    pops: pops::Pops,
+    settings: settings::Settings,
+    /// Counts the cases to which a check really applied.
+    pub coverage: Coverage,
     pub losses: u64,
 }
 
@@ -263,6 +278,11 @@ impl Oracle {
             probed: BTreeSet::new(),
             max_clocks: vec![i64::MIN; plan.cluster.brokers as usize],
             current_clocks: vec![i64::MIN; plan.cluster.brokers as usize],
+            deliveries: deferred::Deliveries::default(),
+            locks: locks::Locks::default(),
+            pops: pops::Pops::default(),
+            settings: settings::Settings::default(),
+            coverage: Coverage::default(),
             losses: 0,
         }
     }
@@ -508,6 +528,7 @@ impl Oracle {
             }
         }
         self.check_committed(number)?;
+        self.check_not_recalled(number)?;
         self.observe(time, number, reported, false)?;
         self.check_delivery_order(group, number, reported.queue_pos)?;
         let group_id = group;
@@ -545,6 +566,8 @@ impl Oracle {
             self.on_discarded(number)?;
         } else {
             self.check_committed(number)?;
+            self.check_not_recalled(number)?;
+            self.check_delivered_once(number, reported.queue_pos)?;
         }
         let broker = self.broker(reported.queue_pos.broker);
         if broker.lost_permanently.contains(&(reported.position, reported.key.clone())) {

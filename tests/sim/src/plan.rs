@@ -5,6 +5,7 @@
 //! part of the plan: they are drawn at run time from separate random streams of the seed. [`Plan::new`] is the entry
 //! point.
 
+mod deployment;
 mod storms;
 
 use std::fmt::{self, Write};
@@ -90,6 +91,17 @@ shape! {
     reset,
     /// The network delays one frame in every `clog`, on average, by 1 to 10 seconds.
     clog,
+    /// Bandwidth of each direction of a connection, in KiB/s. The limit stays in effect after the faults are healed.
+    bandwidth,
+    /// If 1, Raft peers and NameServers are configured by host name instead of by IP address.
+    hostnames,
+    /// If 1, brokers bind to the wildcard address `0.0.0.0` and advertise no address.
+    wildcard,
+    /// If 1, the wall clocks start within 100 ms of each other. Otherwise they differ by up to 20 s.
+    ntp,
+    /// If 1, Raft nodes use the default fragment size. Otherwise they use 4 KiB, so that small messages exercise
+    /// fragmentation and flow control.
+    large_fragments,
 }
 
 macro_rules! kinds {
@@ -152,6 +164,29 @@ kinds! {
     Remove "remove",
     /// Kills broker `a`, corrupts one flushed byte of its log, and restarts it after `b` ms.
     Rot "rot",
+    /// Producer `a` sends `b` messages of `c / 16` bytes each to topic 0. The low four bits of `c` are [`SendFlags`].
+    SendLarge "send-large",
+    /// Producer `a` sends `b` timer messages with a delay of `c` ms to topic 0, and later recalls half of them.
+    SendTimer "send-timer",
+    /// Makes `b` admin changes on each Raft group through the connections of producer `a`, and reads the current
+    /// values back. The changes affect users, a consumer group, a request mode and a runtime setting.
+    Admin "admin",
+    /// Silently drops all further traffic on the open connections of node `a`. New connections work. If `c` is 1, only
+    /// replication connections are affected.
+    HalfOpen "half-open",
+    /// The host of server `a` disappears without closing its connections, and returns after `b` ms with the same host
+    /// name and disk but a new IP address. NameServers and Raft nodes move only if `hostnames` is set.
+    Move "move",
+    /// Kills Raft node `a`, zeroes the last `c` bytes of its log, and restarts it after `b` ms. If `c` is 0, deletes
+    /// the whole log. Waits up to 10 s for a moment at which the node can detect the loss and a peer has the data.
+    LoseTail "lose-tail",
+}
+
+impl StepKind {
+    /// Returns whether the step is an action of an application or an operator, as opposed to a fault.
+    pub const fn is_workload(self) -> bool {
+        matches!(self, Self::Send | Self::SendLarge | Self::SendTimer | Self::Admin)
+    }
 }
 
 /// Bit flags that select how a simulated producer sends messages: ordered, batched, one-way, delayed or transactional.
@@ -203,8 +238,10 @@ pub struct Plan {
 
 impl Plan {
     /// Generates a random simulation scenario from `seed`: a cluster configuration, and a schedule of sends and faults
-    /// that lasts `seconds`.
+    /// that lasts `seconds`. A scenario with large messages lasts at most two minutes.
     pub fn new(seed: u64, seconds: u64) -> Self {
+        let has_large_messages = Random::salted(seed, "large", 0).once_in(16);
+        let seconds = if has_large_messages { seconds.min(120) } else { seconds };
         let mut random = Random::salted(seed, "plan", 0);
         let r = &mut random;
         let groups = r.between(1, 3);
@@ -214,7 +251,7 @@ impl Plan {
         // so that it does not affect the other choices.
         let mut replica_random = Random::salted(seed, "slaves", 0);
         let replication = if replica_random.once_in(3) { 1 } else { 2 * u64::from(replica_random.below(8) < 3) };
-        let cluster = ClusterConfig {
+        let mut cluster = ClusterConfig {
             seconds,
             namesrvs: r.between(1, 3),
             brokers: r.between(1, 3),
@@ -244,7 +281,11 @@ impl Plan {
             split: fault_rate(r, 40),
             reset: fault_rate(r, 4_000),
             clog: fault_rate(r, 2_000),
+            ..ClusterConfig::default()
         };
+        if has_large_messages {
+            cluster.configure_for_large_messages(seed);
+        }
         let mut plan = Self { seed, cluster, steps: Vec::new() };
         plan.add_sends(r);
         if severity > 0 {
@@ -252,6 +293,10 @@ impl Plan {
             plan.add_replica_faults(severity);
             plan.add_master_losses();
         }
+        if has_large_messages {
+            plan.add_large_sends();
+        }
+        plan.add_deployment(severity);
         plan.steps.sort_by_key(|step| step.at);
         plan
     }
@@ -260,7 +305,7 @@ impl Plan {
     /// faults.
     pub fn bench(seconds: u64) -> Self {
         let mut plan = Self::new(1, 0);
-        let text = "brokers 3 slaves 0 members 0 in_sync 0 namesrvs 1 producers 1 consumers 2 groups 1 poppers 0 topics 1 queues 4 sync 0 segment 256 flush 500 ordered 0 body 400 retries 2 latency 2000 disk 1000 work 1 prefetch 1000 nack 0 split 0 reset 0 clog 0";
+        let text = "brokers 3 slaves 0 members 0 in_sync 0 namesrvs 1 producers 1 consumers 2 groups 1 poppers 0 topics 1 queues 4 sync 0 segment 256 flush 500 ordered 0 body 400 retries 2 latency 2000 disk 1000 work 1 prefetch 1000 nack 0 split 0 reset 0 clog 0 bandwidth 0 hostnames 0 wildcard 0 ntp 0 large_fragments 0";
         plan.cluster.apply_settings(text);
         plan.cluster.seconds = seconds;
         let send = |i| Step { at: 40_000 + i * 100, kind: StepKind::Send, a: 0, b: 1, c: 0 };
@@ -299,11 +344,10 @@ impl Plan {
             cluster.namesrvs,
             cluster.namesrvs + cluster.brokers + cluster.producers + cluster.consumers + cluster.poppers,
         );
-        for kind in StepKind::ALL
-            .iter()
-            .copied()
-            .filter(|kind| !matches!(kind, StepKind::Send | StepKind::Wipe | StepKind::Remove))
-        {
+        // The other kinds have their own generators, with separate random streams.
+        let is_generated_here =
+            |kind: &StepKind| (StepKind::Kill..=StepKind::LoseQueues).contains(kind) || *kind == StepKind::Rot;
+        for kind in StepKind::ALL.iter().copied().filter(is_generated_here) {
             if r.below(4) >= severity.min(2) {
                 continue;
             }
@@ -326,9 +370,7 @@ impl Plan {
                     StepKind::BadFlush | StepKind::BadWrite => (broker, down, r.between(1, 20)),
                     StepKind::Short => (broker, down, r.between(1, 4)),
                     StepKind::LoseQueues | StepKind::Rot => (broker, down, 0),
-                    // These kinds are generated separately, by `add_sends`, `add_replica_faults` and
-                    // `add_master_losses`.
-                    StepKind::Wipe | StepKind::Remove | StepKind::Send => continue,
+                    _ => unreachable!("{kind:?} has its own generator"),
                 };
                 self.steps.push(Step { at, kind, a, b, c });
                 if kind == StepKind::Power && r.once_in(2) {
@@ -390,7 +432,7 @@ impl Plan {
     /// be delivered twice.
     pub fn is_fault_free(&self) -> bool {
         let s = &self.cluster;
-        s.nack + s.poison + s.reset + s.clog == 0 && self.steps.iter().all(|step| step.kind == StepKind::Send)
+        s.nack + s.poison + s.reset + s.clog + s.bandwidth == 0 && self.steps.iter().all(|step| step.kind.is_workload())
     }
 
     /// Parses the `Display` format of [`Plan`]. An error includes the line number.
@@ -476,7 +518,12 @@ mod tests {
         assert!(plans.iter().filter(|plan| plan.is_fault_free()).count() > 20);
         for kind in StepKind::ALL {
             let count = plans.iter().filter(|plan| plan.steps.iter().any(|step| step.kind == *kind)).count();
-            assert!(count > 10, "{} in {count} of 200", kind.name());
+            assert!(count > 5, "{} in {count} of 200", kind.name());
+        }
+        for name in ["bandwidth", "hostnames", "wildcard", "ntp", "large_fragments"] {
+            let is_set = |plan: &&Plan| plan.cluster.settings().iter().any(|(key, value)| *key == name && *value > 0);
+            let count = plans.iter().filter(is_set).count();
+            assert!(count > 5, "{name} in {count} of 200");
         }
     }
 }

@@ -4,20 +4,20 @@
 //! The oracle checks popped messages like any other delivery (see [`World::on_popped`]). A message that the consumer
 //! loses or nacks must be redelivered.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{self, Machine as _};
 use skylark_core::output::Output;
-use skylark_core::record::{Record, properties};
+use skylark_core::record::{Record, parse_offset_id, properties};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::encode;
 use skylark_core::wire::request::{Pop, QueueRef, Request};
 use skylark_core::wire::response::Response;
 
-use crate::node::{Machine, Role, address, broker_name, member};
-use crate::oracle::{QueuePosition, ReportedPosition};
-use crate::workload::{ScheduledAction, body, group_name, tag, topic_name};
+use crate::node::{Machine, Role, broker_name, member, named_address};
+use crate::oracle::{PopAttempt, QueuePosition, ReportedPosition};
+use crate::workload::{ScheduledAction, group_name, tag, topic_name};
 use crate::world::{Event, World};
 
 /// Invisible time of a popped message, in ms. It exceeds the time that a simulated consumer takes to process a message
@@ -45,6 +45,9 @@ pub struct PoppedMessage {
     offset: i64,
     receipt: String,
     position: u64,
+    attempt: PopAttempt,
+    /// The time at which the invisible time ends, by the broker's wall clock in ms.
+    expires_at: i64,
     body: Vec<u8>,
     properties: String,
 }
@@ -78,6 +81,10 @@ pub struct PopConsumer {
     last_request_id: i32,
     out: VecDeque<Output<Vec<u8>>>,
     popped: VecDeque<PoppedMessage>,
+    /// The acks that await a response, each with the time at which its message's invisible time ends.
+    pending_acks: BTreeMap<i32, (PopAttempt, i64)>,
+    /// The acks that a broker has confirmed and that the oracle has not seen yet.
+    confirmed_acks: Vec<(PopAttempt, i64)>,
 }
 
 impl PopConsumer {
@@ -87,7 +94,16 @@ impl PopConsumer {
         let links: Vec<BrokerLink> = brokers.map(link).collect();
         let poll = |link| (0..topics).map(move |topic| Poll { link, topic, request_id: None, due: now.mono });
         let polls = (0..links.len()).flat_map(poll).collect();
-        Self { group, links, polls, last_request_id: 0, out: VecDeque::new(), popped: VecDeque::new() }
+        Self {
+            group,
+            links,
+            polls,
+            last_request_id: 0,
+            out: VecDeque::new(),
+            popped: VecDeque::new(),
+            pending_acks: BTreeMap::new(),
+            confirmed_acks: Vec::new(),
+        }
     }
 
     /// Acks or nacks a message. The request is dropped if there is no connection.
@@ -99,7 +115,9 @@ impl PopConsumer {
         } else {
             Pop::Ack { group, queue, receipt, offset }
         };
-        self.send_request(popped.link, request);
+        if let Some(request_id) = self.send_request(popped.link, request).filter(|_| !nack) {
+            self.pending_acks.insert(request_id.0, (popped.attempt, popped.expires_at));
+        }
     }
 
     fn send_request(&mut self, link: usize, request: Pop<'_>) -> Option<RequestId> {
@@ -141,6 +159,7 @@ impl machine::Machine for PopConsumer {
     }
 
     fn handle_response(&mut self, now: Now, conn: ConnId, request_id: RequestId, response: &Response<'_>) {
+        self.confirmed_acks.extend(self.pending_acks.remove(&request_id.0).filter(|_| response.is_success()));
         if response.remark.contains("slave") {
             self.out.push_back(Output::Close { conn });
             return self.handle_closed(now, conn);
@@ -157,6 +176,12 @@ impl machine::Machine for PopConsumer {
             let (queue, offset, retry) =
                 (record.queue_id, record.queue_offset, u8::from(record.topic.starts_with("%RETRY%")));
             let prefix = format!("{offset} {} {} {}", field("popTime"), field("invisibleTime"), field("reviveQid"));
+            let origin = properties::get(record.properties, properties::ORIGIN_MESSAGE_ID).and_then(parse_offset_id);
+            let attempt = PopAttempt {
+                broker: self.links[link].broker,
+                origin: origin.map_or(record.position, |(_, position)| position).0,
+                retries: record.reconsume_times,
+            };
             self.popped.push_back(PoppedMessage {
                 link,
                 requested_topic,
@@ -165,6 +190,8 @@ impl machine::Machine for PopConsumer {
                 offset,
                 receipt: format!("{prefix} {retry} {broker} {queue} {offset}"),
                 position: record.position.0,
+                attempt,
+                expires_at: field("popTime").parse::<i64>().unwrap_or_default() + INVISIBLE_MS,
                 body: record.body.into(),
                 properties: record.properties.into(),
             });
@@ -201,7 +228,7 @@ impl machine::Machine for PopConsumer {
         }
         for (at, link) in self.links.iter_mut().enumerate() {
             if link.dial_at.take_if(|due| *due <= now.mono).is_some() {
-                let address = address(link.members[link.attempt % link.members.len()]).to_string();
+                let address = named_address(link.members[link.attempt % link.members.len()]);
                 self.out.push_back(Output::Dial { link: LinkId(at as u32), address });
             }
         }
@@ -232,7 +259,9 @@ impl World {
     /// Handles one event or output of a pop consumer. Returns `false` if there is none.
     pub fn poll_pop_consumer(&mut self, node: usize) -> bool {
         let Some(Machine::PopConsumer(consumer)) = &mut self.nodes[node].machine else { return false };
-        if let Some(popped) = consumer.poll_event() {
+        if let Some((attempt, expires_at)) = consumer.confirmed_acks.pop() {
+            self.on_pop_ack_confirmed(attempt, expires_at);
+        } else if let Some(popped) = consumer.poll_event() {
             self.on_popped(node, popped);
         } else if let Some(output) = consumer.poll_output() {
             self.handle_output(node, output);
@@ -240,6 +269,16 @@ impl World {
             return false;
         }
         true
+    }
+
+    /// Passes a confirmed ack to the oracle, unless the message's invisible time has ended by the clock of any Raft
+    /// node. A broker also confirms an ack that arrives too late, but that ack has no effect.
+    fn on_pop_ack_confirmed(&mut self, attempt: PopAttempt, expires_at: i64) {
+        let is_in_time = |member: &usize| self.nodes[*member].wall(self.time).0 < expires_at;
+        if self.members(attempt.broker).iter().all(is_in_time) {
+            let result = self.oracle.on_pop_acked(attempt);
+            self.record_check(result);
+        }
     }
 
     /// Checks a popped message and schedules its ack or nack.
@@ -250,7 +289,7 @@ impl World {
         let number = popped.body.first_chunk().map(|prefix| u64::from_be_bytes(*prefix));
         let number = number.filter(|number| {
             *number < self.next_message
-                && popped.body == body(self.plan.seed, *number, self.plan.cluster.body)
+                && popped.body == self.body(*number)
                 && get(properties::TAGS) == Some(tag(*number))
                 && get(properties::KEYS) == Some(&format!("k{}", number / 4))
         });
@@ -266,6 +305,8 @@ impl World {
         };
         self.log(|| format!("node {node}: popped message {number} at {queue_pos:?}"));
         let key = get(properties::UNIQ_KEY).unwrap_or_default().into();
+        let result = self.oracle.on_popped(number, popped.attempt, popped.position);
+        self.record_check(result);
         self.record_clocks();
         match self.oracle.on_delivery(
             self.time,

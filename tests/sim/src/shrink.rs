@@ -1,7 +1,7 @@
 //! Minimizes a failing simulation scenario (a `Plan`), keeping each simplification only if the same failure still
 //! occurs (SIM-3). Removes faults first, then sends, then reduces node counts and fault rates.
 
-use crate::plan::{Plan, StepKind};
+use crate::plan::Plan;
 use crate::run_plan;
 
 /// Simplifies a failing simulation scenario (`plan`) as long as it still violates the guarantee `id`. Returns the
@@ -34,7 +34,7 @@ pub fn shrink(plan: &Plan, id: &str, mut progress: impl FnMut(&Plan, u32)) -> (P
                 let mut index = 0;
                 shorter.steps.retain(|step| {
                     index += 1;
-                    !(from < index && index <= from + chunk) || (step.kind != StepKind::Send) != faults
+                    !(from < index && index <= from + chunk) || step.kind.is_workload() == faults
                 });
                 if shorter.steps.len() < best.steps.len() && fails(&shorter) {
                     best = shorter;
@@ -54,7 +54,9 @@ pub fn shrink(plan: &Plan, id: &str, mut progress: impl FnMut(&Plan, u32)) -> (P
         {
             continue;
         }
-        for value in [min, 1, 2] {
+        // A lower bandwidth is a worse fault, so only try to remove the limit.
+        let values = if name == "bandwidth" { &[0][..] } else { &[min, 1, 2] };
+        for value in values.iter().copied() {
             let mut smaller = best.clone();
             if let Some(setting) = smaller.cluster.setting(name).filter(|setting| value < **setting) {
                 *setting = value;

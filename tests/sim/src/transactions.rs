@@ -11,14 +11,14 @@ use skylark_core::session::Incoming;
 use skylark_core::wire::encode;
 use skylark_core::wire::request::{ProducerRequest, Request, SendMessage};
 
-use crate::node::{self, Role};
+use crate::node::Role;
 use crate::oracle::{QueuePosition, ReportedPosition};
-use crate::workload::{ScheduledAction, body, tag, topic_name};
+use crate::workload::{ScheduledAction, tag, topic_name};
 use crate::world::{Event, World};
 
 /// First request id of the transactional producers. They share connections with a regular client, whose request ids
 /// start at 1 and stay below this value.
-const FIRST_REQUEST_ID: i32 = 1 << 30;
+pub const FIRST_REQUEST_ID: i32 = 1 << 30;
 /// The oracle identifies topics by number. This number stands for the broker's half message topic.
 const HALF_TOPIC: u64 = 997;
 
@@ -63,7 +63,7 @@ impl World {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
-            body: &body(self.plan.seed, number, self.plan.cluster.body),
+            body: &self.body(number),
         });
         let mut frame = Vec::new();
         encode::request(&request, RequestId(FIRST_REQUEST_ID + number as i32), false, &mut frame);
@@ -72,9 +72,14 @@ impl World {
         self.write(conn, Some(frame));
     }
 
-    /// Handles a frame that is meant for the transactional producer. Returns `false` if the frame is for the node's
-    /// regular client.
-    pub fn intercept_transaction(&mut self, node: usize, conn: ConnId, incoming: &Incoming<'_>) -> bool {
+    /// Handles a frame from `broker` that is meant for the transactional producer on `node`. Returns `false` if the
+    /// frame is for the node's regular client.
+    pub fn intercept_transaction(
+        &mut self,
+        (node, broker): (usize, usize),
+        conn: ConnId,
+        incoming: &Incoming<'_>,
+    ) -> bool {
         if self.nodes[node].role != Role::Producer {
             return false;
         }
@@ -85,14 +90,14 @@ impl World {
                     self.oracle.on_send_unknown(number);
                     return true;
                 };
-                let Some((host, position)) = parse_offset_id(sent.msg_id) else {
+                let Some((_, position)) = parse_offset_id(sent.msg_id) else {
                     self.record_violation(
                         "DEL-5",
                         format!("the ack of half message {number} has an invalid offset message id"),
                     );
                     return true;
                 };
-                let (broker, offset) = (node::from_address(&host.to_string()).unwrap_or(usize::MAX), sent.queue_offset);
+                let offset = sent.queue_offset;
                 let queue_pos = QueuePosition { broker, topic: HALF_TOPIC, queue: 0, offset: offset as u64 };
                 self.stats.acked += 1;
                 let reported = ReportedPosition { queue_pos, position: position.0, key: sent.transaction_id.into() };

@@ -22,6 +22,9 @@ use crate::world::{Event, World};
 /// Message tags, selected by message number.
 const TAGS: [&str; 3] = ["a", "b", "c"];
 
+/// The brokers' limit for a message body (`maxMessageSize`), in bytes.
+pub const MAX_BODY: u64 = 4 << 20;
+
 /// Number of distinct sharding keys.
 const KEYS: u64 = 1_000;
 
@@ -33,6 +36,10 @@ pub enum ScheduledAction {
     EndTransaction { conn: ConnId, half: OpenTransaction },
     /// Ack or nack a popped message.
     FinishPopped { popped: Box<PoppedMessage>, number: u64, queue_pos: QueuePosition, nack: bool },
+    /// Recall a timer message that Raft group or broker `broker` has stored.
+    Recall { broker: usize, number: u64, handle: String },
+    /// Send a request to read the values of the admin settings of Raft group `broker`.
+    ReadSettings { conn: ConnId, broker: usize, since: u64 },
     /// Restart the process, as an operator would.
     Restart,
 }
@@ -100,20 +107,21 @@ fn sharding_key(number: u64) -> u64 {
     number % KEYS
 }
 
-/// Returns the body of a message: its number, followed by pseudorandom bytes derived from that number.
-pub fn body(seed: u64, number: u64, max_len: u64) -> Vec<u8> {
-    let mut random = Random::salted(seed, "body", number);
-    let len = random.between(8, max_len.max(8));
-    let mut body = Vec::with_capacity(len as usize + 8);
-    body.extend_from_slice(&number.to_be_bytes());
-    while (body.len() as u64) < len {
-        body.extend_from_slice(&random.next().to_le_bytes());
-    }
-    body.truncate(len as usize);
-    body
-}
-
 impl World {
+    /// Returns the body of a message: its number, followed by pseudorandom bytes derived from that number.
+    pub fn body(&self, number: u64) -> Vec<u8> {
+        let mut random = Random::salted(self.plan.seed, "body", number);
+        let len = random.between(8, self.plan.cluster.body.max(8));
+        let len = self.large_bodies.get(&number).copied().unwrap_or(len);
+        let mut body = Vec::with_capacity(len as usize + 8);
+        body.extend_from_slice(&number.to_be_bytes());
+        while (body.len() as u64) < len {
+            body.extend_from_slice(&random.next().to_le_bytes());
+        }
+        body.truncate(len as usize);
+        body
+    }
+
     /// Converts a message queue and offset to the oracle's representation.
     pub fn queue_position(queue: &MessageQueue, offset: u64) -> QueuePosition {
         QueuePosition { broker: broker_of(&queue.broker), topic: topic_of(&queue.topic), queue: queue.id, offset }
@@ -122,7 +130,7 @@ impl World {
     fn new_message(&mut self, topic: u64, flags: SendFlags) -> (u64, OutgoingMessage) {
         let number = self.next_message;
         self.next_message += 1;
-        let body = body(self.plan.seed, number, self.plan.cluster.body);
+        let body = self.body(number);
         let mut message =
             OutgoingMessage::new(topic_name(topic), body).tag(tag(number)).key(format!("k{}", number / 4));
         if flags.is_delayed() {
@@ -158,6 +166,19 @@ impl World {
                 self.submit_send(node, vec![message], &options, false);
             }
         }
+    }
+
+    /// Makes the producer with index `node` send `count` large messages to topic 0. `size_and_flags` is the body size in
+    /// bytes times 16, plus the `SendFlags` bits.
+    pub fn send_large(&mut self, node: usize, count: u64, size_and_flags: u64) {
+        let (size, flags) = ((size_and_flags / 16).clamp(8, MAX_BODY), size_and_flags % 16);
+        let numbers = self.next_message..self.next_message + count;
+        self.large_bodies.extend(numbers.clone().map(|number| (number, size)));
+        self.send(node, count, flags);
+        // A producer without a connection sends no half message, and the next messages get the unused numbers.
+        self.large_bodies.retain(|number, _| *number < self.next_message);
+        let is_burst = self.plan.cluster.members > 0 && count * size > 16 << 20;
+        self.coverage.hit_if(is_burst, "more than 16 MiB sent to a Raft group at once");
     }
 
     fn submit_send(&mut self, node: usize, batch: Vec<(u64, OutgoingMessage)>, options: &SendOptions, as_batch: bool) {
@@ -253,6 +274,8 @@ impl World {
                     }
                 });
             }
+            ScheduledAction::Recall { broker, number, handle } => self.recall(node, broker, number, &handle),
+            ScheduledAction::ReadSettings { conn, broker, since } => self.read_settings(conn, broker, since),
             ScheduledAction::Restart => {
                 self.cover("process restarted by operator");
                 self.kill(node, false, 100_000);
@@ -338,7 +361,7 @@ impl World {
         let number = message.body.as_ref().ok().and_then(|body| body.first_chunk()).map(|b| u64::from_be_bytes(*b));
         let number = number.filter(|number| *number < self.next_message);
         let intact = number.is_some_and(|number| {
-            message.body.as_deref() == Ok(&body(self.plan.seed, number, self.plan.cluster.body)[..])
+            message.body.as_deref() == Ok(&self.body(number)[..])
                 && message.tag() == Some(tag(number))
                 && message.keys().eq([format!("k{}", number / 4).as_str()])
         });
@@ -349,6 +372,8 @@ impl World {
                 format!("{queue} offset {offset}, physical offset {at:?}: message differs from what was sent"),
             );
         };
+        self.coverage
+            .hit_if(self.large_bodies.get(&number) == Some(&MAX_BODY), "message of the maximum size delivered");
         let reported = ReportedPosition {
             queue_pos: Self::queue_position(queue, message.offset),
             position: message.position.0,
@@ -399,6 +424,8 @@ impl World {
     /// Passes a broker's response to the oracle, which checks it for guarantee violations.
     pub fn check_reply<L>(&mut self, from: usize, call: &Call, reply: &Reply<L>) {
         let Some(node) = self.logical_broker(from) else { return };
+        let check = self.oracle.check_lock_response(self.time, node, call, reply);
+        self.record_check(check);
         let check = match reply {
             Reply::Sent(sent) if sent.code == Code::SUCCESS => {
                 let at: Vec<u64> = match &sent.positions {
@@ -446,6 +473,9 @@ impl World {
             let message = self.new_message(PROBE, SendFlags(0));
             self.oracle.on_probe(message.0, broker);
             self.submit_send(first as usize, vec![message], &options, false);
+        }
+        if self.oracle.has_unverified_settings() {
+            self.administer(0, 0);
         }
         let auditor = self.nodes.len() - 1;
         if self.nodes[auditor].machine.is_none() {

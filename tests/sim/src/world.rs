@@ -11,6 +11,8 @@
 mod disks;
 mod end;
 mod lifecycle;
+mod lost_tail;
+mod steps;
 
 use std::collections::BTreeMap;
 
@@ -24,12 +26,14 @@ use skylark_core::time::Now;
 use crate::coverage::Coverage;
 use crate::disk::Faults;
 use crate::net::{LinkFaults, Partitions, Socket};
-use crate::node::{Machine, Node, Role, STORE};
-use crate::oracle::Oracle;
-use crate::plan::{Plan, Step, StepKind};
+use crate::node::{Machine, Node, Role};
+use crate::oracle::{ObservedRequest, Oracle};
+use crate::plan::Plan;
 use crate::random::TraceHash;
+use crate::requests::Requests;
 use crate::trace::Trace;
 use crate::workload::ScheduledAction;
+use lost_tail::TailLoss;
 
 /// Deadlines are rounded up to a multiple of this value, as in the native driver. In microseconds.
 const TIMER_TICK_US: u64 = 10_000;
@@ -68,6 +72,8 @@ pub enum Event {
     Remove(usize),
     /// The disk faults of this node end.
     HealDisk(usize),
+    /// The simulator tries again to destroy the tail of a Raft node's log.
+    LoseTail(TailLoss),
 }
 
 /// Statistics of a run.
@@ -128,6 +134,12 @@ pub struct World {
     pub stats: Stats,
     pub violation: Option<Violation>,
     pub next_message: u64,
+    /// The body size of each large message in bytes, by message number.
+    pub large_bodies: BTreeMap<u64, u64>,
+    pub requests: Requests,
+    /// The time by which the servers have dropped all stale connections and registrations, in microseconds. The
+    /// deadline for recovery counts from this time if it is later than the end of the faults.
+    pub stale_until: u64,
     hash: TraceHash,
     pub trace: Trace,
 }
@@ -157,7 +169,7 @@ impl World {
         let member = |n| Role::Member { of: (cluster.namesrvs + n / others) as usize, id: n % others + 1 };
         roles.extend((0..others * cluster.brokers).map(member));
         roles.push(Role::Auditor);
-        let nodes: Vec<Node> = roles.iter().enumerate().map(|(id, role)| Node::new(plan.seed, id, *role)).collect();
+        let nodes: Vec<Node> = roles.iter().enumerate().map(|(id, role)| Node::new(&plan, id, *role)).collect();
         let mut world = Self {
             time: 0,
             seq: plan.steps.len() as u64,
@@ -172,6 +184,9 @@ impl World {
             stats: Stats::default(),
             violation: None,
             next_message: 1,
+            large_bodies: BTreeMap::new(),
+            requests: Requests::default(),
+            stale_until: 0,
             hash: TraceHash::default(),
             trace,
             plan,
@@ -351,6 +366,7 @@ impl World {
             }
             Event::Remove(node) if self.nodes[node].removing => self.remove_member(node),
             Event::HealDisk(node) => self.heal_disk(node),
+            Event::LoseTail(loss) if !self.is_healing() => self.lose_log_tail(loss),
             _ => {}
         }
     }
@@ -461,11 +477,15 @@ impl World {
             Incoming::Request(call, request) => {
                 let broker = self.logical_broker(node);
                 let tracked = broker.and_then(|_| self.oracle.classify_request(&request));
+                let observed = broker.and_then(|_| ObservedRequest::of(&request));
                 let accepted =
                     self.nodes[node].machine.as_mut().is_none_or(|machine| machine.request(now, call, request));
                 if accepted && let Some(tracked) = tracked {
                     let result = self.oracle.on_request(self.time, broker.unwrap_or(node), &call, tracked);
                     self.record_check(result);
+                }
+                if accepted && let Some(observed) = observed {
+                    self.oracle.on_observed_request(self.time, broker.unwrap_or(node), &call, observed);
                 }
                 accepted
             }
@@ -486,96 +506,6 @@ impl World {
     pub fn record_check(&mut self, result: Result<(), (&'static str, String)>) {
         if let Err((id, description)) = result {
             self.record_violation(id, description);
-        }
-    }
-
-    /// Executes one send or fault of the simulation scenario immediately.
-    pub fn apply_step(&mut self, step: &Step) {
-        let Step { kind, a, b, c, .. } = *step;
-        let node = a as usize;
-        let down = b * 1000;
-        if kind != StepKind::Send {
-            self.log(|| format!("{} {a} {b} {c}", kind.name()));
-            self.coverage.hit(kind.name());
-        }
-        match kind {
-            StepKind::Send => self.send(node, b, c),
-            StepKind::Power => {
-                for node in self.brokers().chain(self.replica_nodes()).filter(|node| a >> node & 1 == 1) {
-                    self.kill(node, true, down);
-                }
-            }
-            StepKind::Cut => {
-                let others = if c < 2 { !a } else { c / 2 };
-                self.partitions.push((a, others));
-                let index = self.partitions.len() - 1;
-                self.push(self.time + down, Event::HealPartition(index));
-                if c % 2 == 1 {
-                    self.partitions.push((others, a));
-                    self.push(self.time + down, Event::HealPartition(index + 1));
-                }
-            }
-            _ if node >= self.nodes.len() - 1 => {}
-            StepKind::Kill => self.kill(node, false, down),
-            StepKind::Stop => {
-                self.nodes[node].stopping.get_or_insert(self.time + down);
-                self.with(node, Machine::stop);
-            }
-            StepKind::Pause => self.nodes[node].paused_until = self.time + down,
-            StepKind::Reset => self.reset_connections(node),
-            // Skip clock jumps on Raft nodes. Each node compares its clock with store timestamps that another node
-            // wrote, so their clocks must roughly agree.
-            StepKind::Clock if self.plan.cluster.members > 0 && self.logical_broker(node).is_some() => {}
-            StepKind::Clock => {
-                self.nodes[node].skew += b as i64 - 100_000;
-                if b < 100_000 {
-                    self.nodes[node].set_back_ms += 100_000 - b as i64;
-                    self.oracle.on_clock_set_back(self.time, node);
-                }
-            }
-            StepKind::Midway => {
-                let host = &mut self.nodes[node];
-                host.disk.crash_at(Some(host.disk.operations() + b));
-                host.crash_cuts_power = b % 2 == 1;
-            }
-            StepKind::Wipe => self.wipe(node, down),
-            // Remove only one node at a time. If two of three nodes were removed, the third would form a majority on
-            // its own.
-            StepKind::Remove if self.nodes[node].removing || !self.peers_participate(node) => {}
-            StepKind::Remove => self.remove_member(node),
-            _ if !self.brokers().contains(&node) && (kind != StepKind::Full || self.logical_broker(node).is_none()) => {
-            }
-            StepKind::Rot if self.nodes[node].machine.is_none() => {}
-            StepKind::Rot if self.plan.cluster.members > 0 => self.corrupt_member(node, down),
-            // Do not corrupt the log if the master acks only after a slave has the message. A slave cannot replicate a
-            // corrupt record, so the master would stop acking.
-            StepKind::Rot if self.plan.cluster.in_sync > 1 => {}
-            StepKind::Rot => {
-                self.kill(node, false, down);
-                let (segment, random) = (self.plan.cluster.segment << 10, self.nodes[node].random.next());
-                if let Some(at) = self.oracle.pick_corruption_offset(node, random) {
-                    let path = format!("{STORE}/commitlog/{:020}", at - at % segment);
-                    if self.nodes[node].disk.corrupt(&path, at % segment, |byte| byte ^ 0x10) {
-                        self.oracle.on_corrupted(node, at);
-                    }
-                }
-            }
-            StepKind::LoseQueues if self.oracle.has_trimmed(node) => {}
-            StepKind::LoseQueues => {
-                self.kill(node, false, down);
-                self.nodes[node].disk.erase(&format!("{STORE}/consumequeue"));
-            }
-            StepKind::Slow | StepKind::Full | StepKind::BadFlush | StepKind::BadWrite | StepKind::Short => {
-                let host = &mut self.nodes[node];
-                match kind {
-                    StepKind::Slow => host.disk_slowdown = c,
-                    StepKind::Full => host.disk.set_capacity(host.disk.used() + (c << 10)),
-                    StepKind::BadFlush => host.disk.set_faults(Faults { flush: c, ..Faults::default() }),
-                    StepKind::BadWrite => host.disk.set_faults(Faults { write: c, ..Faults::default() }),
-                    _ => host.disk.set_faults(Faults { short: c, ..Faults::default() }),
-                }
-                self.push(self.time + down, Event::HealDisk(node));
-            }
         }
     }
 }

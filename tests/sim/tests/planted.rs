@@ -15,7 +15,7 @@ type PlanFn = fn(u64, u64) -> Plan;
 /// 999, which is slow. To find new seeds, run `cargo xtask sim --planted all --minutes 5 --seeds 1000`.
 const DETECTING_SEEDS: &[(Bug, PlanFn, u64)] = &[
     (Bug::AckBeforeFlush, Plan::new, 9),
-    (Bug::AckAfterFailedFlush, Plan::new, 15),
+    (Bug::AckAfterFailedFlush, Plan::new, 35),
     (Bug::AckOverHole, Plan::new, 0),
     (Bug::ShowBeforeFlush, Plan::new, 6),
     (Bug::CutTooMuch, Plan::new, 0),
@@ -37,16 +37,22 @@ const DETECTING_SEEDS: &[(Bug, PlanFn, u64)] = &[
     (Bug::ReportBeforeFlush, Plan::new, 2),
     (Bug::ShowBeforeMajority, Plan::drill, 1),
     (Bug::HeldOffsetsAgain, Plan::new, 4),
-    (Bug::VoteNotSaved, Plan::storm, 13),
+    (Bug::VoteNotSaved, Plan::storm, 34),
     (Bug::EmptyMemberVotes, Plan::storm, 0),
     (Bug::BelieveMemory, Plan::drill, 0),
     (Bug::AckWhatWasCut, Plan::drill, 1),
-    (Bug::EmptiedQueuesAgain, Plan::drill, 8),
-    (Bug::CutComesBack, Plan::drill, 6),
-    (Bug::ProgressAhead, Plan::drill, 6),
+    (Bug::EmptiedQueuesAgain, Plan::drill, 2),
+    (Bug::CutComesBack, Plan::drill, 5),
+    (Bug::ProgressAhead, Plan::drill, 5),
     (Bug::VoteTwice, Plan::new, 2),
-    (Bug::StaleLeader, Plan::drill, 4),
-    (Bug::LogWithoutTopics, Plan::new, 14),
+    (Bug::StaleLeader, Plan::drill, 16),
+    (Bug::LogWithoutTopics, Plan::new, 2),
+    (Bug::DeliverAgain, Plan::drill, 4),
+    (Bug::RecallTooLate, Plan::drill, 4),
+    (Bug::UsersNotReplicated, Plan::drill, 4),
+    (Bug::PopAcksNotReplicated, Plan::drill, 4),
+    (Bug::NoReconnect, Plan::new, 5),
+    (Bug::LocksNotReplicated, Plan::drill, 99),
 ];
 
 #[test]

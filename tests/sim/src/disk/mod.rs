@@ -267,6 +267,14 @@ impl SimFs {
         changed
     }
 
+    /// Durably zeroes a range of a file, bypassing the file system. Also flushes the rest of the file.
+    pub fn zero(&self, path: &str, range: Range<u64>) {
+        let mut state = self.state();
+        let Some(number) = state.names.get(path).copied() else { return };
+        state.zero(number, range);
+        state.inodes.get_mut(&number).into_iter().for_each(image::Inode::sync);
+    }
+
     /// Deletes a file or directory tree directly in the simulated disk's state. The deletion is durable at once, and no
     /// faults are injected.
     pub fn erase(&self, path: &str) {

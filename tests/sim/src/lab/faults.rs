@@ -101,6 +101,7 @@ impl Cluster {
             "full" => {
                 let disk = &world.nodes[node].disk;
                 disk.set_capacity(disk.used());
+                world.oracle.on_disk_limited(node);
             }
             "heal" => world.heal_disk(node),
             "clock" => {

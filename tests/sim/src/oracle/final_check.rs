@@ -41,7 +41,9 @@ impl Oracle {
 
     /// Returns the messages that a consumer group still has to consume, as group, message number and position.
     fn unconsumed(&self) -> impl Iterator<Item = (usize, u64, QueuePosition)> {
-        let pending = self.required_deferred().filter(|(number, _)| self.must_be_delivered(*number));
+        let pending = self
+            .required_deferred()
+            .filter(|(number, _)| self.must_be_delivered(*number) && !self.may_be_recalled(*number));
         let pending = pending.flat_map(|(number, reported)| {
             let is_missing =
                 move |(n, group): &(usize, &GroupModel)| subscribes_to(*n, number) && !group.consumed.contains(&number);
@@ -85,12 +87,14 @@ impl Oracle {
     /// - Every broker has acked a test message (a probe).
     /// - Every consumer group has consumed its messages.
     /// - Every transaction is resolved.
+    /// - The admin settings of every Raft group were read back.
     /// - The auditor, a consumer that reads every topic at the end of the run, has read all messages.
     pub fn has_recovered(&self, mut brokers: std::ops::Range<usize>) -> bool {
         brokers.all(|broker| self.probed.contains(&broker))
             && self.unconsumed().next().is_none()
             && self.unresolved_half().is_none()
             && self.unread().is_none()
+            && !self.has_unverified_settings()
     }
 
     fn unread(&self) -> Option<(QueuePosition, u64)> {
@@ -114,6 +118,9 @@ impl Oracle {
             if !self.probed.contains(&broker) {
                 return Err(("SIM-5", format!("broker {broker} acked no send within a minute after the last fault")));
             }
+        }
+        if self.has_unverified_settings() {
+            return Err(("SIM-5", "a Raft group served no admin request within a minute after the last fault".into()));
         }
         if let Some((group, number, queue_pos)) = self.unconsumed().next() {
             let count = self.groups[group].delivered.get(&number).copied().unwrap_or(0);

@@ -85,10 +85,12 @@ impl Plan {
         plan.cluster.apply_settings("brokers 1 consumers 1 topics 1 queues 1");
         plan.cluster.seconds = seconds;
         plan.cluster.disk = [100, 1_000, 20_000][r.below(3) as usize];
-        plan.steps = match seed % 3 {
+        plan.steps = match seed % 5 {
             0 => plan.lose_log_tails(r),
             1 => plan.depose_leaders(r),
-            _ => plan.empty_queues(r),
+            2 => plan.empty_queues(r),
+            3 => plan.lose_committed_entries(r),
+            _ => plan.fail_over_with_pending_work(r),
         };
         plan.steps.sort_by_key(|step| step.at);
         plan
@@ -190,6 +192,60 @@ impl Plan {
             }
             step(at + r.between(57_000, 60_000), StepKind::Send, 0, 1, 16);
             at += 62_000;
+        }
+        steps
+    }
+
+    /// Generates steps in which one Raft node misses some messages, a second node loses them from its log, and the
+    /// third node is down. The first two nodes must not elect a leader.
+    fn lose_committed_entries(&mut self, r: &mut Random) -> Vec<Step> {
+        self.cluster.apply_settings("members 3 segment 256 body 40");
+        let mut steps = Vec::new();
+        let mut step = |at, kind, a, b, c| steps.push(Step { at, kind, a, b, c });
+        step(5_000, StepKind::Send, 0, 2, 0);
+        let mut at = 40_000;
+        while at < self.cluster.seconds * 1000 {
+            let mut members = self.members();
+            let (lagging, damaged) = (members.remove(r.below(3) as usize), members.remove(r.below(2) as usize));
+            step(at, StepKind::Kill, lagging, 17_000, 0);
+            step(at + 5_000, StepKind::Send, 0, r.between(5, 30), 0);
+            step(at + 14_000, StepKind::Kill, members[0], r.between(8_000, 15_000), 0);
+            step(at + 14_001, StepKind::LoseTail, damaged, r.between(50, 3_000), r.below(3) * r.between(2_000, 8_000));
+            at += r.between(35_000, 45_000);
+        }
+        steps
+    }
+
+    /// Generates steps in which the nodes of a Raft group restart one after another, while the group has pending timers,
+    /// recalls, delayed messages, pops, queue locks and admin changes.
+    fn fail_over_with_pending_work(&mut self, r: &mut Random) -> Vec<Step> {
+        self.cluster.apply_settings("members 3 segment 256 body 40 consumers 2 poppers 1 ntp 1 nack 10 work 100");
+        self.cluster.ordered = r.below(2);
+        let members = self.members();
+        let mut steps = Vec::new();
+        let mut step = |at, kind, a, b, c| steps.push(Step { at, kind, a, b, c });
+        let mut at = 5_000;
+        while at < self.cluster.seconds * 1000 {
+            step(at, StepKind::Send, 0, r.between(1, 2), r.below(2) * 0b1000);
+            step(at + 50, StepKind::SendTimer, 0, 1, r.between(500, 6_000));
+            if r.once_in(3) {
+                step(at + 100, StepKind::Admin, 0, 1, 0);
+            }
+            at += r.between(200, 1_500);
+        }
+        let mut at = 30_000;
+        while at < self.cluster.seconds * 1000 {
+            let (member, down) = (members[r.below(3) as usize], r.between(50, 5_000));
+            match r.below(5) {
+                0 => step(at, StepKind::Power, members.iter().fold(0, |bits, member| bits | 1 << member), down, 0),
+                1 | 2 => step(at, StepKind::Stop, member, down, 0),
+                _ => step(at, StepKind::Kill, member, down, 0),
+            }
+            // A restarted consumer competes for the queue locks under a new client id.
+            if r.once_in(8) {
+                step(at + r.below(3_000), StepKind::Kill, 3 + r.below(2), 100, 0);
+            }
+            at += r.between(6_000, 20_000);
         }
         steps
     }

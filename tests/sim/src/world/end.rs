@@ -3,7 +3,7 @@
 use super::{Event, Outcome, Stats, World};
 
 /// Time within which the cluster must recover after the last fault, in seconds (SIM-5). The limit doubles with orderly
-/// consumers, because a broker keeps a killed consumer's queue locks for a minute.
+/// consumers, because a broker keeps a killed consumer's queue locks for a minute. See also `World::stale_until`.
 const RECOVERY_SECONDS: u64 = 60;
 
 impl World {
@@ -13,6 +13,7 @@ impl World {
         world.stats.max_queued = world.stats.max_queued.max(world.events.len() as u64);
         let lost = world.oracle.losses;
         world.coverage.add("messages lost within the loss window", lost);
+        world.coverage.merge(&world.oracle.coverage);
         for node in &world.nodes {
             for (fault, count) in node.disk.injected_faults() {
                 world.coverage.add(fault, count);
@@ -40,8 +41,10 @@ impl World {
             self.start(node);
         }
         self.events.retain(|_, event| !matches!(event, Event::HealPartition(_) | Event::Step(_)));
+        self.oracle.require_settings_check(self.time);
         let mut elapsed = 0;
-        for second in 1..=RECOVERY_SECONDS * (1 + self.plan.cluster.ordered) {
+        let stale_seconds = self.stale_until.saturating_sub(end).div_ceil(1_000_000);
+        for second in 1..=stale_seconds + RECOVERY_SECONDS * (1 + self.plan.cluster.ordered) {
             self.run_until(end + second * 1_000_000);
             if self.violation.is_some() {
                 return;
@@ -68,7 +71,9 @@ impl World {
         let result = self.oracle.final_check(self.brokers());
         self.record_check(result);
         let Stats { max_queued, max_buffered, events, sent, .. } = self.stats;
-        if max_queued > 100_000 || max_buffered > 32 << 20 {
+        // The simulated network has no receive window, so a whole burst of large messages can wait in one buffer.
+        let buffer_limit = (32 << 20) + self.large_bodies.values().sum::<u64>();
+        if max_queued > 100_000 || max_buffered > buffer_limit {
             self.record_violation(
                 "SEC-10",
                 format!("{max_queued} events were queued and one connection buffered {max_buffered} bytes"),

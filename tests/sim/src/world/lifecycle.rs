@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use skylark::store::resync;
+use skylark_core::broker::Broker;
 use skylark_core::ids::{Call, ConnAddrs, LogPos};
 use skylark_core::namesrv::{NameServer, NamesrvConfig};
 use skylark_core::output::{Resync, ServerEvent};
@@ -83,7 +84,7 @@ impl World {
         }
     }
 
-    fn members(&self, of: usize) -> Vec<usize> {
+    pub fn members(&self, of: usize) -> Vec<usize> {
         (0..self.plan.cluster.members).map(|id| node::member(&self.plan.cluster, of, id)).collect()
     }
 
@@ -139,10 +140,18 @@ impl World {
     }
 
     /// Replaces a Raft node's disk with an empty disk. Does nothing unless a peer has all of the node's data, because
-    /// even a correct implementation could otherwise lose committed data. A peer that is being removed does not count,
-    /// because it may no longer be in the group.
+    /// even a correct implementation could otherwise lose committed data.
     fn wipe_member(&mut self, of: usize, node: usize, down: u64) {
-        let members = self.members(of);
+        if self.has_complete_peer(of, node) {
+            self.cover("Raft node lost its disk");
+            self.kill(node, false, down);
+            self.nodes[node].disk = SimFs::new(self.nodes[node].random.next());
+        }
+    }
+
+    /// Returns whether another node of Raft group `of` has all the data of `node`. A peer that is being removed does
+    /// not count, because it may no longer be in the group.
+    pub(super) fn has_complete_peer(&self, of: usize, node: usize) -> bool {
         let has_all = |other: &usize| {
             let (own, theirs) =
                 (node::log_segments(&self.nodes[node].disk), node::log_segments(&self.nodes[*other].disk));
@@ -152,11 +161,7 @@ impl World {
             let stays = *other != node && !self.nodes[*other].removing;
             stays && !own.is_empty() && own.iter().all(has) && node::has_tables(&self.nodes[*other].disk)
         };
-        if members.iter().any(has_all) {
-            self.cover("Raft node lost its disk");
-            self.kill(node, false, down);
-            self.nodes[node].disk = SimFs::new(self.nodes[node].random.next());
-        }
+        self.members(of).iter().any(has_all)
     }
 
     /// Returns whether every other node in the Raft group of `node` has synchronized its metadata and is not being
@@ -335,7 +340,10 @@ impl World {
             ServerEvent::BecameLeader { term } => {
                 self.trace.record_event(self.time, "leads", node, *term);
                 self.coverage.hit_if(self.time > 30_000_000, "Raft group elected a new leader");
-                let result = self.oracle.on_became_leader(self.logical_broker(node).unwrap_or(node), node, *term);
+                let group = self.logical_broker(node).unwrap_or(node);
+                // The new leader's clock may be behind that of the previous leader.
+                self.oracle.on_clock_set_back(self.time, group);
+                let result = self.oracle.on_became_leader(group, node, *term);
                 self.record_check(result);
             }
             ServerEvent::BecameFollower { .. } => self.oracle.on_became_follower(node),
@@ -344,6 +352,7 @@ impl World {
             ServerEvent::RaftError { reason } if self.plan.cluster.members > 0 && !reason.contains("store failed") => {
                 self.record_violation("ORD-3", format!("Raft node {node} reported an error: {reason}"));
             }
+            ServerEvent::RaftLogIncomplete { .. } => self.cover("Raft node detected a lost log tail"),
             ServerEvent::RegisterFailed { .. } => self.cover("broker registration failed"),
             _ => {}
         }
@@ -428,8 +437,9 @@ impl World {
                     }
                     self.record_check(result);
                 }
-                let broker =
-                    node::broker(&self.plan.cluster, (node, role), store.log, store.recovered, tables, seed, now);
+                self.coverage.hit_if(self.plan.cluster.wildcard == 1, "broker bound to the wildcard address");
+                let config = node::broker_config(&self.plan.cluster, node, role, self.address(node));
+                let broker = Broker::new(config, store.log, store.recovered, tables, seed, now);
                 self.nodes[node].machine = Some(Machine::Broker(Box::new(broker), store.backend));
                 self.drain_outputs(node);
             }

@@ -10,6 +10,7 @@
 
 use super::TimerWheel;
 use crate::ids::QueueOffset;
+use crate::planted::{Bug, planted};
 use crate::record::delay::{TimerDeadline, slot_of};
 use crate::record::{Record, properties};
 use crate::store::timer::TimerLogUnit;
@@ -42,7 +43,7 @@ impl TimerWheel {
     /// Remembers a newly appended request to recall the message `target`, which is due at `due`. Otherwise the broker
     /// could deliver the message while the request waits for its flush or commit, and then confirm the recall.
     pub fn on_recall_appended(&mut self, wall: i64, target: &str, due: i64) {
-        if due <= wall + HORIZON_MS {
+        if due <= wall + HORIZON_MS && !planted(Bug::RecallTooLate) {
             let recall = Recall { slot: slot_of(TimerDeadline::new(due).out_ms), unit: None };
             self.recalled.entry(target.into()).or_insert(recall);
         }

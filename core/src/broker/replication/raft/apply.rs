@@ -8,6 +8,7 @@ use crate::auth::AccessControl;
 use crate::broker::Broker;
 use crate::broker::tables::Tables;
 use crate::output::{Output, ServerEvent};
+use crate::planted::{Bug, planted};
 use crate::store::consume_queue::TopicKey;
 use crate::store::{Store, Table};
 use crate::time::Now;
@@ -50,6 +51,11 @@ impl<S: Store> Broker<S> {
         if let Some(leader) = &mut node.serving {
             // The broker's own tables have had this change since the request.
             return apply_to(&mut leader.committed, now, change, |name| log.topic(name));
+        }
+        match change {
+            Change::User(..) if planted(Bug::UsersNotReplicated) => return,
+            Change::InFlight(_, update) if !update.removed.is_empty() && planted(Bug::PopAcksNotReplicated) => return,
+            _ => {}
         }
         if let Some(snapshot) = node.table_sync.tables_mut() {
             apply_to(snapshot, now, change, |name| log.topic(name));

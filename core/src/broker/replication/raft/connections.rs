@@ -13,6 +13,7 @@ use crate::broker::log::{Log, Watermark};
 use crate::ids::{ConnId, LinkId, LogPos};
 use crate::machine::LinkState;
 use crate::output::{Output, ServerEvent};
+use crate::planted::{Bug, planted};
 use crate::store::{CacheMiss, ReadResult, Store};
 use crate::time::Now;
 use crate::wire::body::{EmptyQueue, RaftMeta};
@@ -61,7 +62,7 @@ impl<S: Store> RaftContext<'_, S> {
                 self.out.push_back(Output::Event(ServerEvent::RaftPeerUnreachable { peer, address, reason }));
             }
             let LinkState::Up(conn) = peer.state else { continue };
-            if now.ms_since(peer.verified_at) >= timeout_ms {
+            if now.ms_since(peer.verified_at) >= timeout_ms && !planted(Bug::NoReconnect) {
                 self.out.push_back(Output::Close { conn });
                 node.report_unreachable(id, now);
             } else {

@@ -15,6 +15,7 @@ use crate::broker::Broker;
 use crate::broker::clients::locks::{GRACE_PERIOD_MS, QueueLocks};
 use crate::broker::machine::not_master;
 use crate::broker::tables::offsets::in_flight::GroupQueue;
+use crate::planted::{Bug, planted};
 use crate::store::Store;
 use crate::store::consume_queue::TopicKey;
 use crate::wire::codes::Code;
@@ -60,7 +61,7 @@ impl<S: Store> Broker<S> {
 
     /// Applies a committed lock change on a follower.
     pub(super) fn apply_lock(&mut self, (group, topic, queue_id): &GroupQueue, client: &str, held: bool) {
-        if self.is_raft_follower() {
+        if self.is_raft_follower() && !planted(Bug::LocksNotReplicated) {
             let queue = (self.log.topic(topic), *queue_id);
             self.clients.locks.assign(self.now.mono, group, queue, client, held);
         }
