@@ -113,6 +113,8 @@ impl<L> Mailbox<L> {
 
     /// Moves the queued items to `into` and returns the pending signals. If the mailbox is empty, registers `waker` for
     /// the next change and returns `None`.
+    ///
+    /// Each signal is returned only once. Otherwise a closing connection with unsent output would poll in a busy loop.
     pub fn take(&self, into: &mut Vec<Outbound<L>>, waker: Option<&Waker>) -> Option<Signals> {
         let mut state = self.lock();
         if state.is_empty() {
@@ -128,7 +130,7 @@ impl<L> Mailbox<L> {
         if state.items.capacity() > 64 {
             state.items = Vec::new();
         }
-        Some(Signals { close: state.close, retry: std::mem::take(&mut state.retry) })
+        Some(Signals { close: std::mem::take(&mut state.close), retry: std::mem::take(&mut state.retry) })
     }
 }
 
@@ -155,6 +157,14 @@ mod tests {
         let mut items = Vec::new();
         assert_eq!(mailbox.take(&mut items, None), Some(Signals { close: true, retry: false }));
         assert!(items.is_empty());
+    }
+
+    #[test]
+    fn close_is_signaled_once() {
+        let mailbox = Mailbox::<Vec<u8>>::default();
+        let _ = mailbox.close();
+        assert_eq!(mailbox.take(&mut Vec::new(), None), Some(Signals { close: true, retry: false }));
+        assert_eq!(mailbox.take(&mut Vec::new(), None), None);
     }
 
     #[test]
