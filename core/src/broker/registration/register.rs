@@ -215,7 +215,8 @@ impl<S: Store> Broker<S> {
         let request_id = self.links.next_request_id();
         // Sign only requests to NameServers and the master. A client that received a signed request could replay it to
         // impersonate this broker.
-        let to_namesrv = matches!(request, Request::RegisterBroker(_) | Request::UnregisterBroker { .. });
+        let to_namesrv =
+            matches!(request, Request::RegisterBroker(_) | Request::UnregisterBroker { .. } | Request::Route { .. });
         let is_internal =
             to_namesrv || self.replication.master.as_ref().is_some_and(|master| master.state == LinkState::Up(conn));
         let frame = sign::request(request, request_id, oneway, self.config.auth.inner.as_ref().filter(|_| is_internal));

@@ -4,11 +4,12 @@
 use super::consumer_groups::consumer_heartbeat;
 use super::*;
 use crate::auth::AuthConfig;
+use crate::ids::LinkId;
 use crate::record::properties::encode;
 use crate::record::sys_flag::TRANSACTION_COMMIT;
 use crate::wire::codes::request;
 use crate::wire::frame::{Frames, MAX_FRAME};
-use crate::wire::request::{Admin, Auth, Body, ProducerRequest};
+use crate::wire::request::{Admin, Auth, Body, Pop, ProducerRequest};
 use crate::wire::sign::Credentials;
 use crate::wire::types::Heartbeat;
 
@@ -279,4 +280,22 @@ fn viewing_message_needs_get_permission_sec_4() {
     for conn in [ALICE, BOB] {
         assert!(matches!(world.request(conn, view()).0, Some(Reply::Messages(_))));
     }
+}
+
+/// A NameServer with authentication refuses an unsigned route request, which would leave pop consumers without queues.
+#[test]
+fn route_request_for_a_queue_assignment_is_signed() {
+    let auth = AuthConfig { inner: Some(Credentials::new("inner-user", "s3cret")), ..AuthConfig::default() };
+    let mut world = World::new(BrokerConfig { auth, namesrvs: vec!["n:9876".into()], ..BrokerConfig::default() });
+    let addrs = ConnAddrs { peer: ([127, 0, 0, 1], 9876).into(), local: ([127, 0, 0, 1], 5000).into() };
+    world.broker.handle_linked(world.now, LinkId(0), ConnId(9), addrs);
+    world.drain();
+    let query = br#"{"clientId":"a","consumerGroup":"G","messageModel":"CLUSTERING","strategyName":"AVG","topic":"T"}"#;
+    let call = world.call();
+    let _ = world.broker.handle_request(world.now, call, Request::Pop(Pop::Assignment { query: Body(query) }));
+    let Some(Output::SendFrame { conn: ConnId(9), frame }) = world.broker.poll_output() else {
+        panic!("expected a request to the NameServer")
+    };
+    let frame = String::from_utf8_lossy(&frame);
+    assert!(frame.contains("inner-user") && frame.contains("Signature"), "{frame}");
 }
