@@ -4,7 +4,7 @@
   other user of a store directory; and Apache's mqadmin.
 
   Choose with a profile (-Pv4, -Pv5 or -Platest for the client, -Pcases4, -Pcases5 or -Pcaseslatest for what it does beyond
-  sends and pulls, -Pbroker, -Ptools). They never share a
+  sends and pulls, -Pbroker, -Ptools, -Psoak). They never share a
   class path: each build has its own directory, ${skylark.build}, with classes/ and lib/. The tests run it with plain
   `java -cp classes:lib/*`.
 -->
@@ -132,6 +132,13 @@
       <properties>
         <rocketmq.version>5.3.3</rocketmq.version>
         <skylark.sources>acl</skylark.sources>
+      </properties>
+    </profile>
+    <profile>
+      <id>soak</id>
+      <properties>
+        <rocketmq.version>5.3.3</rocketmq.version>
+        <skylark.sources>soak</skylark.sources>
       </properties>
     </profile>
   </profiles>

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
 
 /// A Java test program, with the Apache RocketMQ version that it is built against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub enum Java {
     Acl4,
     /// ACL 2.0 test cases with client 5.3.3.
     Acl5,
+    /// The load of the Raft soak test, with client 5.3.3.
+    Soak,
 }
 
 impl Java {
@@ -51,6 +53,7 @@ impl Java {
             Self::Tools => ("tools-5.3.3", "-Ptools", "tools"),
             Self::Acl4 => ("acl-4.9.8", "-Pacl4", "acl"),
             Self::Acl5 => ("acl-5.3.3", "-Pacl5", "acl"),
+            Self::Soak => ("soak-5.3.3", "-Psoak", "soak"),
         }
     }
 
@@ -143,6 +146,7 @@ impl JavaClient {
         let mut child = self
             .command(logs, "skylark.tests.Main")
             .args(arguments)
+            .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap_or_else(|error| panic!("cannot run java, which the Java tests need: {error}"));
@@ -200,6 +204,11 @@ impl JavaRun {
             seen.push(report);
         }
         panic!("the Java program exited without a \"{kind}\" report: {seen:?}");
+    }
+
+    /// Returns the JVM's standard input. Panics if called twice.
+    pub fn take_stdin(&mut self) -> ChildStdin {
+        self.child.stdin.take().expect("stdin is piped")
     }
 
     pub fn pid(&self) -> u32 {

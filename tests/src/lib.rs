@@ -9,6 +9,7 @@
 //! versions.
 #![allow(clippy::missing_panics_doc, reason = "the harness reports failures by panicking")]
 
+mod certificates;
 mod content;
 mod dir;
 mod disk;
@@ -22,6 +23,7 @@ mod random;
 mod server;
 mod skip;
 
+pub use certificates::write_certificates;
 pub use content::{TAGS, body_of, key_of, tag_of};
 pub use dir::TempDir;
 pub use disk::Disk;

@@ -4,6 +4,8 @@
 //! Build the binary first with `cargo build --bin skylark`, or set `SKYLARK_BIN` to its path.
 
 use crate::{Connection, TempDir, wait_for};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -103,7 +105,8 @@ impl Server {
         Self::run(root, Command::new(binary()).args(arguments).arg("--json"))
     }
 
-    pub(crate) fn run(root: &TempDir, command: &mut Command) -> Self {
+    /// Runs `command`, which must start a server with `--json`, and waits until the server is ready.
+    pub fn run(root: &TempDir, command: &mut Command) -> Self {
         let stderr_path = root.join("stderr.txt");
         let log = File::options().create(true).append(true).open(&stderr_path).expect("open the server's stderr file");
         let mut child =
@@ -198,6 +201,12 @@ impl Server {
         let output = self.stderr();
         assert!(!output.contains("panicked"), "the server panicked:\n{output}");
         status
+    }
+
+    /// Pauses the server with SIGSTOP, or resumes it with SIGCONT.
+    pub fn set_paused(&self, paused: bool) {
+        let signal = if paused { Signal::SIGSTOP } else { Signal::SIGCONT };
+        kill(Pid::from_raw(self.pid() as i32), signal).expect("signal the server");
     }
 
     /// Kills the server with SIGKILL.

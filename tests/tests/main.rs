@@ -28,6 +28,7 @@ mod mqadmin;
 mod one_port;
 mod pop;
 mod power;
+mod raft;
 mod raft_faults;
 mod raft_membership;
 mod raft_peers;

@@ -1,28 +1,13 @@
 //! End-to-end TLS tests: the official Java clients 4.9.8 and 5.3.3 and the `skylark` commands, against a server that
 //! enforces TLS. The handshake tests are in `native/src/tls`.
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use skylark_tests::{Java, Options, Server, TempDir, binary};
+use skylark_tests::{Java, Options, Server, TempDir, binary, write_certificates};
 use std::process::Command;
-
-/// Writes a CA certificate (`ca.pem`), a server certificate for 127.0.0.1 signed by that CA (`server.pem`), and the
-/// server's key (`server.key`).
-fn write_certificates(tmp: &TempDir) {
-    let (ca_key, key) = (KeyPair::generate().expect("a key"), KeyPair::generate().expect("a key"));
-    let mut params = CertificateParams::new(vec![]).expect("parameters");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let root = params.self_signed(&ca_key).expect("a CA certificate");
-    let leaf = CertificateParams::new(vec!["127.0.0.1".into()]).expect("parameters");
-    let leaf = leaf.signed_by(&key, &Issuer::new(params, ca_key)).expect("a certificate");
-    for (name, pem) in [("ca.pem", root.pem()), ("server.pem", leaf.pem()), ("server.key", key.serialize_pem())] {
-        std::fs::write(tmp.join(name), pem).expect("write the file");
-    }
-}
 
 #[test]
 fn clients_and_commands_reach_a_server_that_enforces_tls() {
     let tmp = TempDir::new();
-    write_certificates(&tmp);
+    write_certificates(&tmp, vec!["127.0.0.1".into()]);
     let path = |name: &str| tmp.join(name).to_str().expect("UTF-8 text").to_owned();
     let (ca, cert, key) = (path("ca.pem"), path("server.pem"), path("server.key"));
     let options = Options::default().with(&["--tls", "enforcing", "--tls-cert", &cert, "--tls-key", &key]);

@@ -18,6 +18,10 @@ const SOAKS: &[(&str, &str)] = &[
         "failover",
         "a Raft group under load: 100 leader kills, 10 rolling restarts, 30 network partitions (requires root)",
     ),
+    (
+        "raft",
+        "a Raft group with TLS and users: every kind of message from the Java client, under every kind of fault (requires root)",
+    ),
     ("many_queues", "10,000 topics with 8 queues each"),
     ("mqadmin", "every mqadmin command, each in its own process"),
 ];
@@ -41,6 +45,12 @@ pub(crate) struct Args {
     /// Number of times to run the soak test.
     #[arg(long, default_value_t = 1)]
     repeat: u32,
+    /// For `raft`: how long to inject faults (default: 5).
+    #[arg(long)]
+    minutes: Option<u32>,
+    /// For `raft`: the seed of the faults and the messages (default: a new seed for each run).
+    #[arg(long)]
+    seed: Option<u64>,
 }
 
 fn help() -> String {
@@ -48,7 +58,7 @@ fn help() -> String {
     let rows = SOAKS.iter().map(|(name, about)| (name, about)).chain(simulated);
     let rows = rows.map(|(name, about)| format!("  {name:<12} {about}\n"));
     let rows = rows.fold(String::from("Names:\n"), |text, row| text + &row);
-    rows + "\nAny other module in tests/tests can be named too, and runs at its normal length.\n\nExamples:\n  cargo xtask soak kill9\n  cargo xtask soak power --repeat 3"
+    rows + "\nAny other module in tests/tests can be named too, and runs at its normal length.\n\nExamples:\n  cargo xtask soak kill9\n  cargo xtask soak power --repeat 3\n  cargo xtask soak raft --minutes 20 --seed 7"
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
@@ -56,6 +66,9 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         println!("{}", help());
         return Ok(());
     };
+    if name != "raft" && (args.minutes.is_some() || args.seed.is_some()) {
+        bail!("`soak {name}` does not accept --minutes or --seed; use --repeat for a longer run");
+    }
     if let Some((_, _, simulate)) = SIM_SOAKS.iter().find(|(simulated, ..)| simulated == name) {
         return sim::simulate(project, simulate);
     }
@@ -70,6 +83,8 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     let outcome = (1..=args.repeat).try_for_each(|round| {
         project.step(&format!("soak {name} ({round} of {})", args.repeat), || {
             let mut tests = binaries.server_tests(&skylark, &skip_log)?;
+            tests.envs(args.minutes.map(|minutes| ("SKYLARK_SOAK_MINUTES", minutes.to_string())));
+            tests.envs(args.seed.map(|seed| ("SKYLARK_SOAK_SEED", seed.to_string())));
             project.run(tests.env("SKYLARK_SOAK", "1").arg(format!("{name}::")).arg("--nocapture"))
         })
     });

@@ -179,18 +179,25 @@ pub(crate) const SUITES: &[Suite] = &[
         run: npm,
     },
     Suite {
-        name: "go",
-        about: "the official Go client",
-        prerequisites: &[Prerequisite::Go, Prerequisite::Tests, Prerequisite::Binary],
-        phase: Phase::IoBound,
-        run: |project, fixtures| fixtures.run_server_tests(project, &module_filters(&["go"])),
-    },
-    Suite {
         name: "bench-smoke",
         about: "runs every benchmark briefly, without checking thresholds",
         prerequisites: &[Prerequisite::Chromium, Prerequisite::Page, Prerequisite::Tests, Prerequisite::Binary],
         phase: Phase::IoBound,
         run: bench_smoke,
+    },
+    Suite {
+        name: "raft",
+        about: "a Raft group with TLS and users: every kind of message through a rolling restart and a leader kill",
+        prerequisites: &[Prerequisite::Java, Prerequisite::Tests, Prerequisite::Binary],
+        phase: Phase::IoBound,
+        run: |project, fixtures| fixtures.run_server_tests(project, &module_filters(&["raft"])),
+    },
+    Suite {
+        name: "go",
+        about: "the official Go client",
+        prerequisites: &[Prerequisite::Go, Prerequisite::Tests, Prerequisite::Binary],
+        phase: Phase::IoBound,
+        run: |project, fixtures| fixtures.run_server_tests(project, &module_filters(&["go"])),
     },
 ];
 
@@ -393,7 +400,7 @@ fn browser_tests(project: &Project, fixtures: &Fixtures<'_>, files: &[String]) -
 
 /// Runs all server tests that need no Java or Go toolchain.
 fn server(project: &Project, fixtures: &Fixtures<'_>) -> Result<()> {
-    let others = JAVA.iter().chain(APACHE_INTEROP).chain(&["go"]);
+    let others = JAVA.iter().chain(APACHE_INTEROP).chain(&["go", "raft"]);
     fixtures
         .run_server_tests(project, &others.flat_map(|name| ["--skip".into(), format!("{name}::")]).collect::<Vec<_>>())
 }
