@@ -129,8 +129,8 @@ impl<S: Store> Broker<S> {
         let timer = TimerWheel::new(queues.topic_key(TIMER_TOPIC), saved.timer);
         let mut progress = DeliveryProgress::restore(&saved.delays);
         progress.add_mark(timer.saved_mark());
-        // A Raft node saves only committed progress, and gets the same records back if it has lost some.
-        if !config.raft.enabled {
+        // A Raft node saves only committed progress, and gets the same records back from its peers if it has lost some.
+        if !config.raft.enabled || config.raft.members.len() == 1 {
             progress.clamp(queues);
         }
         let deferred = Deferred::new(progress, timer, Transactions::new(queues, &saved.offsets));

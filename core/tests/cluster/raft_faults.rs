@@ -227,3 +227,20 @@ fn nodes_agree_on_one_group_id_if_the_first_leader_fails() {
         assert!(!world.server_events.iter().any(|event| matches!(event, ServerEvent::RaftError { .. })), "{delay_ms}");
     }
 }
+
+#[test]
+fn node_is_not_ready_until_it_has_caught_up() {
+    let mut world = World::new();
+    let members = start_group_with(&mut world, 3, |config| config.raft.retained_entries = 2);
+    let leader = elect(&mut world, &members);
+    let absent = followers(&members, leader)[0];
+    world.isolate(absent, &members);
+    for _ in 0..9 {
+        send(&mut world, &[leader], b"missed").expect("two nodes are a majority");
+    }
+    world.blocked.clear();
+    // The node fetches the log at once, but cannot apply the snapshot before it has flushed that log.
+    world.stalled_flush = Some(absent);
+    world.run(3000);
+    assert_eq!(world.as_broker(absent).unhealthy_reason(), Some("this node is catching up with the Raft leader"));
+}

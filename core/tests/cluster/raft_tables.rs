@@ -201,3 +201,14 @@ fn topics_created_one_at_a_time_do_not_rewrite_the_table_each_time() {
     let file = world.as_broker(leader).store_mut().table(Table::Topics).expect("the table is saved").len();
     assert!(file > 200 * 100 && world.table_bytes < 3 * 5 * file, "{} bytes for a table of {file}", world.table_bytes);
 }
+
+#[test]
+fn request_to_a_follower_does_not_recreate_a_deleted_group() {
+    let mut world = World::new();
+    let members = start_group(&mut world, 3);
+    let leader = elect(&mut world, &members);
+    let follower = followers(&members, leader)[0];
+    assert!(query(&mut world, follower, Request::Group(Group::Config { group: "G" })).contains("retryMaxTimes"));
+    assert_eq!(read(&mut world, follower, "T"), [b"first"]);
+    assert_eq!(state(&mut world, follower), state(&mut world, leader));
+}

@@ -94,7 +94,7 @@ enum Command {
     Admin(commands::admin::Admin),
     /// Validate a configuration file, or show the effective settings.
     Config(commands::config::Config),
-    /// Export, import or verify the store of a stopped broker.
+    /// Export, import or verify a broker's store.
     Store(commands::store::StoreCommand),
 }
 

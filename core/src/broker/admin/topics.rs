@@ -32,7 +32,10 @@ impl<S: Store> Broker<S> {
             let key = queues.topic_key(name);
             key.is_some_and(|key| (0..count).any(|id| !queues.range(key, id).is_empty()))
         };
-        let stored_topics = queues.topics().filter(|(name, count)| *name != RAFT_TOPIC && has_messages(name, *count));
+        // A Raft follower leaves these topics to the leader, which replicates them.
+        let stored_topics = queues
+            .topics()
+            .filter(|(name, count)| *name != RAFT_TOPIC && !self.is_raft_follower() && has_messages(name, *count));
         let stored_topics: Vec<(String, i32)> =
             stored_topics.map(|(name, count)| (name.into(), count.max(1) as i32)).collect();
         let read_write = topics::READ | topics::WRITE;

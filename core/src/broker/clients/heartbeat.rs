@@ -79,7 +79,7 @@ impl<S: Store> Broker<S> {
     /// Creates a consumer group's retry topic if it does not exist. Fails if the name is too long or the topic limit is
     /// reached.
     pub(crate) fn ensure_topic(&mut self, now: Now, name: &str, queues: i32) -> Result<(), Refusal> {
-        if self.tables.topics.get(name).is_none() {
+        if self.tables.topics.get(name).is_none() && !self.is_raft_follower() {
             if name.len() > MAX_GROUP_TOPIC {
                 let remark = format!(
                     "retry topic name [{name}] is longer than {MAX_GROUP_TOPIC} bytes; use a shorter group or topic name"

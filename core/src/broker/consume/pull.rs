@@ -198,8 +198,9 @@ impl<S: Store> Broker<S> {
         // A slave may not yet have the messages that the group already read from the master.
         let is_ahead = offset > max as i64 && self.is_slave();
         let at_end = offset == max as i64 || is_ahead;
-        let reset =
-            self.tables.offsets.take_reset(&pull.group, self.log.queues().topic_name(pull.topic), pull.queue_id);
+        // In a Raft group, only the leader hands out an offset reset, so that the consumer gets it once.
+        let (topic_name, can_reset) = (self.log.queues().topic_name(pull.topic), !self.is_raft_follower());
+        let reset = can_reset.then(|| self.tables.offsets.take_reset(&pull.group, topic_name, pull.queue_id)).flatten();
         if at_end && reset.is_none() && pull.deadline > now.mono && self.parked.pulls.len() < self.config.max_held_pulls
         {
             self.parked.pulls.park(pull);

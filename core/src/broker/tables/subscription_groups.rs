@@ -12,7 +12,7 @@ use core::ops::Bound;
 
 use super::change_set::ChangeSet;
 use super::topics::{MAX_GROUP_TOPIC, RETRY, check_characters};
-use crate::broker::config::{BrokerConfig, limit_reached};
+use crate::broker::config::{BrokerConfig, Role, limit_reached};
 use crate::store::consume_queue::MAX_QUEUES;
 use crate::time::Unix;
 use crate::wire::body::{GroupConfig, GroupTable, MAX_ENTRIES};
@@ -50,6 +50,8 @@ pub struct SubscriptionGroups {
     table: BTreeMap<String, GroupConfig>,
     /// Bit masks of the operations that a consumer group may not perform on a topic, keyed by (group, topic).
     forbidden: BTreeMap<(String, String), i32>,
+    /// The settings that a Raft follower assumes for a group that the leader has not created.
+    assumed: GroupConfig,
     version: DataVersion,
 }
 
@@ -61,7 +63,7 @@ impl SubscriptionGroups {
         table.extend(saved.groups.into_iter().map(|group| (group.name.clone(), group)));
         let forbidden = saved.forbidden.into_iter().map(|(group, topic, mask)| ((group, topic), mask)).collect();
         let (changes, forbidden_changes) = (ChangeSet::default(), ChangeSet::default());
-        Self { changes, forbidden_changes, table, forbidden, version: saved.version }
+        Self { changes, forbidden_changes, table, forbidden, assumed: GroupConfig::new(""), version: saved.version }
     }
 
     /// Returns the table in its wire and file format.
@@ -101,6 +103,11 @@ impl SubscriptionGroups {
                     "subscription group [{name}] does not exist and autoCreateSubscriptionGroup is false; create it with `skylark admin updateSubGroup`"
                 );
                 return Err(Refusal::new(Code::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
+            }
+            // The tables of a Raft follower change only through the log.
+            if config.raft.enabled && config.role == Role::Slave {
+                self.assumed = GroupConfig::new(name);
+                return Ok(&self.assumed);
             }
             self.set(config, wall, GroupConfig::new(name))?;
         }

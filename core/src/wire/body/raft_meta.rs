@@ -33,6 +33,8 @@ pub struct RaftMeta {
     /// Whether everything in this node's tables is known to have passed through the log. It is `false` for tables from a
     /// standalone broker, an archive or store format 3.
     pub tables_in_log: bool,
+    /// Whether a table file was corrupt, and the node has not yet replaced its tables with a snapshot.
+    pub tables_outdated: bool,
     /// The keys that encrypt the users in the log.
     pub keys: Vec<LogKey>,
     /// The settings that admin requests have changed for the whole group.
@@ -112,6 +114,7 @@ impl RaftMeta {
                 });
             });
             o.bool("tablesInLog", self.tables_in_log);
+            o.bool("tablesOutdated", self.tables_outdated);
             o.list("keys", &self.keys, |out, key| json::object(out, |o| o.str("key", &base64(&key.0))));
             o.list("settings", &self.settings, |out, setting| {
                 json::object(out, |o| {
@@ -168,6 +171,7 @@ impl RaftMeta {
                     try_push(&mut meta.empty_queues, queue)
                 })?,
                 "tablesInLog" => meta.tables_in_log = r.bool()?,
+                "tablesOutdated" => meta.tables_outdated = r.bool()?,
                 "keys" => r.list(|r| {
                     r.object(|r, _| {
                         let key = from_base64(&r.text()?).and_then(|bytes| bytes.try_into().ok());
@@ -214,6 +218,7 @@ mod tests {
             members,
             empty_queues,
             tables_in_log: true,
+            tables_outdated: true,
             keys: vec![LogKey([0xFB; 32])],
             settings: vec![SettingOverride { key: "k".into(), value: "2".into(), version: 9, configured: "1".into() }],
         };

@@ -14,12 +14,12 @@ use crate::store::{Store, Table};
 use crate::time::Now;
 
 impl<S: Store> Broker<S> {
-    /// Applies the payload of a committed entry.
-    pub(super) fn apply_payload(&mut self, payload: &[u8]) {
+    /// Applies the payload of a committed entry from `term`.
+    pub(super) fn apply_payload(&mut self, term: u64, payload: &[u8]) {
         let Some(node) = &self.replication.raft else { return };
         for change in Change::decode_all(payload, &node.meta.keys) {
             match change {
-                Change::SnapshotStart => self.start_snapshot(),
+                Change::SnapshotStart => self.start_snapshot(term),
                 Change::SnapshotEnd => self.finish_snapshot(),
                 Change::Setting { key, value, version } => self.apply_setting(key, value, version),
                 Change::Lock { queue, client, held } => self.apply_lock(&queue, &client, held),

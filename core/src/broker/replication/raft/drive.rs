@@ -56,11 +56,11 @@ impl<S: Store> Broker<S> {
 
     /// Appends the markers of the proposed entries to the log, and applies the committed entries.
     pub(super) fn append_ready_entries(&mut self) {
-        while let Some(payloads) = self.raft().and_then(|mut raft| raft.handle_ready()) {
-            for payload in &payloads {
-                self.apply_payload(payload);
+        while let Some(committed) = self.raft().and_then(|mut raft| raft.handle_ready()) {
+            for entry in &committed {
+                self.apply_payload(entry.term, &entry.data);
             }
-            if !payloads.is_empty() {
+            if !committed.is_empty() {
                 self.poll_register();
             }
         }

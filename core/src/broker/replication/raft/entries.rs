@@ -35,9 +35,9 @@ use crate::wire::raft_frame::RaftPayload;
 pub(crate) const ENTRY_MARKER_BYTES: usize = 1024;
 
 impl<S: Store> RaftContext<'_, S> {
-    /// Handles one Raft `Ready`. Returns the payloads of the newly committed entries, or `None` if there was no `Ready` or
+    /// Handles one Raft `Ready`. Returns the newly committed entries with table changes, or `None` if there was no `Ready` or
     /// the node halted.
-    pub(super) fn handle_ready(&mut self) -> Option<Vec<Vec<u8>>> {
+    pub(super) fn handle_ready(&mut self) -> Option<Vec<Entry>> {
         self.node.on_persisted(self.log.watermark(Watermark::Flushed), self.writer.saved_version(Table::Replica));
         let (entries, changed) = self.node.ready()?;
         if changed {

@@ -27,7 +27,8 @@ impl RaftNode {
 
     fn state_of(&self, member: &RaftMember) -> MemberState {
         let (is_reachable, is_current) = match self.peers.0.get(&member.id) {
-            Some(peer) => (peer.is_reachable == Some(true), peer.is_current),
+            // On a slow link, the leader's first response to a ping waits behind its log data.
+            Some(peer) => (peer.is_reachable.unwrap_or(self.leader() == Some(member.id)), peer.is_current),
             None => (!matches!(self.state, NodeState::Halted), self.is_current()),
         };
         match () {
@@ -98,6 +99,7 @@ impl<S: Store> Broker<S> {
             NodeState::Bootstrapping(_) => Some("this node is waiting for its peers in order to join the Raft group"),
             NodeState::CatchingUp(_) => Some("this node is catching up with the Raft leader"),
             _ if node.leader().is_none() => Some("this node knows of no Raft leader"),
+            _ if node.is_lagging() && !node.is_leader() => Some("this node is catching up with the Raft leader"),
             _ => None,
         }
     }

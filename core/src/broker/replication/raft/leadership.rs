@@ -13,7 +13,7 @@ use crate::broker::deferred::transaction::Transactions;
 use crate::broker::machine::not_master;
 use crate::broker::{Broker, Role};
 use crate::output::{Output, ServerEvent};
-use crate::store::Store;
+use crate::store::{Store, Table};
 use crate::time::{Instant, Now};
 
 /// Time that a stopping leader waits for the leadership transfer, in ms.
@@ -45,7 +45,12 @@ impl<S: Store> Broker<S> {
         node.serving = Some(Box::new(LeaderState::new(&mut self.tables, node.meta.term, now.mono)));
         self.out.push_back(Output::Event(ServerEvent::BecameLeader { term: node.meta.term }));
         (self.config.role, self.config.id) = (Role::SyncMaster, 0);
-        (node.table_sync, node.outdated_until) = (TableSync::Idle, None);
+        node.table_sync = TableSync::Idle;
+        if core::mem::take(&mut node.meta.tables_outdated) {
+            // No node with intact tables could win the election, so the group continues with this node's tables.
+            node.meta.tables_in_log = false;
+            self.writer.mark_changed(Table::Replica);
+        }
         if !node.meta.tables_in_log {
             self.write_snapshot(u64::MAX);
         }

@@ -166,7 +166,9 @@ impl<S: Store> Broker<S> {
                 address: peer.address.clone(),
                 acked_offset: matched as i64,
                 next: matched as i64,
-                in_sync: peer.is_reachable != Some(false) && end.0.saturating_sub(matched) < self.config.max_gap,
+                in_sync: peer.is_reachable != Some(false)
+                    && (peer.is_current || matched == end.0)
+                    && end.0.saturating_sub(matched) < self.config.max_gap,
             })
         };
         node.peers.0.iter().filter_map(status).collect()

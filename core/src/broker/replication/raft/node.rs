@@ -33,6 +33,8 @@ use crate::wire::raft_frame::NodeStatus;
 pub const TICK_MS: u64 = 100;
 /// Interval between leader heartbeats, in ticks.
 const HEARTBEAT_TICKS: usize = 2;
+/// Number of election timeouts for which a node with outdated tables lets the other nodes try to elect a leader.
+const OUTDATED_ELECTION_TIMEOUTS: usize = 20;
 /// Maximum number of log bytes in one append message.
 const MAX_APPEND_BYTES: u64 = 256 << 10;
 /// Maximum number of append messages in flight to one peer.
@@ -79,8 +81,8 @@ pub struct ReadyOutcome {
     pub flush_to: LogPos,
     /// Whether the membership changed.
     pub members_changed: bool,
-    /// The encoded metadata changes of the newly committed entries.
-    pub changes: Vec<Vec<u8>>,
+    /// The newly committed entries that carry table changes.
+    pub changes: Vec<Entry>,
     /// Ids of the bootstrapping peers whose leadership check has just succeeded. In that check, a majority confirms
     /// that this node is still the leader. See [`RaftNode::request_read_index`].
     pub confirmed: Vec<u64>,
@@ -141,8 +143,8 @@ pub struct RaftNode {
     /// Whether a committed entry has deleted messages that are still in their queues.
     pub has_deletions: bool,
     pub table_sync: TableSync,
-    /// Set while this node needs a snapshot because a table file was corrupt. The node starts no election before this time.
-    pub outdated_until: Option<Instant>,
+    /// The number of ticks for which this node, whose tables are outdated, has seen a quorum fail to elect a leader.
+    pub outdated_ticks: usize,
     /// Earliest time at which this node asks for a snapshot again.
     pub request_snapshot_at: Instant,
     /// Data that the node needs from storage and has not requested yet.
@@ -231,7 +233,7 @@ impl RaftNode {
             committed: LogPos(0),
             has_deletions: false,
             table_sync: TableSync::Idle,
-            outdated_until: None,
+            outdated_ticks: 0,
             request_snapshot_at: now,
             missing: Vec::new(),
             forwarded: Vec::new(),
@@ -385,7 +387,7 @@ impl RaftNode {
     /// its metadata tables.
     pub fn is_lagging(&self) -> bool {
         self.meta.lacks_tables
-            || self.outdated_until.is_some_and(|until| self.tick_at < until)
+            || self.meta.tables_outdated && self.outdated_ticks < OUTDATED_ELECTION_TIMEOUTS * self.election_ticks
             || self.entries().is_some_and(|entries| entries.last_term_index() < self.meta.min_vote_entry)
     }
 
@@ -492,7 +494,7 @@ impl RaftNode {
         }
         let with_data =
             committed.into_iter().filter(|entry| entry.entry_type == EntryType::EntryNormal && !entry.data.is_empty());
-        let metadata_changes = with_data.map(|entry| entry.data).collect();
+        let metadata_changes = with_data.collect();
         let log_end = raw.store().end();
         self.unpersisted.push_back(UnpersistedReady { number, log_end, meta_version, messages });
         self.send(immediate);

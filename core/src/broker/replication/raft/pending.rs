@@ -167,7 +167,7 @@ impl LeaderState {
             Row::Topic(name) => Change::Topic(tables.topics.get(&name)?.config.clone()),
             Row::InFlight(queue) => {
                 let mut offsets = self.in_flight.remove(&queue)?;
-                let update = tables.offsets.in_flight_update(now, &queue, &mut offsets);
+                let update = tables.offsets.in_flight_update(now, &queue, &mut offsets, &self.committed.offsets);
                 if !offsets.is_empty() {
                     self.in_flight.insert(queue.clone(), offsets);
                     self.mark(Row::InFlight(queue.clone()));

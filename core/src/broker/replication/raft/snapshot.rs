@@ -27,12 +27,16 @@ use crate::wire::raft_frame::{RaftPayload, TableMessage};
 
 /// Interval between a node's requests for a snapshot, in ms.
 const REQUEST_INTERVAL_MS: u64 = 1000;
-/// Number of election timeouts for which a node with a corrupt table file starts no election.
-const OUTDATED_ELECTION_TIMEOUTS: u64 = 20;
 
 impl RaftNode {
     fn needs_snapshot(&self) -> bool {
-        self.meta.lacks_tables || self.outdated_until.is_some()
+        self.meta.lacks_tables || self.meta.tables_outdated
+    }
+
+    /// Returns whether this node and its reachable peers are a majority.
+    fn reaches_quorum(&self) -> bool {
+        let reachable = self.peers.0.values().filter(|peer| peer.is_reachable == Some(true)).count();
+        2 * (reachable + 1) > self.peers.0.len() + 1
     }
 }
 
@@ -40,19 +44,20 @@ impl<S: Store> Broker<S> {
     /// Makes this node replace its tables with a snapshot, because a table file was corrupt. The node lets its peers win
     /// an election first. It does not wait for them indefinitely, because their files may be corrupt too.
     pub(crate) fn distrust_tables(&mut self) {
-        let wait_ms = OUTDATED_ELECTION_TIMEOUTS * self.config.raft.election_timeout_ms as u64;
         if let Some(node) = self.replication.raft.as_mut().filter(|node| !node.peers.0.is_empty()) {
-            node.outdated_until = Some(self.now.mono.plus_ms(wait_ms));
+            node.meta.tables_outdated = true;
+            self.writer.mark_changed(Table::Replica);
         }
     }
 
     /// On a node that lacks tables, requests a snapshot if one is due, or completes the snapshot once it is saved.
     pub(super) fn sync_tables(&mut self, now: Instant) {
         let Some(node) = self.replication.raft.as_mut().filter(|node| node.needs_snapshot()) else { return };
+        node.outdated_ticks += usize::from(node.leader().is_none() && node.reaches_quorum());
         match &node.table_sync {
             TableSync::Saving(versions) if self.writer.are_saved(versions) => {
                 (node.table_sync, node.meta.lacks_tables, node.meta.tables_in_log) = (TableSync::Idle, false, true);
-                node.outdated_until = None;
+                node.meta.tables_outdated = false;
                 self.writer.mark_changed(Table::Replica);
             }
             TableSync::Saving(_) => {}
@@ -93,7 +98,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Starts building new tables if this node needs the snapshot that begins here.
-    pub(super) fn start_snapshot(&mut self) {
+    pub(super) fn start_snapshot(&mut self, term: u64) {
         let Some(node) = self.replication.raft.as_mut().filter(|node| node.needs_snapshot()) else { return };
         if !matches!(node.table_sync, TableSync::Saving(_)) {
             let tables = Tables {
@@ -104,7 +109,7 @@ impl<S: Store> Broker<S> {
                 deleted: DeletedTopics::default(),
                 access: Arc::new(AccessControl::new(self.config.auth.clone(), &self.config.cluster, Users::default())),
             };
-            node.table_sync = TableSync::Receiving(node.meta.term, Box::new(tables));
+            node.table_sync = TableSync::Receiving(term, Box::new(tables));
         }
     }
 

@@ -5,13 +5,13 @@ use alloc::boxed::Box;
 use crate::broker::tables::Tables;
 use crate::store::table_writer::TableVersions;
 
-/// How far a node that lacks tables has come with a snapshot.
+/// A node's progress in replacing its tables with a snapshot.
 #[derive(Debug, Default)]
 pub enum TableSync {
     /// The node has not seen the start of a snapshot, or needs none.
     #[default]
     Idle,
-    /// The node is building new tables from a snapshot. The number is the node's term when it saw the start.
+    /// The node is building new tables from a snapshot. The number is the term of the snapshot's entries.
     Receiving(u64, Box<Tables>),
     /// The node has installed the snapshot, and is saving these table versions.
     Saving(TableVersions),

@@ -49,11 +49,17 @@ impl ConsumerOffsets {
     }
 
     /// Returns the current state of the lowest offsets in `changed`, and removes those offsets from the set.
-    pub fn in_flight_update(&self, now: Now, group_queue: &GroupQueue, changed: &mut BTreeSet<i64>) -> InFlightUpdate {
+    /// `replicated` is the table that the other nodes already have.
+    pub fn in_flight_update(
+        &self,
+        now: Now,
+        group_queue: &GroupQueue,
+        changed: &mut BTreeSet<i64>,
+        replicated: &Self,
+    ) -> InFlightUpdate {
         let state = self.in_flight.table.get(group_queue);
-        let committed = || self.get(&group_queue.0, &group_queue.1, group_queue.2).unwrap_or(0);
         let mut update = InFlightUpdate {
-            next: state.map_or_else(committed, |state| state.next),
+            next: self.pop_cursor(group_queue),
             order: state.and_then(|state| state.order.clone()),
             ..InFlightUpdate::default()
         };
@@ -63,9 +69,18 @@ impl ConsumerOffsets {
                 None => update.removed.push(offset),
             }
         }
-        // The update for the remaining offsets may never be committed. A new leader must then pop them again.
-        update.next = changed.first().map_or(update.next, |first| update.next.min(*first));
+        // The update for the remaining offsets may never be committed. A new leader must then pop again those that
+        // it has never seen in flight.
+        if let Some(first) = changed.first() {
+            update.next = update.next.min(replicated.pop_cursor(group_queue).max(*first));
+        }
         update
+    }
+
+    /// Returns the next offset to pop.
+    fn pop_cursor(&self, group_queue: &GroupQueue) -> i64 {
+        let committed = || self.get(&group_queue.0, &group_queue.1, group_queue.2).unwrap_or(0);
+        self.in_flight.table.get(group_queue).map_or_else(committed, |state| state.next)
     }
 
     /// Applies an update that [`Self::in_flight_update`] returned on the leader.
@@ -114,10 +129,13 @@ mod tests {
         leader.record_pop(&queue, 300, &popped, (now.wall, now.mono.plus_ms(50)), None);
         assert!(leader.acknowledge(&queue, 1, now.wall));
         let mut changed = leader.take_in_flight_changes().remove(&queue).expect("the queue has changed");
-        follower.apply_in_flight(now, &queue, &leader.in_flight_update(now, &queue, &mut changed));
+        follower.apply_in_flight(now, &queue, &leader.in_flight_update(now, &queue, &mut changed, &follower));
         assert_eq!(follower.in_flight_stats("G", "T", 0), Some((255, 256)));
-        follower.apply_in_flight(now, &queue, &leader.in_flight_update(now, &queue, &mut changed));
+        follower.apply_in_flight(now, &queue, &leader.in_flight_update(now, &queue, &mut changed, &follower));
         assert_eq!(follower.table(now, 0).in_flight, leader.table(now, 0).in_flight);
         assert!(changed.is_empty());
+        let (_, mut all) = leader.in_flight_offsets().next().expect("messages are in flight");
+        follower.apply_in_flight(now, &queue, &leader.in_flight_update(now, &queue, &mut all, &follower));
+        assert_eq!(follower.in_flight_stats("G", "T", 0), Some((299, 300)), "half a snapshot changes nothing");
     }
 }
