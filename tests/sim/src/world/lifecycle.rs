@@ -349,6 +349,8 @@ impl World {
             ServerEvent::BecameFollower { .. } => self.oracle.on_became_follower(node),
             // This error is expected while the only peer with an intact copy of a corrupt record is down.
             ServerEvent::RaftError { reason } if reason.contains("no reachable peer") => {}
+            // A node can learn of its removal before the operator gets the response.
+            ServerEvent::RaftError { reason } if self.nodes[node].removing && reason.contains("was removed") => {}
             ServerEvent::RaftError { reason } if self.plan.cluster.members > 0 && !reason.contains("store failed") => {
                 self.record_violation("ORD-3", format!("Raft node {node} reported an error: {reason}"));
             }
