@@ -145,6 +145,16 @@ impl<S: Store, A> Log<S, A> {
         Some(StoreRequest::Truncate { from: self.end(), to })
     }
 
+    /// Returns whether the filler that ends a segment starts at `at`.
+    pub fn is_filler_at(&self, at: LogPos) -> bool {
+        let rest = self.segment_size() - at.0 % self.segment_size();
+        at < self.end()
+            && matches!(
+                self.store.read(at, FILLER_LEN as usize),
+                ReadResult::Ready(header) if matches!(probe(header.as_ref(), at, rest), Probe::Filler)
+            )
+    }
+
     pub(super) fn on_truncated<T>(&mut self, result: Result<T, StoreError>) {
         let Some(to) = self.truncation.in_flight.take() else { return };
         if let Err(error) = result {

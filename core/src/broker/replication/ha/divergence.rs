@@ -8,6 +8,9 @@
 //! - If it finds none, it normally discards its log. The exception is a master whose log is shorter. That master may
 //!   have lost its disk, so an operator must decide which log to keep.
 //!
+//! If the slave's log ends with the filler that closes a segment, the slave also checks that the master has no record in
+//! the filler's place. A master that lost its unflushed data may since have written a smaller record that fits there.
+//!
 //! Truncation removes messages that consumers may have seen, so the driver reopens the store ([`Output::Reopen`]).
 //!
 //! Invariant: a corrupt record on the master never causes truncation by itself, because the slave may have the only
@@ -83,7 +86,16 @@ impl<S: Store> Broker<S> {
         let is_last = Some(at) == self.log.last_record();
         let diverged = self.replication.master.as_ref().is_some_and(|master| master.diverged);
         match (local, remote) {
-            (Some(local), Some(remote)) if local.as_ref() == remote && is_last => self.dial_replication(self.log.end()),
+            (None, Some(_)) if self.log.is_filler_at(at) => self.reopen_store(now, Resync::TruncateAfter(at)),
+            (None, None) if self.log.is_filler_at(at) => self.dial_replication(self.log.end()),
+            (Some(local), Some(remote)) if local.as_ref() == remote && is_last => {
+                let next = at.plus(remote.len() as u64);
+                if self.log.is_filler_at(next) {
+                    self.set_fetch_state(FetchState::Comparing(next));
+                } else {
+                    self.dial_replication(self.log.end());
+                }
+            }
             (Some(local), Some(remote)) if local.as_ref() == remote => {
                 self.reopen_store(now, Resync::TruncateAfter(at.plus(remote.len() as u64)));
             }
