@@ -4,6 +4,9 @@
 // was handed out is read-only, and JSON.stringify takes it: offsets become text.
 
 import type { SkylarkError } from "./errors.js";
+import type { Outbox, OutboxEvent, OutboxOptions } from "./outbox-types.js";
+
+export type * from "./outbox-types.js";
 
 /** What a WebSocket of any runtime has in common: the global one, or that of the package `ws`. */
 export type WebSocketConstructor = new (url: string) => object;
@@ -95,46 +98,7 @@ export type ClientEvent =
     /** Why, and what to do. */
     readonly error: SkylarkError;
   }
-  | {
-    /** The number of messages in the outbox changed, by this tab or another. */
-    readonly kind: "outbox";
-    /** How many there are. */
-    readonly size: number;
-    /** When the oldest was kept. */
-    readonly oldest: Date | undefined;
-  }
-  | {
-    /** Messages of the outbox cannot be sent for now; they stay there, and are tried again. */
-    readonly kind: "unsent";
-    /** Why, and what to do. */
-    readonly error: SkylarkError;
-  }
-  | {
-    /** A broker refused a message of the outbox for good. It was taken out, since it would be refused again. */
-    readonly kind: "refused";
-    /** The message. Its body is as it was given, as bytes. */
-    readonly message: OutgoingMessage;
-    /** Why. */
-    readonly error: SkylarkError;
-  };
-
-/** How many messages an outbox keeps. */
-export interface OutboxOptions {
-  /** Most messages that may wait; more are refused with the code name "OUTBOX_FULL". Default: 10,000. */
-  max?: number | undefined;
-}
-
-/**
- * Messages that were sent and that no broker has yet. All tabs of an origin that connect to one address share it; one of them sends, and
- * when it closes another goes on. Messages with one key (`by`) are sent in their order. One that was sent when a tab ended may come twice:
- * both have the same `idempotencyKey`.
- */
-export interface Outbox {
-  /** How many there are. */
-  readonly size: number;
-  /** When the oldest was kept. */
-  readonly oldest: Date | undefined;
-}
+  | OutboxEvent;
 
 /** A connection to a cluster: its NameServer, and the brokers that routes name as they are needed. */
 export interface Client extends AsyncDisposable {

@@ -1,0 +1,48 @@
+// The public types of the outbox.
+
+import type { SkylarkError } from "./errors.js";
+import type { OutgoingMessage } from "./types.js";
+
+/** Options for the outbox. */
+export interface OutboxOptions {
+  /** The maximum number of pending messages. Further sends fail with the code name "OUTBOX_FULL". Default: 10,000. */
+  max?: number | undefined;
+}
+
+/**
+ * The messages that were sent but that no broker has stored yet. All tabs of an origin that connect to the same address
+ * share one outbox. One tab sends the messages, and another tab takes over when it closes. Messages with the same `by`
+ * key are sent in order. A message that was in flight when its tab closed can arrive twice, with the same
+ * `idempotencyKey`.
+ */
+export interface Outbox {
+  /** The number of pending messages. */
+  readonly size: number;
+  /** The time when the oldest pending message was saved. */
+  readonly oldest: Date | undefined;
+}
+
+/** An event that the outbox reports to the client's `on` listener. */
+export type OutboxEvent =
+  | {
+      /** This tab or another tab changed the number of pending messages. */
+      readonly kind: "outbox";
+      /** The number of pending messages. */
+      readonly size: number;
+      /** The time when the oldest pending message was saved. */
+      readonly oldest: Date | undefined;
+    }
+  | {
+      /** The outbox cannot send. It keeps its messages and retries. */
+      readonly kind: "unsent";
+      /** The cause and the remedy. */
+      readonly error: SkylarkError;
+    }
+  | {
+      /** A broker permanently rejected a message, so the outbox removed it. */
+      readonly kind: "refused";
+      /** The rejected message, with its original body as bytes. */
+      readonly message: OutgoingMessage;
+      /** The broker's reason. */
+      readonly error: SkylarkError;
+    };
