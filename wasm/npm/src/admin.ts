@@ -5,11 +5,13 @@ import { maybe, text, time, whole } from "./check.js";
 import type { Read, WasmClient } from "./client.js";
 import { UsageError } from "./errors.js";
 import { loggable } from "./message.js";
+import { ADMIN_OPTIONS, QUERY_OPTIONS, TOPIC_OPTIONS } from "./option-names.js";
 import type { Parcel } from "./parcel.js";
 import type { AdminRequest } from "./wasm/client.js";
 import type {
   Admin, AskOptions, BrokerRef, ClusterInfo, GroupMembers, Message, QueryOptions, QueueProgress, QueueRef, QueueStats, TopicConfig, TopicOptions, TopicRoute,
 } from "./types.js";
+import { warnUnknown } from "./unknown-options.js";
 
 export class WasmAdmin implements Admin {
   readonly #client: WasmClient;
@@ -84,6 +86,8 @@ export class WasmAdmin implements Admin {
   }
 
   async #ask<T>(options: AskOptions | undefined, request: AdminRequest, read: Read<T>): Promise<T> {
+    const known = request.op === "createTopic" ? TOPIC_OPTIONS : request.op === "queryMessages" ? QUERY_OPTIONS : ADMIN_OPTIONS;
+    warnUnknown(`admin.${request.op}`, options, known);
     return this.#client.ask(checked(request), options?.signal, read);
   }
 }

@@ -10,6 +10,8 @@ import { Calls } from "./calls.js";
 import { WasmConsumer } from "./consumer.js";
 import { disposable } from "./dispose.js";
 import { errorFrom, type Failure, SkylarkError, tell, UsageError } from "./errors.js";
+import { HookedProducer } from "./hooked-producer.js";
+import type { Hooks } from "./hooks.js";
 import { type Client as Glue, listeners } from "./load.js";
 import { readMessages, type ReceivedMessage, Sent } from "./message.js";
 import type { KeptOutbox } from "./outbox.js";
@@ -78,6 +80,8 @@ export class WasmClient implements Client {
   readonly id: string;
   /** What waits for the network, if there is an outbox. */
   outbox: KeptOutbox | undefined;
+  /** The validated `hooks` option. */
+  hooks: Hooks = {};
   /** By producer group: the functions that say how transactions ended. */
   readonly checks = new Map<string, NonNullable<ProducerOptions["check"]>>();
   /** How transactions of this client ended, by the ids of their messages, until a broker has confirmed it; undefined while they run. */
@@ -141,7 +145,8 @@ export class WasmClient implements Client {
   }
 
   producer(options: ProducerOptions = {}): Producer {
-    return guard(() => new WasmProducer(this, options));
+    const producer = guard(() => new WasmProducer(this, options));
+    return this.hooks.send === undefined ? producer : new HookedProducer(producer, this.hooks.send);
   }
 
   consumer(topic: string, options: ConsumerOptions): Consumer {

@@ -6,6 +6,8 @@ import { type Way, wayTo } from "./connect.js";
 import { SkylarkError, UsageError } from "./errors.js";
 import { exchange } from "./exchange.js";
 import { bytes, start } from "./load.js";
+import { CONNECT_OPTIONS } from "./option-names.js";
+import { namesOf, warnUnknown } from "./unknown-options.js";
 import type * as Glue from "./wasm/admin.js";
 import type { ConnectOptions, Port } from "./types.js";
 
@@ -58,6 +60,8 @@ async function load(given: WebAssembly.Module | undefined): Promise<typeof Glue>
 export async function openCommands(
   to: string | Port, options: Pick<ConnectOptions, "WebSocket" | "resolve" | "accessKey" | "secretKey" | "timeout" | "wasm"> = {},
 ): Promise<Commands> {
+  // Programs share one options object between `connect` and this function.
+  warnUnknown("openCommands", options, CONNECT_OPTIONS);
   const way: Way = await wayTo(to, options);
   module ??= load(options.wasm as WebAssembly.Module | undefined);
   module.catch(() => (module = undefined));
@@ -68,7 +72,9 @@ export async function openCommands(
   const times = new Set(all.flatMap(({ flags }) => flags.filter(({ value }) => value === "TIME").map(({ name }) => name)));
   return {
     all: Object.freeze(all),
-    async run(name, flags = {}, { dryRun = false, note = console.warn } = {}) {
+    async run(name, flags = {}, runOptions = {}) {
+      const { dryRun = false, note = console.warn } = runOptions;
+      warnUnknown("commands.run", runOptions, namesOf<RunCommandOptions>({ dryRun: true, note: true }));
       const given = Object.entries(flags).filter(([, value]) => value !== undefined);
       const words = given.flatMap(([flag, value]) => [flag, times.has(flag) ? moment(value, flag) : text(typeof value === "boolean" ? String(value) : value, flag)]);
       const said = await glue.run(text(name, "name"), words, way.namesrv, dryRun, (address, frame) => exchange(way.dial(address), frame, timeout));

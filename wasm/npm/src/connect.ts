@@ -5,9 +5,12 @@ import { endpointOf } from "./address.js";
 import { text } from "./check.js";
 import { abortable, WasmClient } from "./client.js";
 import { ConnectionError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
+import { parseHooks } from "./hooked-producer.js";
 import type { Load } from "./load.js";
+import { CONNECT_OPTIONS } from "./option-names.js";
 import { signer } from "./sign.js";
 import type { ConnectOptions, Port, WebSocketConstructor } from "./types.js";
+import { warnUnknown } from "./unknown-options.js";
 
 /** The NameServer's address in a tab cluster. No network has it. */
 export const TAB_NAMESRV = "10.0.0.1:9876";
@@ -15,11 +18,13 @@ export const TAB_NAMESRV = "10.0.0.1:9876";
 /** `connect`, with a way to load the module. */
 export async function connectWith(load: Load, to: string | Port, options: ConnectOptions = {}): Promise<WasmClient> {
   const { signal, clientId = randomId(), timeout = 3000 } = options;
+  warnUnknown("connect", options, CONNECT_OPTIONS);
   signal?.throwIfAborted();
   if (!Number.isFinite(timeout) || timeout <= 0) {
     throw new UsageError(`invalid timeout: expected milliseconds (more than 0), got ${timeout}`);
   }
   if (options.on !== undefined && typeof options.on !== "function") throw new UsageError("invalid option on: expected a function");
+  const hooks = parseHooks(options.hooks);
   const way = await wayTo(to, options);
   const loading = load(options.wasm as WebAssembly.Module | undefined);
   const glue = await (signal === undefined ? loading : abortable(loading, signal));
@@ -30,6 +35,7 @@ export async function connectWith(load: Load, to: string | Port, options: Connec
     signed: Boolean(options.accessKey),
   };
   const client = new WasmClient(glue, settings, way.dial, way.advice, options.on);
+  client.hooks = hooks;
   try {
     if (options.outbox) {
       // What is sent is kept, so nobody has to be there yet.

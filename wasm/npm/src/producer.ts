@@ -4,10 +4,12 @@
 import { duration, maybe, text, time, whole } from "./check.js";
 import { SkylarkError, UsageError } from "./errors.js";
 import { IDEMPOTENCY_KEY, pack } from "./message.js";
+import { BATCH_OPTIONS, MESSAGE_FIELDS, PRODUCER_OPTIONS, REQUEST_OPTIONS, SEND_OPTIONS } from "./option-names.js";
 import type { Outgoing, WasmClient } from "./client.js";
 import type {
   Message, OutgoingMessage, Producer, ProducerOptions, QueueRef, RequestOptions, SendOptions, SendResult,
 } from "./types.js";
+import { warnUnknown } from "./unknown-options.js";
 import type { Driver, Head } from "./wasm/client.js";
 
 const encoder = new TextEncoder();
@@ -72,6 +74,7 @@ export class WasmProducer implements Producer {
 
   constructor(client: WasmClient, options: ProducerOptions) {
     const { group, timeout, retries, compress, check } = options;
+    warnUnknown("producer", options, PRODUCER_OPTIONS);
     this.#client = client;
     this.#group = text(group ?? "SKYLARK_JS", "group");
     this.#compress = maybe(whole, compress, "compress");
@@ -86,6 +89,7 @@ export class WasmProducer implements Producer {
   send(message: OutgoingMessage, options: SendOptions = {}): Promise<SendResult | void> {
     try {
       const { signal, oneway = false, until = "stored", by, queue } = options;
+      warnUnknown("send", options, SEND_OPTIONS);
       if (typeof queue === "function") return this.#sendToChosenQueue(message, options, queue);
       const letter = letterOf(message, queue, by);
       const outbox = this.#client.outbox;
@@ -123,6 +127,7 @@ export class WasmProducer implements Producer {
 
   async sendBatch(messages: readonly OutgoingMessage[], options: Omit<SendOptions, "oneway" | "until"> = {}): Promise<SendResult[]> {
     const { signal, by } = options;
+    warnUnknown("sendBatch", options, BATCH_OPTIONS);
     if (!Array.isArray(messages)) throw new UsageError("invalid batch: expected an array of messages");
     if (typeof options.queue === "function") {
       const copies = messages.map((message: OutgoingMessage) => ({ ...message, body: bytesOf(message?.body).slice() }));
@@ -160,6 +165,7 @@ export class WasmProducer implements Producer {
   }
 
   async request(message: OutgoingMessage, options: RequestOptions = {}): Promise<Message> {
+    warnUnknown("request", options, REQUEST_OPTIONS);
     const own = { ...message, body: bytesOf(message?.body).slice() };
     const { request } = await import("./request.js");
     return request(this.#client, own, options);
@@ -235,6 +241,7 @@ function headOf(message: OutgoingMessage, queue: QueueRef | undefined, by: strin
     const option = "by" in message ? "by" : "queue";
     throw new UsageError(`invalid message: ${option} is a send option; call send(message, { ${option} })`);
   }
+  warnUnknown("message", message, MESSAGE_FIELDS);
   if (queue && queue.topic !== topic) {
     throw new UsageError(`cannot send a message of topic "${topic}" to a queue of topic "${queue.topic}"`);
   }

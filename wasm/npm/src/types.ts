@@ -4,8 +4,10 @@
 // was handed out is read-only, and JSON.stringify takes it: offsets become text.
 
 import type { SkylarkError } from "./errors.js";
+import type { Hooks } from "./hooks.js";
 import type { Outbox, OutboxEvent, OutboxOptions } from "./outbox-types.js";
 
+export type * from "./hooks.js";
 export type * from "./outbox-types.js";
 
 /** What a WebSocket of any runtime has in common: the global one, or that of the package `ws`. */
@@ -55,6 +57,8 @@ export interface ConnectOptions {
   accessKey?: string | undefined;
   /** The user's secret. It is kept by WebCrypto alone, so a page from neither https nor this machine cannot sign. */
   secretKey?: string | undefined;
+  /** Functions that wrap every send and every handler call, for tracing, metrics and logging. */
+  hooks?: Hooks | undefined;
 }
 
 /** What happens to a client. */

@@ -1,0 +1,70 @@
+// The option names that each call accepts. The compiler checks each list against the call's type.
+
+import type { Hooks } from "./hooks.js";
+import type {
+  AskOptions,
+  ConnectOptions,
+  OutgoingMessage,
+  ProducerOptions,
+  QueryOptions,
+  RequestOptions,
+  SendOptions,
+  TopicOptions,
+} from "./types.js";
+import { namesOf } from "./unknown-options.js";
+
+export const CONNECT_OPTIONS = namesOf<ConnectOptions>({
+  signal: true,
+  clientId: true,
+  WebSocket: true,
+  resolve: true,
+  timeout: true,
+  wasm: true,
+  on: true,
+  outbox: true,
+  avoidSlow: true,
+  trace: true,
+  accessKey: true,
+  secretKey: true,
+  hooks: true,
+});
+
+export const HOOK_NAMES = namesOf<Hooks>({ send: true, consume: true });
+
+export const PRODUCER_OPTIONS = namesOf<ProducerOptions>({
+  group: true,
+  timeout: true,
+  retries: true,
+  compress: true,
+  check: true,
+});
+
+export const MESSAGE_FIELDS = namesOf<OutgoingMessage>({
+  topic: true,
+  body: true,
+  tag: true,
+  keys: true,
+  properties: true,
+  delay: true,
+  deliverAt: true,
+  idempotencyKey: true,
+  delayLevel: true,
+});
+
+export const SEND_OPTIONS = namesOf<SendOptions>({ by: true, signal: true, queue: true, oneway: true, until: true });
+
+export const BATCH_OPTIONS = namesOf<Omit<SendOptions, "oneway" | "until">>({ by: true, signal: true, queue: true });
+
+export const REQUEST_OPTIONS = namesOf<RequestOptions>({ timeout: true, signal: true });
+
+export const ADMIN_OPTIONS = namesOf<AskOptions>({ signal: true });
+
+export const TOPIC_OPTIONS = namesOf<TopicOptions>({
+  signal: true,
+  readQueues: true,
+  writeQueues: true,
+  perm: true,
+  broker: true,
+});
+
+export const QUERY_OPTIONS = namesOf<QueryOptions>({ signal: true, unique: true, from: true, to: true, max: true });
