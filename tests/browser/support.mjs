@@ -17,10 +17,12 @@ import { after, before } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { chromium } from "playwright-core";
+import { CHROMIUM_OPTIONS, launchEngine } from "./engines/index.mjs";
+
+export { CHROMIUM, ENGINE } from "./engines/index.mjs";
 
 export const root = resolve(import.meta.dirname, "../..");
 export const target = process.env.CARGO_TARGET_DIR ? resolve(root, process.env.CARGO_TARGET_DIR) : join(root, "target");
-export const CHROMIUM = process.env.CHROMIUM ?? "/usr/bin/chromium";
 const START_MS = 30_000;
 
 // What a failed test left running would keep the run from ending: it is killed when all else has ended long ago.
@@ -222,15 +224,13 @@ export async function sendRaw(server, { topic, body, sysFlag = 0, bornAt = Date.
   assert.equal(JSON.parse(said).code, 0, said);
 }
 
-const LAUNCH = { executablePath: CHROMIUM, headless: true, args: ["--disable-dev-shm-usage", "--disable-gpu"] };
-
 export function launch() {
-  return chromium.launch(LAUNCH);
+  return chromium.launch(CHROMIUM_OPTIONS);
 }
 
 /** A browser that keeps what pages keep, in a folder. */
 export function launchIn(path) {
-  return chromium.launchPersistentContext(path, LAUNCH);
+  return chromium.launchPersistentContext(path, CHROMIUM_OPTIONS);
 }
 
 /** For a whole file: one server and one browser, there while its tests run. */
@@ -277,10 +277,10 @@ export async function servePackage(other = () => false) {
   return { address: `http://127.0.0.1:${files.address().port}/`, close: () => (files.closeAllConnections(), files.close()) };
 }
 
-/** For a whole file: the npm package behind an address and one browser, until its tests have ended. */
+/** For a whole file: the npm package behind an address and one browser of `ENGINE`, until its tests have ended. */
 export async function packageStage() {
   const files = await servePackage();
-  const browser = await launch();
+  const browser = await launchEngine();
   after(async () => {
     await browser.close();
     files.close();
