@@ -35,5 +35,6 @@ pub mod session;
 pub mod settings;
 pub mod sorted;
 pub mod store;
+pub mod text_encoding;
 pub mod time;
 pub mod wire;

@@ -1,27 +1,28 @@
-//! Skylark for native platforms: the implementation of the `skylark` binary, and the Rust client.
+//! Skylark for native platforms: the implementation of the `skylark` binary.
 //!
 //! This crate contains the I/O drivers; all RocketMQ protocol logic is in `skylark-core`. A connection is accepted by
 //! `server::listen`, read and written by `server::conn`, and its requests reach the state machine through
 //! `server::engine`. The same port also serves HTTP and WebSocket (`server::http`), with or without TLS ([`tls`]). The
 //! command line is in [`cli`].
 //!
-//! Only [`client`] is a stable public API. Everything else is internal and may change in any release.
+//! Only [`client`], a re-export of the `skylark-client` crate, is a stable public API. Everything else is internal and
+//! may change in any release.
 
 #[cfg(feature = "server")]
 pub mod cli;
-#[cfg(feature = "server")]
-#[warn(missing_docs)]
-pub mod client;
-#[cfg(feature = "server")]
-pub mod clock;
 #[cfg(feature = "server")]
 pub mod gateway;
 #[cfg(feature = "server")]
 pub mod server;
 pub mod store;
-mod text_encoding;
 #[cfg(feature = "server")]
 pub mod tls;
+
+#[cfg(feature = "server")]
+pub use skylark_client as client;
+#[cfg(feature = "server")]
+use skylark_client::internal::clock;
+use skylark_core::text_encoding;
 
 #[cfg(all(test, feature = "server"))]
 mod tests;

@@ -8,6 +8,7 @@ mod audit;
 mod bench;
 mod build_web;
 mod cache;
+mod client_exports;
 mod fuzz;
 mod guarantees;
 mod import_cycles;

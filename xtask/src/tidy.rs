@@ -1,12 +1,12 @@
 //! `cargo xtask tidy`: checks the project conventions that can be checked automatically.
 //!
 //! Each rule is a function from a file's path and text to a list of violations, so it can be unit tested. Larger checks
-//! have their own modules: `guarantees`, `import_cycles`, `lint` and `terminology`. Tidy reads all files that git tracks
-//! or would add. CONTRIBUTING.md and ARCHITECTURE.md explain the rules. Formatting and lints are left to rustfmt, Clippy
-//! and Biome.
+//! have their own modules: `client_exports`, `guarantees`, `import_cycles`, `lint` and `terminology`. Tidy reads all
+//! files that git tracks or would add. CONTRIBUTING.md and ARCHITECTURE.md explain the rules. Formatting and lints are
+//! left to rustfmt, Clippy and Biome.
 
 use crate::project::{Project, stdout_of};
-use crate::{guarantees, import_cycles, lint, terminology};
+use crate::{client_exports, guarantees, import_cycles, lint, terminology};
 use anyhow::{Context, Result, bail};
 use std::fs;
 
@@ -76,6 +76,7 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     let read = |path: &str| Some((path.to_owned(), fs::read_to_string(project.root.join(path)).ok()?));
     let files: Vec<(String, String)> = list.lines().filter_map(read).collect();
     let mut violations = guarantees::check(&files);
+    violations.extend(client_exports::check(&files));
     violations.extend(import_cycles::check(&files));
     violations.extend(lint::check_exemptions(&files));
     for (path, text) in &files {
@@ -159,15 +160,19 @@ fn unsafe_code(path: &str, text: &str) -> Vec<Violation> {
     line_violations(text, is_match, &format!("unsafe code is allowed only in {}", UNSAFE_FILES.join(", ")))
 }
 
-/// Checks that native and wasm do not depend on each other, and that core depends on neither.
+/// Checks the direction of the dependencies between crates, and that the client needs nothing that only a server uses.
 fn crate_deps(path: &str, text: &str) -> Vec<Violation> {
-    let forbidden: &[&str] = match path.split('/').next() {
-        Some("core") => &["skylark", "skylark_wasm"],
-        Some("native") => &["skylark_wasm"],
-        Some("wasm") => &["skylark"],
+    const DRIVERS: &str = "native and wasm must not depend on each other";
+    let (forbidden, message): (&[&str], &str) = match path.split('/').next() {
+        Some("core") => (&["skylark", "skylark_client", "skylark_wasm"], "core must not depend on a driver"),
+        Some("client") => (
+            &["skylark", "skylark_admin", "skylark_wasm", "clap", "raft", "rcgen"],
+            "the client must not depend on the server, the command line, Raft or wasm",
+        ),
+        Some("native") => (&["skylark_wasm"], DRIVERS),
+        Some("wasm") => (&["skylark", "skylark_client"], DRIVERS),
         _ => return Vec::new(),
     };
-    let message = "native and wasm must not depend on each other, and core must not depend on either";
     if has_extension(path, "rs") {
         let uses_forbidden = |code: &str| {
             forbidden.iter().any(|name| {
@@ -369,6 +374,13 @@ mod tests {
             )),
             [3]
         );
+    }
+
+    #[test]
+    fn client_does_not_depend_on_the_server() {
+        let manifest = "skylark-core.workspace = true\nskylark-admin.workspace = true\nrcgen = \"1\"\n";
+        assert_eq!(lines(&crate_deps("client/Cargo.toml", manifest)), [2, 3]);
+        assert_eq!(crate_deps("native/src/lib.rs", "use skylark_client::Client;\n"), []);
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod connections;
 mod consumer;
 mod error;
 mod heartbeat;
+mod idempotency;
 mod message;
 mod producer;
 mod request_reply;

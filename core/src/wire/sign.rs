@@ -54,6 +54,7 @@ impl Secret {
     }
 
     /// Returns whether the frame was signed with this secret.
+    #[doc(hidden)] // The client exports this type, but only servers verify frames.
     pub fn fits(&self, frame: &Frame<'_>) -> bool {
         let presented = frame.field(SIGNATURE).unwrap_or_default();
         self.sign(frame).is_some_and(|signature| signature.ct_eq(presented).into())

@@ -5,7 +5,9 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
+use skylark_core::settings::TlsClient;
 use skylark_core::wire::request::Request;
 use tungstenite::Message;
 
@@ -57,7 +59,7 @@ type Stream = StreamOwned<ClientConnection, TcpStream>;
 fn connect_tls(server: &Server, settings: &TlsClient) -> Stream {
     let connector = Connector::new(settings).expect("valid TLS files").expect("TLS is enabled");
     let name = ServerName::try_from("127.0.0.1").expect("a name");
-    let session = ClientConnection::new(Arc::clone(connector.0.config()), name).expect("a session");
+    let session = ClientConnection::new(Arc::clone(connector.rustls_config()), name).expect("a session");
     StreamOwned::new(session, connect(server))
 }
 
@@ -168,7 +170,7 @@ fn certificate_reload_ignores_invalid_files_and_keeps_connections() {
     wait_for(&ca.sign("server"));
     std::fs::write(ca.path("server"), "no certificate").expect("writes");
     let result = server_config(&ca.server(TlsMode::Permissive), &read_pem_files(&ca.server(TlsMode::Permissive)));
-    assert!(result.expect_err("invalid certificate").0.contains("specify a PEM file"));
+    assert!(result.expect_err("invalid certificate").to_string().contains("specify a PEM file"));
     let second = served_certificate();
     assert_ne!(second, first, "the last valid certificate stays in use");
     wait_for(&ca.sign("server"));
@@ -185,7 +187,7 @@ fn invalid_tls_files_give_actionable_errors() {
     let error_for = |change: fn(&mut TlsServer, String), name: &str| {
         let mut settings = good.clone();
         change(&mut settings, if name.is_empty() { String::new() } else { ca.path(name) });
-        server_config(&settings, &read_pem_files(&settings)).expect_err("invalid settings").0
+        server_config(&settings, &read_pem_files(&settings)).expect_err("invalid settings").to_string()
     };
     for (message, expected) in [
         (error_for(|settings, path| settings.cert = path, "missing"), "cannot read"),
@@ -225,20 +227,4 @@ fn oversized_client_hello_closes_the_connection_sec_7() {
     let _ = stream.read_to_end(&mut rest);
     assert!(rest.len() < 100, "at most a TLS alert");
     assert!(responds(&mut connect(&server)));
-}
-
-#[test]
-fn source_address_is_bound_only_if_it_can_reach_the_target() {
-    for (source, target, expected) in [
-        ("10.0.0.4", "10.0.0.3", true),
-        ("127.0.0.2", "127.0.0.1", true),
-        ("fd00::4", "fd00::3", true),
-        ("127.0.0.1", "10.0.0.3", false),
-        ("10.0.0.4", "127.0.0.1", false),
-        ("0.0.0.0", "10.0.0.3", false),
-        ("10.0.0.4", "fd00::3", false),
-    ] {
-        let parse = |ip: &str| ip.parse().expect("an IP address");
-        assert_eq!(super::can_reach(parse(source), parse(target)), expected, "{source} to {target}");
-    }
 }

@@ -58,7 +58,8 @@ fn parse_start(text: &str) -> Result<StartFrom, String> {
 impl Consume {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         let client = self.cluster.connect().await?;
-        let group = self.group.clone().unwrap_or_else(|| format!("skylark-consume-{:x}", crate::client::seed()));
+        let group =
+            self.group.clone().unwrap_or_else(|| format!("skylark-consume-{:x}", crate::client::internal::seed()));
         let builder = client.consumer(&group, &self.topic).tags(&self.tags).from(self.from).prefetch(256);
         // Without --group, use broadcast mode, which reads every queue and commits no offsets.
         let mut consumer = if self.group.is_none() { builder.broadcast() } else { builder }.start()?;

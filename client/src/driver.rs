@@ -31,7 +31,8 @@ use tokio::runtime;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
 use crate::clock::Clock;
-use crate::tls::{self, Connector, Socket};
+use crate::socket::{self, Socket};
+use crate::tls::Connector;
 
 /// Maximum number of frames combined into one write.
 const MAX_WRITE_FRAMES: usize = 64;
@@ -113,7 +114,7 @@ pub(super) struct Inbox {
 }
 
 /// Returns a random number that differs across processes and calls.
-pub(crate) fn seed() -> u64 {
+pub fn seed() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
 
@@ -343,7 +344,7 @@ async fn run_timer(shared: Arc<Shared>) {
 }
 
 async fn dial(shared: Arc<Shared>, link: LinkId, address: String) {
-    let dialed = match tokio::time::timeout(shared.connect_timeout, tls::dial(&address, shared.tls.as_ref())).await {
+    let dialed = match tokio::time::timeout(shared.connect_timeout, socket::dial(&address, shared.tls.as_ref())).await {
         Ok(Ok(connected)) => Ok(connected),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => Err("connection refused".to_owned()),
         Ok(Err(error)) => Err(error.to_string()),

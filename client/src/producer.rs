@@ -69,7 +69,7 @@ impl Producer {
     /// retried on another queue.
     ///
     /// ```no_run
-    /// # use skylark::client::{ClientError, OutgoingMessage, Producer};
+    /// # use skylark_client::{ClientError, OutgoingMessage, Producer};
     /// # async fn send(producer: Producer, customer: usize) -> Result<(), ClientError> {
     /// let order = OutgoingMessage::new("orders", "3 apples");
     /// producer.send_choosing(order, |queues| &queues[customer % queues.len()]).await?;

@@ -1,10 +1,10 @@
-//! The async Rust client: producers, consumers and admin calls, built on the sans-I/O [`Client`](skylark_core::client)
-//! in `skylark-core`.
+//! An async client for Skylark and Apache RocketMQ: producers, consumers and admin calls on Tokio. The `skylark` crate
+//! re-exports this crate as `skylark::client`.
 //!
 //! ```no_run
-//! use skylark::client::{Client, OutgoingMessage, StartFrom};
+//! use skylark_client::{Client, OutgoingMessage, StartFrom};
 //!
-//! # async fn example() -> Result<(), skylark::client::ClientError> {
+//! # async fn example() -> Result<(), skylark_client::ClientError> {
 //! let client = Client::connect("127.0.0.1:9876").await?;
 //!
 //! let producer = client.producer("orders-in")?;
@@ -23,11 +23,15 @@
 //!
 //! Dropping a future cancels only its own operation. Handles are cheap to clone. When the last one is dropped, the
 //! client closes in the background; await [`Client::close`] to wait for the final offset commits.
+#![warn(missing_docs)]
 
 mod admin;
+mod clock;
 mod consumer;
 mod driver;
 mod producer;
+mod socket;
+mod tls;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -36,12 +40,21 @@ pub use admin::Admin;
 pub use consumer::{Consumer, ConsumerBuilder, ConsumerEvent, Delivery};
 pub use producer::{Producer, Transaction};
 pub use skylark_core::client::{
-    Allocation, BodyError, BodyErrorKind, ClientConfig, ClientError, ErrorKind, Message, MessageQueue, OutgoingMessage,
-    Properties, QueuePosition, QueueProgress, QueueRange, SendOptions, SendResult, SendStatus, StartFrom,
-    SubscribeOptions,
+    Allocation, BodyError, BodyErrorKind, ClientConfig, ClientError, ErrorKind, GroupMembers, Message, MessageQueue,
+    OutgoingMessage, Properties, QueuePosition, QueueProgress, QueueRange, SendOptions, SendResult, SendStatus,
+    StartFrom, SubscribeOptions,
 };
+pub use skylark_core::ids::LogPos;
+pub use skylark_core::settings::TlsClient;
+pub use skylark_core::time::Unix;
+pub use skylark_core::wire::WireError;
+pub use skylark_core::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
+pub use skylark_core::wire::codes::Code;
+pub use skylark_core::wire::sign::{Credentials, Secret};
+pub use skylark_core::wire::types::TopicConfig;
+pub use tls::{Connector, TlsError};
 
-// Re-exports, not type aliases, so that imports such as `use skylark::client::From::First` keep compiling.
+// Re-exports, not type aliases, so that imports such as `use skylark_client::From::First` keep compiling.
 /// Deprecated alias of [`BodyErrorKind`].
 #[deprecated(note = "renamed to `BodyErrorKind`")]
 pub use skylark_core::client::BodyErrorKind as BodyTrouble;
@@ -52,9 +65,27 @@ pub use skylark_core::client::QueuePosition as Place;
 #[deprecated(note = "renamed to `StartFrom`")]
 pub use skylark_core::client::StartFrom as From;
 
-pub use crate::tls::{Connector, TlsError};
 use driver::Handle;
-pub(crate) use driver::seed;
+
+/// Code that the `skylark` server shares with the client. It is not part of the API and may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::driver::seed;
+
+    pub mod clock {
+        pub use crate::clock::Clock;
+    }
+
+    pub mod socket {
+        pub use crate::socket::{Socket, dial, dial_from};
+    }
+
+    pub mod tls {
+        pub use crate::tls::{
+            key_mismatch, parse_chain, parse_private_key, parse_roots, provider, read, tls_error, to_tls_error,
+        };
+    }
+}
 
 /// A client for one cluster. Clones share the same connections.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use skylark::client::{Client, ClientError, OutgoingMessage, StartFrom};
+use skylark_client::{Client, ClientError, OutgoingMessage, StartFrom};
 
 #[tokio::main]
 async fn main() -> Result<(), ClientError> {

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use skylark::client::{Client, ClientError, OutgoingMessage};
+use skylark_client::{Client, ClientError, OutgoingMessage};
 
 #[tokio::main]
 async fn main() -> Result<(), ClientError> {

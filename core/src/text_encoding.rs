@@ -3,8 +3,10 @@
 //! The encoding is determined only by the first bytes of a file. Invalid byte sequences become U+FFFD instead of
 //! causing an error, so a configuration parser can ignore them in a comment and reject them in a value.
 
+use alloc::string::String;
+
 /// Decodes a file's contents and normalizes its line endings to `\n`.
-pub(crate) fn decode_text(bytes: &[u8]) -> String {
+pub fn decode_text(bytes: &[u8]) -> String {
     let (encoding, bom_len) = Encoding::detect(bytes);
     let text = encoding.decode(&bytes[bom_len..]);
     if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text }
@@ -12,7 +14,7 @@ pub(crate) fn decode_text(bytes: &[u8]) -> String {
 
 /// A text encoding.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub enum Encoding {
     #[default]
     Utf8,
     Utf16Le,
@@ -22,7 +24,7 @@ pub(crate) enum Encoding {
 impl Encoding {
     /// Detects the encoding from a file's first bytes, and returns it with the length of the byte order mark. UTF-16
     /// without a byte order mark is recognized by its zero bytes.
-    pub(crate) fn detect(prefix: &[u8]) -> (Self, usize) {
+    pub fn detect(prefix: &[u8]) -> (Self, usize) {
         match prefix {
             [0xef, 0xbb, 0xbf, ..] => (Self::Utf8, 3),
             [0xff, 0xfe, ..] => (Self::Utf16Le, 2),
@@ -34,7 +36,7 @@ impl Encoding {
     }
 
     /// Decodes `bytes`, which must not include the byte order mark.
-    pub(crate) fn decode(self, bytes: &[u8]) -> String {
+    pub fn decode(self, bytes: &[u8]) -> String {
         let to_code_unit = match self {
             Self::Utf8 => return String::from_utf8_lossy(bytes).into_owned(),
             Self::Utf16Le => u16::from_le_bytes,
@@ -47,6 +49,9 @@ impl Encoding {
 
 #[cfg(test)]
 mod tests {
+    use alloc::format;
+    use alloc::vec::Vec;
+
     use super::*;
 
     #[test]
