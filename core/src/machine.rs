@@ -109,6 +109,13 @@ pub trait Machine {
     fn handle_request(&mut self, now: Now, call: Call, request: Request<'_>) -> Admission;
     /// Handles the response to a request that this state machine sent.
     fn handle_response(&mut self, _now: Now, _conn: ConnId, _request_id: RequestId, _response: &Response<'_>) {}
+    /// Records that a transfer on a connection is making progress, so that requests do not time out while they wait for
+    /// it. The call produces no output and does not change [`Machine::poll_timeout`].
+    ///
+    /// A driver calls this when bytes arrive, before it passes on the frames that they complete. It may skip reads that
+    /// end with a complete frame. It also calls this when outgoing bytes drain that had to wait for the socket. A write
+    /// that succeeds at once must not be reported, because the kernel also accepts bytes for a dead peer.
+    fn handle_transfer(&mut self, _now: Now, _conn: ConnId) {}
     /// Handles a frame from a dedicated replication connection.
     fn handle_replication(&mut self, _now: Now, _conn: ConnId, _frame: ReplicationFrame<'_>) -> Admission {
         Admission::Accepted

@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 
 use super::error::{ClientError, ErrorKind};
 use super::timers::{Timer, Timers};
+use super::transfer::{Expiry, Progress, RequestTimeout};
 use super::{ClientConfig, Purpose};
 use crate::ids::{ConnId, LinkId, RequestId};
 use crate::machine::NoSlice;
@@ -73,15 +74,14 @@ struct Link {
 #[derive(Debug)]
 struct Conn {
     address: Arc<str>,
-    last_received_at: Instant,
+    progress: Progress,
 }
 
 #[derive(Debug)]
 struct InFlightRequest {
     address: Arc<str>,
     conn: Option<ConnId>,
-    deadline: Instant,
-    sent_at: Instant,
+    timeout: RequestTimeout,
     oneway: bool,
     purpose: Purpose,
 }
@@ -96,6 +96,7 @@ pub(super) struct Connections {
     next_request: i32,
     next_link: u32,
     connect_timeout: u64,
+    request_timeout: u64,
     /// The credentials that sign requests, if any.
     credentials: Option<Credentials>,
     /// Whether send requests use binary headers.
@@ -110,7 +111,8 @@ impl Connections {
     pub(super) fn new(config: &ClientConfig) -> Self {
         let credentials = config.credentials.clone();
         let binary = config.binary_headers && credentials.is_none();
-        Self { connect_timeout: config.connect_timeout, credentials, binary, ..Self::default() }
+        let (connect_timeout, request_timeout) = (config.connect_timeout, config.request_timeout);
+        Self { connect_timeout, request_timeout, credentials, binary, ..Self::default() }
     }
 
     /// Sends a request, or queues it until the connection opens.
@@ -143,8 +145,12 @@ impl Connections {
         } else {
             sign::request(request, id, oneway, self.credentials.as_ref())
         };
+        let mut timeout = RequestTimeout::new(now, timeout_ms);
         let conn = match link.state {
             State::Up(conn) => {
+                if let Some(conn) = self.conns.get_mut(&conn) {
+                    conn.progress.on_request(frame.len(), &mut timeout);
+                }
                 self.outputs.push_back(Output::SendFrame { conn, frame });
                 Some(conn)
             }
@@ -157,9 +163,8 @@ impl Connections {
             self.oneway_sent.push_back(purpose);
             return id;
         }
-        let deadline = now.plus_ms(timeout_ms);
-        timers.set_sooner(deadline, Timer::Requests);
-        let pending = InFlightRequest { address, conn, deadline, sent_at: now, oneway, purpose };
+        timers.set_sooner(timeout.deadline, Timer::Requests);
+        let pending = InFlightRequest { address, conn, timeout, oneway, purpose };
         self.requests.insert(id, Box::new(pending));
         id
     }
@@ -213,7 +218,7 @@ impl Connections {
             self.outputs.push_back(Output::Close { conn });
             return None;
         };
-        self.conns.insert(conn, Conn { address: address.clone(), last_received_at: now });
+        self.conns.insert(conn, Conn { address: address.clone(), progress: Progress::new(now) });
         let link = self.by_address.get_mut(&address)?;
         link.state = State::Up(conn);
         link.failures = 0;
@@ -225,11 +230,13 @@ impl Connections {
     pub(super) fn flush_waiting(&mut self, now: Instant, address: &str) {
         let Some(link) = self.by_address.get_mut(address) else { return };
         let State::Up(conn) = link.state else { return };
+        let Some(Conn { progress, .. }) = self.conns.get_mut(&conn) else { return };
         for (id, frame) in link.waiting.drain(..) {
             let Some(pending) = self.requests.get_mut(&id) else { continue };
+            pending.timeout.on_connected(now);
+            progress.on_request(frame.len(), &mut pending.timeout);
             self.outputs.push_back(Output::SendFrame { conn, frame });
             pending.conn = Some(conn);
-            pending.sent_at = now;
             if pending.oneway {
                 self.oneway_sent.extend(self.requests.remove(&id).map(|pending| pending.purpose));
             }
@@ -274,11 +281,14 @@ impl Connections {
     /// Completes the request that a response belongs to and returns its purpose. Returns `None` if no such request is
     /// in flight on this connection.
     pub(super) fn on_response(&mut self, now: Instant, conn: ConnId, id: RequestId) -> Option<Purpose> {
-        self.mark_received(now, conn);
+        let progress = &mut self.conns.get_mut(&conn)?.progress;
+        progress.on_frame(now);
         if self.requests.get(&id)?.conn != Some(conn) {
             return None;
         }
-        Some(self.requests.remove(&id)?.purpose)
+        let pending = self.requests.remove(&id)?;
+        progress.on_response(now, &pending.timeout);
+        Some(pending.purpose)
     }
 
     /// Returns the remote address of a connection.
@@ -293,39 +303,51 @@ impl Connections {
         }
     }
 
-    /// Records that data arrived on a connection.
+    /// Records that a complete frame arrived on a connection.
     pub(super) fn mark_received(&mut self, now: Instant, conn: ConnId) {
         if let Some(conn) = self.conns.get_mut(&conn) {
-            conn.last_received_at = now;
+            conn.progress.on_frame(now);
+        }
+    }
+
+    /// Records that a transfer on a connection made progress.
+    pub(super) fn on_transfer(&mut self, now: Instant, conn: ConnId) {
+        if let Some(conn) = self.conns.get_mut(&conn) {
+            conn.progress.on_transfer(now);
         }
     }
 
     /// Returns the requests whose deadlines have passed.
     pub(super) fn expired(&self, now: Instant) -> Vec<RequestId> {
-        self.requests.iter().filter(|(_, pending)| pending.deadline <= now).map(|(id, _)| *id).collect()
+        self.requests.iter().filter(|(_, pending)| pending.timeout.deadline <= now).map(|(id, _)| *id).collect()
     }
 
     /// Rearms the shared request timer, after it has fired, for the earliest remaining deadline. The timer is not
     /// updated on each response, because most responses arrive long before their deadline.
     pub(super) fn set_timer(&self, timers: &mut Timers) {
-        if let Some(earliest) = self.requests.values().map(|pending| pending.deadline).min() {
+        if let Some(earliest) = self.requests.values().map(|pending| pending.timeout.deadline).min() {
             timers.set(earliest, Timer::Requests);
         }
     }
 
-    /// Fails a request whose deadline has passed. If nothing has arrived on its connection since the request was sent,
-    /// also closes the connection and returns its address, so that the next request reconnects.
-    pub(super) fn on_request_timeout(&mut self, id: RequestId) -> Option<Arc<str>> {
-        let pending = self.requests.get(&id)?;
-        let (address, conn, sent_at) = (pending.address.clone(), pending.conn, pending.sent_at);
-        let message = format!("no response from {address} within {} ms", pending.deadline.ms_since(sent_at));
+    /// Fails a request whose deadline has passed, unless a large transfer explains the delay. If its connection was
+    /// silent for the whole timeout, also closes the connection and returns its address, so that the next request
+    /// reconnects.
+    pub(super) fn on_request_timeout(&mut self, now: Instant, id: RequestId) -> Option<Arc<str>> {
+        let pending = self.requests.get_mut(&id)?;
+        let expiry = match pending.conn.and_then(|conn| self.conns.get(&conn)) {
+            Some(conn) => conn.progress.check(now, &mut pending.timeout, self.request_timeout),
+            None => Expiry::Unanswered,
+        };
+        if expiry == Expiry::Extended {
+            return None;
+        }
+        let address = pending.address.clone();
+        let message = format!("no response from {address} within {} ms", pending.timeout.waited_ms());
         self.fail(id, ClientError::new(ErrorKind::Timeout, message));
         let link = self.by_address.get_mut(&address)?;
         link.waiting.retain(|(waiting, _)| *waiting != id);
-        if conn.and_then(|conn| self.conns.get(&conn)).is_some_and(|conn| conn.last_received_at <= sent_at) {
-            return self.disconnect(&address);
-        }
-        None
+        if expiry == Expiry::Silent { self.disconnect(&address) } else { None }
     }
 
     /// Cancels a request, so that its response is ignored.

@@ -26,6 +26,7 @@ mod route_refresh;
 mod route_table;
 mod timers;
 mod trace;
+mod transfer;
 
 #[cfg(test)]
 mod tests;
@@ -371,6 +372,10 @@ impl Machine for Client {
         self.process_pending(now);
     }
 
+    fn handle_transfer(&mut self, now: Now, conn: ConnId) {
+        self.connections.on_transfer(now.mono, conn);
+    }
+
     fn handle_response(&mut self, now: Now, conn: ConnId, request_id: RequestId, response: &Response<'_>) {
         if let Some(purpose) = self.connections.on_response(now.mono, conn, request_id) {
             match purpose {
@@ -425,7 +430,7 @@ impl Machine for Client {
             match timer {
                 Timer::Requests => {
                     for request_id in self.connections.expired(now.mono) {
-                        if let Some(address) = self.connections.on_request_timeout(request_id) {
+                        if let Some(address) = self.connections.on_request_timeout(now.mono, request_id) {
                             self.on_connection_lost(now, &address);
                         }
                         self.process_pending(now);

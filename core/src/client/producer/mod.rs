@@ -382,7 +382,8 @@ impl Client {
 
     /// Makes one send attempt: selects a queue and sends the request, or waits for the topic's route.
     pub(super) fn try_send(&mut self, now: Now, id: SendId) {
-        let Some(send) = self.producers.sends.get_mut(&id) else { return };
+        // An attempt in flight has its own deadline, which a slow transfer extends.
+        let Some(send) = self.producers.sends.get_mut(&id).filter(|send| send.in_flight.is_none()) else { return };
         if now.mono >= send.deadline {
             self.fail_send(now, id);
             return;

@@ -12,6 +12,7 @@ mod orderly;
 mod rebalance;
 mod retry;
 mod sends;
+mod slow_links;
 
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
