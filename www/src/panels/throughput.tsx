@@ -1,6 +1,7 @@
 // The plot of the last minutes, with the same in words for those who do not see it.
 
 import { createEffect, type JSX, on, onCleanup, onMount } from "solid-js";
+import "../language-tag.ts";
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
 import { useCluster } from "../data/cluster.ts";
