@@ -23,6 +23,8 @@ async function assertAccessible(page, what) {
 
 for (const colorScheme of ["light", "dark"]) {
   for (const locale of ["en-US", "zh-CN"]) {
+    // Two combinations cover both color schemes and both languages. The soak test adds the other two.
+    if (!process.env.SKYLARK_SOAK && (colorScheme === "light") !== (locale === "en-US")) continue;
     test(`axe finds nothing, ${colorScheme}, ${locale}`, async () => {
       const { page, close } = await openPage(set.browser, set.server.playground, { colorScheme, locale });
       await live(page);

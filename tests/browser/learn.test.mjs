@@ -46,7 +46,7 @@ const DIFFERS = {
   slaves: /(A plain pair does not|普通的一主一从不会)/,
 };
 
-for (const locale of ["en-US", "zh-CN"]) {
+for (const locale of process.env.SKYLARK_SOAK ? ["en-US", "zh-CN"] : ["en-US"]) {
   test(`all lessons are done, ${locale}`, async () => {
     const { page, faults, close } = await openPage(set.browser, set.server.playground.replace("#", "#place=learn&"), { locale });
     const step = (n) => page.getByTestId("steps").locator("li").nth(n);
