@@ -36,6 +36,7 @@ impl Node {
             "wasm/npm/package.json",
             "www/package.json",
             "tests/browser/package.json",
+            "xtask/typedoc/package.json",
         ];
         let manifests: Vec<PathBuf> = manifests.iter().map(|name| root.join(name)).collect();
         let inputs = hash_files(&manifests.iter().map(PathBuf::as_path).collect::<Vec<_>>())?;
