@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { live, openPage, packageStage, picturePath, sendInPage, startCluster, waitFor } from "./support.mjs";
+import { chromiumTest, live, openPage, packageStage, picturePath, sendInPage, startCluster, waitFor } from "./support.mjs";
 
 const { files, browser } = await packageStage();
 
@@ -45,7 +45,7 @@ test("a group in a tab loses the worker of its leader, and nothing that was ackn
   await page.context().close();
 });
 
-test("the playground shows who leads a group, and how far the others are", async () => {
+chromiumTest("the playground shows who leads a group, and how far the others are", async () => {
   const server = await startCluster("raft");
   const { page, faults, close } = await openPage(browser, server.playground);
   await live(page);
@@ -64,7 +64,7 @@ test("the playground shows who leads a group, and how far the others are", async
   await server.stop();
 });
 
-test("the playground draws masters and their slaves, and says what an async master may lose", async () => {
+chromiumTest("the playground draws masters and their slaves, and says what an async master may lose", async () => {
   const server = await startCluster("async");
   const { page, faults, close } = await openPage(browser, server.playground);
   await live(page);

@@ -1,10 +1,11 @@
-// The npm package does what tests/scenarios.txt says: in Node and in Chromium, over Skylark and over Apache's broker.
+// The npm package does what tests/scenarios.txt says: in Node and in a browser, over Skylark and over Apache's broker.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { apacheBroker, connectHere, launch, root, servePackage, startGateway, startServer } from "./support.mjs";
+import { launchEngine } from "./engines/index.mjs";
+import { apacheBroker, connectHere, root, servePackage, startGateway, startServer } from "./support.mjs";
 import { create, parse, take } from "./steps.mjs";
 
 const text = readFileSync(join(root, "tests/scenarios.txt"), "utf8");
@@ -12,7 +13,7 @@ const steps = readFileSync(join(import.meta.dirname, "steps.mjs"), "utf8");
 const file = parse(text);
 const wanted = file.steps.map(({ line, gives }) => [line, gives]);
 
-const files = await servePackage();
+const files = await servePackage((request, response) => request.url === "/steps.mjs" && response.setHeader("content-type", "text/javascript").end(steps));
 const brokers = {};
 before(async () => {
   const allow = ["--allow", "127.0.0.0/8", "--origin", new URL(files.address).origin];
@@ -36,10 +37,10 @@ for (const broker of ["skylark", "apache"]) {
     await client.close();
   });
 
-  test(`in a page, over ${broker}`, async () => {
-    const chromium = await launch();
-    const page = await (await chromium.newContext()).newPage();
-    await page.route("**/steps.mjs", (route) => route.fulfill({ contentType: "text/javascript", body: steps }));
+  test(`in a page, over ${broker}`, async (t) => {
+    const browser = await launchEngine();
+    t.after(() => browser.close());
+    const page = await (await browser.newContext()).newPage();
     await page.goto(files.address);
     const address = brokers[broker === "apache" ? "gateway" : broker].playground;
     const results = await page.evaluate(async ([address, text]) => {
@@ -49,7 +50,6 @@ for (const broker of ["skylark", "apache"]) {
       return take(client, file, "page-");
     }, [address, text]);
     assert.deepEqual(file.steps.map(({ line }, at) => [line, results[at]]), wanted);
-    await chromium.close();
   });
 }
 

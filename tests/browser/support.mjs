@@ -13,11 +13,11 @@ import { extname, join, resolve } from "node:path";
 import { createServer } from "node:http";
 import { connect as dial } from "node:net";
 import { createInterface } from "node:readline";
-import { after, before } from "node:test";
+import { after, before, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { chromium } from "playwright-core";
-import { CHROMIUM_OPTIONS, launchEngine } from "./engines/index.mjs";
+import { CHROMIUM_OPTIONS, ENGINE, launchEngine } from "./engines/index.mjs";
 
 export { CHROMIUM, ENGINE } from "./engines/index.mjs";
 
@@ -222,6 +222,11 @@ export async function sendRaw(server, { topic, body, sysFlag = 0, bornAt = Date.
   }
   const said = answer.subarray(8, 8 + (answer.readUInt32BE(4) & 0xffffff)).toString();
   assert.equal(JSON.parse(said).code, 0, said);
+}
+
+/** Declares a test that needs Playwright's full API or the DevTools protocol. Other engines do not have the test. */
+export function chromiumTest(name, run) {
+  if (ENGINE === "chromium") test(name, run);
 }
 
 export function launch() {

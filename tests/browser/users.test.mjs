@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { folder, launch, openPage, servePackage, startServer } from "./support.mjs";
+import { launchEngine } from "./engines/index.mjs";
+import { folder, servePackage, startServer } from "./support.mjs";
 
 const SECRET = "a secret";
 const SETTINGS = `authenticationEnabled=true\ninitAuthenticationUser={"username":"admin","password":"${SECRET}"}\n`;
@@ -19,7 +20,7 @@ before(async () => {
   writeFileSync(settings, SETTINGS);
   files = await servePackage();
   server = await startServer("--origin", new URL(files.address).origin, "-c", settings);
-  browser = await launch();
+  browser = await launchEngine();
 });
 after(async () => {
   await browser?.close();
@@ -47,11 +48,14 @@ function sendAndRead(page, accessKey, secretKey) {
 }
 
 test("a page signs in as a user, and nobody else gets in", async () => {
-  const { page, context, close } = await openPage(browser, files.address);
+  const context = await browser.newContext();
+  const page = await context.newPage();
+  await page.goto(files.address);
   assert.match(await sendAndRead(page, "admin", "another"), /check signature failed/);
   assert.match(await sendAndRead(page), /username cannot be null/);
   assert.match(await sendAndRead(page, "admin"), /pass both accessKey and secretKey/);
   assert.equal(await sendAndRead(page, "admin", SECRET), "SEND_OK 2000001");
-  assert.ok(!page.url().includes(SECRET) && !JSON.stringify(await context.storageState()).includes(SECRET));
-  await close();
+  const saved = await page.evaluate(() => JSON.stringify([location.href, document.cookie, localStorage, sessionStorage]));
+  assert.ok(!saved.includes(SECRET), saved);
+  await context.close();
 });

@@ -1,13 +1,16 @@
-//! `cargo xtask soak NAME`: runs the long version of a server test or of the simulator.
+//! `cargo xtask soak NAME`: runs the long version of a server test, the simulator or the npm package's tests.
 //!
-//! Each server test scales itself up when `SKYLARK_SOAK` is set. Its progress and measurements are printed as they
+//! Each test scales itself up when `SKYLARK_SOAK` is set. Its progress and measurements are printed as they
 //! occur.
 
 use crate::project::{Project, seconds};
 use crate::skips::SkipLog;
+use crate::suites::{Fixtures, Prerequisite};
 use crate::test_binaries::TestBinaries;
-use crate::{play, sim, suites};
-use anyhow::{Result, bail};
+use crate::{build_web, play, sim, suites};
+use anyhow::{Result, anyhow, bail};
+use std::fs;
+use std::path::PathBuf;
 use std::time::Instant;
 
 /// Name and description of each module in tests/tests that has a soak mode.
@@ -36,6 +39,31 @@ const SIM_SOAKS: &[(&str, &str, &[&str])] = &[
     ),
 ];
 
+/// A soak test that runs some of the Node.js test files.
+struct NodeSoak {
+    name: &'static str,
+    about: &'static str,
+    /// Selects the test files that contain one of these strings.
+    markers: &'static [&'static str],
+    /// The files run once with each of these environment variables.
+    runs: &'static [(&'static str, &'static str)],
+}
+
+const NODE_SOAKS: &[NodeSoak] = &[
+    NodeSoak {
+        name: "npm",
+        about: "the long forms of the npm package's and the playground's tests",
+        markers: &["SKYLARK_SOAK"],
+        runs: &[("SKYLARK_SOAK", "1")],
+    },
+    NodeSoak {
+        name: "browsers",
+        about: "the npm package's browser tests and the playground's first page, in Firefox and WebKit",
+        markers: &["packageStage()", "launchEngine()", "./outbox-support.mjs"],
+        runs: &[("SKYLARK_ENGINE", "firefox"), ("SKYLARK_ENGINE", "webkit")],
+    },
+];
+
 /// Run a soak test. Without a name, list the soak tests.
 #[derive(clap::Args)]
 #[command(after_help = help())]
@@ -55,7 +83,11 @@ pub(crate) struct Args {
 
 fn help() -> String {
     let simulated = SIM_SOAKS.iter().map(|(name, about, _)| (name, about));
-    let rows = SOAKS.iter().map(|(name, about)| (name, about)).chain(simulated);
+    let rows = SOAKS
+        .iter()
+        .map(|(name, about)| (name, about))
+        .chain(simulated)
+        .chain(NODE_SOAKS.iter().map(|soak| (&soak.name, &soak.about)));
     let rows = rows.map(|(name, about)| format!("  {name:<12} {about}\n"));
     let rows = rows.fold(String::from("Names:\n"), |text, row| text + &row);
     rows + "\nAny other module in tests/tests can be named too, and runs at its normal length.\n\nExamples:\n  cargo xtask soak kill9\n  cargo xtask soak power --repeat 3\n  cargo xtask soak raft --minutes 20 --seed 7"
@@ -71,6 +103,9 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     }
     if let Some((_, _, simulate)) = SIM_SOAKS.iter().find(|(simulated, ..)| simulated == name) {
         return sim::simulate(project, simulate);
+    }
+    if let Some(soak) = NODE_SOAKS.iter().find(|soak| soak.name == name) {
+        return run_node_soak(project, soak, args.repeat);
     }
     let names = suites::server_tests(project)?;
     if !names.contains(name) {
@@ -92,6 +127,47 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     outcome?;
     println!("soak {name}: no failures in {}{skipped}", seconds(started.elapsed()));
     Ok(())
+}
+
+fn run_node_soak(project: &Project, soak: &NodeSoak, repeat: u32) -> Result<()> {
+    let files = marked_test_files(project, soak.markers)?;
+    let skip_log = SkipLog::create(&project.web_target().join("xtask"))?;
+    let fixtures = Fixtures::new(None, &skip_log);
+    for prerequisite in [Prerequisite::Chromium, Prerequisite::Java, Prerequisite::Page, Prerequisite::Binary] {
+        fixtures.set_up(project, prerequisite).map_err(|reason| anyhow!("setup failed: {reason}"))?;
+    }
+    build_web::pack(project, &build_web::PackArgs {})?;
+    let started = Instant::now();
+    for round in 1..=repeat {
+        // Finish the round after a failure, so that a failure in one browser does not hide the results of the other.
+        let mut outcome = Ok(());
+        for (variable, value) in soak.runs {
+            let step = format!("soak {} with {variable}={value} ({round} of {repeat})", soak.name);
+            let run = || project.run(fixtures.node_test_runner(project)?.env(variable, value).args(&files));
+            outcome = outcome.and(project.step(&step, run));
+        }
+        outcome?;
+    }
+    println!("soak {}: no failures in {}", soak.name, seconds(started.elapsed()));
+    Ok(())
+}
+
+/// Returns the Node.js test files that contain one of `markers`.
+fn marked_test_files(project: &Project, markers: &[&str]) -> Result<Vec<PathBuf>> {
+    let mut marked = Vec::new();
+    for dir in ["wasm/npm/test", "tests/browser"] {
+        for path in suites::node_test_files(&project.root.join(dir))? {
+            let text = fs::read_to_string(&path)?;
+            if markers.iter().any(|marker| text.contains(marker)) {
+                marked.push(path);
+            }
+        }
+    }
+    // Without file arguments, Node.js would run every test that it finds.
+    if marked.is_empty() {
+        bail!("no test file contains {}", markers.join(" or "));
+    }
+    Ok(marked)
 }
 
 #[cfg(test)]

@@ -80,6 +80,13 @@ pub(crate) const SUITES: &[Suite] = &[
         run: |project, _| lint::run(project),
     },
     Suite {
+        name: "api-docs",
+        about: "the API reference in docs/api matches the npm package's types",
+        prerequisites: &[Prerequisite::Node],
+        phase: Phase::CpuBound,
+        run: |project, _| project.run(project.command("node").args(["xtask/typedoc/generate.mjs", "--check"])),
+    },
+    Suite {
         name: "sim",
         about: "200 simulated clusters with faults, 20 election storms, planted bug detection, wasm and native determinism",
         prerequisites: &[Prerequisite::Lab],
@@ -151,7 +158,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "browser",
-        about: "the playground in Chromium, exchanging messages with the Java client",
+        about: "the playground and the npm package in Chromium; the package in Firefox and WebKit",
         prerequisites: &[
             Prerequisite::Node,
             Prerequisite::Chromium,
@@ -173,8 +180,14 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "npm",
-        about: "the packed npm package against a server, in Node.js 20 and 22",
-        prerequisites: &[Prerequisite::Java, Prerequisite::Page, Prerequisite::Tests, Prerequisite::Binary],
+        about: "the packed npm package in Node.js 20 and 22, Deno, Bun and workerd",
+        prerequisites: &[
+            Prerequisite::Chromium,
+            Prerequisite::Java,
+            Prerequisite::Page,
+            Prerequisite::Tests,
+            Prerequisite::Binary,
+        ],
         phase: Phase::IoBound,
         run: npm,
     },
@@ -205,6 +218,9 @@ pub(crate) const SUITES: &[Suite] = &[
 const JAVA: &[&str] = &["java", "mqadmin", "clients", "transactions", "pop", "scenarios", "tls", "users"];
 /// Server test modules that need Apache RocketMQ's broker.
 const APACHE_INTEROP: &[&str] = &["store_interop", "deferred_interop", "replication"];
+
+/// The files in tests/browser that belong to the `npm` suite. The other files belong to the `browser` suite.
+const NPM_TESTS: &[&str] = &["npm.test.mjs", "runtimes.test.mjs"];
 
 /// The result of setting up a prerequisite, set when the setup finishes.
 type SetupResult = Arc<OnceLock<Result<(), String>>>;
@@ -262,6 +278,15 @@ impl<'a> Fixtures<'a> {
 
     fn skylark(&self) -> Result<&Path> {
         self.skylark.get().map(PathBuf::as_path).context("the suite does not list the skylark binary as a prerequisite")
+    }
+
+    /// Returns a command that runs Node.js test files against the `skylark` binary, two files at a time.
+    pub(crate) fn node_test_runner(&self, project: &Project) -> Result<Command> {
+        let mut node = project.command("node");
+        node.current_dir(project.root.join("tests/browser"));
+        node.args(["--test", "--test-reporter=spec", "--test-concurrency=2"]);
+        node.env("SKYLARK_BIN", self.skylark()?).env("CARGO_TARGET_DIR", &project.target).env("CHROMIUM", chromium()?);
+        Ok(node)
     }
 
     /// Runs the server tests that `filters` select, three at a time because they mostly wait.
@@ -349,12 +374,7 @@ fn wasm_suite(project: &Project) -> Result<()> {
     let node = Node::set_up(project)?;
     let tests = project.root.join("wasm/npm/test");
     project.run(node.tool(project, "tsc").arg("--project").arg(&tests))?;
-    let mut names = fs::read_dir(&tests)?
-        .map(|entry| Ok(entry?.path()))
-        .filter(|path| path.as_ref().map_or(true, |path| path.to_string_lossy().ends_with(".test.mjs")))
-        .collect::<Result<Vec<PathBuf>>>()?;
-    names.sort();
-    project.run(project.command("node").arg("--test").args(names))?;
+    project.run(project.command("node").arg("--test").args(node_test_files(&tests)?))?;
     let toolchain = WasmToolchain::find_or_set_up(project)?;
     let mut cargo = toolchain.cargo(project, "test");
     cargo
@@ -373,29 +393,24 @@ fn page(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Packs the npm package and runs its test, which installs the tarball in an empty directory as a user would.
+/// Packs the npm package and runs the tests that install the tarball in an empty directory, as a user would.
 fn npm(project: &Project, fixtures: &Fixtures<'_>) -> Result<()> {
     build_web::pack(project, &build_web::PackArgs {})?;
-    browser_tests(project, fixtures, &["npm.test.mjs".to_owned()])
+    let files = NPM_TESTS.iter().map(|name| project.root.join("tests/browser").join(name));
+    project.run(fixtures.node_test_runner(project)?.args(files))
 }
 
 fn browser(project: &Project, fixtures: &Fixtures<'_>) -> Result<()> {
-    let files = files(&project.root.join("tests/browser"), "mjs")?;
-    let names = files.iter().filter_map(|path| path.file_name()).map(|name| name.to_string_lossy().into_owned());
-    let names: Vec<String> = names.filter(|name| name.ends_with(".test.mjs") && name != "npm.test.mjs").collect();
-    browser_tests(project, fixtures, &names)
+    let mut files = node_test_files(&project.root.join("tests/browser"))?;
+    files.retain(|path| !NPM_TESTS.iter().any(|name| path.ends_with(name)));
+    project.run(fixtures.node_test_runner(project)?.args(files))
 }
 
-fn browser_tests(project: &Project, fixtures: &Fixtures<'_>, files: &[String]) -> Result<()> {
-    let mut node = project.command("node");
-    node.current_dir(project.root.join("tests/browser"))
-        .args(["--test", "--test-reporter=spec", "--test-concurrency=2"])
-        .args(files);
-    node.env("SKYLARK_BIN", fixtures.skylark()?).env("CARGO_TARGET_DIR", &project.target);
-    if let Ok(chromium) = chromium() {
-        node.env("CHROMIUM", chromium);
-    }
-    project.run(&mut node)
+/// Returns the `*.test.mjs` files in `dir`, sorted.
+pub(crate) fn node_test_files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = files(dir, "mjs")?;
+    files.retain(|path| path.to_string_lossy().ends_with(".test.mjs"));
+    Ok(files)
 }
 
 /// Runs all server tests that need no Java or Go toolchain.

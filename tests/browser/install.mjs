@@ -1,0 +1,53 @@
+// Installs the packed npm package as a user would, and the runtimes and bundlers that it is tested with.
+
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { folder, root, target } from "./support.mjs";
+
+/**
+ * Installs the package's tarball into a new temporary directory.
+ *
+ * @returns {{ path: string, remove: () => void }}
+ */
+export function installPackage() {
+  const packed = join(root, "target/npm");
+  const tarballs = existsSync(packed) ? readdirSync(packed).filter((name) => name.endsWith(".tgz")) : [];
+  const tarball = tarballs.sort().at(-1);
+  assert.ok(tarball, `there is no tarball in ${packed}: run \`cargo xtask pack\``);
+  const project = folder();
+  writeFileSync(join(project.path, "package.json"), '{"name": "elsewhere", "private": true, "type": "module"}');
+  npmInstall(project.path, "--offline", join(packed, tarball));
+  return project;
+}
+
+/**
+ * Returns the path of a program from an npm package, and installs the package on first use. These packages are not in
+ * package-lock.json, because building Skylark should not require downloading them.
+ *
+ * @param {string} directory The installation directory, relative to the target directory.
+ * @param {string} spec The package and its version.
+ * @param {string} program The executable, relative to the installation directory.
+ * @returns {string}
+ */
+export function installTool(directory, spec, program) {
+  const prefix = join(target, directory);
+  const path = join(prefix, program);
+  if (!existsSync(path)) {
+    mkdirSync(prefix, { recursive: true });
+    writeFileSync(join(prefix, "package.json"), '{"private": true}');
+    npmInstall(prefix, spec);
+  }
+  return path;
+}
+
+/**
+ * @param {string} cwd
+ * @param {string[]} args
+ */
+function npmInstall(cwd, ...args) {
+  const flags = ["--ignore-scripts", "--no-audit", "--no-fund"];
+  const { status, stderr } = spawnSync("npm", ["install", ...args, ...flags], { cwd, encoding: "utf8" });
+  assert.equal(status, 0, `npm install ${args.join(" ")}: ${stderr}`);
+}

@@ -1,0 +1,94 @@
+// The packed npm package sends, consumes and closes in Deno, Bun and workerd, the runtime of Cloudflare Workers.
+
+import assert from "node:assert/strict";
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { cpSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { after, test } from "node:test";
+import { promisify } from "node:util";
+import { build } from "rolldown";
+import { installPackage, installTool } from "./install.mjs";
+import { startServer } from "./support.mjs";
+
+const RUNTIMES = {
+  deno: { name: "@deno/linux-x64-glibc", version: "2.9.6", program: "deno" },
+  bun: { name: "@oven/bun-linux-x64", version: "1.5.0", program: "bin/bun" },
+  workerd: { name: "@cloudflare/workerd-linux-64", version: "1.20261211.1", program: "bin/workerd" },
+};
+const WASM = "skylark-mq/wasm/client.wasm";
+const TIMEOUT_MS = 60_000;
+
+const project = installPackage();
+cpSync(join(import.meta.dirname, "runtimes"), project.path, { recursive: true });
+const server = await startServer();
+const url = `ws://${server.namesrv}/ws`;
+after(async () => {
+  await server.stop();
+  project.remove();
+});
+
+for (const [runtime, flags] of /** @type {const} */ ([
+  ["deno", ["run", "--cached-only", "--allow-net=127.0.0.1", "--allow-read=."]],
+  ["bun", ["run", "--no-install"]],
+])) {
+  test(`${runtime} sends, consumes and exits`, async () => {
+    const env = { HOME: project.path, DENO_NO_UPDATE_CHECK: "1", DO_NOT_TRACK: "1", NO_COLOR: "1" };
+    const options = { cwd: project.path, env, timeout: TIMEOUT_MS };
+    const output = await promisify(execFile)(installRuntime(runtime), [...flags, "script.mjs", url, runtime], options);
+    assert.deepEqual({ ...output }, { stdout: `hello from ${runtime} ✓\n`, stderr: "" });
+  });
+}
+
+test("workerd sends and consumes with one client per request", async (t) => {
+  const get = await startWorker(t);
+  assert.equal(await get("first"), "hello from first ✓");
+  assert.equal(await get("second"), "hello from second ✓");
+});
+
+/**
+ * Bundles the Worker as Wrangler would, and serves it until the test ends.
+ *
+ * @param {import("node:test").TestContext} t
+ * @returns {Promise<(path: string) => Promise<string>>} A function that requests a path and returns the response body.
+ */
+async function startWorker(t) {
+  const output = { file: join(project.path, "bundle.js"), codeSplitting: false };
+  await build({ cwd: project.path, input: "worker.mjs", external: [WASM, /^node:/], output });
+  const config = `
+    using Workerd = import "/workerd/workerd.capnp";
+    const config :Workerd.Config = (
+      services = [
+        (name = "main", worker = (
+          compatibilityDate = "2026-01-01",
+          modules = [(name = "bundle.js", esModule = embed "bundle.js"), (name = "${WASM}", wasm = embed "node_modules/${WASM}")],
+          bindings = [(name = "SERVER", text = "${url}")],
+        )),
+        (name = "internet", network = (allow = ["127.0.0.1/32"])),
+      ],
+      sockets = [(name = "http", address = "127.0.0.1:0", http = (), service = "main")],
+    );`;
+  writeFileSync(join(project.path, "worker.capnp"), config);
+  const child = spawn(installRuntime("workerd"), ["serve", "worker.capnp", "--control-fd=1"], {
+    cwd: project.path,
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  t.after(() => child.kill("SIGKILL"));
+  const exited = once(child, "exit").then(([code]) => assert.fail(`workerd exited with code ${code}`));
+  const [line] = await Promise.race([once(createInterface({ input: child.stdout }), "line"), exited]);
+  const { port } = JSON.parse(line);
+  return async (path) => {
+    const response = await fetch(`http://127.0.0.1:${port}/${path}`, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    return response.text();
+  };
+}
+
+/**
+ * @param {keyof typeof RUNTIMES} runtime
+ * @returns {string} The path of the executable.
+ */
+function installRuntime(runtime) {
+  const { name, version, program } = RUNTIMES[runtime];
+  return installTool(`runtimes/${runtime}-${version}`, `${name}@${version}`, `node_modules/${name}/${program}`);
+}
