@@ -5,6 +5,7 @@
 // breaks. The module calls in here while it is not busy, so anything may be called from here; only `dial` may come
 // within a command.
 
+import { onAbort } from "./abort.js";
 import { WasmAdmin } from "./admin.js";
 import { Calls } from "./calls.js";
 import { WasmConsumer } from "./consumer.js";
@@ -387,7 +388,6 @@ export function abortable<T>(promise: Promise<T>, signal: AbortSignal, giveUp: (
       reject(signal.reason);
     };
     if (signal.aborted) abort();
-    signal.addEventListener("abort", abort, { once: true });
-    promise.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
+    promise.then(resolve, reject).finally(onAbort(signal, abort));
   });
 }

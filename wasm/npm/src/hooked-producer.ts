@@ -3,7 +3,16 @@
 import { UsageError } from "./errors.js";
 import type { Hooks } from "./hooks.js";
 import { HOOK_NAMES } from "./option-names.js";
-import type { Message, OutgoingMessage, Producer, QueueRef, RequestOptions, SendOptions, SendResult } from "./types.js";
+import type {
+  Message,
+  OutgoingMessage,
+  Producer,
+  QueueRef,
+  RequestOptions,
+  SendOptions,
+  SendResult,
+  TransactionOptions,
+} from "./types.js";
 import { warnUnknown } from "./unknown-options.js";
 
 type SendHook = NonNullable<Hooks["send"]>;
@@ -44,8 +53,12 @@ export class HookedProducer implements Producer {
     return this.#wrap(messages, (hooked) => this.#producer.sendBatch(hooked, options));
   }
 
-  transaction<T>(message: OutgoingMessage, work: (sent: SendResult) => T | Promise<T>): Promise<T> {
-    return this.#wrapOne(message, (hooked) => this.#producer.transaction(hooked, work));
+  transaction<T>(
+    message: OutgoingMessage,
+    work: (sent: SendResult) => T | Promise<T>,
+    options?: TransactionOptions,
+  ): Promise<T> {
+    return this.#wrapOne(message, (hooked) => this.#producer.transaction(hooked, work, options));
   }
 
   request(message: OutgoingMessage, options?: RequestOptions): Promise<Message> {

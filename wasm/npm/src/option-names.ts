@@ -10,6 +10,7 @@ import type {
   RequestOptions,
   SendOptions,
   TopicOptions,
+  TransactionOptions,
 } from "./types.js";
 import { namesOf } from "./unknown-options.js";
 
@@ -54,6 +55,8 @@ export const MESSAGE_FIELDS = namesOf<OutgoingMessage>({
 export const SEND_OPTIONS = namesOf<SendOptions>({ by: true, signal: true, queue: true, oneway: true, until: true });
 
 export const BATCH_OPTIONS = namesOf<Omit<SendOptions, "oneway" | "until">>({ by: true, signal: true, queue: true });
+
+export const TRANSACTION_OPTIONS = namesOf<TransactionOptions>({ by: true });
 
 export const REQUEST_OPTIONS = namesOf<RequestOptions>({ timeout: true, signal: true });
 

@@ -4,10 +4,11 @@
 import { duration, maybe, text, time, whole } from "./check.js";
 import { SkylarkError, UsageError } from "./errors.js";
 import { IDEMPOTENCY_KEY, pack } from "./message.js";
-import { BATCH_OPTIONS, MESSAGE_FIELDS, PRODUCER_OPTIONS, REQUEST_OPTIONS, SEND_OPTIONS } from "./option-names.js";
-import type { Outgoing, WasmClient } from "./client.js";
+import { BATCH_OPTIONS, MESSAGE_FIELDS, PRODUCER_OPTIONS, REQUEST_OPTIONS, SEND_OPTIONS, TRANSACTION_OPTIONS } from "./option-names.js";
+import { abortable, type Outgoing, type WasmClient } from "./client.js";
+import { SendOrder } from "./send-order.js";
 import type {
-  Message, OutgoingMessage, Producer, ProducerOptions, QueueRef, RequestOptions, SendOptions, SendResult,
+  Message, OutgoingMessage, Producer, ProducerOptions, QueueRef, RequestOptions, SendOptions, SendResult, TransactionOptions,
 } from "./types.js";
 import { warnUnknown } from "./unknown-options.js";
 import type { Driver, Head } from "./wasm/client.js";
@@ -24,6 +25,17 @@ const LISTED = 30_000;
 
 /** A topic that a first message makes has so many queues on each broker. */
 const NEW_QUEUES = 4;
+
+/** A batch of at most this many bytes always fits into one request. */
+const MAX_BATCH_BYTES = 4 << 20;
+/** An upper bound on the bytes that the module adds to each message of a batch. */
+const ENTRY_OVERHEAD = 128;
+
+/** The messages of a batch, as the module takes them. */
+interface Batch {
+  readonly heads: Head[];
+  bodies: Uint8Array[];
+}
 
 /** A function of the program that chooses one of a topic's queues. */
 type Chooser = (queues: readonly QueueRef[]) => QueueRef | undefined;
@@ -67,8 +79,7 @@ export class WasmProducer implements Producer {
   readonly #id: number;
   readonly #group: string;
   readonly #compress: number | undefined;
-  /** Resolves when the last message whose body may be compressed has left. Compressing takes time, and what was sent first leaves first. */
-  #last: Promise<unknown> | undefined;
+  readonly #order = new SendOrder();
   /** The queues that functions of the program choose from, by topic. */
   readonly #listed = new Map<string, { readonly queues: Promise<readonly QueueRef[]>; readonly until: number }>();
 
@@ -90,34 +101,29 @@ export class WasmProducer implements Producer {
     try {
       const { signal, oneway = false, until = "stored", by, queue } = options;
       warnUnknown("send", options, SEND_OPTIONS);
-      if (typeof queue === "function") return this.#sendToChosenQueue(message, options, queue);
-      const letter = letterOf(message, queue, by);
+      const letter = letterOf(message, typeof queue === "function" ? undefined : queue, by);
       const outbox = this.#client.outbox;
       if (outbox === undefined && until !== "stored") {
         throw new UsageError('cannot send: until: "kept" requires an outbox; connect with { outbox: true }');
       }
       const leave = (letter: Letter): Promise<SendResult | void> =>
         outbox !== undefined && !oneway ? outbox.send(this.#group, letter, until, signal) : this.submit(letter, signal, Boolean(oneway));
-      return this.#compress === undefined ? leave(letter) : this.#sendCompressed(letter, this.#compress, leave);
+      const compresses = this.#compress !== undefined && letter.body.length >= this.#compress;
+      if (!compresses && typeof queue !== "function" && this.#order.pending === undefined) return leave(letter);
+      const sent = this.#order.enqueue(this.#prepare(copied(letter), compresses, queue), leave);
+      return signal ? abortable(sent, signal) : sent;
     } catch (error) {
       return Promise.reject(error);
     }
   }
 
-  /** Sends to the queue that a function of the program chooses. */
-  async #sendToChosenQueue(message: OutgoingMessage, options: SendOptions, choose: Chooser): Promise<SendResult | void> {
-    const copy = { ...message, body: bytesOf(message?.body).slice() };
-    const queue = await this.#choose(message.topic, choose);
-    return this.send(copy, { ...options, queue } as SendOptions & { oneway: true });
-  }
-
-  /** Compresses a body of at least so many bytes before the message leaves. The caller may change its buffer meanwhile. */
-  async #sendCompressed(given: Letter, least: number, leave: (letter: Letter) => Promise<SendResult | void>): Promise<SendResult | void> {
-    const letter = copied(given);
-    // In an object, so that the next message does not wait for the result of this one.
-    const left = Promise.all([letter.body.length < least ? letter : deflated(letter), this.#last]).then(([ready]) => ({ sent: leave(ready) }));
-    this.#last = left.catch(() => undefined);
-    return (await left).sent;
+  /** Runs the asynchronous steps before a send: calls the queue function, and compresses the body. */
+  async #prepare(letter: Letter, compresses: boolean, choose: SendOptions["queue"]): Promise<Letter> {
+    if (typeof choose === "function") {
+      const [broker, queue] = placeOf(await this.#choose(letter.head.topic, choose));
+      letter = { ...letter, broker, queue };
+    }
+    return compresses ? deflated(letter) : letter;
   }
 
   /** Sends a message past the outbox. */
@@ -129,37 +135,49 @@ export class WasmProducer implements Producer {
     const { signal, by } = options;
     warnUnknown("sendBatch", options, BATCH_OPTIONS);
     if (!Array.isArray(messages)) throw new UsageError("invalid batch: expected an array of messages");
-    if (typeof options.queue === "function") {
-      const copies = messages.map((message: OutgoingMessage) => ({ ...message, body: bytesOf(message?.body).slice() }));
-      return this.sendBatch(copies, { ...options, queue: await this.#choose(copies[0]?.topic, options.queue) });
-    }
     const { queue } = options;
-    const heads = messages.map((message) => headOf(message, queue, by));
+    const fixed = typeof queue === "function" ? undefined : queue;
+    const batch = { heads: messages.map((message) => headOf(message, fixed, by)), bodies: messages.map(({ body }) => bytesOf(body)) };
+    const fits = maxSize(batch) <= MAX_BATCH_BYTES;
+    if (fits && typeof queue !== "function" && this.#order.pending === undefined) return this.#submitBatch(batch, fixed, signal);
+    batch.bodies = batch.bodies.map((body) => body.slice());
+    const chosen = typeof queue === "function" ? this.#choose(batch.heads[0]?.topic, queue) : fixed;
+    const sent = fits
+      ? this.#order.enqueue(chosen, (to) => this.#submitBatch(batch, to, signal))
+      : this.#order.exclusive(chosen, (to) => this.#submitInParts(batch, to, signal));
+    return signal ? abortable(sent, signal) : sent;
+  }
+
+  /** Sends a batch in one request. */
+  #submitBatch(batch: Batch, queue: QueueRef | undefined, signal: AbortSignal | undefined): Promise<SendResult[]> {
     const [broker, id] = placeOf(queue);
-    let bodies = messages.map(({ body }) => bytesOf(body));
-    const results: SendResult[] = [];
-    let [from, count] = [0, messages.length];
-    do {
-      const [first, end] = [from, from + count];
+    return this.#client.send<SendResult[]>(signal, {
+      start: (driver) => driver.sendBatch(this.#id, batch.heads, batch.bodies, broker, id),
+      keep: () => void (batch.bodies = batch.bodies.map((body) => body.slice())),
+      answer: (results) => results,
+    });
+  }
+
+  /** Sends a batch in as many requests as it needs. All parts go to the queue that stored the first one. */
+  async #submitInParts({ heads, bodies }: Batch, queue: QueueRef | undefined, signal: AbortSignal | undefined): Promise<SendResult[]> {
+    let results: SendResult[] = [];
+    for (let count = heads.length; results.length < heads.length; ) {
+      const [first, end] = [results.length, results.length + count];
+      const part = { heads: heads.slice(first, end), bodies: bodies.slice(first, end) };
       try {
-        results.push(...(await this.#client.send<SendResult[]>(signal, {
-          start: (driver) => driver.sendBatch(this.#id, heads.slice(first, end), bodies.slice(first, end), broker, id),
-          keep: () => void (bodies = bodies.map((body) => body.slice())),
-          answer: (results) => results,
-        })));
-        from = end;
+        results = results.concat(await this.#submitBatch(part, results[0]?.queue ?? queue, signal));
       } catch (error) {
-        // More than fits into one request goes in smaller parts.
         if (!(error instanceof UsageError && error.codeName === "BATCH_TOO_LARGE") || count === 1) throw error;
         count = Math.ceil(count / 2);
       }
-    } while (from < messages.length);
+    }
     return results;
   }
 
-  async transaction<T>(message: OutgoingMessage, work: (sent: SendResult) => T | Promise<T>): Promise<T> {
+  async transaction<T>(message: OutgoingMessage, work: (sent: SendResult) => T | Promise<T>, options?: TransactionOptions): Promise<T> {
+    warnUnknown("transaction", options, TRANSACTION_OPTIONS);
     if (typeof work !== "function") throw new UsageError("invalid transaction callback: expected a function");
-    const letter = copied(marked(letterOf(message), HALF, this.#group));
+    const letter = copied(marked(letterOf(message, undefined, options?.by), HALF, this.#group));
     const { transact } = await import("./transaction.js");
     return transact(this.#client, this.#group, () => this.submit(letter), work);
   }
@@ -192,6 +210,7 @@ export class WasmProducer implements Producer {
     const queues = await listed.queues;
     const queue = choose(queues);
     if (queue?.broker === undefined) throw new UsageError(`cannot send: the queue function must return one of the ${queues.length} queues passed to it`);
+    checkTopic(name, queue);
     return queue;
   }
 
@@ -242,9 +261,7 @@ function headOf(message: OutgoingMessage, queue: QueueRef | undefined, by: strin
     throw new UsageError(`invalid message: ${option} is a send option; call send(message, { ${option} })`);
   }
   warnUnknown("message", message, MESSAGE_FIELDS);
-  if (queue && queue.topic !== topic) {
-    throw new UsageError(`cannot send a message of topic "${topic}" to a queue of topic "${queue.topic}"`);
-  }
+  if (queue) checkTopic(topic, queue);
   const wait = waits(message);
   let all = properties;
   const [chosenBy, idempotent] = [maybe(text, by, "by"), maybe(text, idempotencyKey, "idempotencyKey")];
@@ -252,6 +269,18 @@ function headOf(message: OutgoingMessage, queue: QueueRef | undefined, by: strin
   if (idempotent !== undefined) all = { ...all, [IDEMPOTENCY_KEY]: idempotent };
   if (wait !== undefined) all = { ...all, ...wait };
   return { topic, tag: maybe(text, tag, "tag"), keys: maybe(keysOf, keys, "keys"), properties: pack(all) };
+}
+
+function checkTopic(topic: string, queue: QueueRef): void {
+  if (queue.topic !== topic) throw new UsageError(`cannot send a message of topic "${topic}" to a queue of topic "${queue.topic}"`);
+}
+
+/** Returns an upper bound on the encoded size of a batch. A UTF-16 code unit takes at most 3 bytes in UTF-8. */
+function maxSize({ heads, bodies }: Batch): number {
+  let size = 0;
+  for (const { tag = "", keys = "", properties = "" } of heads) size += ENTRY_OVERHEAD + 3 * (tag.length + keys.length + properties.length);
+  for (const body of bodies) size += body.length;
+  return size;
 }
 
 /** Keys as they cross, with blanks between. */

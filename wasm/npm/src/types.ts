@@ -160,6 +160,12 @@ export interface SendOptions {
   until?: "kept" | "stored" | undefined;
 }
 
+/** Options for a transaction. */
+export interface TransactionOptions {
+  /** Selects the queue, as `by` does for `send`. The message enters the queue when its transaction commits. */
+  by?: string | undefined;
+}
+
 /** How a request goes. */
 export interface RequestOptions {
   /** How long to wait for the answer, ms. Default: 3000. */
@@ -184,7 +190,7 @@ export interface Producer {
    * `work` returned; if it throws, nobody receives the message, and the error is passed on. Give the producer a `check`, for the case that
    * the program ends in the middle.
    */
-  transaction<T>(message: OutgoingMessage, work: (sent: SendResult) => T | Promise<T>): Promise<T>;
+  transaction<T>(message: OutgoingMessage, work: (sent: SendResult) => T | Promise<T>, options?: TransactionOptions): Promise<T>;
   /** Sends a request and resolves with its answer, which a consumer of the topic gives with `message.reply`. */
   request(message: OutgoingMessage, options?: RequestOptions): Promise<Message>;
   /** The queues that messages of a topic can go to, sorted. */
