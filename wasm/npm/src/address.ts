@@ -11,6 +11,8 @@ export interface Endpoint {
   readonly namesrv: string;
   /** For people: the URL without its token. */
   readonly shown: string;
+  /** Whether the URL is a gateway's, which also carries the connections to brokers. */
+  readonly isGateway: boolean;
   /** The WebSocket URL for an address in a route. */
   urlOf(address: string): string;
 }
@@ -41,6 +43,7 @@ export function endpointOf(given: string, resolve?: (address: string) => string)
   return {
     namesrv,
     shown: `${scheme}//${namesrv}${path}`,
+    isGateway: url.searchParams.has("gateway"),
     urlOf: (address) => (address !== namesrv && resolve ? resolve(address) : derived(address)),
   };
 }

@@ -2,7 +2,7 @@
 // do not carry it.
 
 import { text } from "./check.js";
-import { type Way, wayTo } from "./connect.js";
+import { type Way, type WayOptions, wayTo } from "./connect.js";
 import { SkylarkError, UsageError } from "./errors.js";
 import { exchange } from "./exchange.js";
 import { bytes, start } from "./load.js";
@@ -58,7 +58,7 @@ async function load(given: WebAssembly.Module | undefined): Promise<typeof Glue>
  * console.log(await commands.run("updateKvConfig", { namespace: "mine", key: "a", value: "b" }, { dryRun: true }));
  */
 export async function openCommands(
-  to: string | Port, options: Pick<ConnectOptions, "WebSocket" | "resolve" | "accessKey" | "secretKey" | "timeout" | "wasm"> = {},
+  to: string | Port, options: WayOptions & Pick<ConnectOptions, "timeout" | "wasm"> = {},
 ): Promise<Commands> {
   // Programs share one options object between `connect` and this function.
   warnUnknown("openCommands", options, CONNECT_OPTIONS);
@@ -77,7 +77,7 @@ export async function openCommands(
       warnUnknown("commands.run", runOptions, namesOf<RunCommandOptions>({ dryRun: true, note: true }));
       const given = Object.entries(flags).filter(([, value]) => value !== undefined);
       const words = given.flatMap(([flag, value]) => [flag, times.has(flag) ? moment(value, flag) : text(typeof value === "boolean" ? String(value) : value, flag)]);
-      const said = await glue.run(text(name, "name"), words, way.namesrv, dryRun, (address, frame) => exchange(way.dial(address), frame, timeout));
+      const said = await glue.run(text(name, "name"), words, way.namesrvs[0], dryRun, (address, frame) => exchange(way.dial(address), frame, timeout));
       const { answer, planned, notes, failure, usage } = JSON.parse(said) as {
         answer: unknown; planned: string[]; notes: string[]; failure?: string; usage?: boolean;
       };

@@ -1,7 +1,7 @@
 // Opening a client: the module loaded, the address understood, the NameServer asked once, so that a wrong
 // address shows here and not at the first send.
 
-import { endpointOf } from "./address.js";
+import { isTcp, type NonEmpty, parseAddresses, WebSocketRoutes } from "./address-list.js";
 import { text } from "./check.js";
 import { abortable, WasmClient } from "./client.js";
 import { ConnectionError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
@@ -9,14 +9,15 @@ import { parseHooks } from "./hooked-producer.js";
 import type { Load } from "./load.js";
 import { CONNECT_OPTIONS } from "./option-names.js";
 import { signer } from "./sign.js";
+import type { NodeTlsOptions } from "./tls.js";
 import type { ConnectOptions, Port, WebSocketConstructor } from "./types.js";
-import { warnUnknown } from "./unknown-options.js";
+import { warnOnce, warnUnknown } from "./unknown-options.js";
 
 /** The NameServer's address in a tab cluster. No network has it. */
 export const TAB_NAMESRV = "10.0.0.1:9876";
 
 /** `connect`, with a way to load the module. */
-export async function connectWith(load: Load, to: string | Port, options: ConnectOptions = {}): Promise<WasmClient> {
+export async function connectWith(load: Load, to: string | readonly string[] | Port, options: ConnectOptions = {}): Promise<WasmClient> {
   const { signal, clientId = randomId(), timeout = 3000 } = options;
   warnUnknown("connect", options, CONNECT_OPTIONS);
   signal?.throwIfAborted();
@@ -31,7 +32,7 @@ export async function connectWith(load: Load, to: string | Port, options: Connec
   const [seed = 0n] = crypto.getRandomValues(new BigUint64Array(1));
   const { avoidSlow = false, trace = false } = options;
   const settings = {
-    namesrvs: [way.namesrv], clientId: text(clientId, "clientId"), timeout, seed, avoidSlow: Boolean(avoidSlow), trace: Boolean(trace),
+    namesrvs: [...way.namesrvs], clientId: text(clientId, "clientId"), timeout, seed, avoidSlow: Boolean(avoidSlow), trace: Boolean(trace),
     signed: Boolean(options.accessKey),
   };
   const client = new WasmClient(glue, settings, way.dial, way.advice, options.on);
@@ -51,17 +52,22 @@ export async function connectWith(load: Load, to: string | Port, options: Connec
   }
 }
 
+/** The options that determine how connections are opened. */
+export type WayOptions = Pick<ConnectOptions, "WebSocket" | "resolve" | "accessKey" | "secretKey" | "tls" | "ca">;
+
 /** How an address leads to a cluster. Requests are signed on the way, if there is a user. */
-export async function wayTo(to: string | Port, options: Pick<ConnectOptions, "WebSocket" | "resolve" | "accessKey" | "secretKey">): Promise<Way> {
+export async function wayTo(to: string | readonly string[] | Port, options: WayOptions): Promise<Way> {
   const { accessKey, secretKey, resolve } = options;
   if ((accessKey ?? "") === "" !== ((secretKey ?? "") === "")) {
     throw new UsageError("cannot connect: incomplete credentials; pass both accessKey and secretKey, or neither");
   }
-  if (resolve !== undefined && typeof to === "string" && /^tcp:/i.test(to)) {
+  if (typeof to !== "string" && !Array.isArray(to)) return throughPort(to as Port);
+  const urls = parseAddresses(to);
+  if (resolve !== undefined && isTcp(urls[0])) {
     throw new UsageError("cannot connect: the resolve option does not apply to tcp://; remove it");
   }
-  const way = typeof to !== "string" ? throughPort(to) : /^tcp:/i.test(to) ? await throughTcp(to) : await throughWebSockets(to, options.WebSocket, resolve);
-  if (accessKey && secretKey && typeof to === "string") {
+  const way = await (isTcp(urls[0]) ? throughTcp : throughWebSockets)(urls, options);
+  if (accessKey && secretKey) {
     const [sign, dial] = [await signer(text(accessKey, "accessKey"), text(secretKey, "secretKey")), way.dial];
     way.dial = (address) => sign(dial(address));
   }
@@ -69,18 +75,34 @@ export async function wayTo(to: string | Port, options: Pick<ConnectOptions, "We
 }
 
 export interface Way {
-  readonly namesrv: string;
-  /** For people. */
+  /** The host:port of each NameServer. */
+  readonly namesrvs: NonEmpty<string>;
+  /** The first address, without its token. It names the outbox, so appending a NameServer keeps the pending messages. */
   readonly shown: string;
   /** What else may be wrong when there is no connection: browsers do not say. */
   readonly advice: string;
   dial(address: string): object;
 }
 
-async function throughWebSockets(url: string, given: WebSocketConstructor | undefined, resolve: ConnectOptions["resolve"]): Promise<Way> {
-  const { namesrv, shown, urlOf } = endpointOf(url, resolve);
-  const dial = given === undefined && isNode() ? await (await import("./websocket.js")).dialer() : opener(given);
-  return { namesrv, shown, advice: PAGE, dial: (address) => dial(urlOf(address)) };
+async function throughWebSockets(urls: NonEmpty<string>, options: WayOptions): Promise<Way> {
+  const routes = new WebSocketRoutes(urls, options.resolve);
+  const [{ namesrv, shown }, ...others] = routes.endpoints;
+  const isBuiltIn = options.WebSocket === undefined && isNode();
+  if (wantsTls(options) && shown.startsWith("ws:")) {
+    warnOnce("the tls and ca options do not encrypt a ws:// connection; use a wss:// URL");
+  } else if (wantsTls(options) && !isBuiltIn && (options.tls !== true || options.ca !== undefined)) {
+    warnOnce("ignoring the tls and ca options, which apply only to the package's WebSocket for Node; configure the runtime or your WebSocket class");
+  }
+  const open = isBuiltIn ? await (await import("./websocket.js")).dialer() : opener(options.WebSocket);
+  return { namesrvs: [namesrv, ...others.map((other) => other.namesrv)], shown, advice: PAGE, dial: (address) => routes.dial(address, open) };
+}
+
+function wantsTls({ tls, ca }: WayOptions): boolean {
+  return Boolean(tls) || (ca ?? undefined) !== undefined;
+}
+
+async function nodeTls(options: WayOptions): Promise<NodeTlsOptions | undefined> {
+  return wantsTls(options) ? (await import("./tls.js")).parseTls(options) : undefined;
 }
 
 function opener(given: WebSocketConstructor | undefined): (url: string) => object {
@@ -104,15 +126,19 @@ function isNode(): boolean {
 }
 
 /** To RocketMQ's own port, where a program can open TCP connections. */
-async function throughTcp(url: string): Promise<Way> {
+async function throughTcp([first, ...others]: NonEmpty<string>, options: WayOptions): Promise<Way> {
   if ((globalThis as Runtime).process?.versions?.node === undefined) {
     throw new UsageError("cannot connect: tcp:// requires Node; use the ws:// URL of a Skylark server or gateway");
   }
-  const { hostname, port } = new URL(url);
-  if (hostname === "" || port === "") throw new UsageError(`cannot connect: "${url}" has no host or port; use a URL such as tcp://127.0.0.1:9876`);
+  const namesrvs = [tcpAddress(first), ...others.map(tcpAddress)] as const;
   const { dialer } = await import("./tcp.js");
-  const namesrv = `${hostname}:${port}`;
-  return { namesrv, shown: `tcp://${namesrv}`, advice: "", dial: await dialer() };
+  return { namesrvs, shown: `tcp://${namesrvs[0]}`, advice: "", dial: await dialer(await nodeTls(options)) };
+}
+
+function tcpAddress(url: string): string {
+  const { hostname, port } = URL.canParse(url) ? new URL(url) : { hostname: "", port: "" };
+  if (hostname === "" || port === "") throw new UsageError(`cannot connect: "${url}" has no host or port; use a URL such as tcp://127.0.0.1:9876`);
+  return `${hostname}:${port}`;
 }
 
 /** What a client sends on its port to open a link. */
@@ -142,7 +168,7 @@ function throughPort(given: Port): Way {
   // In Node a port that is listened to keeps the process running.
   (port as { unref?: () => void }).unref?.();
   return {
-    namesrv: TAB_NAMESRV,
+    namesrvs: [TAB_NAMESRV],
     shown: "the tab cluster",
     advice: "",
     dial: (address) => {
@@ -156,9 +182,9 @@ function throughPort(given: Port): Way {
 
 const PAGE = "; in a browser, check that the URL has the server's token and that the server allows this origin (--origin)";
 
-function unreachable({ shown, advice }: Way, error: SkylarkError): SkylarkError {
+function unreachable({ shown, namesrvs, advice }: Way, error: SkylarkError): SkylarkError {
   if (!(error instanceof ConnectionError || error instanceof TimeoutError)) return error;
-  const message = `cannot connect to ${shown}: ${error.message}${advice}`;
+  const message = `cannot connect to ${[shown, ...namesrvs.slice(1)].join(" or ")}: ${error.message}${advice}`;
   // Where the runtime says so: a token, a path or a certificate that is wrong stays wrong.
   const final = /response: 4\d\d|certificate/i.test(error.message);
   return new ConnectionError(message, error.code, error.codeName, !final, { cause: error });

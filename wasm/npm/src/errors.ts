@@ -3,6 +3,8 @@
 // A caller's mistake is a UsageError and is thrown where it is made. Aborting is not an error of ours: it
 // throws the signal's own reason.
 
+import { withTlsRemedy } from "./tls-errors.js";
+
 /** What the wasm module reports: whose fault (`kind`), a RocketMQ code, its name, and a sentence. */
 export interface Failure {
   readonly kind: "connection" | "timeout" | "refused" | "usage" | "other";
@@ -81,7 +83,7 @@ export function errorFrom(failure: Failure): SkylarkError {
   // Some runtimes name the URL that they could not open, and with it the token (SEC-11).
   const message = failure.message.replace(/([?&]token=)[^\s&'"]+/g, "$1...");
   switch (kind) {
-    case "connection": return new ConnectionError(message, code, codeName, retryable);
+    case "connection": return new ConnectionError(withTlsRemedy(message), code, codeName, retryable);
     case "timeout": return new TimeoutError(message, code, codeName, retryable);
     case "refused": return new RefusedError(message, code, codeName, retryable);
     case "usage": return new UsageError(message, code, codeName);

@@ -1,6 +1,7 @@
 // One question to a server over a link of its own, which is a WebSocket or a MessagePort.
 
 import { ConnectionError, TimeoutError } from "./errors.js";
+import { withTlsRemedy } from "./tls-errors.js";
 
 interface Link {
   binaryType?: string;
@@ -20,7 +21,7 @@ export function exchange(link: object, frame: Uint8Array, timeout: number): Prom
     const timer = setTimeout(() => reject(new TimeoutError(`request timed out after ${timeout} ms`, 10002, "ACCESS_BROKER_TIMEOUT", true)), timeout);
     const fail = (why?: string): void => {
       clearTimeout(timer);
-      reject(new ConnectionError(why || "the connection closed before the response arrived", 10001, "CONNECT_BROKER", true));
+      reject(new ConnectionError(withTlsRemedy(why || "the connection closed before the response arrived"), 10001, "CONNECT_BROKER", true));
     };
     const send = (): void => {
       const bytes = frame.slice().buffer;

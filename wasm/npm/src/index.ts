@@ -8,7 +8,8 @@ import type { Client, ConnectOptions, Port } from "./types.js";
  * Connects to a cluster through one of its NameServers.
  *
  * `url` is "ws://127.0.0.1:9876/ws?token=…", or the address that `skylark up` prints; or a MessagePort that a tab
- * cluster gave out. Resolves when the NameServer has answered.
+ * cluster gave out. For failover, pass the URLs of several NameServers, as an array or separated by ";". Resolves when a
+ * NameServer has answered.
  * @example
  * import { connect, RefusedError } from "skylark-mq";
  *
@@ -21,7 +22,7 @@ import type { Client, ConnectOptions, Port } from "./types.js";
  * }
  * await client.close();
  */
-export function connect(url: string | Port, options?: ConnectOptions): Promise<Client> {
+export function connect(url: string | readonly string[] | Port, options?: ConnectOptions): Promise<Client> {
   return connectWith(loadClient, url, options);
 }
 

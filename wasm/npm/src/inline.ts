@@ -20,7 +20,7 @@ const load: Load = () => (started ??= start(glue, bytesOf(base64)));
  * console.log(await client.admin.topics());
  * await client.close();
  */
-export function connect(url: string | Port, options?: ConnectOptions): Promise<Client> {
+export function connect(url: string | readonly string[] | Port, options?: ConnectOptions): Promise<Client> {
   return connectWith(load, url, options);
 }
 

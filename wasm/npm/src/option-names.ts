@@ -21,6 +21,8 @@ export const CONNECT_OPTIONS = namesOf<ConnectOptions>({
   resolve: true,
   timeout: true,
   wasm: true,
+  tls: true,
+  ca: true,
   on: true,
   outbox: true,
   avoidSlow: true,

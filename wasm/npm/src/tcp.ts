@@ -1,23 +1,34 @@
 // RocketMQ's own port, for Node: Apache's servers have no other.
 
 import { builtin, NodeLink, type Socket } from "./node-link.js";
+import type { NodeTlsOptions } from "./tls.js";
 
-/** Opens connections to host:port. */
-export async function dialer(): Promise<(address: string) => object> {
-  const net = await builtin<{ connect(options: object): Socket }>("node:net");
+/** Opens connections to host:port, with TLS if `tls` is given. */
+export async function dialer(tls: NodeTlsOptions | undefined): Promise<(address: string) => object> {
+  const net = await builtin<{ connect(options: object): Socket }>(tls === undefined ? "node:net" : "node:tls");
   return (address) => {
-    const [, host = "", port] = /^(.*):(\d+)$/.exec(address) ?? [];
-    return new TcpLink(net.connect({ host: host.replace(/^\[|\]$/g, ""), port: Number(port), noDelay: true }));
+    const [, name = "", port] = /^(.*):(\d+)$/.exec(address) ?? [];
+    const host = name.replace(/^\[|\]$/g, "");
+    // `tls.connect` sends the server name (SNI) only on request, and the name must not be an IP address.
+    const sni = tls === undefined || /^[\d.]+$|:/.test(host) ? {} : { servername: host };
+    const socket = net.connect({ host, port: Number(port), ...sni, ...tls });
+    socket.setNoDelay(true);
+    return new TcpLink(socket, tls === undefined ? "connect" : "secureConnect");
   };
 }
 
 class TcpLink extends NodeLink {
   readonly #socket: Socket;
+  #isOpen = false;
 
-  constructor(socket: Socket) {
+  /** `ready` is the event after which the socket may carry requests. */
+  constructor(socket: Socket, ready: "connect" | "secureConnect") {
     super();
     this.#socket = socket;
-    socket.on("connect", () => this.opened());
+    socket.on(ready as "connect", () => {
+      this.#isOpen = true;
+      this.opened();
+    });
     socket.on("data", (data) => this.came(data));
     socket.on("error", (error) => this.failed(error));
     socket.on("close", () => this.closed());
@@ -28,7 +39,7 @@ class TcpLink extends NodeLink {
   }
 
   close(): void {
-    if (this.#socket.connecting) this.#socket.destroy();
+    if (!this.#isOpen) this.#socket.destroy();
     else this.end(this.#socket);
   }
 }

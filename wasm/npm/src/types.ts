@@ -6,9 +6,11 @@
 import type { SkylarkError } from "./errors.js";
 import type { Hooks } from "./hooks.js";
 import type { Outbox, OutboxEvent, OutboxOptions } from "./outbox-types.js";
+import type { Pem, TlsOptions } from "./tls-types.js";
 
 export type * from "./hooks.js";
 export type * from "./outbox-types.js";
+export type * from "./tls-types.js";
 
 /** What a WebSocket of any runtime has in common: the global one, or that of the package `ws`. */
 export type WebSocketConstructor = new (url: string) => object;
@@ -39,6 +41,10 @@ export interface ConnectOptions {
    * `import wasm from "skylark-mq/wasm/client.wasm"`.
    */
   wasm?: object | undefined;
+  /** Enables TLS for `tcp://`. An object also applies to `wss://` in Node. Server certificates are always verified. */
+  tls?: boolean | TlsOptions | undefined;
+  /** The CA certificates that verify servers, for `tcp://` and for `wss://` in Node. Implies `tls: true`. Default: the runtime's CAs. */
+  ca?: Pem | readonly Pem[] | undefined;
   /** Hears what happens to this client: for logs, and for what a page shows of its connection. */
   on?: ((event: ClientEvent) => void) | undefined;
   /**

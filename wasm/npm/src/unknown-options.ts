@@ -33,6 +33,7 @@ const ALIASES: Readonly<Record<string, string>> = {
   signal: "abortSignal",
   tags: "filter filter_subject",
   timeout: "connectTimeout connectionTimeout requestTimeout",
+  tls: "ssl useTLS",
   topic: "subject",
 };
 
@@ -44,6 +45,7 @@ const OWNERS: Readonly<Record<string, string>> = {
   "the options of consumer()": "group tags sql from prefetch prefetchBytes broadcast ordered allocate retries",
   "the options of run()": "concurrency failed timeout",
   "the options of connect()": "clientId accessKey secretKey outbox trace hooks",
+  "the tls option of connect()": "cert passphrase servername",
 };
 
 const reported = new Set<string>();
@@ -67,6 +69,13 @@ export function warnUnknown(what: string, given: unknown, known: readonly string
   } catch {
     // A getter, a proxy or a replaced `console.warn` threw.
   }
+}
+
+/** Prints a warning about options, unless it was printed before. */
+export function warnOnce(warning: string): void {
+  if (reported.has(warning)) return;
+  reported.add(warning);
+  console.warn(`skylark-mq: ${warning}`);
 }
 
 function report(what: string, given: Record<string, unknown>, name: string, known: readonly string[]): void {
