@@ -8,6 +8,7 @@ import { ConnectionError, SkylarkError, TimeoutError, UsageError } from "./error
 import { parseHooks } from "./hooked-producer.js";
 import type { Load } from "./load.js";
 import { CONNECT_OPTIONS } from "./option-names.js";
+import { isCloudflareWorker, RequestBoundClient } from "./request-bound-client.js";
 import { signer } from "./sign.js";
 import type { NodeTlsOptions } from "./tls.js";
 import type { ConnectOptions, Port, WebSocketConstructor } from "./types.js";
@@ -35,7 +36,7 @@ export async function connectWith(load: Load, to: string | readonly string[] | P
     namesrvs: [...way.namesrvs], clientId: text(clientId, "clientId"), timeout, seed, avoidSlow: Boolean(avoidSlow), trace: Boolean(trace),
     signed: Boolean(options.accessKey),
   };
-  const client = new WasmClient(glue, settings, way.dial, way.advice, options.on);
+  const client = new (isCloudflareWorker() ? RequestBoundClient : WasmClient)(glue, settings, way.dial, way.advice, options.on);
   client.hooks = hooks;
   try {
     if (options.outbox) {
