@@ -7,6 +7,7 @@
 //! - `single_node` is an in-browser cluster of one NameServer and one broker. `store` persists its data in IndexedDB.
 //! - `cluster_node` is one node of an in-browser cluster with several brokers.
 //! - `commands` provides mqadmin's commands, independently of the other modules.
+//! - `codecs` decompresses LZ4 and Zstandard bodies, also independently.
 //! - `convert`, `field_writer` and `events` convert values between Rust and JavaScript.
 //!
 //! Invariants:
@@ -19,9 +20,13 @@
     reason = "JavaScript numbers are f64, and all converted values are far below 2^53"
 )]
 
-/// An allocator whose code is 2.5 KB smaller than the default's. The client and admin wasm modules use it, because they
+/// An allocator whose code is 2.5 KB smaller than the default's. The wasm modules without a server use it, because they
 /// allocate little and their download size matters.
-#[cfg(all(any(feature = "client", feature = "tools"), target_arch = "wasm32", not(feature = "server")))]
+#[cfg(all(
+    any(feature = "client", feature = "tools", feature = "codecs"),
+    target_arch = "wasm32",
+    not(feature = "server")
+))]
 #[global_allocator]
 static ALLOCATOR: rlsf::SmallGlobalTlsf = rlsf::SmallGlobalTlsf::new();
 
@@ -31,6 +36,8 @@ mod admin;
 mod client;
 #[cfg(feature = "member")]
 mod cluster_node;
+#[cfg(feature = "codecs")]
+mod codecs;
 #[cfg(feature = "tools")]
 mod commands;
 #[cfg(any(feature = "client", feature = "server"))]
@@ -43,6 +50,7 @@ mod events;
 mod field_writer;
 #[cfg(any(feature = "client", feature = "server"))]
 mod link;
+#[cfg(any(feature = "client", feature = "server", feature = "tools"))]
 mod panic;
 #[cfg(feature = "broker")]
 mod single_node;

@@ -8,6 +8,7 @@
 import { onAbort } from "./abort.js";
 import { WasmAdmin } from "./admin.js";
 import { Calls } from "./calls.js";
+import { CodecLoader } from "./codecs.js";
 import { WasmConsumer } from "./consumer.js";
 import { disposable } from "./dispose.js";
 import { errorFrom, type Failure, SkylarkError, tell, UsageError } from "./errors.js";
@@ -83,6 +84,7 @@ export class WasmClient implements Client {
   outbox: KeptOutbox | undefined;
   /** The validated `hooks` option. */
   hooks: Hooks = {};
+  readonly codecs = new CodecLoader();
   /** By producer group: the functions that say how transactions ended. */
   readonly checks = new Map<string, NonNullable<ProducerOptions["check"]>>();
   /** How transactions of this client ended, by the ids of their messages, until a broker has confirmed it; undefined while they run. */
@@ -263,18 +265,21 @@ export class WasmClient implements Client {
       },
       answered: (call, texts, numbers) => {
         const ask = take(this.#asks, call);
-        ask?.resolve(ask.read?.(new Parcel(texts, numbers), found));
+        const answer = ask?.read?.(new Parcel(texts, numbers), found);
+        ask?.resolve(found.length === 0 ? answer : (this.codecs.loading?.then(() => answer) ?? answer));
         found = [];
       },
       askFailed: (call, failure) => take(this.#asks, call)?.reject(errorFrom(failure)),
       messages: (consumer, queue, texts, numbers, bodies) => {
         const receiver = this.#consumers.get(consumer);
         if (receiver === undefined && consumer < CHECKS) return;
-        const batch = readMessages(queue, queueOf(queue), new Parcel(texts, numbers), bodies, receiver);
-        if (receiver !== undefined) receiver.receive(batch);
-        else if (consumer === QUERY) found.push(...batch);
-        else if (consumer === REPLIES) batch.forEach((answer) => this.requests.get(answer.properties["CORRELATION_ID"] ?? "")?.(answer));
-        else void import("./transaction.js").then(({ tellEnd }) => batch.forEach((message) => void tellEnd(this, message)));
+        const batch = readMessages(queue, queueOf(queue), new Parcel(texts, numbers), bodies, receiver, this.codecs);
+        if (consumer === QUERY) return void found.push(...batch);
+        this.codecs.whenLoaded(() => {
+          if (receiver !== undefined) receiver.receive(batch);
+          else if (consumer === REPLIES) batch.forEach((answer) => this.requests.get(answer.properties["CORRELATION_ID"] ?? "")?.(answer));
+          else void import("./transaction.js").then(({ tellEnd }) => batch.forEach((message) => void tellEnd(this, message)));
+        });
       },
       allocate: (consumer, queues, members) => {
         const numbers = new Map(Array.from(queues, (number) => [nameOf(queueOf(number)), number]));

@@ -38,6 +38,7 @@ export async function connectWith(load: Load, to: string | readonly string[] | P
   };
   const client = new (isCloudflareWorker() ? RequestBoundClient : WasmClient)(glue, settings, way.dial, way.advice, options.on);
   client.hooks = hooks;
+  client.codecs.compiled = options.codecsWasm as WebAssembly.Module | undefined;
   try {
     if (options.outbox) {
       // What is sent is kept, so nobody has to be there yet.

@@ -62,6 +62,22 @@ export class UsageError extends SkylarkError {
   }
 }
 
+/** A message's body cannot be decompressed ("BODY_UNREADABLE") or is not JSON ("BODY_NOT_JSON"). */
+export class BodyError extends SkylarkError {
+  override name = "BodyError";
+  readonly #raw: Uint8Array;
+
+  constructor(message: string, codeName: string, raw: Uint8Array, options?: ErrorOptions) {
+    super(message, -1, codeName, false, options);
+    this.#raw = raw;
+  }
+
+  /** The bytes that could not be decoded. For "BODY_UNREADABLE", they are the compressed body as the broker stored it. */
+  get raw(): Uint8Array {
+    return this.#raw;
+  }
+}
+
 /** Calls a listener of the program. If it throws, the error is printed and does not end the process. */
 export function tell<T extends readonly unknown[]>(listener: (...told: T) => unknown, ...told: T): void {
   try {

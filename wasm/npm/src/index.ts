@@ -26,5 +26,5 @@ export function connect(url: string | readonly string[] | Port, options?: Connec
   return connectWith(loadClient, url, options);
 }
 
-export { ConnectionError, RefusedError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
+export { BodyError, ConnectionError, RefusedError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
 export type * from "./types.js";

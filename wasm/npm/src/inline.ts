@@ -24,5 +24,5 @@ export function connect(url: string | readonly string[] | Port, options?: Connec
   return connectWith(load, url, options);
 }
 
-export { ConnectionError, RefusedError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
+export { BodyError, ConnectionError, RefusedError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
 export type * from "./types.js";

@@ -2,7 +2,8 @@
 // consumers look at few.
 
 import { duration, maybe, text } from "./check.js";
-import { SkylarkError, UsageError } from "./errors.js";
+import { type CodecLoader, codecOf, decompress } from "./codecs.js";
+import { BodyError, UsageError } from "./errors.js";
 import type { Parcel } from "./parcel.js";
 import type { Delivery, Message, NackOptions, QueueRef, SendResult, SendStatus } from "./types.js";
 
@@ -62,13 +63,16 @@ interface Common {
 }
 
 /** Reads all messages of a parcel. `place` is the number by which the module knows their queue. */
-export function readMessages(place: number, queue: QueueRef, parcel: Parcel, bytes: Uint8Array, receiver: Receiver | undefined): ReceivedMessage[] {
+export function readMessages(
+  place: number, queue: QueueRef, parcel: Parcel, bytes: Uint8Array, receiver: Receiver | undefined, codecs: CodecLoader,
+): ReceivedMessage[] {
   const bodies = new Bodies(bytes);
   const messages: ReceivedMessage[] = [];
   let common: Common | undefined;
   while (!parcel.isEmpty) {
     if (parcel.number() === 0 || common === undefined) {
       common = { topic: parcel.text(), bornHost: host(parcel.text()), storeHost: host(parcel.text()), trouble: parcel.text() || undefined };
+      if (common.trouble !== undefined && codecOf(common.trouble) !== undefined) codecs.request();
     }
     messages.push(new ReceivedMessage(place, queue, common, parcel, bodies, receiver));
   }
@@ -89,8 +93,9 @@ export class ReceivedMessage implements Delivery {
   #buffer: Uint8Array;
   /** The offset of the body in `#buffer`. */
   #from: number;
-  readonly #length: number;
-  readonly #trouble: string | undefined;
+  #length: number;
+  /** Why the client module did not decode the body. Undefined once `#buffer` holds the decoded body. */
+  #trouble: string | undefined;
   /** The offset as the module takes it. Converting a bigint back is slow. */
   readonly #offset: number;
   readonly #born: number;
@@ -166,9 +171,37 @@ export class ReceivedMessage implements Delivery {
     return decoder.decode(this.#buffer.subarray(this.#from, this.#from + this.#length));
   }
 
+  json<T = unknown>(): T {
+    const text = this.text();
+    try {
+      return JSON.parse(text) as T;
+    } catch (cause) {
+      throw new BodyError(`cannot parse ${this.#name()} as JSON: ${(cause as Error).message}`, "BODY_NOT_JSON", this.body, { cause });
+    }
+  }
+
   /** Throws if the body cannot be read. */
   #check(): void {
-    if (this.#trouble !== undefined) throw new SkylarkError(this.#trouble, -1, "BODY_UNREADABLE", false);
+    if (this.#trouble === undefined) return;
+    const failure = this.#decompress();
+    if (failure === undefined) return;
+    throw new BodyError(`cannot read ${this.#name()}: ${failure}`, "BODY_UNREADABLE", this.#buffer.slice(this.#from, this.#from + this.#length));
+  }
+
+  /** Decodes a body that the client module left compressed. Returns the reason if the body is unreadable. */
+  #decompress(): string | undefined {
+    if (this.#trouble === undefined) return undefined;
+    const codec = codecOf(this.#trouble);
+    // The client module suggests a setting that only the Rust client has.
+    if (codec === undefined) return this.#trouble.replace(/raise the client's .*/, "send smaller messages");
+    const body = decompress(codec, this.#buffer.subarray(this.#from, this.#from + this.#length));
+    if (typeof body === "string") return body;
+    [this.#buffer, this.#from, this.#length, this.#trouble] = [body, 0, body.length, undefined];
+    return undefined;
+  }
+
+  #name(): string {
+    return `message ${this.messageId} (topic "${this.topic}", queue ${this.queue.broker}/${this.queue.id}, offset ${this.offset})`;
   }
 
   get properties(): Readonly<Record<string, string>> {
@@ -199,7 +232,7 @@ export class ReceivedMessage implements Delivery {
   /** For logs: the body as text, and nothing in its place when it cannot be read. */
   toJSON(): object {
     const { topic, queue, messageId, offsetMessageId, tag, keys, properties, bornAt, storedAt, bornHost, storeHost, reconsumeTimes } = this;
-    const body = this.#trouble === undefined ? this.text() : null;
+    const body = this.#decompress() === undefined ? this.text() : null;
     const offset = String(this.offset);
     return { topic, queue, offset, messageId, offsetMessageId, tag, keys, body, properties, bornAt, storedAt, bornHost, storeHost, reconsumeTimes };
   }

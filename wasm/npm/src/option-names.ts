@@ -21,6 +21,7 @@ export const CONNECT_OPTIONS = namesOf<ConnectOptions>({
   resolve: true,
   timeout: true,
   wasm: true,
+  codecsWasm: true,
   tls: true,
   ca: true,
   on: true,

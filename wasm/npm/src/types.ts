@@ -41,6 +41,8 @@ export interface ConnectOptions {
    * `import wasm from "skylark-mq/wasm/client.wasm"`.
    */
   wasm?: object | undefined;
+  /** Like `wasm`, for the decoder of LZ4 and ZSTD bodies: `import codecsWasm from "skylark-mq/wasm/codecs.wasm"`. */
+  codecsWasm?: object | undefined;
   /** Enables TLS for `tcp://`. An object also applies to `wss://` in Node. Server certificates are always verified. */
   tls?: boolean | TlsOptions | undefined;
   /** The CA certificates that verify servers, for `tcp://` and for `wss://` in Node. Implies `tls: true`. Default: the runtime's CAs. */
@@ -361,7 +363,7 @@ export interface Message {
   readonly keys: readonly string[];
   /** The key that its producer gave it; otherwise its `messageId`, which stays the same when a client sends it again by itself. */
   readonly idempotencyKey: string;
-  /** The content. */
+  /** The content. Reading it throws a `BodyError`, which has the stored bytes, if it cannot be decompressed. */
   readonly body: Uint8Array;
   /** The content as UTF-8 text; what is not UTF-8 shows as U+FFFD. */
   text(): string;
