@@ -55,6 +55,14 @@ export const MESSAGE_FIELDS = namesOf<OutgoingMessage>({
   delayLevel: true,
 });
 
+/** Returns true if `message` has only the most common fields. This is several times faster than `warnUnknown`. */
+export function hasOnlyCommonFields(message: OutgoingMessage): boolean {
+  for (const name in message) {
+    if (name !== "topic" && name !== "body" && name !== "tag" && name !== "keys" && name !== "properties") return false;
+  }
+  return true;
+}
+
 export const SEND_OPTIONS = namesOf<SendOptions>({ by: true, signal: true, queue: true, oneway: true, until: true });
 
 export const BATCH_OPTIONS = namesOf<Omit<SendOptions, "oneway" | "until">>({ by: true, signal: true, queue: true });

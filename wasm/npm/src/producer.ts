@@ -4,7 +4,7 @@
 import { duration, maybe, text, time, whole } from "./check.js";
 import { SkylarkError, UsageError } from "./errors.js";
 import { IDEMPOTENCY_KEY, pack } from "./message.js";
-import { BATCH_OPTIONS, MESSAGE_FIELDS, PRODUCER_OPTIONS, REQUEST_OPTIONS, SEND_OPTIONS, TRANSACTION_OPTIONS } from "./option-names.js";
+import { BATCH_OPTIONS, hasOnlyCommonFields, MESSAGE_FIELDS, PRODUCER_OPTIONS, REQUEST_OPTIONS, SEND_OPTIONS, TRANSACTION_OPTIONS } from "./option-names.js";
 import { abortable, type Outgoing, type WasmClient } from "./client.js";
 import { SendOrder } from "./send-order.js";
 import type {
@@ -97,10 +97,10 @@ export class WasmProducer implements Producer {
 
   send(message: OutgoingMessage, options?: SendOptions & { oneway?: false | undefined; until?: "stored" | undefined }): Promise<SendResult>;
   send(message: OutgoingMessage, options: SendOptions & ({ oneway: true } | { until: "kept" })): Promise<void>;
-  send(message: OutgoingMessage, options: SendOptions = {}): Promise<SendResult | void> {
+  send(message: OutgoingMessage, options?: SendOptions): Promise<SendResult | void> {
     try {
-      const { signal, oneway = false, until = "stored", by, queue } = options;
-      warnUnknown("send", options, SEND_OPTIONS);
+      const { signal, oneway = false, until = "stored", by, queue } = options ?? {};
+      if (options !== undefined) warnUnknown("send", options, SEND_OPTIONS);
       const letter = letterOf(message, typeof queue === "function" ? undefined : queue, by);
       const outbox = this.#client.outbox;
       if (outbox === undefined && until !== "stored") {
@@ -260,7 +260,7 @@ function headOf(message: OutgoingMessage, queue: QueueRef | undefined, by: strin
     const option = "by" in message ? "by" : "queue";
     throw new UsageError(`invalid message: ${option} is a send option; call send(message, { ${option} })`);
   }
-  warnUnknown("message", message, MESSAGE_FIELDS);
+  if (!hasOnlyCommonFields(message)) warnUnknown("message", message, MESSAGE_FIELDS);
   if (queue) checkTopic(topic, queue);
   const wait = waits(message);
   let all = properties;
