@@ -112,8 +112,8 @@ pub trait Machine {
     /// Records that a transfer on a connection is making progress, so that requests do not time out while they wait for
     /// it. The call produces no output and does not change [`Machine::poll_timeout`].
     ///
-    /// A driver calls this when bytes arrive, before it passes on the frames that they complete. It may skip reads that
-    /// end with a complete frame. It also calls this when outgoing bytes drain that had to wait for the socket. A write
+    /// A driver calls this when bytes arrive: either before it passes on the frames that they complete, or afterward if
+    /// an incomplete frame remains. It also calls this when outgoing bytes drain that had to wait for the socket. A write
     /// that succeeds at once must not be reported, because the kernel also accepts bytes for a dead peer.
     fn handle_transfer(&mut self, _now: Now, _conn: ConnId) {}
     /// Handles a frame from a dedicated replication connection.

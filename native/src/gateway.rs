@@ -27,8 +27,8 @@ use crate::server::http::{HttpRequest, HttpResponse, HttpRouter, MAX_HEADER_BYTE
 use crate::server::listen::Listener;
 use crate::tls::{self, Connector, Socket};
 
-/// Size of the read buffer for each direction, in bytes.
-const READ_BYTES: usize = 64 << 10;
+/// Size of the read buffer for each direction, in bytes. Each read from the server becomes one WebSocket message.
+const READ_BYTES: usize = ws::MAX_MESSAGE_BYTES;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for which the broker list is cached. A request for an address that is not in the list triggers an earlier
 /// refresh, at most once per [`MIN_REFRESH_INTERVAL`].
@@ -224,6 +224,7 @@ async fn to_server(
         if server.write_all(&buffer[..len]).await.and(server.flush().await).is_err() {
             return;
         }
+        websocket.report_progress(tokio::time::Instant::now());
         let mut controls = websocket.take_control_frames();
         // Send a close frame here only for a protocol error. After a normal close, `to_browser` sends it once the
         // server's remaining data has been relayed.

@@ -27,12 +27,15 @@ use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::session::{Incoming, Session};
 use skylark_core::sorted::Map;
 use skylark_core::store::StoreRequest;
-use skylark_core::time::{Instant, Now, Unix};
+#[cfg(feature = "client")]
+use skylark_core::time::Unix;
+use skylark_core::time::{Instant, Now};
 use skylark_core::wire::WireError;
 use skylark_core::wire::encode;
 use skylark_core::wire::reply::Reply;
 use wasm_bindgen::prelude::*;
 
+pub(crate) use crate::clock::now;
 #[cfg(feature = "client")]
 use crate::link::MIN_SEND_BATCH;
 use crate::link::{Link, LinkEvent, Transport};
@@ -388,7 +391,7 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
                     return;
                 }
                 state.timer = None;
-                state.machine.handle_timeout(now);
+                state.on_timeout(now);
             }
             driver.run_iteration();
         })
@@ -399,6 +402,15 @@ impl<M: WasmMachine> State<M> {
     fn next_conn_id(&mut self) -> ConnId {
         self.last_conn += 1;
         ConnId(self.last_conn)
+    }
+
+    fn on_timeout(&mut self, now: Now) {
+        for (id, conn) in &mut self.conns {
+            if cfg!(feature = "client") && conn.link.poll_drained() {
+                self.machine.handle_transfer(now, *id);
+            }
+        }
+        self.machine.handle_timeout(now);
     }
 
     fn on_open(&mut self, id: ConnId) -> Option<Link> {
@@ -412,7 +424,12 @@ impl<M: WasmMachine> State<M> {
     fn on_bytes(&mut self, id: ConnId, bytes: &Uint8Array) -> Option<Link> {
         let conn = self.conns.get_mut(&id)?;
         conn.append(bytes);
-        if conn.submit_frames(id, &mut self.machine, now()).is_ok() {
+        let now = now();
+        if conn.submit_frames(id, &mut self.machine, now).is_ok() {
+            // A server sends empty messages while it receives a slow upload.
+            if conn.filled > 0 || bytes.length() == 0 {
+                self.machine.handle_transfer(now, id);
+            }
             return None;
         }
         self.on_closed(id, "the peer sent data that is not a valid RocketMQ frame")
@@ -580,14 +597,4 @@ impl Conn {
             self.output.extend_from_slice(slice.as_ref());
         }
     }
-}
-
-/// Reads the monotonic clock and the wall clock.
-pub(crate) fn now() -> Now {
-    #[wasm_bindgen]
-    extern "C" {
-        #[wasm_bindgen(js_namespace = performance, js_name = now)]
-        fn since_start() -> f64;
-    }
-    Now { mono: Instant((since_start() * 1000.0) as u64), wall: Unix(js_sys::Date::now() as i64) }
 }

@@ -34,6 +34,8 @@ static ALLOCATOR: rlsf::SmallGlobalTlsf = rlsf::SmallGlobalTlsf::new();
 mod admin;
 #[cfg(feature = "client")]
 mod client;
+#[cfg(any(feature = "client", feature = "server"))]
+mod clock;
 #[cfg(feature = "member")]
 mod cluster_node;
 #[cfg(feature = "codecs")]

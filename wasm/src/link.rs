@@ -22,6 +22,10 @@ const CLOSE: &str = "close";
 /// 64.
 pub(crate) const MIN_SEND_BATCH: usize = 32;
 
+/// A socket's backlog counts as a slow upload from this many bytes. Browsers report every send in `bufferedAmount` for
+/// a moment, even if the kernel then accepts it for a dead peer.
+const MIN_BACKLOG_BYTES: u32 = 16 << 10;
+
 /// An event on a link.
 pub(crate) enum LinkEvent {
     /// The link is open.
@@ -37,6 +41,8 @@ pub(crate) struct Link {
     transport: Transport,
     /// The message handler and the close handler, which must live as long as the link.
     handlers: [Closure<dyn Fn(JsValue)>; 2],
+    /// The socket's `bufferedAmount` at the last call to [`Link::poll_drained`].
+    backlog: u32,
 }
 
 /// The WebSocket or MessagePort that carries a connection. Clones refer to the same JavaScript object.
@@ -86,7 +92,7 @@ impl Link {
             Closure::<dyn Fn(JsValue)>::new(move |_| on_close(LinkEvent::Closed("the peer has terminated".into())));
         port.set_onmessage(Some(message.as_ref().unchecked_ref()));
         let _ = port.add_event_listener_with_callback(CLOSE, closed.as_ref().unchecked_ref());
-        Self { transport: Transport::Port(port), handlers: [message, closed] }
+        Self { transport: Transport::Port(port), handlers: [message, closed], backlog: 0 }
     }
 
     fn socket(socket: WebSocket, on: impl Fn(LinkEvent) + Clone + 'static) -> Self {
@@ -118,6 +124,7 @@ impl Link {
         Self {
             transport: Transport::Socket { send_copies: send_copies(&socket), socket },
             handlers: [on_open_or_message, closed],
+            backlog: 0,
         }
     }
 
@@ -136,6 +143,13 @@ impl Link {
             Transport::Socket { .. } => MIN_SEND_BATCH,
             Transport::Port(_) => 4 * MIN_SEND_BATCH,
         }
+    }
+
+    /// Returns whether a backlog of outgoing bytes has shrunk since the last call. Sockets have no event for this.
+    pub(crate) fn poll_drained(&mut self) -> bool {
+        let Transport::Socket { socket, .. } = &self.transport else { return false };
+        let previous = std::mem::replace(&mut self.backlog, socket.buffered_amount());
+        previous >= MIN_BACKLOG_BYTES && self.backlog < previous
     }
 
     /// Closes the link. Data that was already sent is still delivered.

@@ -41,8 +41,6 @@ const MIN_BUFFER_BYTES: usize = 4 << 10;
 const MAX_READ_BYTES: usize = 256 << 10;
 /// Reading pauses while at least this many bytes are queued for the peer.
 const MAX_UNSENT_BYTES: usize = 1 << 20;
-/// Size in bytes at which an outgoing WebSocket message is ended. Further responses go into a new message.
-const WS_MESSAGE_BYTES: usize = 256 << 10;
 /// Reading pauses while at least this many requests are in flight.
 const MAX_IN_FLIGHT: usize = 16_384;
 /// Maximum number of extra socket reads before a pending log flush starts. After a batch of acks, a pipelining producer
@@ -332,6 +330,9 @@ impl<M: ServerMachine> Connection<M> {
     fn on_read(&mut self, mut n: usize) -> Result<(), CloseReason> {
         if let Some(websocket) = &mut self.websocket {
             n = websocket.decode(&mut self.buffer[self.filled..self.filled + n]);
+            if !self.reservation.is_unverified() {
+                websocket.report_progress(self.last_io_at);
+            }
             let control_frames = websocket.take_control_frames();
             self.out.push_encoded(|out| out.extend_from_slice(&control_frames));
             self.out.start_ws_message();
@@ -459,12 +460,9 @@ impl<M: ServerMachine> Connection<M> {
                     }
                 }
             }
-            if self.websocket.is_some() && self.out.ws_message_len() >= WS_MESSAGE_BYTES {
-                self.out.end_ws_message(ws::message_header);
-            }
         }
         if self.websocket.is_some() {
-            self.out.end_ws_message(ws::message_header);
+            self.out.end_ws_message(ws::MAX_MESSAGE_BYTES, ws::message_header);
         }
         if outbound.capacity() <= 1024 {
             outbound.clear();

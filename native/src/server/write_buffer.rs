@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::ops::Range;
 
 /// Maximum number of chunks per vectored write.
 pub(crate) const MAX_IO_SLICES: usize = 256;
@@ -17,7 +18,8 @@ enum Chunk<L> {
     Encoded(usize),
     /// The frame header of a WebSocket message, inserted before the message's chunks once their total length is known.
     Prefix(Vec<u8>),
-    LogSlice(L),
+    /// A range of a log slice. A slice is split if it spans several WebSocket messages.
+    LogSlice(L, Range<usize>),
 }
 
 /// Bytes waiting to be written to a socket.
@@ -49,7 +51,30 @@ impl<L: AsRef<[u8]>> Default for WriteBuffer<L> {
     }
 }
 
-impl<L: AsRef<[u8]>> WriteBuffer<L> {
+impl<L: Clone> Chunk<L> {
+    fn len(&self) -> usize {
+        match self {
+            Self::Encoded(len) => *len,
+            Self::Prefix(bytes) => bytes.len(),
+            Self::LogSlice(_, range) => range.len(),
+        }
+    }
+
+    /// Shortens the chunk to `at` bytes and returns the rest, if any.
+    fn split_off(&mut self, at: usize) -> Option<Self> {
+        match self {
+            Self::Encoded(len) if *len > at => Some(Self::Encoded(std::mem::replace(len, at) - at)),
+            Self::LogSlice(slice, range) if range.len() > at => {
+                let rest = range.start + at..range.end;
+                range.end = rest.start;
+                Some(Self::LogSlice(slice.clone(), rest))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl<L: AsRef<[u8]> + Clone> WriteBuffer<L> {
     /// Returns the number of unwritten bytes.
     pub(crate) fn len(&self) -> usize {
         self.len
@@ -83,7 +108,7 @@ impl<L: AsRef<[u8]>> WriteBuffer<L> {
         let len = slice.as_ref().len();
         if len > 0 {
             self.len += len;
-            self.chunks.push_back(Chunk::LogSlice(slice));
+            self.chunks.push_back(Chunk::LogSlice(slice, 0..len));
         }
     }
 
@@ -92,19 +117,26 @@ impl<L: AsRef<[u8]>> WriteBuffer<L> {
         self.ws_message_start = (self.chunks.len(), self.len);
     }
 
-    /// Returns the number of bytes in the WebSocket message being built.
-    pub(crate) fn ws_message_len(&self) -> usize {
-        self.len - self.ws_message_start.1
-    }
-
-    /// Ends the current WebSocket message and starts a new one. `prefix` builds the frame header from the message
-    /// length, and the header is inserted before the message. An empty message gets no header.
-    pub(crate) fn end_ws_message(&mut self, prefix: impl FnOnce(usize) -> Vec<u8>) {
-        let len = self.ws_message_len();
-        if len > 0 {
+    /// Ends the current WebSocket message and starts a new one. A message of more than `max` bytes is split into several
+    /// messages. `prefix` builds the frame header from a message's length, and the header is inserted before the
+    /// message. An empty message gets no header.
+    pub(crate) fn end_ws_message(&mut self, max: usize, prefix: impl Fn(usize) -> Vec<u8>) {
+        let (mut index, mut remaining) = (self.ws_message_start.0, self.len - self.ws_message_start.1);
+        while remaining > 0 {
+            let mut len = remaining.min(max);
+            remaining -= len;
             let prefix = prefix(len);
             self.len += prefix.len();
-            self.chunks.insert(self.ws_message_start.0, Chunk::Prefix(prefix));
+            self.chunks.insert(index, Chunk::Prefix(prefix));
+            index += 1;
+            // Find the first chunk of the next message.
+            while remaining > 0 && len > 0 {
+                if let Some(rest) = self.chunks[index].split_off(len) {
+                    self.chunks.insert(index + 1, rest);
+                }
+                len -= self.chunks[index].len();
+                index += 1;
+            }
         }
         self.start_ws_message();
     }
@@ -125,7 +157,7 @@ impl<L: AsRef<[u8]>> WriteBuffer<L> {
                     &self.encoded[offset - len..offset]
                 }
                 Chunk::Prefix(bytes) => &bytes[sent..],
-                Chunk::LogSlice(slice) => &slice.as_ref()[sent..],
+                Chunk::LogSlice(slice, range) => &slice.as_ref()[range.start + sent..range.end],
             };
             sent = 0;
             *slot = IoSlice::new(bytes);
@@ -139,11 +171,7 @@ impl<L: AsRef<[u8]>> WriteBuffer<L> {
         self.len -= n;
         while n > 0 {
             let Some(chunk) = self.chunks.front_mut() else { break };
-            let left = match chunk {
-                Chunk::Encoded(len) => *len,
-                Chunk::Prefix(bytes) => bytes.len() - self.sent,
-                Chunk::LogSlice(slice) => slice.as_ref().len() - self.sent,
-            };
+            let left = chunk.len() - self.sent;
             let consumed = n.min(left);
             n -= consumed;
             if let Chunk::Encoded(len) = chunk {
@@ -203,13 +231,25 @@ mod tests {
             out.push_slice(Vec::new());
             out.push_encoded(|b| b.extend_from_slice(b"f"));
             out.push_encoded(|b| b.extend_from_slice(b"g"));
-            out.end_ws_message(|len| format!("<{len}>").into_bytes());
-            out.end_ws_message(|_| unreachable!("an empty message has no header"));
+            out.end_ws_message(100, |len| format!("<{len}>").into_bytes());
+            out.end_ws_message(100, |_| unreachable!("an empty message has no header"));
             out.push_encoded(|b| b.extend_from_slice(b"hi"));
-            out.end_ws_message(|len| format!("<{len}>").into_bytes());
+            out.end_ws_message(100, |len| format!("<{len}>").into_bytes());
             assert_eq!(out.len(), 15);
             assert_eq!(drain(&mut out, step), b"<7>abCDEfg<2>hi");
             assert_eq!(out.encoded.len(), 0);
+        }
+    }
+
+    #[test]
+    fn large_messages_are_split_at_the_limit() {
+        for step in [1, 2, 3, 5, 100] {
+            let mut out = WriteBuffer::<Vec<u8>>::default();
+            out.push_encoded(|b| b.extend_from_slice(b"abcd"));
+            out.push_slice(b"EFGHIJKL".to_vec());
+            out.push_encoded(|b| b.extend_from_slice(b"m"));
+            out.end_ws_message(3, |len| format!("<{len}>").into_bytes());
+            assert_eq!(drain(&mut out, step), b"<3>abc<3>dEF<3>GHI<3>JKL<1>m");
         }
     }
 

@@ -85,6 +85,11 @@ class NodeWebSocket extends NodeLink {
     request.end();
   }
 
+  /** The number of bytes that wait to be written, as for a browser's WebSocket. */
+  get bufferedAmount(): number {
+    return this.#socket?.writableLength ?? 0;
+  }
+
   send(bytes: ArrayBuffer | Uint8Array): void {
     this.#write(BINARY, ArrayBuffer.isView(bytes) ? bytes : new Uint8Array(bytes));
   }
@@ -128,7 +133,8 @@ class NodeWebSocket extends NodeLink {
     // The WebAssembly module reports an error when it is given a text message. The payloads of all binary frames form one byte stream, so
     // each part is passed on at once.
     if (this.#kind === TEXT) this.onmessage?.({ data: "" });
-    else if (this.#kind < CLOSE && part.length > 0) this.came(part);
+    // An empty part is passed on too: the server sends empty messages to report the progress of a slow upload.
+    else if (this.#kind < CLOSE) this.came(part);
     if (this.#kind < CLOSE) return;
     this.#control.push(...part);
     if (this.#left > 0) return;

@@ -5,10 +5,17 @@
 //! not depend on the length that a frame header declares (SEC-8). `tungstenite` parses and writes the frame headers.
 
 use std::io::Cursor;
+use std::time::Duration;
 
+use tokio::time::Instant;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
+/// Maximum size of an outgoing message, in bytes. A browser sees only complete messages, so a client on a slow link
+/// would mistake one long message for silence.
+pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 10;
+/// Interval between progress reports while a frame arrives slowly.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum size of a client frame's header, in bytes.
 const MAX_FRAME_HEADER: usize = 14;
 /// Maximum payload size of a control frame, in bytes.
@@ -50,7 +57,9 @@ pub(crate) struct WebSocket {
     control_payload: Vec<u8>,
     /// Whether a fragmented data message is in progress.
     in_message: bool,
-    /// Encoded control frames (pongs) waiting to be sent.
+    /// The time of the first read or the last progress report for the current data message.
+    progress_at: Option<Instant>,
+    /// Encoded pongs and progress reports waiting to be sent.
     control_frames: Vec<u8>,
     close_code: Option<CloseCode>,
 }
@@ -66,6 +75,21 @@ impl WebSocket {
             self.close_code = self.decode_frames(buf, &mut to).err();
         }
         to
+    }
+
+    /// Queues an empty message at intervals while one data message takes a long time to arrive. Call this after
+    /// [`Self::decode`].
+    ///
+    /// Buffers hide the progress of an upload from the client, which would otherwise mistake a slow link for a dead
+    /// server. A ping cannot serve this purpose, because browsers do not expose pings.
+    pub(crate) fn report_progress(&mut self, now: Instant) {
+        if self.remaining == 0 && !self.in_message {
+            return;
+        }
+        if now.duration_since(*self.progress_at.get_or_insert(now)) >= PROGRESS_INTERVAL {
+            self.progress_at = Some(now);
+            write_header(OpCode::Data(Data::Binary), 0, &mut self.control_frames);
+        }
     }
 
     /// Returns the close code if the connection must be closed. Before closing it, the caller must process the requests
@@ -120,6 +144,7 @@ impl WebSocket {
             OpCode::Data(kind) if self.in_message != (kind == Data::Continue) => return Err(CloseCode::Protocol),
             OpCode::Data(Data::Text) => return Err(CloseCode::Text),
             OpCode::Data(_) => {
+                self.progress_at = self.progress_at.filter(|_| self.in_message);
                 self.in_message = !header.is_final;
                 None
             }
@@ -271,6 +296,23 @@ mod tests {
         let wire = [masked(0x82, b"last"), masked(0x88, &[3, 232]), masked(0x82, b"more")].concat();
         for step in [1, 5, 99] {
             assert_eq!(decoded(&wire, step), (b"last".to_vec(), Vec::new(), Some(CloseCode::Normal)), "step {step}");
+        }
+    }
+
+    #[test]
+    fn progress_is_reported_only_within_a_slow_message() {
+        let (mut socket, start) = (WebSocket::default(), Instant::now());
+        let mut read_at = |bytes: &[u8], seconds| {
+            socket.decode(&mut bytes.to_vec());
+            socket.report_progress(start + Duration::from_secs(seconds));
+            socket.take_control_frames()
+        };
+        let wire = masked(0x82, &[0; 100]);
+        for first in [0, 10] {
+            assert_eq!(read_at(&wire[..30], first), [0; 0]);
+            assert_eq!(read_at(&wire[30..60], first + 1), [0x82, 0]);
+            assert_eq!(read_at(&wire[60..90], first + 1), [0; 0]);
+            assert_eq!(read_at(&wire[90..], first + 2), [0; 0]);
         }
     }
 
