@@ -305,3 +305,30 @@ fn invalid_user_and_acl_requests_are_refused() {
         assert_eq!(access, before);
     }
 }
+
+#[test]
+fn replying_needs_no_policy_but_only_for_the_reply_topic() {
+    let is_permitted = |request: &Request<'_>| {
+        submit(&access(true), &[signed(request, "alice", "s3cret!")], false).0 == [Ok(request.code())]
+    };
+    for (topic, is_reply_topic) in [("DefaultCluster_REPLY_TOPIC", true), ("other_REPLY_TOPIC", false), ("T", false)] {
+        let message = SendMessage {
+            group: "P",
+            topic,
+            default_topic: "TBW102",
+            default_topic_queues: 4,
+            queue_id: 0,
+            sys_flag: 0,
+            born_at: skylark_core::time::Unix(0),
+            flag: 0,
+            properties: "",
+            reconsume_times: 0,
+            max_reconsume_times: None,
+            batch: false,
+            body: b"x",
+        };
+        assert_eq!(is_permitted(&Request::SendReply(message)), is_reply_topic, "{topic}");
+        assert_eq!(is_permitted(&Request::Route { topic, standard_json: true, zone: None }), is_reply_topic, "{topic}");
+        assert!(!is_permitted(&Request::Send(message)), "{topic}");
+    }
+}

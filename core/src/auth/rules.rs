@@ -19,7 +19,7 @@ use crate::wire::body::{GroupConfig, topic_configs};
 use crate::wire::codes::Code;
 use crate::wire::names::BROKER_ONLY;
 use crate::wire::reply::Refusal;
-use crate::wire::request::{Admin, Auth, Group, Namesrv, Pop, ProducerRequest, Request};
+use crate::wire::request::{Admin, Auth, Group, Namesrv, Pop, ProducerRequest, Request, SendMessage};
 
 const PUB: Actions = Actions::PUB;
 const SUB: Actions = Actions::SUB;
@@ -62,7 +62,15 @@ pub(super) fn check_request(
         let (resource, actions) = topic_permission(name, cluster, actions);
         require(resource, actions)
     };
+    let is_reply_topic = |name: &str| name.strip_suffix("_REPLY_TOPIC") == Some(cluster);
     match request {
+        // As in Apache's broker, a consumer needs no policy to reply. A reply that names any other topic is stored in
+        // that topic, and so needs the same permission as a send.
+        Request::SendReply(SendMessage { topic: name, .. }) | Request::Route { topic: name, .. }
+            if is_reply_topic(name) =>
+        {
+            Ok(())
+        }
         Request::Send(send) | Request::SendReply(send) => topic(send.topic, PUB),
         Request::Producer(request) => match request {
             ProducerRequest::Recall { topic: name, .. } => topic(name, PUB),
