@@ -175,6 +175,15 @@ impl Client {
             }
             AdminRequest::Clusters | AdminRequest::Topics | AdminRequest::Route { .. } => return,
         };
+        // Apache's broker does not respond when the outcome of a transaction is reported as unknown.
+        if matches!(admin_request, AdminRequest::EndTransaction { commit: None, .. }) {
+            let (timers, timeout) = (&mut self.timers, self.config.request_timeout);
+            for (_, address) in brokers {
+                let (urgency, purpose) = (Urgency::Background, Purpose::Notify);
+                self.connections.send_request(now.mono, timers, address, &request, true, timeout, urgency, purpose);
+            }
+            return self.finish_admin(id, Ok(AdminResponse::Done));
+        }
         for (name, address) in brokers {
             let purpose = Purpose::Admin { id, step: AdminStep::Broker(name.clone()), tries: 0 };
             self.send_request(now, address, &request, self.config.request_timeout, Urgency::Now, purpose);
@@ -299,6 +308,7 @@ impl Client {
             AdminRequest::CreateTopic { config, .. } => Some(config.name.clone()),
             _ => None,
         };
+        let has_failed_to_end = error.is_some() && matches!(call.request, AdminRequest::EndTransaction { .. });
         let max = if let AdminRequest::QueryMessages { max, .. } = &call.request { *max } else { 0 };
         let result = match (response, error) {
             (Some(response), None) => Ok(sorted(response, max)),
@@ -311,6 +321,10 @@ impl Client {
         self.finish_admin(id, result);
         if let Some(topic) = created.filter(|topic| self.routes.topics.contains_key(topic.as_str())) {
             self.refresh_route(now, &topic);
+        }
+        // The broker may have a new master, which the caller's next attempt must reach.
+        if has_failed_to_end {
+            self.refresh_all_routes(now);
         }
     }
 

@@ -160,6 +160,11 @@ enum Purpose {
         address: String,
         version: u64,
     },
+    /// A heartbeat for at most one consumer group, given with its `min_version`.
+    GroupHeartbeat {
+        address: String,
+        group: Option<(GroupId, u64)>,
+    },
     Members {
         group: GroupId,
         topic: Arc<str>,
@@ -283,7 +288,7 @@ impl Client {
             }
             Purpose::SendBack(assign, offset) => self.schedule_redelivery(now, assign, offset),
             Purpose::Commit(assign) => self.on_commit_failed(assign),
-            Purpose::Notify | Purpose::DeadLetter(_) | Purpose::Unlock => {}
+            Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::DeadLetter(_) | Purpose::Unlock => {}
             Purpose::Lock(assign) => self.on_lock_failed(now, assign, &error),
             Purpose::Leave(consumer) => self.on_leave_completed(consumer),
             Purpose::Admin { id, step, tries } => self.on_admin_failed(now, id, step, tries, error),
@@ -384,6 +389,9 @@ impl Machine for Client {
                 }
                 Purpose::Send(id) => self.on_send_response(now, id, response),
                 Purpose::Heartbeat { address, version } => self.on_heartbeat_response(now, &address, version, response),
+                Purpose::GroupHeartbeat { address, group } => {
+                    self.on_group_heartbeat_response(now, &address, group, response);
+                }
                 Purpose::Members { group, topic } => self.on_members_response(now, group, &topic, response),
                 Purpose::QueryOffset(assign) => self.on_query_offset_response(now, assign, response),
                 Purpose::StartOffset(assign) => self.on_start_offset_response(now, assign, response),

@@ -18,10 +18,17 @@ use crate::record::Record;
 use crate::wire::codes::Code;
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::ProducerRequest;
+use crate::wire::response::Response;
 
 const CORRELATION_ID: &str = "CORRELATION_ID";
-const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
+pub(super) const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
 const TTL: &str = "TTL";
+
+/// Returns `true` if the response to a reply message says that the requester has disconnected. Apache's broker has no
+/// response code for this case, so the remark identifies it (`ReplyMessageProcessor`, 5.3.3).
+pub(super) fn is_requester_gone(response: &Response<'_>) -> bool {
+    response.code == Code::SYSTEM_ERROR && response.remark.starts_with("push reply message")
+}
 
 impl OutgoingMessage {
     /// Turns the message into a request with the correlation ID `id`. The reply is delivered to the client `client_id`

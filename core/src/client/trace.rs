@@ -1,8 +1,8 @@
 //! Message traces, for `mqadmin queryMsgTraceById` and dashboards.
 //!
 //! If [`ClientConfig::trace`](super::ClientConfig::trace) is set, the client records each sent and consumed message in
-//! the Java client's format, and publishes the records to the trace topic in batches. Traces that cannot be sent are
-//! dropped and never block other work.
+//! the Java client's format, and publishes the records to the trace topic in batches. Trace messages do not count
+//! toward the limits on in-flight sends. Traces that cannot be sent are dropped and never block other work.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -20,11 +20,13 @@ const TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 const GROUP: &str = "_INNER_TRACE_PRODUCER";
 /// The region that the Java client records if the broker specifies none.
 const REGION: &str = "DefaultRegion";
-/// Buffered records are flushed when they reach this size, in bytes.
+/// Buffered records are flushed before they exceed this size, in bytes.
 const FLUSH_BYTES: usize = 64 << 10;
-/// Buffered trace records are sent once they refer to this many message IDs. Each ID becomes a message key of the trace
-/// message, whose properties are limited to 32 KB.
-const MAX_IDS: usize = 450;
+/// Maximum total size of the message IDs that one trace message refers to, in bytes. Each ID becomes a message key of
+/// the trace message, whose properties are limited to 32 KB.
+const MAX_ID_BYTES: usize = 24 << 10;
+/// Maximum number of message IDs in one trace record. A larger batch is split into several records.
+const MAX_RECORD_IDS: usize = 256;
 /// Maximum time for which records are buffered, in ms.
 const FLUSH_INTERVAL_MS: u64 = 5_000;
 
@@ -34,6 +36,8 @@ pub(super) struct Traces {
     text: String,
     /// The IDs of the traced messages, by which traces are queried.
     ids: Vec<String>,
+    /// Total size of `ids` in bytes, including separators.
+    id_bytes: usize,
 }
 
 /// The fields of a sent message that go into its trace record.
@@ -48,7 +52,20 @@ pub(super) struct SendTrace<'a> {
 impl Client {
     /// Records a trace for a successful send.
     pub(super) fn trace_sent(&mut self, now: Now, sent: &SendTrace<'_>, results: &[SendResult]) {
-        let Some(first) = results.first().filter(|_| self.config.trace && sent.topic != TOPIC) else { return };
+        if !self.config.trace || sent.topic == TOPIC {
+            return;
+        }
+        for results in results.chunks(MAX_RECORD_IDS) {
+            self.trace_results(now, sent, results);
+        }
+        // A closing client has already flushed its traces, and stops as soon as its last send completes.
+        if self.closing.is_some() && self.producers.application_sends() == 0 {
+            self.send_traces(now);
+        }
+    }
+
+    fn trace_results(&mut self, now: Now, sent: &SendTrace<'_>, results: &[SendResult]) {
+        let Some(first) = results.first() else { return };
         let property = |name| properties::get(sent.properties, name).unwrap_or_default();
         let timed = [DELAY, "TIMER_DELAY_SEC", "TIMER_DELAY_MS", "TIMER_DELIVER_MS"];
         let kind = if !property(TRAN_MSG).is_empty() {
@@ -107,16 +124,20 @@ impl Client {
     }
 
     fn trace(&mut self, now: Now, ids: &[&str], record: &str) {
+        let id_bytes: usize = ids.iter().map(|id| id.len() + 1).sum();
+        if self.traces.id_bytes + id_bytes > MAX_ID_BYTES || self.traces.text.len() + record.len() > FLUSH_BYTES {
+            self.send_traces(now);
+        }
         let traces = &mut self.traces;
         traces.text += record;
-        traces.ids.extend(ids.iter().take(MAX_IDS).map(ToString::to_string));
-        let full = traces.text.len() >= FLUSH_BYTES || traces.ids.len() >= MAX_IDS;
-        self.timers.set_sooner(now.mono.plus_ms(if full { 0 } else { FLUSH_INTERVAL_MS }), Timer::Trace);
+        traces.ids.extend(ids.iter().map(ToString::to_string));
+        traces.id_bytes += id_bytes;
+        self.timers.set_sooner(now.mono.plus_ms(FLUSH_INTERVAL_MS), Timer::Trace);
     }
 
     /// Sends the buffered trace records.
     pub(super) fn send_traces(&mut self, now: Now) {
-        let Traces { text, ids } = core::mem::take(&mut self.traces);
+        let Traces { text, ids, .. } = core::mem::take(&mut self.traces);
         self.timers.unset(&Timer::Trace);
         if !text.is_empty() {
             self.send_internal(now, GROUP, OutgoingMessage { keys: ids, ..OutgoingMessage::new(TOPIC, text) });

@@ -338,6 +338,11 @@ impl<S: Store> Broker<S> {
         }
         let forwarded = self.clients.forwarded.swap_remove(at);
         let result = match forwarded.responses {
+            // Clients recognize an undeliverable reply by the start of this remark.
+            None if forwarded.send_result.is_some() => Err(Refusal::new(
+                Code::SYSTEM_ERROR,
+                "push reply message fail: the requesting client closed its connection",
+            )),
             None => Err(Refusal::new(Code::SYSTEM_ERROR, "the client closed its connection before responding")),
             Some(responses) => Ok(Some(Reply::Body(encode_member_offsets(&responses)))),
         };

@@ -11,6 +11,7 @@ use super::send_result::parse_send_results;
 use super::{BACKOFF_MS, PendingSend, SendOrigin};
 use crate::client::error::{ClientError, ErrorKind, is_retryable_code};
 use crate::client::message::{SendResult, SendStatus};
+use crate::client::request_reply::is_requester_gone;
 use crate::client::timers::Timer;
 use crate::client::trace::SendTrace;
 use crate::client::{Client, Event, SendId, refused};
@@ -37,6 +38,8 @@ impl Client {
             Code::FLUSH_DISK_TIMEOUT => SendStatus::FlushDiskTimeout,
             Code::FLUSH_SLAVE_TIMEOUT => SendStatus::FlushSlaveTimeout,
             Code::SLAVE_NOT_AVAILABLE => SendStatus::SlaveNotAvailable,
+            // No client waits for this reply any more. An error would make the consumer handle the request again.
+            _ if send.is_reply && is_requester_gone(response) => return self.finish_without_offset(now, id),
             code => {
                 let broker = send.queue.as_ref().map_or("", |queue| &*queue.broker);
                 let reason = format!("broker '{broker}' refused a message for topic '{}'", send.topic);
@@ -95,6 +98,11 @@ impl Client {
 
     /// Completes a one-way send that has been handed to its connection.
     pub(crate) fn on_oneway_sent(&mut self, now: Now, id: SendId) {
+        self.finish_without_offset(now, id);
+    }
+
+    /// Completes a send successfully, although the broker has not reported where it stored the message.
+    fn finish_without_offset(&mut self, now: Now, id: SendId) {
         let Some(send) = self.producers.sends.get(&id) else { return };
         let Some(queue) = send.queue.clone() else { return };
         let result = |key: &String| SendResult {
@@ -153,7 +161,12 @@ impl Client {
 
     pub(super) fn take_send(&mut self, id: SendId) -> Option<Box<PendingSend>> {
         let send = self.producers.sends.remove(&id)?;
-        self.producers.bytes -= send.body.len();
+        if matches!(send.origin, SendOrigin::Internal) {
+            self.producers.internal_sends -= 1;
+            self.producers.internal_bytes -= send.body.len();
+        } else {
+            self.producers.bytes -= send.body.len();
+        }
         if let Some(request_id) = send.in_flight {
             self.connections.cancel(request_id);
         }

@@ -25,12 +25,13 @@ use super::error::{ClientError, ErrorKind};
 use super::message::{
     self, DELAY, MessageQueue, OutgoingMessage, REPLY, RETRY_PREFIX, WAIT, check_group, check_message,
 };
+use super::request_reply::REPLY_TO_CLIENT;
 use super::route_table::{DEFAULT_QUEUES, DEFAULT_TOPIC};
 use super::timers::Timer;
 use super::{AssignId, Client, Purpose, Random, SendId};
 use crate::ids::RequestId;
-use crate::record::batch;
 use crate::record::unique_key::UniqueKeys;
+use crate::record::{batch, sys_flag};
 use crate::sorted::{Map, Set};
 use crate::time::{Instant, Now, Unix};
 use crate::wire::request::{Request, SendMessage};
@@ -43,6 +44,9 @@ pub(super) const INNER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 /// clients do not all reconnect at once.
 const BACKOFF_MS: u64 = 100;
 
+/// Maximum total body size of in-flight internal sends, in bytes. Further internal messages are dropped.
+const MAX_INTERNAL_BYTES: usize = 16 << 20;
+
 /// The originator of a send, which determines where its result is reported.
 #[derive(Clone, Copy, Debug)]
 enum SendOrigin {
@@ -54,6 +58,7 @@ enum SendOrigin {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct PendingSend {
     origin: SendOrigin,
     group: Arc<str>,
@@ -64,6 +69,9 @@ struct PendingSend {
     keys: Vec<String>,
     batch: bool,
     is_reply: bool,
+    /// Whether the broker may call this client back, with a reply or a transaction check. The broker finds the client
+    /// by its heartbeat, which must therefore precede the message.
+    expects_callback: bool,
     flag: i32,
     sys_flag: i32,
     reconsume_times: i32,
@@ -92,8 +100,12 @@ struct PendingSend {
 pub(super) struct Producers {
     /// The pending sends. They are boxed because the map is a sorted vector, which shifts entries on removal.
     sends: Map<SendId, Box<PendingSend>>,
-    /// Total size of the bodies in `sends`, in bytes.
+    /// Total size of the bodies in `sends`, in bytes, excluding internal sends.
     bytes: usize,
+    /// The number of internal sends in `sends`. They do not count toward the application's limits.
+    internal_sends: usize,
+    /// Total size of the bodies of the internal sends, in bytes.
+    internal_bytes: usize,
     next: u64,
     groups: Set<Arc<str>>,
     /// The round-robin position for each producer group and topic.
@@ -118,6 +130,7 @@ impl PendingSend {
             keys: Vec::new(),
             batch: false,
             is_reply: false,
+            expects_callback: false,
             flag: 0,
             sys_flag: 0,
             reconsume_times: 0,
@@ -144,7 +157,18 @@ impl Producers {
         let ip = config.ip.unwrap_or_else(|| IpAddr::V4(Ipv4Addr::from_bits(random.next() as u32)));
         let keys = UniqueKeys::new(ip, config.pid, random.next() as u32, random.next() as u16);
         let (sends, groups, cursors) = (Map::new(), Set::new(), Map::new());
-        Self { sends, bytes: 0, next: 0, groups, cursors, keys, retry_at: Instant(0), faulty: FaultyBrokers::default() }
+        Self {
+            sends,
+            bytes: 0,
+            internal_sends: 0,
+            internal_bytes: 0,
+            next: 0,
+            groups,
+            cursors,
+            keys,
+            retry_at: Instant(0),
+            faulty: FaultyBrokers::default(),
+        }
     }
 
     fn group(&self, name: &str) -> Arc<str> {
@@ -153,6 +177,11 @@ impl Producers {
 
     pub(super) fn is_idle(&self) -> bool {
         self.sends.is_empty()
+    }
+
+    /// Returns the number of pending sends, excluding internal ones.
+    pub(super) fn application_sends(&self) -> usize {
+        self.sends.len() - self.internal_sends
     }
 
     pub(super) fn ids(&self) -> Vec<SendId> {
@@ -205,6 +234,8 @@ impl Client {
         send.hash = sharding_hash(&message);
         send.is_reply = message.properties.contains_key(REPLY);
         (send.flag, send.sys_flag) = (message.flag, message.sys_flag());
+        send.expects_callback = send.sys_flag & sys_flag::TRANSACTION_PREPARED != 0
+            || !send.is_reply && message.properties.contains_key(REPLY_TO_CLIENT);
         send.body = message.body;
         send.keys.push(key);
         self.start_send(now, send, options)
@@ -296,16 +327,12 @@ impl Client {
                 queue.topic, send.topic
             )));
         }
-        let producers = &self.producers;
-        if producers.sends.len() >= self.config.max_sends
-            || (!producers.sends.is_empty() && producers.bytes + send.body.len() > self.config.max_send_bytes)
-        {
+        let (sends, bytes) = (self.producers.application_sends(), self.producers.bytes);
+        if sends >= self.config.max_sends || (sends > 0 && bytes + send.body.len() > self.config.max_send_bytes) {
             return Err(ClientError::new(
                 ErrorKind::Overloaded,
                 format!(
-                    "too many sends in flight ({} sends, {} bytes); retry later, or raise max_sends or max_send_bytes",
-                    producers.sends.len(),
-                    producers.bytes
+                    "too many sends in flight ({sends} sends, {bytes} bytes); retry later, or raise max_sends or max_send_bytes"
                 ),
             ));
         }
@@ -348,18 +375,30 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a message that the client itself generated, such as trace data, and ignores the result.
+    /// Sends a message that the client itself generated, such as trace data, and ignores the result. Such sends have
+    /// their own limit, so that they neither wait for the application's sends nor displace them.
     pub(super) fn send_internal(&mut self, now: Now, group: &str, message: OutgoingMessage) {
-        let sent = self.send(now, group, message, &SendOptions::default());
-        if let Some(send) = sent.ok().and_then(|id| self.producers.sends.get_mut(&id)) {
-            send.origin = SendOrigin::Internal;
+        if self.producers.internal_bytes + message.body.len() > MAX_INTERNAL_BYTES {
+            return;
         }
+        let key = self.producers.keys.next(now);
+        let Ok(properties) = message::property_string(&message, &key) else { return };
+        let (group, topic) = (self.add_producer_group(group), self.routes.name(&message.topic));
+        let mut send = PendingSend::new(now, &self.config, group, topic, properties);
+        (send.origin, send.body) = (SendOrigin::Internal, message.body);
+        send.keys.push(key);
+        self.enqueue_send(now, send);
     }
 
     fn enqueue_send(&mut self, now: Now, send: Box<PendingSend>) -> SendId {
         self.producers.next += 1;
         let id = SendId(self.producers.next);
-        self.producers.bytes += send.body.len();
+        if matches!(send.origin, SendOrigin::Internal) {
+            self.producers.internal_sends += 1;
+            self.producers.internal_bytes += send.body.len();
+        } else {
+            self.producers.bytes += send.body.len();
+        }
         self.producers.sends.insert(id, send);
         self.try_send(now, id);
         id
@@ -406,6 +445,15 @@ impl Client {
             self.wait_for_route(now, id);
             return;
         };
+        let registered_address;
+        let (send, address) = if send.expects_callback && self.heartbeats.is_outdated(address) {
+            registered_address = address.to_string();
+            self.send_heartbeat(now, &registered_address);
+            let Some(send) = self.producers.sends.get_mut(&id) else { return };
+            (send, registered_address.as_str())
+        } else {
+            (send, address)
+        };
         let request = SendMessage {
             group: &send.group,
             topic: &send.topic,
@@ -422,7 +470,8 @@ impl Client {
             body: &send.body,
         };
         let request = if send.is_reply { Request::SendReply(request) } else { Request::Send(request) };
-        let timeout = send.deadline.ms_since(now.mono);
+        // Round up, because an attempt that timed out just before the send's deadline would be repeated.
+        let timeout = (send.deadline.0 - now.mono.0).div_ceil(1_000);
         let request_id = self.connections.send_request(
             now.mono,
             &mut self.timers,

@@ -146,6 +146,11 @@ impl Cluster {
             }
             Request::TopicList => Reply::Body(TopicList { topics: self.topics.keys().cloned().collect() }.encode()),
             Request::Heartbeat(_) if self.refuses_heartbeats => Self::refuse(Code::NO_PERMISSION, "denied"),
+            Request::Heartbeat(beat)
+                if beat.consumers.iter().any(|data| Some(&data.group) == self.forbidden_group.as_ref()) =>
+            {
+                Self::refuse(Code::NO_PERMISSION, "denied")
+            }
             Request::Heartbeat(beat) => {
                 for consumer in &beat.consumers {
                     self.members.entry(consumer.group.clone()).or_default().insert(beat.client_id.clone());

@@ -8,6 +8,7 @@ mod admin;
 mod chaos;
 mod consumers;
 mod fake_cluster;
+mod heartbeats;
 mod orderly;
 mod rebalance;
 mod retry;
@@ -87,6 +88,8 @@ struct Cluster {
     /// The client that holds each queue's lock, by queue ID.
     locks: BTreeMap<i32, String>,
     refuses_heartbeats: bool,
+    /// A consumer group for which the user has no permission.
+    forbidden_group: Option<String>,
     /// Error codes with which the next pulls are refused, in order.
     pull_refusals: VecDeque<Code>,
     /// The number of upcoming pulls that get `PULL_OFFSET_MOVED` with the offset that they requested.
