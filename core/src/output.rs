@@ -176,6 +176,12 @@ pub enum ServerEvent {
         /// The error message that the broker returns for the consumer's requests.
         reason: String,
     },
+    /// Two running clients have the same client id. In a consumer group, both read the same queues.
+    DuplicateClientId {
+        client: String,
+        /// The remote addresses of the two connections.
+        addresses: [core::net::SocketAddr; 2],
+    },
     /// Two members of a consumer group have different subscriptions. The most recent subscription applies to the whole
     /// group, so members miss messages.
     SubscriptionConflict {

@@ -227,6 +227,12 @@ fn log_event(event: &ServerEvent) {
         ServerEvent::GroupRefused { client, reason } => {
             warn!(?client, why = %reason, "rejected a consumer group, or could not create its retry topic");
         }
+        ServerEvent::DuplicateClientId { client, addresses: [one, other] } => warn!(
+            ?client,
+            %one,
+            %other,
+            "two running clients have the same client ID, so they consume the same queues and can receive each other's replies; give each client a unique ID"
+        ),
         ServerEvent::SubscriptionConflict { group, members: [one, other], subscriptions: [first, second] } => warn!(
             %group,
             ?one,

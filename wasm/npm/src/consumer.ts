@@ -38,6 +38,7 @@ export class WasmConsumer implements Consumer, Receiver {
   readonly #signal: AbortSignal | undefined;
   readonly #retries: number | undefined;
   readonly #allocate: Exclude<ConsumerOptions["allocate"], string | undefined> | undefined;
+  readonly #broadcast: boolean;
   #joined!: () => void;
   #never!: (error: unknown) => void;
   #over!: () => void;
@@ -74,6 +75,7 @@ export class WasmConsumer implements Consumer, Receiver {
     this.#topic = topic;
     this.#allocate = typeof allocate === "function" ? allocate : undefined;
     this.#group = group;
+    this.#broadcast = Boolean(broadcast);
     this.#signal = signal;
     this.#retries = maybe(whole, retries, "retries");
     this.ready = new Promise((resolve, reject) => {
@@ -238,7 +240,7 @@ export class WasmConsumer implements Consumer, Receiver {
     this.#assigned = Object.freeze(queues);
     this.#client.tell({ kind: "assigned", topic: this.#topic, group: this.#group, queues });
     // Whoever came or left may subscribe otherwise. Where the question is refused, nothing is known.
-    this.#compare().catch(() => undefined);
+    if (!this.#broadcast) this.#compare().catch(() => undefined);
     // What another member reads now is not handed out here any more. Queues of the group's retry topic are never told.
     const ours = new Set(queues.map(({ broker, id }) => `${id} ${broker}`));
     this.#drop(({ topic, broker, id }) => topic === this.#topic && !ours.has(`${id} ${broker}`) && !ours.has(`-1 ${broker}`));

@@ -10,6 +10,20 @@ import type { Message, OutgoingMessage, RequestOptions } from "./types.js";
 /** The property that makes the module send a message as an answer. */
 const REPLY = "\u0003reply";
 
+/** The functions that cancel each client's pending requests. */
+const pending = new WeakMap<WasmClient, Set<(error: unknown) => void>>();
+
+/** Returns the set of functions to call when the client closes. A reaction on `client.closed` per request would never be freed. */
+function cancelersOf(client: WasmClient): Set<(error: unknown) => void> {
+  const known = pending.get(client);
+  if (known !== undefined) return known;
+  const cancelers = new Set<(error: unknown) => void>();
+  const cancelAll = (error: unknown): void => cancelers.forEach((cancel) => cancel(error));
+  client.closed.then(() => cancelAll(new UsageError("request canceled: the client was closed")), cancelAll);
+  pending.set(client, cancelers);
+  return cancelers;
+}
+
 export async function request(client: WasmClient, message: OutgoingMessage, options: RequestOptions): Promise<Message> {
   const { signal } = options;
   // A timer takes no more, which is 24 days.
@@ -18,7 +32,11 @@ export async function request(client: WasmClient, message: OutgoingMessage, opti
   const id = newId();
   const properties = { ...message.properties, CORRELATION_ID: id, REPLY_TO_CLIENT: client.id, TTL: String(timeout) };
   let timer: ReturnType<typeof setTimeout> | undefined;
+  const cancelers = cancelersOf(client);
+  let cancel: (error: unknown) => void = () => undefined;
   const answer = new Promise<Message>((resolve, reject) => {
+    cancel = reject;
+    cancelers.add(cancel);
     client.requests.set(id, resolve);
     const late = `request timed out: no reply in ${timeout} ms; check that a consumer of "${message.topic}" is running and calls message.reply`;
     timer = setTimeout(() => reject(new TimeoutError(late, 10006, "REQUEST_TIMEOUT", true)), timeout);
@@ -26,13 +44,13 @@ export async function request(client: WasmClient, message: OutgoingMessage, opti
   try {
     const sent = client.talker.submit(letterOf({ ...message, properties }), signal);
     // Only a failure of the send ends the wait.
-    const over = client.closed.then(() => Promise.reject(new UsageError("request canceled: the client was closed")));
-    const either = Promise.race([answer, sent.then(() => answer), over]);
+    const either = Promise.race([answer, sent.then(() => answer)]);
     return await (signal === undefined ? either : abortable(either, signal));
   } finally {
     answer.catch(() => undefined);
     clearTimeout(timer);
     client.requests.delete(id);
+    cancelers.delete(cancel);
   }
 }
 

@@ -53,6 +53,11 @@ impl<S: Store> Broker<S> {
             let (members, subscriptions) = (conflict.members, conflict.subscriptions);
             Output::Event(ServerEvent::SubscriptionConflict { group, members, subscriptions })
         }));
+        if let Some(other) = self.clients.groups.take_duplicate() {
+            let client = heartbeat.client_id.chars().take(100).collect();
+            let addresses = [self.peer(call.conn), self.peer(other)];
+            self.out.push_back(Output::Event(ServerEvent::DuplicateClientId { client, addresses }));
+        }
         self.notify_group_changes(changed);
         Ok(Some(Reply::HeartbeatDone { sub_changed }))
     }

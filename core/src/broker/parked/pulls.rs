@@ -39,12 +39,13 @@ pub struct HeldPull {
 
 type QueueKey = (TopicKey, u32);
 
-/// Suspended pulls, indexed by queue and by deadline.
+/// Suspended pulls, indexed by queue, by connection and by deadline.
 #[derive(Debug, Default)]
 pub struct HeldPulls {
     next_id: u64,
     pulls: BTreeMap<u64, HeldPull>,
-    by_queue: BTreeMap<QueueKey, Vec<u64>>,
+    by_queue: BTreeMap<QueueKey, BTreeSet<u64>>,
+    by_conn: BTreeSet<(ConnId, u64)>,
     deadlines: BTreeSet<(Instant, u64)>,
 }
 
@@ -54,7 +55,8 @@ impl HeldPulls {
         pull.call.suspended = true;
         let id = self.next_id;
         self.next_id += 1;
-        self.by_queue.entry((pull.topic, pull.queue_id)).or_default().push(id);
+        self.by_queue.entry((pull.topic, pull.queue_id)).or_default().insert(id);
+        self.by_conn.insert((pull.call.conn, id));
         self.deadlines.insert((pull.deadline, id));
         self.pulls.insert(id, pull);
     }
@@ -69,8 +71,12 @@ impl HeldPulls {
     pub fn on_message(&mut self, now: Instant, topic: TopicKey, queue_id: u32, tags: i64) -> Vec<HeldPull> {
         let Some(ids) = self.by_queue.get_mut(&(topic, queue_id)) else { return Vec::new() };
         let pulls = &self.pulls;
-        let woken: Vec<u64> =
-            ids.extract_if(.., |id| pulls.get(id).is_none_or(|pull| pull.filter.matches(tags))).collect();
+        let mut woken = Vec::new();
+        ids.retain(|id| {
+            let wakes = pulls.get(id).is_none_or(|pull| pull.filter.matches(tags));
+            woken.extend(wakes.then_some(*id));
+            !wakes
+        });
         let soon = now.plus_ms(FILTERED_HOLD_MS);
         for id in &*ids {
             if let Some(pull) = self.pulls.get_mut(id).filter(|pull| pull.deadline > soon) {
@@ -98,15 +104,11 @@ impl HeldPulls {
 
     /// Drops the pulls of a closed connection.
     pub fn on_closed(&mut self, conn: ConnId) {
-        let dropped: Vec<(u64, QueueKey)> = self
-            .pulls
-            .iter()
-            .filter(|(_, pull)| pull.call.conn == conn)
-            .map(|(id, pull)| (*id, (pull.topic, pull.queue_id)))
-            .collect();
-        for (id, queue) in dropped {
-            self.remove(id);
-            self.remove_from_queue(queue, id);
+        let ids: Vec<u64> = self.by_conn.range((conn, 0)..=(conn, u64::MAX)).map(|(_, id)| *id).collect();
+        for id in ids {
+            if let Some(pull) = self.remove(id) {
+                self.remove_from_queue((pull.topic, pull.queue_id), id);
+            }
         }
     }
 
@@ -121,12 +123,13 @@ impl HeldPulls {
     fn remove(&mut self, id: u64) -> Option<HeldPull> {
         let pull = self.pulls.remove(&id)?;
         self.deadlines.remove(&(pull.deadline, id));
+        self.by_conn.remove(&(pull.call.conn, id));
         Some(pull)
     }
 
     fn remove_from_queue(&mut self, queue: QueueKey, id: u64) {
         if let Some(ids) = self.by_queue.get_mut(&queue) {
-            ids.retain(|other| *other != id);
+            ids.remove(&id);
             if ids.is_empty() {
                 self.by_queue.remove(&queue);
             }

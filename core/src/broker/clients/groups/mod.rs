@@ -9,6 +9,7 @@
 
 mod conflict;
 mod memory_budget;
+mod producer_clients;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use core::ops::Deref;
 
 use conflict::SubscriptionConflict;
 use memory_budget::{MemoryBudget, MemoryDelta, member_size, subscription_size};
+use producer_clients::ProducerClients;
 
 use super::filter::Filter;
 use crate::auth::Principal;
@@ -198,79 +200,6 @@ pub type CompileFilter<'c> = dyn FnMut(&Subscription) -> Option<Filter> + 'c;
 /// A consumer group that changed, and the connections to notify.
 pub type GroupChange = (String, Vec<ConnId>);
 
-/// A client with at least one producer. In request-reply messaging, the broker pushes replies to such clients.
-#[derive(Debug)]
-struct ProducerClient {
-    principal: Principal,
-    /// The connection on which the client has a registered producer. `None` while the client is disconnected.
-    conn: Option<ConnId>,
-    last_seen: Instant,
-}
-
-/// Producer clients by client id.
-///
-/// In request-reply messaging, the broker routes a reply by the requester's client id, which every consumer of the
-/// request can see. To keep another user from receiving the replies, an id is reserved for the user who first claimed
-/// it. The reservation lasts until the heartbeat timeout, even if the connection drops.
-#[derive(Debug, Default)]
-struct ProducerClients(BTreeMap<String, ProducerClient>);
-
-impl ProducerClients {
-    /// Records a producer's heartbeat, unless another user has reserved the client id. `joined` is `true` if the
-    /// producer is new on this connection.
-    fn on_heartbeat(&mut self, now: Instant, id: &str, (conn, principal): (ConnId, &Principal), joined: bool) {
-        match self.0.get_mut(id) {
-            Some(client) if client.principal == *principal => {
-                client.last_seen = now;
-                if joined || client.conn.is_none() {
-                    client.conn = Some(conn);
-                }
-            }
-            Some(client) if !client.is_expired(now) => {}
-            _ => {
-                drop(self.0.insert(
-                    id.into(),
-                    ProducerClient { principal: principal.clone(), conn: Some(conn), last_seen: now },
-                ));
-            }
-        }
-    }
-
-    fn leave(&mut self, id: &str, conn: ConnId) {
-        if self.0.get_mut(id).is_some_and(|client| !client.detach(conn)) {
-            self.0.remove(id);
-        }
-    }
-
-    fn on_closed(&mut self, conn: ConnId) {
-        self.0.retain(|_, client| client.detach(conn));
-    }
-
-    /// Releases a producer's previous client id after its connection switches to a new one. Otherwise one connection
-    /// could reserve any number of client ids.
-    fn release_id(&mut self, old: &str, conn: ConnId) {
-        if self.0.get(old).is_some_and(|client| client.conn == Some(conn)) {
-            self.0.remove(old);
-        }
-    }
-}
-
-impl ProducerClient {
-    /// Detaches the client from `conn` and returns whether to keep its entry.
-    ///
-    /// An authenticated client keeps its entry after it disconnects, so that other users cannot claim its client id. A
-    /// disconnected anonymous client does not, because short-lived clients would otherwise accumulate entries without
-    /// limit.
-    fn detach(&mut self, conn: ConnId) -> bool {
-        self.conn = self.conn.filter(|current| *current != conn);
-        self.conn.is_some() || self.principal != Principal::Anonymous
-    }
-
-    fn is_expired(&self, now: Instant) -> bool {
-        now.ms_since(self.last_seen) > EXPIRY_MS
-    }
-}
-
 /// All producer and consumer groups that have connected members.
 #[derive(Debug, Default)]
 pub struct ConnectedGroups {
@@ -282,6 +211,8 @@ pub struct ConnectedGroups {
     budget: MemoryBudget,
     /// Subscription conflicts that have not been reported yet.
     conflicts: Vec<(String, SubscriptionConflict)>,
+    /// A connection whose client id is the same as in the last heartbeat, if that has not been reported yet.
+    duplicate: Option<ConnId>,
     /// Connections on which the broker has refused a consumer group in a heartbeat. The broker logs only the first such
     /// refusal per connection.
     refused: Set<ConnId>,
@@ -319,7 +250,8 @@ impl ConnectedGroups {
             if let Some(old) = old.filter(|_| joined) {
                 self.clients.release_id(&old.client_id, conn);
             }
-            self.clients.on_heartbeat(now, &heartbeat.client_id, (conn, principal), joined);
+            let duplicate = self.clients.on_heartbeat(now, &heartbeat.client_id, (conn, principal), joined);
+            self.duplicate = self.duplicate.or(duplicate);
         }
         let mut changed = Vec::new();
         for data in &heartbeat.consumers {
@@ -348,6 +280,11 @@ impl ConnectedGroups {
     /// Drains the unreported subscription conflicts, each with its group name.
     pub fn take_conflicts(&mut self) -> impl Iterator<Item = (String, SubscriptionConflict)> {
         core::mem::take(&mut self.conflicts).into_iter()
+    }
+
+    /// Returns the connection of another running client that has the client id of the last heartbeat, once.
+    pub fn take_duplicate(&mut self) -> Option<ConnId> {
+        self.duplicate.take()
     }
 
     /// Records that the broker refused a consumer group in a heartbeat on `conn`. Returns `true` the first time for
@@ -418,16 +355,31 @@ impl ConnectedGroups {
         consumer.and_then(|name| self.remove_consumer(name, conn)).into_iter().collect()
     }
 
-    /// Removes all members on a closed connection. Returns the groups to notify.
+    /// Removes all members on a closed connection. Returns the groups to notify. The work does not grow with the number
+    /// of members in a broadcast or producer group.
     pub fn on_closed(&mut self, conn: ConnId) -> Vec<GroupChange> {
-        self.clients.on_closed(conn);
         self.refused.remove(&conn);
-        self.drop_members(|member_conn, _| member_conn == conn)
+        self.producers.retain(|_, members| {
+            if let Some(member) = members.remove(&conn) {
+                self.clients.leave(&member.client_id, conn);
+            }
+            !members.is_empty()
+        });
+        self.drop_consumers(|members| drop(members.remove(&conn)))
     }
 
     /// Removes the members whose heartbeat timed out. Returns the groups to notify.
     pub fn expire(&mut self, now: Instant) -> Vec<GroupChange> {
-        let changed = self.drop_members(|_, member| now.ms_since(member.last_seen) > EXPIRY_MS);
+        let is_expired = |member: &Member| member.idle_ms(now) > EXPIRY_MS;
+        let mut expired = Vec::new();
+        for (name, members) in &self.producers {
+            let conns = members.iter().filter(|(_, member)| is_expired(member));
+            expired.extend(conns.map(|(conn, _)| (name.clone(), *conn)));
+        }
+        for (name, conn) in expired {
+            self.remove_producer(&name, conn);
+        }
+        let changed = self.drop_consumers(|members| members.retain(|_, member| !is_expired(member)));
         self.clients.0.retain(|_, client| !client.is_expired(now));
         self.recount();
         changed
@@ -465,15 +417,12 @@ impl ConnectedGroups {
         (self.consumers.values().map(|g| g.members.len()).sum(), self.producers.values().map(BTreeMap::len).sum())
     }
 
-    fn drop_members(&mut self, should_drop: impl Fn(ConnId, &Member) -> bool) -> Vec<GroupChange> {
-        self.producers.retain(|_, members| {
-            members.retain(|conn, member| !should_drop(*conn, member));
-            !members.is_empty()
-        });
+    /// Calls `remove` on the members of each consumer group. Returns the groups to notify.
+    fn drop_consumers(&mut self, remove: impl Fn(&mut BTreeMap<ConnId, Member>)) -> Vec<GroupChange> {
         let mut changed = Vec::new();
         self.consumers.retain(|name, group| {
             let before = group.members.len();
-            group.members.retain(|conn, member| !should_drop(*conn, member));
+            remove(&mut group.members);
             if group.members.len() != before && !group.members.is_empty() {
                 group.clear_stale_conflict();
                 if !group.broadcasting {
