@@ -1,5 +1,6 @@
 //! Integration tests of NameServers, brokers, producers and consumers, in virtual time and over the real wire format.
 
+mod callbacks;
 mod clients;
 mod deployments;
 mod raft;
@@ -7,6 +8,7 @@ mod raft_deferred;
 mod raft_faults;
 mod raft_tables;
 mod replication;
+mod traces;
 mod world;
 
 use std::collections::BTreeMap;

@@ -29,11 +29,12 @@ test("consumers receive of a transaction what its work has confirmed", async () 
 test("a transaction whose client has ended is decided by another producer of the group", async () => {
   const impatient = await startTabCluster({ preset: "masters", settings: { transactionTimeOut: 300, transactionCheckInterval: 300 } });
   const [gone, heir] = await Promise.all([impatient.connect(), impatient.connect()]);
+  let id;
   const working = gone.producer({ group: "heirs" }).transaction({ topic: "left", body: "7" }, async ({ messageId }) => {
-    await gone.close();
-    return messageId;
+    id = messageId;
+    await gone.close({ timeout: 0 });
   });
-  const id = await working;
+  await assert.rejects(working, { codeName: "COMMIT_UNCONFIRMED" });
   const asked = new Promise((resolve) => {
     heir.producer({ group: "heirs", check: async (message) => (resolve([message.text(), message.topic, message.messageId]), true) });
   });

@@ -27,7 +27,7 @@ use crate::broker::log::AppendResult;
 use crate::broker::metrics::counters::{MessageKind, TopicEvent};
 use crate::broker::produce::types::{Destination, Diversion, PutError, illegal};
 use crate::broker::{Broker, HandlerResult};
-use crate::ids::{Call, LogPos, QueueOffset};
+use crate::ids::{Call, ConnId, LogPos, QueueOffset};
 use crate::record::properties::{
     self, CHECK_IMMUNITY, CHECK_TIMES, PGROUP, REAL_QID, REAL_TOPIC, SystemProperties, UNIQ_KEY,
 };
@@ -323,12 +323,7 @@ impl<S: Store> Broker<S> {
     /// round tries again.
     fn send_transaction_check(&mut self, half: &Record<'_>, times: usize) {
         let get = |name| properties::get(half.properties, name);
-        let mut candidates = 0;
-        let producer =
-            self.clients.groups.producers(get(PGROUP).unwrap_or_default(), self.links.request_count()).find(|conn| {
-                candidates += 1;
-                self.authorize_end_transaction(&self.conn_identity(*conn), get(REAL_TOPIC)).is_ok()
-            });
+        let (producer, candidates) = self.select_producer(half, times);
         let Some(conn) = producer else { return self.deferred.transactions.record_check(candidates, None) };
         let (mut record, times) = (Vec::new(), times.to_string());
         let text = properties::without(half.properties, &[CHECK_TIMES, properties::CRC32]);
@@ -354,6 +349,33 @@ impl<S: Store> Broker<S> {
         };
         self.deferred.transactions.record_check(candidates, Some(record.len()));
         self.send_oneway(conn, &Request::Producer(request));
+    }
+
+    /// Selects the recipient of a half message's check number `times`. Also returns the number of producers examined.
+    ///
+    /// While the connection that sent the message is open, it receives the checks, because only the sender knows that
+    /// the transaction is still running. Another producer would find no trace of it and roll it back. The last check
+    /// before the message is discarded prefers another producer, in case the sender cannot answer.
+    fn select_producer(&self, half: &Record<'_>, times: usize) -> (Option<ConnId>, usize) {
+        let get = |name| properties::get(half.properties, name);
+        let (group, topic) = (get(PGROUP).unwrap_or_default(), get(REAL_TOPIC));
+        let prefers_sender = times == 1 || times < self.config.transaction_check_max;
+        let born_host = (half.born_host.ip().to_canonical(), half.born_host.port());
+        let (mut fallback, mut candidates) = (None, 0);
+        for conn in self.clients.groups.producers(group, self.links.request_count()) {
+            candidates += 1;
+            let peer = self.peer(conn);
+            let is_preferred = ((peer.ip().to_canonical(), peer.port()) == born_host) == prefers_sender;
+            if (is_preferred || fallback.is_none())
+                && self.authorize_end_transaction(&self.conn_identity(conn), topic).is_ok()
+            {
+                if is_preferred {
+                    return (Some(conn), candidates);
+                }
+                fallback = Some(conn);
+            }
+        }
+        (fallback, candidates)
     }
 
     /// Finds out which transactions were committed or rolled back before the restart. Reads the op topic, which records
