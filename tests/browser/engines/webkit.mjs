@@ -15,6 +15,10 @@ import { startRefusingProxy } from "./proxy.mjs";
 const POLL_MS = 20;
 /** Long enough for a loaded host. */
 const TIMEOUT_MS = 120_000;
+const FIRST_START_TIMEOUT_MS = 15_000;
+
+// A signal does not reach the browsers' process groups, and by default skips the `exit` listeners that stop them.
+for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => process.exit(1));
 
 /**
  * @param {string} locale
@@ -38,7 +42,7 @@ export async function launchWebKit(locale) {
   const contexts = [];
   return {
     async newContext() {
-      const context = await startSession(env, proxy.port);
+      const context = await createContext(env, proxy.port);
       contexts.push(context);
       return context;
     },
@@ -54,24 +58,8 @@ export async function launchWebKit(locale) {
  * @param {number} proxyPort
  * @returns {Promise<Context>}
  */
-async function startSession(env, proxyPort) {
-  // The driver cannot report a port that the kernel chose, so borrow a free port from a listener.
-  const { port, close: releasePort } = await startRefusingProxy();
-  await releasePort();
-  const driver = await startProcess("WebKitWebDriver", ["--host=127.0.0.1", `--port=${port}`], env);
-  const base = `http://127.0.0.1:${port}`;
-  while (!(await Promise.race([request("GET", `${base}/status`).catch(() => false), driver.failure]))) {
-    await delay(POLL_MS);
-  }
-  const proxy = `127.0.0.1:${proxyPort}`;
-  const alwaysMatch = {
-    proxy: { proxyType: "manual", httpProxy: proxy, sslProxy: proxy, noProxy: ["127.0.0.1", "localhost"] },
-    timeouts: { script: TIMEOUT_MS, pageLoad: TIMEOUT_MS },
-  };
-  const { sessionId } = await request("POST", `${base}/session`, { capabilities: { alwaysMatch } });
-  /** @type {Send} */
-  const send = (method, path, body) => request(method, `${base}/session/${sessionId}${path}`, body);
-
+async function createContext(env, proxyPort) {
+  const { send, stop } = await startSession(env, proxyPort);
   // The first window stays empty, because closing the last window would end the session.
   const firstWindow = await send("GET", "/window");
   let currentWindow = firstWindow;
@@ -92,9 +80,50 @@ async function startSession(env, proxyPort) {
       const { handle } = await inWindow(firstWindow)("POST", "/window/new", { type: "tab" });
       return createPage(inWindow(handle), context);
     },
-    close: driver.stop,
+    close: stop,
   };
   return context;
+}
+
+/**
+ * Starts a driver and its browser. WebKitGTK 2.50's MiniBrowser occasionally crashes while it starts, and the driver
+ * then never responds, so an attempt that times out is repeated.
+ *
+ * @param {NodeJS.ProcessEnv} env
+ * @param {number} proxyPort
+ * @returns {Promise<{ send: Send, stop: () => Promise<void> }>}
+ */
+async function startSession(env, proxyPort) {
+  const proxy = `127.0.0.1:${proxyPort}`;
+  const alwaysMatch = {
+    proxy: { proxyType: "manual", httpProxy: proxy, sslProxy: proxy, noProxy: ["127.0.0.1", "localhost"] },
+    timeouts: { script: TIMEOUT_MS, pageLoad: TIMEOUT_MS },
+  };
+  for (let timeoutMs = FIRST_START_TIMEOUT_MS; ; timeoutMs *= 2) {
+    const { base, stop } = await startDriver(env);
+    try {
+      const { sessionId } = await request("POST", `${base}/session`, { capabilities: { alwaysMatch } }, timeoutMs);
+      return { send: (method, path, body) => request(method, `${base}/session/${sessionId}${path}`, body), stop };
+    } catch (cause) {
+      await stop();
+      const timedOut = cause instanceof Error && cause.name === "TimeoutError";
+      if (!timedOut || timeoutMs >= TIMEOUT_MS) throw new Error("cannot start a WebKit session", { cause });
+    }
+  }
+}
+
+/**
+ * @param {NodeJS.ProcessEnv} env
+ * @returns {Promise<{ base: string, stop: () => Promise<void> }>} `base` is the driver's URL.
+ */
+async function startDriver(env) {
+  // The driver cannot report a port that the kernel chose, so borrow a free port from a listener.
+  const { port, close: releasePort } = await startRefusingProxy();
+  await releasePort();
+  const { failure, stop } = await startProcess("WebKitWebDriver", ["--host=127.0.0.1", `--port=${port}`], env);
+  const base = `http://127.0.0.1:${port}`;
+  while (!(await Promise.race([request("GET", `${base}/status`).catch(() => false), failure]))) await delay(POLL_MS);
+  return { base, stop };
 }
 
 /**
@@ -134,9 +163,9 @@ function createPage(send, context) {
   };
 }
 
-/** @type {Send} */
-async function request(method, url, body) {
-  const response = await fetch(url, { method, body: JSON.stringify(body) });
+/** @type {(method: string, url: string, body?: object, timeoutMs?: number) => Promise<any>} */
+async function request(method, url, body, timeoutMs = TIMEOUT_MS) {
+  const response = await fetch(url, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) });
   const { value } = await response.json();
   if (!response.ok) throw new Error(`WebDriver ${method} ${url} failed: ${value.error}: ${value.message}`);
   return value;
