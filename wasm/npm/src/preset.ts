@@ -5,7 +5,9 @@
 // address. What travels over the channel does not pass here.
 
 import { text } from "./check.js";
-import { type Ended, type Hello, TAB_NAMESRV } from "./connect.js";
+import { ClientPorts } from "./client-ports.js";
+import { ClusterId } from "./cluster-id.js";
+import { type Hello, TAB_NAMESRV } from "./connect.js";
 import { type Crew, hire } from "./crew.js";
 import { disposable } from "./dispose.js";
 import { SkylarkError, UsageError } from "./errors.js";
@@ -67,7 +69,7 @@ export async function startPreset(options: PresetOptions): Promise<TabBrokers> {
     ...settings,
     namesrvAddr: hosts.map((host) => `${host}:9876`).join(";"),
   };
-  const cluster = new Brokers(on);
+  const cluster = new Brokers(common.brokerClusterName, on);
   for (const [at, host] of hosts.entries()) {
     const [name = "", id] = [names[Math.floor(at / each)], at % each];
     const group = {
@@ -100,18 +102,25 @@ class Brokers implements TabBrokers {
   readonly brokers: Member[] = [];
   readonly on: (event: BrokerEvent) => void;
   readonly #clients = new OwnClients();
-  /** Of each client's port: which host it reached at an address. */
-  readonly #ports = new Map<MessagePort, Map<string, string>>();
+  readonly #ports: ClientPorts;
   #closed = false;
 
-  constructor(on: (event: BrokerEvent) => void) {
+  constructor(name: string, on: (event: BrokerEvent) => void) {
+    this.#ports = new ClientPorts(new ClusterId(name, false), ({ address, port }) => {
+      // Clients know one NameServer. Whichever runs is that one.
+      const host = address === TAB_NAMESRV ? this.brokers.find((broker) => broker.running)?.host : undefined;
+      const at = host === undefined ? address : `${host}:9876`;
+      this.link({ address: at, port, from: undefined });
+      return hostOf(at);
+    });
     this.on = on;
     disposable(this, () => this.close());
   }
 
   /** Resolves when a NameServer knows a master of each name. */
   async serves(names: readonly string[]): Promise<void> {
-    const client = await this.connect();
+    // The workers may still be loading, which can take much longer than a client's default timeout.
+    const client = await this.connect({ timeout: PATIENCE });
     await this.wait(async () => {
       const { brokers } = await client.admin.clusters();
       return names.every((name) => brokers.some((broker) => broker.name === name && broker.addresses.some(({ id }) => id === 0)));
@@ -126,7 +135,7 @@ class Brokers implements TabBrokers {
   async catchesUp(member: Member): Promise<void> {
     const others = this.brokers.filter((broker) => broker !== member && broker.running);
     if (member.role !== "follower" || 2 * others.length <= this.brokers.length) return;
-    const client = await this.connect();
+    const client = await this.connect({ timeout: PATIENCE });
     const end = async ({ address }: Member): Promise<number> => {
       const facts = await client.admin.brokerInfo(address).catch(() => undefined);
       return Number(facts?.["commitLogMaxOffset"] ?? 0);
@@ -162,19 +171,7 @@ class Brokers implements TabBrokers {
 
   port(): Port {
     this.check();
-    const { port1, port2 } = new MessageChannel();
-    const reached = new Map<string, string>();
-    this.#ports.set(port2, reached);
-    port2.onmessage = ({ data: { address, port } }: MessageEvent<Hello>) => {
-      // Clients know one NameServer. Whichever runs is that one.
-      const host = address === TAB_NAMESRV ? this.brokers.find((broker) => broker.running)?.host : undefined;
-      const at = host === undefined ? address : `${host}:9876`;
-      reached.set(address, hostOf(at));
-      this.link({ address: at, port, from: undefined });
-    };
-    // Runtimes that notice the other end's death say so.
-    port2.addEventListener("close", () => this.#ports.delete(port2));
-    return port1;
+    return this.#ports.open();
   }
 
   /** Brings a link to whom it is for. */
@@ -194,11 +191,7 @@ class Brokers implements TabBrokers {
   /** Tells all others that a host is gone: their browser may not. */
   ended(host: string): void {
     for (const broker of this.brokers) broker.hear(host);
-    for (const [port, reached] of this.#ports) {
-      for (const [address, at] of reached) {
-        if (at === host) port.postMessage({ ended: address } satisfies Ended);
-      }
-    }
+    this.#ports.disconnect(host);
   }
 
   async close(): Promise<void> {
@@ -206,7 +199,7 @@ class Brokers implements TabBrokers {
     await this.#clients.close();
     this.#closed = true;
     for (const broker of this.brokers) broker.kill();
-    for (const port of this.#ports.keys()) port.close();
+    this.#ports.close();
   }
 }
 

@@ -28,7 +28,6 @@ type Word =
 const SILENCE_MS = 4_000;
 
 const me = Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => byte.toString(16).padStart(2, "0")).join("");
-const ports = new Set<MessagePort>();
 /** Links that clients want while there is nobody to link to. */
 let waiting: Hello[] = [];
 let hub: glue.SingleNode | undefined;
@@ -53,7 +52,6 @@ function serve(parent: Parent<ToWorker, FromWorker>): void {
       ).catch(fail);
     } else if ("stop" in data) {
       stopping = true;
-      for (const port of ports) port.close();
       void Promise.resolve(hub?.stop()).finally(() => {
         hub = undefined;
         release?.();
@@ -72,8 +70,7 @@ function serve(parent: Parent<ToWorker, FromWorker>): void {
         );
       }
     } else {
-      ports.add(data.port);
-      data.port.onmessage = ({ data }: MessageEvent<Hello>) => link(data);
+      link(data.link);
     }
   };
 }
@@ -254,7 +251,7 @@ function link({ address, port }: Hello): void {
     close();
   };
   line.onmessage = ({ data }: MessageEvent<ArrayBuffer | string | null>) => {
-    if (data instanceof ArrayBuffer) return port.postMessage(data, [data]);
+    if (typeof data === "object" && data !== null) return port.postMessage(data, [data]);
     port.postMessage(data);
     if (data !== null) close();
   };

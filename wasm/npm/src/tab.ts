@@ -3,10 +3,14 @@
 // of one name share it: the broker runs in one of them, as tab-worker.ts explains. The file preset.ts starts clusters of several brokers.
 
 import { text } from "./check.js";
+import { ClientPorts } from "./client-ports.js";
+import { ClusterId } from "./cluster-id.js";
+import type { Hello } from "./connect.js";
 import { type Crew, hire } from "./crew.js";
 import { disposable } from "./dispose.js";
 import { ConnectionError, SkylarkError, UsageError } from "./errors.js";
 import { OwnClients } from "./own-clients.js";
+import { watchSuspension } from "./page-lifecycle.js";
 import { startPreset } from "./preset.js";
 import type { Client, ConnectOptions, Port } from "./types.js";
 
@@ -142,7 +146,7 @@ export type Order = { readonly do: "erase" } | { readonly do: "export" } | { rea
 /** What the worker is told. */
 export type ToWorker =
   | { readonly start: Start }
-  | { readonly port: Port }
+  | { readonly link: Hello }
   | { readonly order: Order; readonly id: number }
   | { readonly stop: true };
 
@@ -188,14 +192,7 @@ async function startSingle(options: TabClusterOptions): Promise<TabCluster> {
   if (persist !== false && !canKeep()) {
     throw new UsageError("cannot persist: IndexedDB or Web Locks is unavailable; serve the page from HTTPS or localhost, or use persist: false");
   }
-  const crew = await hire<ToWorker, FromWorker>(
-    () => new Worker(new URL("./tab-worker.js", import.meta.url), { type: "module" }),
-    () => new URL("./tab-worker.js", import.meta.url),
-  );
-  const store = `skylark ${name}`;
-  const canary = persist === false ? undefined : recall(store);
-  const cluster = new WorkerCluster(crew, store, persist, on);
-  crew.post({ start: { cluster: name, autoCreateTopic, persist, store, canary } });
+  const cluster = new WorkerCluster({ cluster: name, autoCreateTopic, persist, store: `skylark ${name}` }, on);
   await cluster.ready;
   return cluster;
 }
@@ -224,12 +221,21 @@ function remember(store: string, incarnation: string | undefined): void {
   }
 }
 
+/** The host name of the cluster's only worker. */
+const WORKER_HOST = "worker";
+
 class WorkerCluster implements TabCluster {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   readonly ready: Promise<void>;
-  readonly #crew: Crew<ToWorker, FromWorker>;
+  readonly #start: Start;
+  readonly #on: (event: TabEvent) => void;
+  readonly #ports: ClientPorts;
   readonly #clients = new OwnClients();
   readonly #orders = new Map<number, { resolve(value: Blob | undefined): void; reject(error: unknown): void }>();
+  readonly #unwatch: (() => void) | undefined;
+  /** Undefined while the page is suspended. */
+  #crew: Crew<ToWorker, FromWorker> | undefined;
+  #started!: { resolve(): void; reject(error: unknown): void };
   #persisted: Persist;
   #owner = false;
   #incarnation: string | undefined;
@@ -237,42 +243,88 @@ class WorkerCluster implements TabCluster {
   #stopped: () => void = () => undefined;
   #broken: SkylarkError | undefined;
 
-  constructor(crew: Crew<ToWorker, FromWorker>, store: string, persist: Persist, on: (event: TabEvent) => void = () => undefined) {
-    this.#crew = crew;
-    this.#persisted = persist;
+  constructor(start: Start, on: (event: TabEvent) => void = () => undefined) {
+    this.#start = start;
+    this.#on = on;
+    this.#persisted = start.persist;
+    this.#ports = new ClientPorts(new ClusterId(start.cluster, start.persist !== false), (link) => {
+      this.#crew?.post({ link }, [link.port]);
+      return WORKER_HOST;
+    });
     this.ready = new Promise((resolve, reject) => {
-      const fail = (why: string): void => {
-        this.#broken = new SkylarkError(`the tab cluster stopped: ${why}`, -1, "TAB_CLUSTER", false);
-        crew.terminate();
-        this.#stopped();
-        for (const order of this.#orders.values()) order.reject(this.#broken);
-        reject(this.#broken);
-      };
-      crew.listen((message) => {
-        if ("ready" in message) {
-          const { owner, persist, incarnation } = message.ready;
-          this.#owner = owner;
-          this.#persisted = persist;
-          remember(store, incarnation);
-          if (this.#incarnation !== undefined && this.#incarnation !== incarnation) this.#begin();
-          this.#incarnation = incarnation;
-          resolve();
-          on({ kind: "owner", owner });
-        } else if ("event" in message) {
-          if (message.event.kind === "fenced") this.#owner = false;
-          on(message.event);
-        } else if ("answer" in message) {
-          const order = this.#orders.get(message.answer);
-          this.#orders.delete(message.answer);
-          if (message.failed === undefined) order?.resolve(message.value);
-          else order?.reject(new SkylarkError(message.failed, -1, "TAB_CLUSTER", true));
-        } else if ("stopped" in message) this.#stopped();
-        else fail(message.failed);
-      }, fail);
+      this.#started = { resolve, reject };
     });
     // Whoever does not look at it is not to be killed by it.
     this.ready.catch(() => undefined);
+    // A suspended worker would keep the store's lock. The browser can suspend the worker before it reads a message, so
+    // it is terminated, as in a reload, and replaced when the page resumes.
+    this.#unwatch = start.persist === false ? undefined : watchSuspension((isSuspended) => {
+      if (isSuspended) this.#terminate(suspended());
+      else void this.#startWorker();
+    });
+    void this.#startWorker();
     disposable(this, () => this.close());
+  }
+
+  async #startWorker(): Promise<void> {
+    try {
+      this.#crew = await hire<ToWorker, FromWorker>(
+        () => new Worker(new URL("./tab-worker.js", import.meta.url), { type: "module" }),
+        () => new URL("./tab-worker.js", import.meta.url),
+      );
+    } catch (error) {
+      return this.#fail(error as SkylarkError);
+    }
+    const fail = (why: string): void => this.#fail(new SkylarkError(`the tab cluster stopped: ${why}`, -1, "TAB_CLUSTER", false));
+    this.#crew.listen((message) => ("failed" in message && !("answer" in message) ? fail(message.failed) : this.#onMessage(message)), fail);
+    const canary = this.#start.persist === false ? undefined : recall(this.#start.store);
+    this.#crew.post({ start: { ...this.#start, canary } });
+    // After a suspension, clients still have connections to the previous worker.
+    this.#ports.disconnect(WORKER_HOST);
+  }
+
+  #onMessage(message: FromWorker): void {
+    if ("ready" in message) {
+      const { owner, persist, incarnation } = message.ready;
+      this.#owner = owner;
+      this.#persisted = persist;
+      remember(this.#start.store, incarnation);
+      if (this.#incarnation !== undefined && this.#incarnation !== incarnation) this.#begin();
+      this.#incarnation = incarnation;
+      this.#started.resolve();
+      this.#on({ kind: "owner", owner });
+    } else if ("event" in message) {
+      if (message.event.kind === "fenced") this.#owner = false;
+      this.#on(message.event);
+    } else if ("answer" in message) {
+      const order = this.#orders.get(message.answer);
+      this.#orders.delete(message.answer);
+      if (message.failed === undefined) order?.resolve(message.value);
+      else order?.reject(new SkylarkError(message.failed, -1, "TAB_CLUSTER", true));
+    } else if ("stopped" in message) this.#stopped();
+  }
+
+  #fail(error: SkylarkError): void {
+    this.#broken = error;
+    this.#release(error);
+    this.#started.reject(error);
+  }
+
+  /** Terminates the worker permanently. */
+  #release(error: SkylarkError): void {
+    this.#unwatch?.();
+    this.#terminate(error);
+    this.#ports.close();
+  }
+
+  /** Terminates the worker, and rejects its pending operations with `error`. */
+  #terminate(error: SkylarkError): void {
+    this.#crew?.terminate();
+    this.#crew = undefined;
+    this.#owner = false;
+    this.#stopped();
+    for (const order of this.#orders.values()) order.reject(error);
+    this.#orders.clear();
   }
 
   get persisted(): Persist {
@@ -288,7 +340,8 @@ class WorkerCluster implements TabCluster {
   }
 
   async import(file: Blob): Promise<void> {
-    if (!(file instanceof Blob)) throw new UsageError("cannot import: expected a Blob or File from export()");
+    // A Blob of another realm, such as an iframe, is not an instance of this realm's class.
+    if (!/^\[object (Blob|File)\]$/.test(Object.prototype.toString.call(file))) throw new UsageError("cannot import: expected a Blob or File from export()");
     await this.#order({ do: "import", file });
   }
 
@@ -306,6 +359,7 @@ class WorkerCluster implements TabCluster {
     this.#open();
     const id = ++lastOrder;
     return new Promise((resolve, reject) => {
+      if (this.#crew === undefined) throw suspended();
       this.#orders.set(id, { resolve, reject });
       this.#crew.post({ order, id });
     });
@@ -317,9 +371,7 @@ class WorkerCluster implements TabCluster {
 
   port(): Port {
     this.#open();
-    const { port1, port2 } = new MessageChannel();
-    this.#crew.post({ port: port2 }, [port2]);
-    return port1;
+    return this.#ports.open();
   }
 
   #open(): void {
@@ -334,14 +386,17 @@ class WorkerCluster implements TabCluster {
 
   async #close(): Promise<void> {
     await this.#clients.close();
-    if (this.#broken !== undefined) return;
-    const stopped = new Promise<void>((resolve) => {
+    await new Promise<void>((resolve) => {
       this.#stopped = resolve;
+      if (this.#crew === undefined) resolve();
+      else this.#crew.post({ stop: true });
     });
-    this.#crew.post({ stop: true });
-    await stopped;
-    this.#crew.terminate();
+    this.#release(new UsageError("operation canceled: the tab cluster was closed"));
   }
+}
+
+function suspended(): SkylarkError {
+  return new SkylarkError("operation interrupted: the page was suspended; retry", -1, "TAB_CLUSTER", true);
 }
 
 let lastOrder = 0;
