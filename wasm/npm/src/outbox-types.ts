@@ -10,10 +10,10 @@ export interface OutboxOptions {
 }
 
 /**
- * The messages that were sent but that no broker has stored yet. All tabs of an origin that connect to the same address
- * share one outbox. One tab sends the messages, and another tab takes over when it closes. Messages with the same `by`
- * key are sent in order. A message that was in flight when its tab closed can arrive twice, with the same
- * `idempotencyKey`.
+ * The messages that were sent but that no broker has stored yet. A message stays in the outbox until a broker returns
+ * `SEND_OK`. All tabs of an origin that connect to the same address or tab cluster with the same `accessKey` share one
+ * outbox. One tab sends the messages, and another tab takes over when it closes or stops responding. Messages with the
+ * same `by` key are sent in order. A message that is sent again can arrive twice, with the same `idempotencyKey`.
  */
 export interface Outbox {
   /** The number of pending messages. */
@@ -33,7 +33,7 @@ export type OutboxEvent =
       readonly oldest: Date | undefined;
     }
   | {
-      /** The outbox cannot send. It keeps its messages and retries. */
+      /** The outbox cannot send. It keeps its messages and retries. Every tab that shares the outbox gets this event. */
       readonly kind: "unsent";
       /** The cause and the remedy. */
       readonly error: SkylarkError;

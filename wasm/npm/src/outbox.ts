@@ -1,303 +1,389 @@
-// The outbox: messages are kept in IndexedDB until a broker has them.
+// The outbox of a client in a browser: saves messages, and coordinates the tabs that share them.
 //
-// All tabs of an origin that connect to one address share it. The tab that holds the lock sends; when it ends, the next tab gets the lock and
-// goes on. Must stay true: a message leaves the outbox only after a broker has stored it, or has refused it for good; of two messages with one
-// key the later one is sent after the earlier one was stored. What a tab was sending when it ended is sent again, with the same idempotency key.
+// Clients share an outbox if they have the same origin, cluster and user. The tab that holds the outbox's lock runs the
+// sender and broadcasts the outcomes. While messages are pending, the other tabs ping that tab, and take the lock if it
+// does not respond. A message that was in flight during a takeover is sent again, with the same idempotency key.
 
 import { whole } from "./check.js";
 import { abortable, type WasmClient } from "./client.js";
-import { ConnectionError, errorFrom, type Failure, failureOf, SkylarkError, TimeoutError, UsageError } from "./errors.js";
+import { requestClusterId } from "./cluster-id.js";
+import { errorFrom, type Failure, failureOf, SkylarkError, UsageError } from "./errors.js";
 import { IDEMPOTENCY_KEY, loggable, unpack } from "./message.js";
+import { IndexedDbStore } from "./outbox-idb.js";
+import { SenderLock } from "./outbox-lock.js";
+import { OutboxSender, type SenderHost } from "./outbox-sender.js";
+import type { OutboxRecord, OutboxStore, OutboxSummary } from "./outbox-store.js";
 import { BY, type Letter, marked, WasmProducer, ZLIB } from "./producer.js";
 import { newId } from "./request.js";
-import type { Outbox, OutboxOptions, OutgoingMessage, SendResult } from "./types.js";
+import type { Outbox, OutboxOptions, OutgoingMessage, Port, SendResult } from "./types.js";
 
-/** Messages that are on their way at once, at most. */
-const WINDOW = 256;
-/** The first and the longest pause between two attempts, ms. */
-const [SHORT, LONG] = [250, 10_000];
-const STORE = "messages";
+/** The interval of the checks that run while messages are pending, in ms. */
+const TICK_MS = 1000;
+/** The number of unanswered pings after which a tab takes the lock. */
+const MAX_MISSED_PINGS = 4;
+/** A message's outcome can arrive after its removal, so a message counts as deleted only after this many checks. */
+const MAX_TICKS_MISSING = 3;
 
-/** A message in the database, under the number that IndexedDB gave it. */
-interface Kept {
-  readonly group: string;
-  readonly letter: Letter;
-  /** Messages with one key are sent in their order. */
-  readonly by: string | undefined;
-  /** When it was kept, ms since 1970. */
-  readonly at: number;
+/** The settings of the client that owns the outbox. */
+export interface OutboxOwner {
+  readonly accessKey?: string | undefined;
+  /** The client's request timeout, in ms. */
+  readonly timeout?: number | undefined;
+  /** The port to the tab cluster, if the client uses one. */
+  readonly port?: Port | undefined;
 }
 
-/** What the tabs tell each other: that messages came or went, and how one ended. */
-type News = { readonly changed: true } | { readonly id: number; readonly result?: SendResult; readonly failure?: Failure };
+/** A message between the tabs that share an outbox. */
+type Broadcast =
+  | { readonly kind: "changed" | "wake" | "ping" }
+  /** The sender is running. `unsent` lists the current causes of delay. */
+  | { readonly kind: "status"; readonly unsent: readonly Failure[] }
+  | { readonly kind: "stored"; readonly ticket: string | undefined; readonly result: SendResult }
+  | { readonly kind: "refused"; readonly ticket: string | undefined; readonly failure: Failure };
 
-interface Waiting {
-  resolve(result: SendResult): void;
+/** A `send` call whose promise has not settled. */
+interface Call {
+  readonly record: OutboxRecord;
+  /** Set once the record is saved. */
+  id?: number;
+  ticksMissing: number;
+  resolve(result?: SendResult): void;
   reject(error: unknown): void;
-}
-
-interface Writing extends Waiting {
-  readonly kept: Kept;
-  readonly until: "kept" | "stored";
 }
 
 export class KeptOutbox implements Outbox {
   size = 0;
   oldest: Date | undefined;
   readonly #client: WasmClient;
-  readonly #db: IDBDatabase;
+  readonly #store: OutboxStore;
   readonly #max: number;
-  readonly #news: BroadcastChannel;
-  readonly #end = new AbortController();
-  /** Sends of this tab, until it is known how they ended. */
-  readonly #waiting = new Map<number, Waiting>();
-  /** Messages that are written together. */
-  #writing: Writing[] = [];
+  readonly #host: SenderHost;
+  readonly #channel: BroadcastChannel;
+  readonly #lock: SenderLock;
+  /** Aborts when `close` releases the channel and the store. */
+  readonly #closed = new AbortController();
+  /** Indexed by timeout and group. */
   readonly #producers = new Map<string, WasmProducer>();
-  /** Numbers of the messages that this tab is sending. */
-  readonly #underWay = new Set<number>();
-  /** By key: resolves when its last message has left. */
-  readonly #lanes = new Map<string, Promise<void>>();
-  /** The number of the last message that was taken up. */
-  #last = 0;
-  #sends = false;
-  /** Ends the pauses between attempts. */
-  #hurry!: () => void;
-  #hurried!: Promise<void>;
-  #isUnsent = false;
+  /** Calls that wait for a broker's result, indexed by ticket. */
+  readonly #calls = new Map<string, Call>();
+  /** The causes of delay that were reported since the last stored message, indexed by code name. */
+  readonly #unsent = new Map<string, Failure>();
+  readonly #settled = new Set<number>();
+  #unsaved: Call[] = [];
+  #saving: Promise<void> | undefined;
+  #sender: OutboxSender | undefined;
+  #isRefreshing = false;
+  #needsRefresh = false;
+  #tickTimer: ReturnType<typeof setTimeout> | undefined;
+  #missedPings = 0;
+  /** The lowest id in the store at the last refresh, or 0 if it is unknown. */
+  #firstId = 0;
+  #isClosed = false;
 
-  private constructor(client: WasmClient, db: IDBDatabase, name: string, max: number) {
-    this.#client = client;
-    this.#db = db;
-    this.#max = max;
-    this.#news = new BroadcastChannel(name);
-    this.#news.onmessage = ({ data }: MessageEvent<News>) => this.#hear(data);
-    this.#arm();
-    const hold = async (): Promise<void> => {
-      this.#sends = true;
-      await this.#count();
-      await this.#send();
-      // The lock is this tab's until the client closes, which it may have done meanwhile.
-      if (!this.#end.signal.aborted) await new Promise((resolve) => this.#end.signal.addEventListener("abort", resolve));
-    };
-    navigator.locks.request(name, { signal: this.#end.signal }, hold).catch(() => undefined);
-  }
-
-  /** `address` is the server's, without a token. */
-  static async open(client: WasmClient, address: string, options: OutboxOptions): Promise<KeptOutbox> {
+  /** `address` is the server's URL without its token. */
+  static async open(
+    client: WasmClient,
+    address: string,
+    options: OutboxOptions,
+    { accessKey, timeout = 3000, port }: OutboxOwner = {},
+  ): Promise<KeptOutbox> {
     const max = whole(options.max ?? 10_000, "outbox.max");
-    const has = globalThis as { indexedDB?: IDBFactory; BroadcastChannel?: unknown; navigator?: { locks?: unknown } };
-    if (has.indexedDB === undefined || has.BroadcastChannel === undefined || has.navigator?.locks === undefined) {
-      throw new UsageError("cannot open the outbox: IndexedDB or Web Locks is unavailable; serve the page from HTTPS or localhost, or omit outbox");
+    if (!globalThis.indexedDB || !globalThis.BroadcastChannel || !globalThis.navigator?.locks) {
+      throw new UsageError(
+        "cannot open the outbox: IndexedDB or Web Locks is unavailable; serve the page from HTTPS or localhost, or omit outbox",
+      );
     }
-    const name = `skylark-outbox ${address}`;
-    const opening = has.indexedDB.open(name, 1);
-    opening.onupgradeneeded = () => void opening.result.createObjectStore(STORE, { autoIncrement: true });
-    const outbox = new KeptOutbox(client, await answer(opening).catch(unkept), name, max);
-    await outbox.#count();
-    return outbox;
-  }
-
-  /** Keeps a message. Resolves without a result when that is all that is waited for. */
-  async send(group: string, letter: Letter, until: "kept" | "stored", signal: AbortSignal | undefined): Promise<SendResult | void> {
-    signal?.throwIfAborted();
-    const properties = unpack(letter.head.properties ?? "");
-    const own = properties[IDEMPOTENCY_KEY] === undefined ? marked(letter, IDEMPOTENCY_KEY, newId()) : letter;
-    const kept: Kept = { group, letter: { ...own, body: own.body.slice() }, by: properties[BY], at: Date.now() };
-    const sent = new Promise<SendResult>((resolve, reject) => {
-      if (this.#writing.length === 0) queueMicrotask(() => void this.#write());
-      this.#writing.push({ kept, until, resolve, reject });
-    });
-    return !signal ? sent : abortable(sent, signal);
-  }
-
-  /** The network may have come back. */
-  wake(): void {
-    this.#hurry();
-    this.#arm();
-  }
-
-  /** Sends no more. What is kept stays, for the next client with this address. */
-  close(): void {
-    if (this.#end.signal.aborted) return;
-    // What was sent in this turn of the event loop is kept too: a database closes after the transactions that have begun.
-    if (this.#writing.length > 0) void this.#write();
-    this.#end.abort();
-    this.#hurry();
-    this.#news.close();
-    this.#db.close();
-    for (const waiting of this.#waiting.values()) waiting.reject(closed());
-    this.#waiting.clear();
-  }
-
-  #arm(): void {
-    this.#hurried = new Promise((resolve) => (this.#hurry = resolve));
-  }
-
-  /** Writes what was sent in this turn of the event loop, in one transaction. */
-  async #write(): Promise<void> {
-    const writing = this.#writing;
-    this.#writing = [];
-    if (writing.length === 0) return;
+    // A tab cluster has no users.
+    const scope = port === undefined ? [address, accessKey ?? ""] : [await requestClusterId(port, timeout)];
+    const name = `skylark-outbox ${JSON.stringify(scope)}`;
+    const legacyName = `skylark-outbox ${address}`;
+    const store = new IndexedDbStore(name);
     try {
-      const transaction = this.#db.transaction(STORE, "readwrite");
-      const store = transaction.objectStore(STORE);
-      const room = this.#max - (await answer(store.count()));
-      const fits = writing.slice(0, Math.max(0, room));
-      const numbers = fits.map(({ kept }) => answer(store.add(kept)));
-      await done(transaction);
-      for (const [at, { until, resolve, reject }] of fits.entries()) {
-        const id = Number(await numbers[at]);
-        if (until === "kept") (resolve as () => void)();
-        else if (this.#end.signal.aborted) reject(closed());
-        else this.#waiting.set(id, { resolve, reject });
-      }
-      for (const { reject } of writing.slice(fits.length)) {
-        reject(new SkylarkError(`cannot send: the outbox is full (${this.#max} messages); retry later or raise outbox.max`, -1, "OUTBOX_FULL", true));
-      }
-    } catch (error) {
-      for (const { reject } of writing) reject(error instanceof SkylarkError ? error : refusal(error));
-      return;
-    }
-    this.#tell({ changed: true });
-    await this.#count();
-    await this.#send();
-  }
-
-  #hear(news: News): void {
-    if ("id" in news) {
-      const waiting = this.#waiting.get(news.id);
-      this.#waiting.delete(news.id);
-      if (news.failure !== undefined) waiting?.reject(errorFrom(news.failure));
-      else if (news.result !== undefined) waiting?.resolve(Object.freeze(loggable(news.result)));
-    } else {
-      void this.#count().then(() => this.#send());
+      // A tab that still runs version 0.1.0 holds the legacy lock and sends the legacy messages itself.
+      const isLegacyFree = await navigator.locks.request(legacyName, { mode: "shared", ifAvailable: true }, Boolean);
+      if (isLegacyFree) store.includeLegacy(legacyName);
+      const summary = await store.summarize();
+      const outbox = new KeptOutbox(client, store, name, max, timeout);
+      outbox.#applySummary(summary);
+      if (!isLegacyFree) outbox.#includeLegacyLater(store, legacyName);
+      return outbox;
+    } catch (cause) {
+      store.close();
+      throw new UsageError(
+        `cannot open the outbox: ${String(cause)}; omit outbox where IndexedDB is blocked, as in some private windows`,
+      );
     }
   }
 
-  /** Tells this tab and the others. */
-  #tell(news: News): void {
-    if (this.#end.signal.aborted) return;
-    this.#news.postMessage(news);
-    if ("id" in news) this.#hear(news);
+  private constructor(client: WasmClient, store: OutboxStore, name: string, max: number, timeout: number) {
+    this.#client = client;
+    this.#store = store;
+    this.#max = max;
+    this.#host = {
+      timeout,
+      canSend: () => isOpen(client),
+      submit: (record, timeoutMs) => this.#producer(record.group, timeoutMs).submit(record.letter, this.#closed.signal),
+      onSettled: (record, outcome) => this.#onSettled(record, outcome),
+      onRemoved: () => this.#broadcast({ kind: "changed" }),
+      onUnsent: (error) => this.#reportUnsent(error),
+      onStoreFailure: (cause) => {
+        this.#reportUnsent(storageError("cannot read or update the outbox", cause));
+        this.#lock.resign();
+      },
+    };
+    this.#channel = new BroadcastChannel(name);
+    this.#channel.onmessage = ({ data }: MessageEvent<Broadcast>) => this.#onBroadcast(data);
+    this.#lock = new SenderLock(name, (isHeld) => this.#onLockChange(isHeld));
   }
 
-  async #count(): Promise<void> {
-    if (this.#end.signal.aborted) return;
-    const store = this.#db.transaction(STORE).objectStore(STORE);
-    const [size, first] = await Promise.all([answer(store.count()), answer(store.openCursor())]);
-    const oldest = first === null ? undefined : new Date((first.value as Kept).at);
-    const changed = size !== this.size || oldest?.getTime() !== this.oldest?.getTime();
-    [this.size, this.oldest] = [size, oldest];
-    if (changed) this.#client.tell({ kind: "outbox", size, oldest });
+  /** Saves a message. With `until: "kept"`, resolves without a result once the message is durable in the browser. */
+  async send(
+    group: string,
+    letter: Letter,
+    until: "kept" | "stored",
+    signal: AbortSignal | undefined,
+    timeout?: number,
+  ): Promise<SendResult | undefined> {
+    signal?.throwIfAborted();
+    if (this.#isClosed) throw new UsageError("the client is closed; connect again");
+    const properties = unpack(letter.head.properties ?? "");
+    const keyed = properties[IDEMPOTENCY_KEY] === undefined ? marked(letter, IDEMPOTENCY_KEY, newId()) : letter;
+    const ticket = until === "kept" ? undefined : newId();
+    const copy = { ...keyed, body: keyed.body.slice() };
+    const record: OutboxRecord = { group, letter: copy, by: properties[BY], at: Date.now(), timeout, ticket };
+    const result = new Promise<SendResult | undefined>((resolve, reject) => {
+      const call = { record, ticksMissing: 0, resolve, reject };
+      // Another tab can send the message before this tab learns that it was saved.
+      if (ticket !== undefined) this.#calls.set(ticket, call);
+      this.#unsaved.push(call);
+    });
+    // The microtask lets all sends of this turn of the event loop share one transaction.
+    this.#saving ??= Promise.resolve().then(() => this.#saveAll());
+    return signal ? abortable(result, signal) : result;
   }
 
-  /** Takes up further messages, if this tab is the one that sends. */
-  async #send(): Promise<void> {
-    if (!this.#sends || this.#end.signal.aborted || this.#underWay.size >= WINDOW) return;
-    const store = this.#db.transaction(STORE).objectStore(STORE);
-    const range = IDBKeyRange.lowerBound(this.#last, true);
-    const count = WINDOW - this.#underWay.size;
-    const [ids, all] = await Promise.all([answer(store.getAllKeys(range, count)), answer(store.getAll(range, count) as IDBRequest<Kept[]>)]);
-    for (const [at, id] of (ids as number[]).entries()) {
-      const kept = all[at];
-      // Another call may have taken it up meanwhile.
-      if (kept === undefined || id <= this.#last) continue;
-      this.#last = id;
-      this.#underWay.add(id);
-      const before = kept.by === undefined ? undefined : this.#lanes.get(kept.by);
-      const leaving = (before ?? Promise.resolve()).then(() => this.#deliver(id, kept));
-      if (kept.by !== undefined) this.#lanes.set(kept.by, leaving);
-      void leaving.then(() => {
-        if (kept.by !== undefined && this.#lanes.get(kept.by) === leaving) this.#lanes.delete(kept.by);
-        return this.#send();
-      });
-    }
+  /** Retries now, because the network may be back. */
+  wake(): void {
+    this.#broadcast({ kind: "wake" });
   }
 
-  /** Sends a message until a broker has it or refuses it for good, and takes it out. */
-  async #deliver(id: number, { group, letter }: Kept): Promise<void> {
-    for (let pause = SHORT; !this.#end.signal.aborted; pause = Math.min(2 * pause, LONG)) {
+  /**
+   * Stops sending and releases the lock. Saves the messages that `send` has accepted, and then releases the channel and
+   * the database. Pending messages stay for the next client of the same cluster and user. Never rejects.
+   */
+  async close(): Promise<void> {
+    const isFirstCall = !this.#isClosed;
+    this.#isClosed = true;
+    this.#lock.close();
+    clearTimeout(this.#tickTimer);
+    // Always yields. If the wasm module has failed, the client drops its sends meanwhile, so none is canceled in it.
+    await this.#saving;
+    if (!isFirstCall) return;
+    this.#closed.abort();
+    this.#channel.close();
+    this.#store.close();
+    const error = new UsageError("send not acknowledged: the client was closed; the message stays in the outbox");
+    for (const call of this.#calls.values()) call.reject(error);
+    this.#calls.clear();
+  }
+
+  #includeLegacyLater(store: IndexedDbStore, name: string): void {
+    const include = (): void => {
+      if (this.#isClosed) return;
+      store.includeLegacy(name);
+      this.#onBroadcast({ kind: "changed" });
+    };
+    // The request rejects when the outbox closes.
+    navigator.locks.request(name, { mode: "shared", signal: this.#closed.signal }, include).catch(() => undefined);
+  }
+
+  /** Saves one batch at a time, so that a repeated transaction cannot reorder messages. */
+  async #saveAll(): Promise<void> {
+    while (this.#unsaved.length > 0) {
+      const calls = this.#unsaved;
+      this.#unsaved = [];
+      const records = calls.map(({ record }) => record);
+      const durable = records.some(({ ticket }) => ticket === undefined);
+      let ids: number[] = [];
+      let failure: SkylarkError | undefined;
       try {
-        this.#tell({ id, result: { ...(await this.#producer(group).submit(letter)) } });
-        this.#isUnsent = false;
-        return this.#remove(id);
-      } catch (error) {
-        if (this.#end.signal.aborted) return;
-        const why = error instanceof SkylarkError ? error : refusal(error);
-        if (!why.retryable) {
-          this.#client.tell({ kind: "refused", message: await messageOf(letter), error: why });
-          this.#tell({ id, failure: failureOf(why) });
-          return this.#remove(id);
-        }
-        if (!this.#isUnsent) this.#client.tell({ kind: "unsent", error: why });
-        this.#isUnsent = true;
-        // Without a network all messages wait. One that is refused for now, as for a topic that does not exist yet, holds up no others.
-        const alone = !(why instanceof ConnectionError || why instanceof TimeoutError);
-        if (alone && this.#underWay.delete(id)) void this.#send();
-        await this.#rest(pause);
+        ids = await this.#store.append(records, { max: this.#max, durable });
+        this.#broadcast({ kind: "changed" });
+      } catch (cause) {
+        failure = storageError("cannot save the message to the outbox", cause);
+      }
+      for (const [index, call] of calls.entries()) {
+        const id = ids[index];
+        if (id === undefined) {
+          this.#takeCall(call.record.ticket);
+          call.reject(failure ?? fullError(this.#max));
+        } else if (call.record.ticket === undefined) call.resolve();
+        else call.id = id;
       }
     }
+    this.#saving = undefined;
   }
 
-  async #rest(pause: number): Promise<void> {
-    await Promise.race([this.#hurried, new Promise((resolve) => setTimeout(resolve, pause * (0.5 + Math.random())))]);
+  #onLockChange(isHeld: boolean): void {
+    this.#sender?.stop();
+    this.#sender = isHeld ? new OutboxSender(this.#store, this.#host, this.#settled) : undefined;
+    this.#missedPings = 0;
+    if (!isHeld) return;
+    // Tell the other tabs at once, so that they do not take the lock too.
+    this.#broadcast({ kind: "status", unsent: [] });
+    void this.#refresh();
   }
 
-  /** Takes a message out. If the database fails, only that is tried again. */
-  async #remove(id: number): Promise<void> {
-    for (let pause = SHORT; !this.#end.signal.aborted; pause = Math.min(2 * pause, LONG)) {
-      try {
-        const transaction = this.#db.transaction(STORE, "readwrite");
-        transaction.objectStore(STORE).delete(id);
-        await done(transaction);
-        this.#underWay.delete(id);
-        this.#tell({ changed: true });
-        return await this.#count();
-      } catch {
-        await this.#rest(pause);
-      }
-    }
-  }
-
-  #producer(group: string): WasmProducer {
-    const producer = this.#producers.get(group) ?? new WasmProducer(this.#client, { group });
-    this.#producers.set(group, producer);
+  #producer(group: string, timeout: number): WasmProducer {
+    const key = `${timeout} ${group}`;
+    // The sender does the retrying, with longer timeouts and delays than the producer would use.
+    const producer = this.#producers.get(key) ?? new WasmProducer(this.#client, { group, timeout, retries: 0 });
+    this.#producers.set(key, producer);
     return producer;
   }
+
+  #onSettled({ ticket, letter }: OutboxRecord, outcome: SendResult | SkylarkError): void {
+    if (!(outcome instanceof SkylarkError)) {
+      this.#broadcast({ kind: "stored", ticket, result: { ...outcome } });
+      return;
+    }
+    void messageOf(letter).then((message) => this.#client.tell({ kind: "refused", message, error: outcome }));
+    this.#broadcast({ kind: "refused", ticket, failure: failureOf(outcome) });
+  }
+
+  /** Sends to the other tabs and to this one. */
+  #broadcast(message: Broadcast): void {
+    if (this.#closed.signal.aborted) return;
+    this.#channel.postMessage(message);
+    this.#onBroadcast(message);
+  }
+
+  #onBroadcast(message: Broadcast): void {
+    switch (message.kind) {
+      case "wake":
+      case "changed":
+        if (message.kind === "wake") this.#sender?.wake();
+        this.#sender?.poll();
+        void this.#refresh();
+        break;
+      case "ping":
+        if (this.#lock.isHeld) this.#broadcast({ kind: "status", unsent: [...this.#unsent.values()] });
+        break;
+      case "status":
+        this.#missedPings = 0;
+        for (const failure of message.unsent) this.#reportUnsent(errorFrom(failure));
+        break;
+      case "stored":
+        this.#unsent.clear();
+        this.#takeCall(message.ticket)?.resolve(Object.freeze(loggable(message.result)));
+        break;
+      case "refused":
+        this.#takeCall(message.ticket)?.reject(errorFrom(message.failure));
+        break;
+    }
+  }
+
+  #takeCall(ticket: string | undefined): Call | undefined {
+    if (ticket === undefined) return undefined;
+    const call = this.#calls.get(ticket);
+    this.#calls.delete(ticket);
+    return call;
+  }
+
+  /** Emits `unsent` once for each cause, until a message is stored again. */
+  #reportUnsent(error: SkylarkError): void {
+    if (this.#isClosed || this.#unsent.has(error.codeName)) return;
+    this.#unsent.set(error.codeName, failureOf(error));
+    this.#client.tell({ kind: "unsent", error });
+  }
+
+  /** Updates `size` and `oldest`. Calls that arrive during a read share the next read. */
+  async #refresh(): Promise<void> {
+    this.#needsRefresh = true;
+    this.#scheduleTick();
+    if (this.#isRefreshing) return;
+    this.#isRefreshing = true;
+    while (this.#needsRefresh && !this.#isClosed) {
+      this.#needsRefresh = false;
+      try {
+        this.#applySummary(await this.#store.summarize());
+      } catch (cause) {
+        this.#firstId = 0;
+        this.#reportUnsent(storageError("cannot read the outbox", cause));
+      }
+    }
+    this.#isRefreshing = false;
+  }
+
+  #applySummary({ size, first }: OutboxSummary): void {
+    this.#firstId = first?.id ?? Number.POSITIVE_INFINITY;
+    if (size === 0) this.#unsent.clear();
+    else this.#scheduleTick();
+    if (size === this.size && first?.at === this.oldest?.getTime()) return;
+    this.size = size;
+    this.oldest = first && new Date(first.at);
+    this.#client.tell({ kind: "outbox", size, oldest: this.oldest });
+  }
+
+  #scheduleTick(): void {
+    if (!this.#isClosed) this.#tickTimer ??= setTimeout(() => this.#tick(), TICK_MS);
+  }
+
+  #tick(): void {
+    this.#tickTimer = undefined;
+    if (this.size === 0 && this.#calls.size === 0) return;
+    if (!this.#lock.isHeld) this.#checkSender();
+    // While a read is in progress, `#firstId` can be older than the calls.
+    if (!this.#isRefreshing) this.#rejectDeleted();
+    this.#onBroadcast({ kind: "changed" });
+  }
+
+  /** Counts pings instead of time, so that a tab that was itself suspended does not take the lock when it resumes. */
+  #checkSender(): void {
+    if (this.#missedPings++ < MAX_MISSED_PINGS) {
+      this.#broadcast({ kind: "ping" });
+      return;
+    }
+    this.#missedPings = 0;
+    const reason = "the tab that sends the outbox's messages does not respond; this tab takes over";
+    this.#reportUnsent(new SkylarkError(reason, -1, "OUTBOX_STALLED", true));
+    this.#lock.steal();
+  }
+
+  /** Rejects the calls whose messages left the store without an outcome. */
+  #rejectDeleted(): void {
+    for (const [ticket, call] of this.#calls) {
+      if (call.id === undefined || call.id >= this.#firstId || ++call.ticksMissing < MAX_TICKS_MISSING) continue;
+      const reason =
+        "send not acknowledged: the message is no longer in the outbox, probably because the site's data was cleared; send it again";
+      this.#takeCall(ticket)?.reject(new SkylarkError(reason, -1, "NOT_KEPT", true));
+    }
+  }
 }
 
-function answer<T>(request: IDBRequest<T>): Promise<T> {
-  return new Promise((resolve, reject) => {
-    request.onsuccess = () => resolve(request.result);
-    request.onerror = () => reject(request.error);
-  });
+function isOpen(client: WasmClient): boolean {
+  try {
+    return client.run(() => true);
+  } catch {
+    return false;
+  }
 }
 
-function done(transaction: IDBTransaction): Promise<void> {
-  return new Promise((resolve, reject) => {
-    transaction.oncomplete = () => resolve();
-    transaction.onabort = transaction.onerror = () => reject(transaction.error);
-  });
+function storageError(what: string, cause: unknown): SkylarkError {
+  return new SkylarkError(`${what}: ${String(cause)}; free browser storage and retry`, -1, "NOT_KEPT", true, { cause });
 }
 
-function unkept(cause: unknown): never {
-  throw new UsageError(`cannot open the outbox: ${String(cause)}; omit outbox where IndexedDB is blocked, as in some private windows`);
+function fullError(max: number): SkylarkError {
+  const reason = `cannot send: the outbox is full (${max} messages); retry later or raise outbox.max`;
+  return new SkylarkError(reason, -1, "OUTBOX_FULL", true);
 }
 
-function refusal(cause: unknown): SkylarkError {
-  return new SkylarkError(`cannot save the message to the outbox: ${String(cause)}; free browser storage and retry`, -1, "NOT_KEPT", true, { cause });
-}
-
-function closed(): UsageError {
-  return new UsageError("send not acknowledged: the client was closed; the message stays in the outbox");
-}
-
-/** The message as the program gave it. */
+/** Reconstructs the message that the application passed to `send`. */
 async function messageOf({ head, body: sent }: Letter): Promise<OutgoingMessage> {
   const properties = unpack(head.properties ?? "");
   const own = Object.entries(properties).filter(([name]) => !name.startsWith("\u0003"));
-  const inflated = (): ReadableStream => new Blob([sent.slice()]).stream().pipeThrough(new DecompressionStream("deflate"));
+  const inflated = (): ReadableStream =>
+    new Blob([sent.slice()]).stream().pipeThrough(new DecompressionStream("deflate"));
   const body = properties[ZLIB] === undefined ? sent : new Uint8Array(await new Response(inflated()).arrayBuffer());
   return { topic: head.topic, body, tag: head.tag, keys: head.keys?.split(" "), properties: Object.fromEntries(own) };
 }
