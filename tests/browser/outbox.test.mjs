@@ -118,6 +118,8 @@ test("1,000 messages of five tabs that are killed 20 times arrive, in order for 
 test("the example of a chat shows what was said", async () => {
   const page = await browser.newPage();
   await page.goto(`${files.address}chat.html?server=ws://${server.namesrv}/ws?token=${server.token}`);
+  // Until the client has connected, submitting the form would reload the page.
+  await page.waitForFunction(() => document.querySelector("form").onsubmit !== null);
   await page.getByLabel("Message").fill("hello");
   await page.getByRole("button").click();
   await page.locator("li").filter({ hasText: /\d:\d\d.* hello$/ }).waitFor();
