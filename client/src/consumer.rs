@@ -210,7 +210,7 @@ impl Consumer {
 
     /// Stops pulling messages. Messages that were already pulled are still delivered.
     pub fn pause(&self) {
-        self.handle.shared.with(|state, _| state.machine.pause(self.id));
+        self.handle.shared.with(|state, now| state.machine.pause(now, self.id));
     }
 
     /// Resumes pulling after [`Self::pause`].

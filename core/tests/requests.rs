@@ -69,6 +69,7 @@ fn request_families_round_trip() {
             poll_ms: 0,
             born_at: None,
             init_mode: None,
+            exact_end: None,
             expression_type: Some("TAG"),
             expression: None,
             order: true,

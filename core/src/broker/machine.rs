@@ -327,6 +327,7 @@ impl<S: Store> Machine for Broker<S> {
         self.clients.principals.remove(&conn);
         self.parked.pulls.on_closed(conn);
         self.cancel_pops(conn, None);
+        self.clients.claims.on_closed(conn);
         let changed = self.clients.groups.on_closed(conn);
         self.notify_group_changes(changed);
         self.replication.slaves.remove(conn);
@@ -354,6 +355,7 @@ impl<S: Store> Machine for Broker<S> {
             Request::Pull(pull) => self.pull(now, call, &pull),
             Request::QueryMessage(query) => self.query(call, &query),
             Request::QueryOffset { group, queue, zero_if_none } => self.query_offset(call, group, queue, zero_if_none),
+            Request::ClaimQueue { group, queue, claim } => self.claim_queue(call, group, queue, claim),
             Request::UpdateOffset { group, queue, offset } => self.update_offset(call, group, queue, offset),
             Request::SearchOffset { queue, timestamp, boundary } => {
                 self.search_offset(call, queue, timestamp, boundary)

@@ -33,6 +33,7 @@ impl Client {
     pub fn close(&mut self, now: Now) {
         if self.closing.is_none() {
             self.send_traces(now);
+            self.commit_all(now);
             self.closing = Some(CloseState::Sends);
             self.timers.set(now.mono.plus_ms(CLOSE_TIMEOUT_MS), Timer::Close);
             self.fail_admin_calls(&closed_error());

@@ -110,7 +110,8 @@ pub struct SendOptions {
     pub retries: Option<u32>,
 }
 
-/// The position at which a consumer group starts reading a queue for which it has no committed offset.
+/// The position at which a consumer group starts reading a topic in which it has no committed offset. A group that has
+/// offsets in the topic reads a new queue from its first message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StartFrom {
     /// Starts with the messages stored after the consumer started. A queue that is created later is read from its
@@ -131,12 +132,12 @@ pub struct SubscribeOptions {
     /// Whether `tags` is an SQL92 condition on message properties, such as `price > 5 AND TAGS = 'fruit'`. The broker
     /// must have `enablePropertyFilter` set.
     pub sql: bool,
-    /// The start position in a queue that has no committed offset.
+    /// The start position of a group that has no committed offset in the topic.
     pub from: StartFrom,
     /// Maximum number of unacked messages per queue.
     pub prefetch: usize,
-    /// Maximum total size of unacked messages per queue, in bytes. The limit is checked before each pull, so one
-    /// response can exceed it.
+    /// Maximum total size of the consumer's unacked messages after decompression, in bytes. Each assigned queue gets an
+    /// equal share, which its last message can exceed.
     pub prefetch_bytes: usize,
     /// Maximum number of messages per pull, from 1 to 1024. By default, Apache's brokers return at most 32.
     pub batch: usize,
@@ -161,9 +162,9 @@ pub enum Allocation {
     Circle,
     /// Uses consistent hashing, so that few queues move when a member joins or leaves, like Java's `CONSISTENT_HASH`.
     Hash,
-    /// Uses RocketMQ's pop mode: every member consumes from all queues, and the broker tracks the in-flight messages. A
-    /// message that is not acked within a minute is redelivered to another member, even if it is still buffered in this
-    /// client. Use a `prefetch` of 1 for slow processing.
+    /// Uses RocketMQ's pop mode: every member consumes from all queues, and the broker tracks the in-flight messages.
+    /// This client extends the invisible time of the messages that it holds, buffered ones included. Use a `prefetch` of
+    /// 1 for slow processing, so that no message waits here while another member is idle.
     Pop,
     /// The application allocates the queues on each rebalance, in response to
     /// [`Event::Allocate`](super::Event::Allocate).

@@ -48,6 +48,8 @@ pub enum ErrorKind {
     Malformed,
     /// The client or the consumer is closed.
     Closed,
+    /// A consumer cannot continue in a queue until a message is acked, or until another member releases the queue.
+    Stalled,
 }
 
 impl ClientError {
@@ -70,7 +72,11 @@ impl ClientError {
             ErrorKind::NoNameServer => 10004,
             ErrorKind::NoRoute => 10005,
             ErrorKind::TooLarge | ErrorKind::BatchTooLarge => Code::MESSAGE_ILLEGAL.0,
-            ErrorKind::Usage | ErrorKind::Overloaded | ErrorKind::Malformed | ErrorKind::Closed => -1,
+            ErrorKind::Usage
+            | ErrorKind::Overloaded
+            | ErrorKind::Malformed
+            | ErrorKind::Closed
+            | ErrorKind::Stalled => -1,
         }
     }
 
@@ -90,6 +96,7 @@ impl ClientError {
             ErrorKind::Overloaded => "OVERLOADED",
             ErrorKind::Malformed => "MALFORMED_ANSWER",
             ErrorKind::Closed => "CLOSED",
+            ErrorKind::Stalled => "STALLED",
         }
     }
 
@@ -101,7 +108,8 @@ impl ClientError {
             | ErrorKind::NoBroker
             | ErrorKind::Connect
             | ErrorKind::Timeout
-            | ErrorKind::Overloaded => true,
+            | ErrorKind::Overloaded
+            | ErrorKind::Stalled => true,
             ErrorKind::Refused(code) => is_retryable_code(code),
             ErrorKind::TooLarge
             | ErrorKind::BatchTooLarge

@@ -119,6 +119,12 @@ pub enum Event {
     /// with a sharding key ([`OutgoingMessage::by`]) changed. A key may now map to a different queue, so consumers may
     /// receive its new messages before its older ones.
     Assigned { consumer: ConsumerId, queues: Vec<MessageQueue> },
+    /// A rebalance gave a queue to another member, which starts once this client has finished the delivered messages.
+    /// The application must pass the messages that it has not started to [`Client::release_messages`].
+    Revoking { consumer: ConsumerId, queue: MessageQueue },
+    /// This client no longer holds the queue's delivered messages, and another member may receive them. The application
+    /// must drop those that it has not started, and should cancel the others.
+    QueueLost { consumer: ConsumerId, queue: MessageQueue },
     /// A rebalance needs the application's custom allocation ([`Allocation::Own`]). The application must call
     /// [`Client::assign_queues`] with this client's queues.
     Allocate {
@@ -139,6 +145,8 @@ pub enum Event {
     /// A consumer cannot fetch messages and keeps retrying. The error is reported once. It is reported again only if
     /// its kind changes or if a fetch has succeeded in between.
     ConsumerError { consumer: ConsumerId, error: ClientError },
+    /// The cause of the last [`Event::ConsumerError`] is gone.
+    ConsumerRecovered { consumer: ConsumerId },
     /// A consumer left its group. Its offsets are committed, unless the commit failed or timed out.
     Unsubscribed { consumer: ConsumerId },
     /// An admin call completed.
@@ -176,8 +184,16 @@ enum Purpose {
     Commit(AssignId),
     /// Pops messages from any queue of a broker.
     Pop(AssignId),
-    /// Moves a popped message to the dead-letter queue of the named consumer group.
-    DeadLetter(Box<(Arc<str>, consumer::process_queue::Popped)>),
+    /// Extends the invisible time of the popped message with this serial number.
+    Renew(AssignId, u64),
+    /// Moves the popped message with this serial number to the dead-letter queue.
+    DeadLetter(AssignId, u64),
+    /// Asks whether a consumer group has an offset on the queue's broker. `version` identifies the subscription.
+    Progress {
+        group: GroupId,
+        queue: Box<MessageQueue>,
+        version: i64,
+    },
     /// A request whose response the client ignores.
     Notify,
     Lock(AssignId),
@@ -257,6 +273,11 @@ impl Client {
         &self.config
     }
 
+    /// Returns `true` if a connection to at least one server is open.
+    pub fn is_connected(&self) -> bool {
+        self.connections.connected().next().is_some()
+    }
+
     /// Handles all queued request failures and one-way send completions, until both queues are empty. Then continues
     /// the shutdown if the client is closing.
     fn process_pending(&mut self, now: Now) {
@@ -271,6 +292,7 @@ impl Client {
                 break;
             }
         }
+        self.advance_leaves(now);
         self.advance_close(now);
     }
 
@@ -288,7 +310,10 @@ impl Client {
             }
             Purpose::SendBack(assign, offset) => self.schedule_redelivery(now, assign, offset),
             Purpose::Commit(assign) => self.on_commit_failed(assign),
-            Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::DeadLetter(_) | Purpose::Unlock => {}
+            Purpose::Renew(assign, serial) => self.on_renewed(now, assign, serial, None),
+            Purpose::DeadLetter(assign, serial) => self.on_dead_lettered(now, assign, serial, false),
+            Purpose::Progress { group, queue, version } => self.on_progress(now, group, &queue, version, Err(error)),
+            Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
             Purpose::Lock(assign) => self.on_lock_failed(now, assign, &error),
             Purpose::Leave(consumer) => self.on_leave_completed(consumer),
             Purpose::Admin { id, step, tries } => self.on_admin_failed(now, id, step, tries, error),
@@ -397,7 +422,13 @@ impl Machine for Client {
                 Purpose::StartOffset(assign) => self.on_start_offset_response(now, assign, response),
                 Purpose::Pull(assign) => self.on_pull_response(now, assign, response),
                 Purpose::Pop(assign) => self.on_pop_response(now, assign, response),
-                Purpose::DeadLetter(popped) => self.on_dead_lettered(now, &popped, response),
+                Purpose::Renew(assign, serial) => self.on_renewed(now, assign, serial, Some(response)),
+                Purpose::DeadLetter(assign, serial) => {
+                    self.on_dead_lettered(now, assign, serial, response.is_success());
+                }
+                Purpose::Progress { group, queue, version } => {
+                    self.on_progress(now, group, &queue, version, consumer::progress::parse(&queue, response));
+                }
                 Purpose::SendBack(assign, offset) => self.on_send_back_response(now, assign, offset, response),
                 Purpose::Commit(assign) if response.code != Code::SUCCESS => self.on_commit_failed(assign),
                 Purpose::Commit(_) | Purpose::Notify | Purpose::Unlock => {}
@@ -468,6 +499,7 @@ impl Machine for Client {
                 Timer::Queue(assign) => self.on_queue_timer(now, assign),
                 Timer::Lock(assign) => self.lock(now, assign),
                 Timer::Redeliver(assign, offset) => self.redeliver(now, assign, offset),
+                Timer::Watch => self.watch_queues(now),
                 Timer::Trace => self.send_traces(now),
                 Timer::Close => self.on_close_timeout(now),
             }

@@ -39,6 +39,8 @@ pub(super) enum Timer {
     Lock(AssignId),
     /// The local redelivery of the nacked message at this offset.
     Redeliver(AssignId, u64),
+    /// The periodic check of the unacked messages, which renews invisible times and reports stalled queues.
+    Watch,
     /// The next flush of buffered traces.
     Trace,
     /// The timeout of a graceful shutdown.

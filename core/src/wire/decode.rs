@@ -17,8 +17,8 @@ use super::id::crc;
 use super::raft_frame::{ADD_MEMBER, REMOVE_MEMBER};
 use super::reply::Refusal;
 use super::request::{
-    Admin, Auth, Body, Boundary, Group, Namesrv, Pop, ProducerRequest, PullMessage, QueryMessage, QueueRef, Request,
-    SendMessage,
+    Admin, Auth, Body, Boundary, Claim, Group, Namesrv, Pop, ProducerRequest, PullMessage, QueryMessage, QueueRef,
+    Request, SendMessage,
 };
 use super::types::{RegisterBroker, TopicConfig};
 use crate::sorted;
@@ -157,6 +157,15 @@ impl<'a> Request<'a> {
                 end: Unix(frame.long("endTimestamp")?),
                 unique: frame.opt_bool("_UNIQUE_KEY_QUERY").unwrap_or(false),
             }),
+            rc::QUERY_CONSUMER_OFFSET if frame.field("claim").is_some() => {
+                let name = frame.str("claim")?;
+                let claim = [Claim::Acquire, Claim::TakeOver, Claim::Release].into_iter().find(|c| c.name() == name);
+                Self::ClaimQueue {
+                    group: frame.str("consumerGroup")?,
+                    queue: frame.queue()?,
+                    claim: claim.ok_or_else(|| invalid_field("acquire, takeOver or release", "claim"))?,
+                }
+            }
             rc::QUERY_CONSUMER_OFFSET => Self::QueryOffset {
                 group: frame.str("consumerGroup")?,
                 queue: frame.queue()?,

@@ -288,7 +288,7 @@ impl Request<'_> {
             Self::SendReply(_) => rc::SEND_REPLY_MESSAGE_V2,
             Self::Pull(_) => rc::PULL_MESSAGE,
             Self::QueryMessage(_) => rc::QUERY_MESSAGE,
-            Self::QueryOffset { .. } => rc::QUERY_CONSUMER_OFFSET,
+            Self::QueryOffset { .. } | Self::ClaimQueue { .. } => rc::QUERY_CONSUMER_OFFSET,
             Self::UpdateOffset { .. } => rc::UPDATE_CONSUMER_OFFSET,
             Self::SearchOffset { .. } => rc::SEARCH_OFFSET_BY_TIMESTAMP,
             Self::MaxOffset(_) => rc::GET_MAX_OFFSET,
@@ -361,6 +361,12 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
             w.str("consumerGroup", group);
             w.queue(queue);
             w.bool("setZeroIfNotFound", *zero_if_none);
+        }
+        Request::ClaimQueue { group, queue, claim } => {
+            w.str("consumerGroup", group);
+            w.queue(queue);
+            w.bool("setZeroIfNotFound", false);
+            w.str("claim", claim.name());
         }
         Request::UpdateOffset { group, queue, offset } => {
             w.str("consumerGroup", group);

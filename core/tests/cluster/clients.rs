@@ -355,29 +355,23 @@ fn pop_reads_all_queues_and_slow_consumer_blocks_none() {
     assert_eq!(texts(&unacked), ["first"]);
     let quick_consumer = subscribe(&mut world, quick, "G", options);
     let now = world.now;
-    world.as_client(slow).pause(slow_consumer);
-    // The slow consumer is paused, but it sent a pop request before the pause. That request may still receive one
-    // message.
-    send(&mut world, quick, OutgoingMessage::new("T", "0"));
-    for body in ["1", "2", "3", "4", "5"] {
+    world.as_client(slow).pause(now, slow_consumer);
+    for body in ["0", "1", "2", "3", "4", "5"] {
         send(&mut world, quick, OutgoingMessage::new("T", body));
     }
-    let (mut all, delayed) = (take_messages(&mut world, quick), take_messages(&mut world, slow));
-    assert!(delayed.len() <= 1, "{delayed:?}");
-    assert_eq!(all.len() + delayed.len(), 6, "the slow consumer blocks no queue: {all:?}");
-    for message in all.drain(..) {
+    let all = take_messages(&mut world, quick);
+    assert_eq!(take_messages(&mut world, slow), []);
+    assert_eq!(all.len(), 6, "the paused consumer keeps no message and blocks no queue: {all:?}");
+    for message in all {
+        assert_eq!(message.reconsume_times, 0);
         world.as_client(quick).ack(now, quick_consumer, &message.queue, message.offset);
     }
-    // Let the invisible time of the slow consumer's messages expire.
+    // Cut the slow consumer off, so that the invisible time of its message expires.
+    world.isolate(slow, &[1]);
     world.run(70_000);
-    let redelivered = take_messages(&mut world, quick);
-    assert_eq!(redelivered.len(), 1 + delayed.len(), "{redelivered:?}");
-    let (mut first, others): (Vec<_>, Vec<_>) =
-        redelivered.into_iter().partition(|message| message.text() == Some("first"));
-    let first = first.pop().expect("the slow consumer's message is redelivered");
-    for message in others {
-        world.as_client(quick).ack(now, quick_consumer, &message.queue, message.offset);
-    }
+    world.blocked.clear();
+    assert!(world.events.iter().any(|(node, event)| *node == slow && matches!(event, Event::QueueLost { .. })));
+    let [first] = &take_messages(&mut world, quick)[..] else { panic!("exactly one message is redelivered") };
     assert_eq!((&*first.topic, first.reconsume_times), ("T", 1));
 
     // A nacked message is redelivered after the delay. Once its retries are exhausted, it is dead-lettered.

@@ -2,6 +2,7 @@
 
 mod callbacks;
 mod clients;
+mod consumers;
 mod deployments;
 mod raft;
 mod raft_deferred;

@@ -101,6 +101,7 @@ fn pop(world: &mut World, broker: usize, max: i32, order: bool) -> (usize, Strin
         poll_ms: 0,
         born_at: None,
         init_mode: None,
+        exact_end: None,
         expression_type: None,
         expression: None,
         order,

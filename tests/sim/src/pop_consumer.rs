@@ -111,7 +111,7 @@ impl PopConsumer {
         let (group, queue) = (group_name(self.group), QueueRef { topic: &popped.topic, queue_id: popped.queue });
         let (group, receipt, offset) = (&*group, &*popped.receipt, popped.offset);
         let request = if nack {
-            Pop::ChangeInvisible { group, queue, receipt, offset, invisible_ms: NACK_DELAY_MS }
+            Pop::ChangeInvisible { group, queue, receipt, offset, invisible_ms: NACK_DELAY_MS, suspend: None }
         } else {
             Pop::Ack { group, queue, receipt, offset }
         };
@@ -218,6 +218,7 @@ impl machine::Machine for PopConsumer {
                 poll_ms: POLL_MS as i64,
                 born_at: None,
                 init_mode: Some(0),
+                exact_end: None,
                 expression_type: Some("TAG"),
                 expression: Some(tags),
                 order: false,

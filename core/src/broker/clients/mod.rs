@@ -1,6 +1,7 @@
 //! In-memory state of connected clients: group membership, subscriptions, queue locks, quotas and forwarded requests.
 //! Only the holders of queue locks are persisted.
 
+pub mod claims;
 pub mod filter;
 pub mod forwarded;
 pub mod groups;
@@ -14,6 +15,7 @@ pub mod throttle;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use claims::QueueClaims;
 use filter::FilterCache;
 use forwarded::ForwardedRequest;
 use groups::ConnectedGroups;
@@ -32,6 +34,7 @@ pub struct Clients {
     pub principals: BTreeMap<ConnId, Principal>,
     pub groups: ConnectedGroups,
     pub filters: FilterCache,
+    pub claims: QueueClaims,
     pub locks: QueueLocks,
     /// Lock requests that wait until their holder is saved, oldest first.
     pub pending_grants: Vec<PendingGrant>,

@@ -10,7 +10,7 @@ use crate::store::consume_queue::{OffsetRange, TopicKey};
 use crate::time::Unix;
 use crate::wire::codes::Code;
 use crate::wire::reply::{Refusal, Reply};
-use crate::wire::request::{Boundary, QueueRef};
+use crate::wire::request::{Boundary, Claim, QueueRef};
 
 /// An offset or timestamp lookup in one queue. After a cache miss, the lookup is retried once the data is loaded from
 /// storage.
@@ -70,6 +70,31 @@ impl<S: Store> Broker<S> {
             }
             None => Err(self.offset_not_found(topic, queue_id)),
         }
+    }
+
+    /// Claims or releases a queue; see `clients::claims`. A claim holds only while its holder is a member of the group.
+    pub(crate) fn claim_queue(
+        &mut self,
+        call: Call,
+        group: &str,
+        queue: QueueRef<'_>,
+        claim: Claim,
+    ) -> HandlerResult<S::LogSlice> {
+        let (topic, queue_id, _) = self.resolve_queue(queue)?;
+        let key = (group.into(), topic, queue_id);
+        let members = self.clients.groups.consumers(group);
+        let client_of = |conn| members.and_then(|members| members.client_of(conn));
+        let other = self.clients.claims.holder(&key).filter(|conn| *conn != call.conn).and_then(client_of);
+        match (claim, other) {
+            (Claim::Release, _) => self.clients.claims.release(&key, call.conn),
+            (Claim::Acquire, Some(other)) => {
+                let remark = format!("client [{}] is still processing messages of this queue", other.escape_debug());
+                return Err(Refusal::new(Code::ILLEGAL_OPERATION, remark));
+            }
+            _ if client_of(call.conn).is_some() => self.clients.claims.grant(key, call.conn, self.config.max_locks),
+            _ => {}
+        }
+        self.query_offset(call, group, queue, false)
     }
 
     fn offset_not_found(&self, topic: TopicKey, queue_id: u32) -> Refusal {

@@ -22,7 +22,7 @@ use crate::broker::clients::filter::Filter;
 use crate::broker::clients::quotas::QuotaKey;
 use crate::broker::machine::not_master;
 use crate::broker::parked::loads::LoadWaiter;
-use crate::broker::parked::pops::{HeldPop, PopKind};
+use crate::broker::parked::pops::{HeldPop, PopKind, PopStart};
 use crate::broker::tables::offsets::in_flight::{GroupQueue, MAX_IN_FLIGHT_PER_QUEUE};
 use crate::broker::tables::topics::{READ, RETRY};
 use crate::broker::{Broker, HandlerResult, bad_body};
@@ -81,6 +81,7 @@ impl<S: Store> Broker<S> {
                 poll_ms,
                 born_at: _,
                 init_mode,
+                exact_end,
                 expression_type,
                 expression,
                 order,
@@ -93,7 +94,12 @@ impl<S: Store> Broker<S> {
                 let text = expression.filter(|text| !text.is_empty()).unwrap_or("*");
                 let filter =
                     self.clients.filters.for_expression(&self.config, expression_type.unwrap_or_default(), text)?;
-                self.run_pop(now, HeldPop { filter, from_end: init_mode == Some(1), ..pop })
+                let start = match (init_mode, exact_end) {
+                    (Some(1), Some(true)) => PopStart::End,
+                    (Some(1), _) => PopStart::Recent,
+                    _ => PopStart::First,
+                };
+                self.run_pop(now, HeldPop { filter, start, ..pop })
             }
             Request::Peek { group, queue, max } => {
                 let pop = self.validate_pop(now, call, (group, queue), (PopKind::Peek, max), 0, None)?;
@@ -124,11 +130,11 @@ impl<S: Store> Broker<S> {
                 }
                 self.reply_when_committed(call, Reply::Done)
             }
-            Request::ChangeInvisible { group, queue, receipt, offset, invisible_ms } => {
+            Request::ChangeInvisible { group, queue, receipt, offset, invisible_ms, suspend } => {
                 let ms = self.validate_invisible_time(invisible_ms)?;
                 let (group_queue, at) = self.receipt(group, queue, receipt, offset)?;
                 let until = now.mono.plus_ms(ms);
-                let popped = self.tables.offsets.change_invisible_time(&group_queue, offset, at, (now.wall, until)).ok_or_else(|| {
+                let popped = self.tables.offsets.change_invisible_time(&group_queue, offset, at, (now.wall, until), suspend == Some(true)).ok_or_else(|| {
                     let reason = format!(
                         "the receipt handle for offset {offset} in queue {} of topic [{}] is no longer valid: the message was already acknowledged, or its invisible time expired",
                         group_queue.2, group_queue.1
@@ -211,7 +217,7 @@ impl<S: Store> Broker<S> {
             max: max as usize,
             filter: Filter::All,
             order: order.map(Into::into),
-            from_end: false,
+            start: PopStart::First,
             started_at: now.mono,
             deadline: now.mono.plus_ms(poll_ms.clamp(0, MAX_HOLD_MS) as u64),
         })
@@ -289,19 +295,16 @@ impl<S: Store> Broker<S> {
             let limits = limit.unwrap_or(MAX_IN_FLIGHT_PER_QUEUE as usize);
             self.tables.offsets.next_pop_offset(now.mono, group_queue, pop.order.as_deref(), limits)
         } else {
-            // The group has no offset in this queue yet, so choose one. With `from_end`, start at the last message, as
-            // in Java. However, if the queue's first message is still near the end of the log, treat the queue as new
-            // and start at that message.
-            let first = if !pop.from_end || topic.starts_with(RETRY) {
-                min
-            } else {
-                match self.initial_offset(key, id) {
+            let first = match if topic.starts_with(RETRY) { PopStart::First } else { pop.start } {
+                PopStart::First => min,
+                PopStart::End => max,
+                PopStart::Recent => match self.initial_offset(key, id) {
                     Ok(first) => first.unwrap_or((max - 1).max(min)),
                     Err(missing) => {
                         batch.missing = Some(missing);
                         return Ok(());
                     }
-                }
+                },
             };
             if is_pop {
                 self.tables.offsets.try_commit(self.config.max_offsets, group, topic, id, first)?;

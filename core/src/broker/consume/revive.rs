@@ -67,9 +67,10 @@ impl<S: Store> Broker<S> {
             None => CqUnit::GAP,
         };
         if unit.size > 0 && !planted(Bug::ForgottenPop) {
+            let is_retry = !self.tables.offsets.is_suspended(group_queue, offset);
             self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
                 let is_expected = (record.topic, record.queue_id, record.queue_offset) == (topic, *id as i32, offset);
-                is_expected.then(|| broker.retry_plan(group, record, at))
+                is_expected.then(|| broker.retry_plan(group, record, at, is_retry))
             })?;
             self.tables.offsets.required_flush_pos = self.log.end();
         }
@@ -77,9 +78,9 @@ impl<S: Store> Broker<S> {
         Ok(())
     }
 
-    fn retry_plan(&self, group: &str, record: &Record<'_>, at: Unix) -> DeliveryPlan {
+    fn retry_plan(&self, group: &str, record: &Record<'_>, at: Unix, is_retry: bool) -> DeliveryPlan {
         let max_retries = self.tables.groups.get(group).map_or(i32::MAX, |group| group.retry_max);
-        let to = if record.reconsume_times >= max_retries {
+        let to = if is_retry && record.reconsume_times >= max_retries {
             format!("{DLQ}{group}")
         } else if record.topic.starts_with(RETRY) {
             record.topic.to_owned()
@@ -100,7 +101,7 @@ impl<S: Store> Broker<S> {
         ];
         DeliveryPlan {
             topic: Some(to.into()),
-            added_retries: 1,
+            added_retries: is_retry.into(),
             added: added.map(|(name, value)| (name, Cow::Owned(value))).into(),
         }
     }

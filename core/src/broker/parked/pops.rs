@@ -26,6 +26,18 @@ pub enum PopKind {
     Notification,
 }
 
+/// Where a pop starts in a queue in which the consumer group has no offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PopStart {
+    /// At the oldest retained message.
+    First,
+    /// At the last message, as in Java. If the queue's first message is still near the end of the log, the queue counts
+    /// as new, and the pop starts at that message.
+    Recent,
+    /// After the last message.
+    End,
+}
+
 /// A pop, peek or notification request in owned form, so that it can be suspended and run again.
 #[derive(Clone, Debug)]
 pub struct HeldPop {
@@ -42,8 +54,7 @@ pub struct HeldPop {
     pub filter: Filter,
     /// The client's attempt id for an orderly pop, which may be an empty string. `None` if the pop is not orderly.
     pub order: Option<String>,
-    /// Whether a group without a committed offset starts at the end of the queue.
-    pub from_end: bool,
+    pub start: PopStart,
     /// The time at which the request arrived or was last woken.
     pub started_at: Instant,
     /// The latest time to respond.

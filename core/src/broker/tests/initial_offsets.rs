@@ -42,6 +42,7 @@ impl World {
             poll_ms: 0,
             born_at: None,
             init_mode: Some(1),
+            exact_end: None,
             expression_type: None,
             expression: None,
             order: false,

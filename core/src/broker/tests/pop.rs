@@ -35,6 +35,7 @@ impl PopArgs {
             poll_ms: self.poll_ms,
             born_at: None,
             init_mode: Some(i32::from(self.from_end)),
+            exact_end: None,
             expression_type: Some("TAG"),
             expression: self.tags,
             order: self.attempt.is_some(),
@@ -69,7 +70,7 @@ impl Popped {
 
     fn change_invisible(&self, ms: i64) -> Request<'_> {
         let (queue, receipt, offset) = (self.queue(), &*self.receipt, self.offset);
-        Request::Pop(Pop::ChangeInvisible { group: "G", queue, receipt, offset, invisible_ms: ms })
+        Request::Pop(Pop::ChangeInvisible { group: "G", queue, receipt, offset, invisible_ms: ms, suspend: None })
     }
 }
 
@@ -456,6 +457,7 @@ fn groups_sharing_retry_topic_get_only_their_own_messages() {
             poll_ms,
             born_at: None,
             init_mode,
+            exact_end: None,
             expression_type,
             expression,
             order,

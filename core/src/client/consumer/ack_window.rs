@@ -82,9 +82,14 @@ impl<T> AckWindow<T> {
         Some(message)
     }
 
-    /// Returns the oldest unacked message.
-    pub(crate) fn first_mut(&mut self) -> Option<&mut T> {
-        self.unacked.front_mut().map(|entry| &mut entry.message)
+    /// Returns the unacked messages, oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.unacked.iter().map(|entry| &entry.message)
+    }
+
+    /// Returns the unacked messages, oldest first.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.unacked.iter_mut().map(|entry| &mut entry.message)
     }
 
     /// Returns the unacked message at `offset`.

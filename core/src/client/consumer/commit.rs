@@ -11,7 +11,7 @@ use super::process_queue::{LOCK_RETRY_MS, ProcessQueue};
 use crate::client::connections::Urgency;
 use crate::client::message::MessageQueue;
 use crate::client::timers::Timer;
-use crate::client::{AssignId, Client, ConsumerId, Event, GroupId, Purpose};
+use crate::client::{AssignId, Client, ConsumerId, Purpose};
 use crate::time::Now;
 use crate::wire::request::{QueueRef, Request};
 
@@ -51,12 +51,13 @@ impl Client {
         }
     }
 
-    /// Handles a lost broker connection by scheduling new offset commits and lock requests for that broker's queues.
-    /// The broker may have missed the last commits, and it loses all locks if it restarts.
+    /// Handles a lost broker connection by scheduling new offset commits, claims and lock requests for that broker's
+    /// queues. The broker may have missed the last commits, and it may have lost the locks in a restart.
     pub(crate) fn on_broker_disconnected(&mut self, now: Now, address: &str) {
         for (assign, assigned) in &mut self.consumers.assigned {
             if self.routes.master_or_any(&assigned.queue.broker) == Some(address) {
                 assigned.committed = None;
+                assigned.must_reclaim = assigned.uses_claim();
                 if assigned.lock.is_some() {
                     self.timers.set_sooner(now.mono.plus_ms(LOCK_RETRY_MS), Timer::Lock(*assign));
                 }
@@ -64,32 +65,20 @@ impl Client {
         }
     }
 
-    /// Releases a queue after a rebalance or because its consumer is leaving: commits its offset, drops its unacked
-    /// messages and unlocks it.
-    pub(crate) fn release_queue(&mut self, now: Now, assign: AssignId, group_name: &str, leaving: Option<ConsumerId>) {
-        let Some(assigned) = self.consumers.assigned.remove(&assign) else { return };
-        self.timers.unset(&Timer::Queue(assign));
-        if let Some(request_id) = assigned.in_flight {
-            self.connections.cancel(request_id);
-        }
-        self.drop_events(assigned.group, &assigned.queue, leaving);
-        self.commit_final(now, &assigned, group_name, leaving);
-        self.release_popped(now, (assigned.group, group_name), assigned.popped, leaving);
-        if assigned.lock.is_some() {
-            self.timers.unset(&Timer::Lock(assign));
-            self.unlock(now, group_name, &assigned.queue);
-        }
-    }
-
-    fn commit_final(&mut self, now: Now, assigned: &ProcessQueue, group_name: &str, leaving: Option<ConsumerId>) {
+    /// Commits the offset of a queue that is being released. The commit is sent even if the offset has not changed,
+    /// because a late commit from the previous owner may have overwritten it.
+    pub(super) fn commit_final(
+        &mut self,
+        now: Now,
+        assigned: &ProcessQueue,
+        group_name: &str,
+        leaving: Option<ConsumerId>,
+    ) {
         let Some(offset) = assigned.window.as_ref().filter(|_| !assigned.skips_commits).map(AckWindow::commit_offset)
         else {
             return;
         };
         let Some(address) = self.routes.master_or_any(&assigned.queue.broker).map(ToString::to_string) else { return };
-        if assigned.committed == Some(offset) && leaving.is_none() {
-            return;
-        }
         let request = commit_request(group_name, &assigned.queue, offset);
         match leaving {
             Some(consumer) => self.send_leave_request(now, &address, &request, consumer),
@@ -106,17 +95,6 @@ impl Client {
                 );
             }
         }
-    }
-
-    /// Drops the queue's messages that the application has not polled yet.
-    pub(crate) fn drop_events(&mut self, group: GroupId, queue: &MessageQueue, leaving: Option<ConsumerId>) {
-        let in_group = |consumer: ConsumerId| {
-            Some(consumer) == leaving || self.consumers.find(consumer).is_some_and(|(other, _)| other == group)
-        };
-        self.events.retain(|event| match event {
-            Event::Messages { consumer, queue: other, .. } => other != queue || !in_group(*consumer),
-            _ => true,
-        });
     }
 }
 

@@ -24,14 +24,20 @@ impl Batch {
         Ok(batch)
     }
 
-    /// Adds the messages of `records`, stopping with an error at the first corrupt record.
-    pub(crate) fn add_records(&mut self, mut records: &[u8], max_body: usize) -> Result<(), RecordError> {
-        while !records.is_empty() {
+    /// Adds messages from the start of `records` until the bodies reach `max_bytes`, and advances `records` past them.
+    /// Stops with an error at the first corrupt record.
+    pub(crate) fn add_records(
+        &mut self,
+        records: &mut &[u8],
+        max_body: usize,
+        max_bytes: usize,
+    ) -> Result<(), RecordError> {
+        while !records.is_empty() && self.bodies.len() < max_bytes {
             // Borrow the record in place, because moving a value of this size is slow in WebAssembly.
             let parsed = Record::parse(records);
             let (record, rest) = parsed.as_ref().map_err(|error| *error)?;
             self.add_record(record, max_body)?;
-            records = rest;
+            *records = rest;
         }
         Ok(())
     }

@@ -1,20 +1,27 @@
 //! Push consumers: subscriptions and consumer group membership.
 //!
 //! A consumer is one subscription of a consumer group to a topic. Consumers of the same group share one membership and
-//! one subscription to the group's retry topic. Queue assignment is in `rebalance`, and reading an assigned queue is in
-//! `pull`.
+//! one subscription to the group's retry topic. `rebalance` assigns the queues, `start` finds their start
+//! offsets, `pull` reads them, `deliver` tracks their messages, and `handover` passes them to the next owner.
 
 pub mod ack_window;
 pub mod commit;
 pub mod decode;
+pub mod deliver;
+pub mod handover;
+pub mod health;
+pub mod leave;
 pub mod orderly;
 pub mod pop;
+pub mod pop_outcome;
 pub mod process_queue;
+pub mod progress;
 pub mod pull;
 pub mod rebalance;
 pub mod received;
 pub mod retry;
 pub mod running_info;
+pub mod start;
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -22,15 +29,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::config::{Allocation, StartFrom, SubscribeOptions};
-use super::connections::Urgency;
 use super::error::{ClientError, ErrorKind};
 use super::message::{MessageQueue, RETRY_PREFIX, TAGS, check_group, check_topic, parse_tags};
 use super::route_table::DEFAULT_TOPIC;
 use super::timers::Timer;
-use super::{AssignId, Client, ConsumerId, Event, GroupId, Purpose};
+use super::{AssignId, Client, ConsumerId, GroupId};
 use crate::sorted::{Map, Set};
 use crate::time::{Instant, Now};
-use crate::wire::request::Request;
 use crate::wire::types::{ConsumerData, Subscription};
 use process_queue::ProcessQueue;
 use received::Received;
@@ -52,12 +57,25 @@ pub(super) struct TopicSubscription {
     /// The queues in the topic's first route after subscribing. A queue that appears later contains only messages newer
     /// than the subscription, so it is read from its start.
     pub(super) initial_queues: Option<Set<MessageQueue>>,
+    progress: GroupProgress,
     pub(super) assigned: Map<MessageQueue, AssignId>,
     pub(super) member_query: MemberQuery,
     /// Whether the assignment changed and the consumer has not been notified yet.
     pub(super) unreported: bool,
-    /// The kind of the last reported error, used to suppress duplicates.
+    /// The kind of the last reported error, until its cause is gone.
     last_error: Option<ErrorKind>,
+}
+
+/// Whether the consumer group had a committed offset in the topic when this client subscribed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum GroupProgress {
+    /// Not every broker has answered yet. `without_offset` lists those that have answered.
+    Unknown {
+        without_offset: Vec<Arc<str>>,
+        in_flight: usize,
+    },
+    None,
+    Some,
 }
 
 /// The state of the request for a consumer group's member list.
@@ -88,12 +106,35 @@ pub(super) struct Consumers {
     pub(super) groups: Map<GroupId, Group>,
     by_id: Map<ConsumerId, (GroupId, Arc<str>)>,
     pub(super) assigned: Map<AssignId, ProcessQueue>,
+    /// Consumers that were unsubscribed, and that leave once their nacks have reached the broker.
+    settling: Vec<ConsumerId>,
     /// Consumers that are leaving, each with the number of responses that it still waits for.
     leaving: Map<ConsumerId, usize>,
     next_group: u32,
     next_consumer: u32,
     pub(super) next_assign: u64,
+    next_popped: u64,
     last_version: i64,
+}
+
+impl Group {
+    /// Returns the consumer that receives a message of the subscription `sub`. A message from the retry topic belongs to
+    /// the consumer of its original topic, and to any consumer if it names no such topic.
+    fn consumer_for(&self, sub: &TopicSubscription, message: &Received) -> Option<ConsumerId> {
+        sub.consumer.or_else(|| self.subs.get(&message.topic)?.consumer.or_else(|| self.consumers().next()))
+    }
+
+    fn consumers(&self) -> impl Iterator<Item = ConsumerId> {
+        self.subs.values().filter_map(|sub| sub.consumer)
+    }
+
+    /// Returns `true` if pulls for the subscription are paused. The retry topic is paused when all consumers are.
+    fn is_paused(&self, sub: &TopicSubscription) -> bool {
+        match sub.consumer {
+            Some(_) => sub.paused,
+            None => self.subs.values().all(|sub| sub.consumer.is_none() || sub.paused),
+        }
+    }
 }
 
 impl Consumers {
@@ -129,6 +170,14 @@ impl Consumers {
     pub(super) fn assignment(&self, consumer: ConsumerId, queue: &MessageQueue) -> Option<AssignId> {
         let (group, _) = self.find(consumer)?;
         self.sub(group, &queue.topic)?.assigned.get(queue).copied()
+    }
+
+    /// Returns the queues from which a consumer receives messages: those of its topic and of its group's retry topic.
+    fn queues_of(&self, consumer: ConsumerId) -> Vec<AssignId> {
+        let group = self.find(consumer).and_then(|(group, _)| self.groups.get(&group));
+        let subs = group.into_iter().flat_map(|group| group.subs.values());
+        let subs = subs.filter(|sub| sub.consumer.is_none_or(|other| other == consumer));
+        subs.flat_map(|sub| sub.assigned.values().copied()).collect()
     }
 
     /// Describes the consumer groups for a heartbeat.
@@ -202,6 +251,7 @@ impl Client {
                 options.batch
             )));
         }
+        self.leave_now(now, group, topic);
         let existing = self.consumers.groups.iter().find(|(_, existing)| *existing.name == *group).map(|(id, _)| *id);
         let id = existing.unwrap_or_else(|| {
             self.consumers.next_group += 1;
@@ -246,44 +296,42 @@ impl Client {
             if self.routes.topic(&name).read.is_empty() {
                 self.refresh_route(now, &name);
             } else {
-                self.record_initial_queues(&name);
+                self.record_initial_queues(now, &name);
             }
         }
         self.timers.set_sooner(now.mono.plus_ms(MISSING_ROUTE_MS), Timer::MissingRoutes);
         self.timers.set(now.mono.plus_ms(self.config.rebalance_interval), Timer::Rebalance(id));
+        self.timers.set_sooner(now.mono.plus_ms(health::WATCH_INTERVAL_MS), Timer::Watch);
         self.heartbeat_outdated(now);
-        self.process_pending(now);
+        self.resume(now, consumer);
         Ok(consumer)
     }
 
-    /// Stops a consumer: commits its offsets, releases its queues, and leaves the group if it was the group's last
-    /// consumer. Its messages that have not been polled yet are dropped. [`Event::Unsubscribed`] follows.
-    pub fn unsubscribe(&mut self, now: Now, consumer: ConsumerId) {
-        self.leave(now, consumer);
+    /// Stops pulling for a consumer. Messages that were already pulled are still delivered. A pop consumer returns the
+    /// messages that arrive while it is paused, so that other members can take them.
+    pub fn pause(&mut self, now: Now, consumer: ConsumerId) {
+        self.set_paused(consumer, true);
         self.process_pending(now);
     }
 
-    /// Stops pulling for a consumer. Buffered messages and the results of in-flight pulls are still delivered.
-    pub fn pause(&mut self, consumer: ConsumerId) {
-        if let Some((group, topic)) = self.consumers.by_id.get(&consumer).cloned()
-            && let Some(sub) = self.consumers.sub_mut(group, &topic)
-        {
-            sub.paused = true;
-        }
-    }
-
-    /// Resumes pulling after [`Self::pause`].
+    /// Resumes pulling after [`Self::pause`], and delivers the released messages again.
     pub fn resume(&mut self, now: Now, consumer: ConsumerId) {
-        if let Some((group, topic)) = self.consumers.by_id.get(&consumer).cloned()
-            && let Some(sub) = self.consumers.sub_mut(group, &topic)
-        {
-            sub.paused = false;
-            let assigned: Vec<AssignId> = sub.assigned.values().copied().collect();
-            for assign in assigned {
+        if !self.consumers.settling.contains(&consumer) {
+            self.set_paused(consumer, false);
+            for assign in self.consumers.queues_of(consumer) {
+                self.deliver_queued(now, assign);
                 self.pull_next(now, assign);
             }
         }
         self.process_pending(now);
+    }
+
+    fn set_paused(&mut self, consumer: ConsumerId, paused: bool) {
+        if let Some((group, topic)) = self.consumers.by_id.get(&consumer).cloned()
+            && let Some(sub) = self.consumers.sub_mut(group, &topic)
+        {
+            sub.paused = paused;
+        }
     }
 
     /// Returns the consumer's assigned queues whose start offset is known, sorted.
@@ -298,74 +346,6 @@ impl Client {
             .map(|(queue, _)| queue)
     }
 
-    pub(super) fn leave(&mut self, now: Now, consumer: ConsumerId) {
-        let Some((id, topic)) = self.consumers.by_id.remove(&consumer) else { return };
-        self.consumers.leaving.insert(consumer, 1);
-        let Some(group) = self.consumers.groups.get_mut(&id) else { return };
-        let mut removed: Vec<TopicSubscription> = group.subs.remove(&topic).into_iter().collect();
-        let name = group.name.clone();
-        let is_last_consumer = group.subs.values().all(|sub| sub.consumer.is_none());
-        if is_last_consumer {
-            removed.extend(core::mem::take(&mut group.subs).into_values());
-            self.consumers.groups.remove(&id);
-            self.timers.unset(&Timer::Rebalance(id));
-        } else {
-            // The leaving consumer may hold unacked messages from the retry topic. Release that topic's queues, so that
-            // those messages are pulled again for the remaining consumers.
-            let retry = group.subs.values_mut().filter(|sub| sub.consumer.is_none());
-            let retry: Vec<AssignId> = retry.flat_map(|sub| core::mem::take(&mut sub.assigned).into_values()).collect();
-            for assign in retry {
-                self.release_queue(now, assign, &name, None);
-            }
-        }
-        for assign in removed.into_iter().flat_map(|sub| sub.assigned.into_values()) {
-            self.release_queue(now, assign, &name, Some(consumer));
-        }
-        let version = self.heartbeats.bump_version();
-        if is_last_consumer {
-            self.unregister_consumer(now, consumer, &name);
-        } else {
-            if let Some(group) = self.consumers.groups.get_mut(&id) {
-                group.min_version = version;
-            }
-            self.heartbeat_outdated(now);
-        }
-        self.on_leave_completed(Some(consumer));
-    }
-
-    fn unregister_consumer(&mut self, now: Now, consumer: ConsumerId, group: &str) {
-        let client_id = self.config.client_id.clone();
-        let addresses = self.connections.connected().filter(|address| self.heartbeats.is_registered(address));
-        let addresses: Vec<String> = addresses.map(ToString::to_string).collect();
-        for address in &addresses {
-            let request =
-                Request::UnregisterClient { client_id: &client_id, producer_group: None, consumer_group: Some(group) };
-            self.send_leave_request(now, address, &request, consumer);
-        }
-    }
-
-    /// Sends a request on behalf of a consumer that is unsubscribing. The client emits `Event::Unsubscribed` only after
-    /// all such requests have completed.
-    pub(super) fn send_leave_request(&mut self, now: Now, address: &str, request: &Request<'_>, consumer: ConsumerId) {
-        if let Some(count) = self.consumers.leaving.get_mut(&consumer) {
-            *count += 1;
-        }
-        let timeout = self.config.request_timeout;
-        self.send_request(now, address, request, timeout, Urgency::Background, Purpose::Leave(Some(consumer)));
-    }
-
-    /// Handles the response to, or failure of, a request that a consumer sent while unsubscribing. Emits
-    /// [`Event::Unsubscribed`] once no such request is pending.
-    pub(super) fn on_leave_completed(&mut self, consumer: Option<ConsumerId>) {
-        let Some(consumer) = consumer else { return };
-        let Some(count) = self.consumers.leaving.get_mut(&consumer) else { return };
-        *count -= 1;
-        if *count == 0 {
-            self.consumers.leaving.remove(&consumer);
-            self.events.push_back(Event::Unsubscribed { consumer });
-        }
-    }
-
     pub(super) fn is_consumed(&self, topic: &str) -> bool {
         self.consumers.groups.values().any(|group| group.subs.contains_key(topic))
     }
@@ -374,7 +354,7 @@ impl Client {
 
     /// Handles a change in a topic's queues or broker addresses by rebalancing the groups that subscribe to it.
     pub(super) fn on_route_changed(&mut self, now: Now, topic: &Arc<str>) {
-        self.record_initial_queues(topic);
+        self.record_initial_queues(now, topic);
         if !self.consumers.is_empty() || **topic == *DEFAULT_TOPIC {
             self.heartbeat_outdated(now);
         }
@@ -387,7 +367,7 @@ impl Client {
     /// Handles a failed route lookup: the topic has no route, or no NameServer was reachable.
     pub(super) fn on_topic_unavailable(&mut self, now: Now, topic: &Arc<str>, error: &ClientError) {
         if error.kind == ErrorKind::NoRoute {
-            self.record_initial_queues(topic);
+            self.record_initial_queues(now, topic);
         }
         if !self.routes.topic(topic).read.is_empty() {
             return;
@@ -420,12 +400,15 @@ impl Client {
         self.consumers.groups.iter().filter(|(_, group)| group.subs.contains_key(topic)).map(|(id, _)| *id).collect()
     }
 
-    fn record_initial_queues(&mut self, topic: &Arc<str>) {
+    fn record_initial_queues(&mut self, now: Now, topic: &Arc<str>) {
         let queues: Set<MessageQueue> = self.routes.topic(topic).read.iter().cloned().collect();
         for group in self.consumers.groups.values_mut() {
             if let Some(sub) = group.subs.get_mut(topic) {
                 sub.initial_queues.get_or_insert_with(|| queues.clone());
             }
+        }
+        for group in self.groups_of(topic) {
+            self.query_progress(now, group, topic);
         }
     }
 
@@ -466,24 +449,6 @@ impl Client {
             self.report_consumer_error(id, &topic, error);
         }
     }
-
-    /// Reports a read error to the topic's consumer, unless the last reported error was of the same kind. Errors on a
-    /// retry topic are not reported.
-    pub(super) fn report_consumer_error(&mut self, id: GroupId, topic: &str, error: &ClientError) {
-        let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
-        let Some(consumer) = sub.consumer else { return };
-        if sub.last_error != Some(error.kind) {
-            sub.last_error = Some(error.kind);
-            self.events.push_back(Event::ConsumerError { consumer, error: error.clone() });
-        }
-    }
-
-    /// Clears the last reported error after a successful read, so that the next error is reported.
-    pub(super) fn clear_consumer_error(&mut self, id: GroupId, topic: &str) {
-        if let Some(sub) = self.consumers.sub_mut(id, topic) {
-            sub.last_error = None;
-        }
-    }
 }
 
 impl TopicSubscription {
@@ -494,8 +459,15 @@ impl TopicSubscription {
         if tags.is_empty() && !options.sql {
             options.tags = "*".to_string();
         }
+        // The group's progress matters only if `from` can skip messages, and only if the group stores offsets.
+        let progress = if options.from == StartFrom::First || options.broadcast || consumer.is_none() {
+            GroupProgress::None
+        } else {
+            GroupProgress::Unknown { without_offset: Vec::new(), in_flight: 0 }
+        };
         Self {
             consumer,
+            progress,
             options,
             tags,
             version,
@@ -508,6 +480,11 @@ impl TopicSubscription {
             unreported: true,
             last_error: None,
         }
+    }
+
+    /// Returns each assigned queue's share of `prefetch_bytes`. Equal shares keep a blocked queue from stalling others.
+    fn bytes_per_queue(&self) -> usize {
+        (self.options.prefetch_bytes / self.assigned.len().max(1)).max(1)
     }
 
     /// Returns `true` if the message matches the subscribed tags. The broker compares only tag hashes, which can

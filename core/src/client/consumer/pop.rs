@@ -2,33 +2,31 @@
 //! consumers for the invisible time.
 //!
 //! Queues are not assigned to members, so a slow member blocks no others. The client treats each broker of the topic as
-//! one queue with the ID [`ANY_QUEUE`]. A message that is not acked or nacked in time is redelivered to another member.
-//! The expired message still counts against this client's prefetch limit, so a stalled consumer stops popping.
+//! one queue with the ID [`ANY_QUEUE`]. `pop_outcome` keeps the messages invisible until they are acked or nacked.
 
-use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::process_queue::{ANY_QUEUE, Popped, RetryPolicy};
+use super::ack_window::AckWindow;
+use super::pop_outcome::INVISIBLE_MS;
+use super::process_queue::{ANY_QUEUE, PopOutcome, Popped};
 use super::received::Batch;
 use crate::client::config::StartFrom;
 use crate::client::connections::Urgency;
 use crate::client::error::{corrupt_message, no_broker};
 use crate::client::message::{MessageQueue, RETRY_PREFIX};
 use crate::client::timers::Timer;
-use crate::client::{AssignId, Client, ClientError, ConsumerId, Event, GroupId, Purpose, refused};
+use crate::client::{AssignId, Client, ClientError, Event, Purpose, refused};
 use crate::record::{Record, properties};
 use crate::time::Now;
 use crate::wire::codes::Code;
 use crate::wire::request::{Pop, QueueRef, Request};
 use crate::wire::response::Response;
 
-/// Time for which a popped message is hidden from other consumers, in ms. Java: `popInvisibleTime`.
-const INVISIBLE_MS: i64 = 60_000;
-/// Maximum number of unacked messages per broker, and of messages per pop request. The Java client allows 96, but a
-/// slow consumer cannot process that many within the invisible time.
+/// Maximum number of unacked messages per broker, and of messages per pop request. The Java client allows 96, but
+/// messages that wait in one client are not available to idle members.
 const MAX_UNACKED: usize = 32;
 /// Backoff after an empty response, in ms. It prevents a busy loop if the broker does not long poll.
 const IDLE_MS: u64 = 100;
@@ -36,15 +34,24 @@ const IDLE_MS: u64 = 100;
 impl Client {
     /// Sends a pop request, unless one is in flight, the consumer is paused or backing off, or the prefetch limit is
     /// reached.
+    ///
+    /// The first pop makes the broker record the group's start offsets. It returns without waiting for messages, and
+    /// the queue counts as started once it has completed. Queues that are added later are read from their start.
     pub(crate) fn pop(&mut self, now: Now, assign: AssignId) {
+        let Some(assigned) = self.consumers.assigned.get(&assign) else { return };
+        if assigned.in_flight.is_some() || self.timers.is_set(&Timer::Queue(assign)) {
+            return;
+        }
+        let is_first = !assigned.has_started();
+        let from = if is_first { self.initial_position(now, assign) } else { Some(StartFrom::First) };
+        let Some(from_end) = from.map(|from| from == StartFrom::Last) else { return };
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         let Some(group) = self.consumers.groups.get(&assigned.group) else { return };
         let Some(sub) = group.subs.get(&assigned.queue.topic) else { return };
-        if sub.paused || assigned.in_flight.is_some() || self.timers.is_set(&Timer::Queue(assign)) {
-            return;
-        }
+        let free_bytes = sub.bytes_per_queue().saturating_sub(total_size(&assigned.popped));
         let capacity = sub.options.prefetch.min(MAX_UNACKED).saturating_sub(assigned.popped.len());
-        if capacity == 0 {
+        let capacity = capacity.min(free_bytes.div_ceil(assigned.largest_popped));
+        if capacity == 0 || sub.paused && !is_first {
             return;
         }
         let queue = assigned.queue.clone();
@@ -55,10 +62,11 @@ impl Client {
             group: &group.name,
             queue: QueueRef { topic: &queue.topic, queue_id: ANY_QUEUE },
             max: sub.options.batch.min(capacity) as i32,
-            invisible_ms: INVISIBLE_MS,
-            poll_ms: self.config.pull_suspend as i64,
+            invisible_ms: INVISIBLE_MS as i64,
+            poll_ms: if is_first || assigned.is_failing { 0 } else { self.config.pull_suspend as i64 },
             born_at: Some(now.wall),
-            init_mode: Some(i32::from(sub.options.from == StartFrom::Last)),
+            init_mode: Some(i32::from(from_end)),
+            exact_end: from_end.then_some(true),
             expression_type: Some(sub.options.expression_type()),
             expression: Some(&sub.options.tags),
             order: false,
@@ -83,15 +91,17 @@ impl Client {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         assigned.in_flight = None;
         let (group, topic) = (assigned.group, assigned.queue.topic.clone());
-        let result = match response.code {
-            Code::SUCCESS => self.deliver_popped(now, assign, response),
-            Code::POLLING_TIMEOUT | Code::PULL_NOT_FOUND => {
-                self.timers.set(now.mono.plus_ms(IDLE_MS), Timer::Queue(assign));
-                Ok(())
-            }
-            code => Err(refused(&format!("cannot pop messages from topic '{topic}'"), code, response.remark)),
-        };
-        match result {
+        if ![Code::SUCCESS, Code::POLLING_TIMEOUT, Code::PULL_NOT_FOUND].contains(&response.code) {
+            let error = refused(&format!("cannot pop messages from topic '{topic}'"), response.code, response.remark);
+            return self.on_read_failed(now, assign, &error);
+        }
+        assigned.is_failing = false;
+        if assigned.window.replace(AckWindow::new(0)).is_none() {
+            self.report_assignment(group, &topic, false);
+        } else if !response.is_success() {
+            self.timers.set(now.mono.plus_ms(IDLE_MS), Timer::Queue(assign));
+        }
+        match if response.is_success() { self.deliver_popped(now, assign, response) } else { Ok(()) } {
             Ok(()) => {
                 self.clear_consumer_error(group, &topic);
                 self.pop(now, assign);
@@ -101,7 +111,7 @@ impl Client {
     }
 
     /// Decodes a pop response and delivers its messages. Messages that do not match the subscribed tags are acked
-    /// immediately.
+    /// immediately. Messages are released if the consumer is paused or has reached its limit on bytes.
     fn deliver_popped(&mut self, now: Now, assign: AssignId, response: &Response<'_>) -> Result<(), ClientError> {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return Ok(()) };
         let Some(group) = self.consumers.groups.get(&assigned.group) else { return Ok(()) };
@@ -112,7 +122,9 @@ impl Client {
         let [pop_time, invisible_time, revive_queue, start_offsets] =
             ["popTime", "invisibleTime", "reviveQid", "startOffsetInfo"]
                 .map(|name| response.field(name).unwrap_or_default());
-        let mut filtered_out = Vec::new();
+        let mut undelivered = Vec::new();
+        let mut bytes = total_size(&assigned.popped);
+        assigned.largest_popped = 1;
         let mut records = response.body;
         while !records.is_empty() {
             let to_error = |cause| corrupt_message(&broker_queue, 0, cause);
@@ -134,134 +146,47 @@ impl Client {
                 _ => topic.clone(),
             };
             let queue = MessageQueue { topic: source_topic, broker: broker.clone(), id };
-            let mut decoded =
-                Batch::from_record(&record, queue.clone(), self.config.max_decompressed).map_err(to_error)?;
+            let is_wanted = !sub.paused && bytes < sub.bytes_per_queue();
+            let max_body = if is_wanted { self.config.max_decompressed } else { 0 };
+            let mut decoded = Batch::from_record(&record, queue.clone(), max_body).map_err(to_error)?;
             for envelope in &mut decoded.envelopes {
                 envelope.topic = topic.clone();
             }
             records = rest;
             let mut batch = Vec::new();
             for message in decoded.into_messages() {
-                let popped = Popped { message: message.clone(), receipt: receipt.clone(), received_at: now.mono };
-                if sub.matches(&message) {
+                self.consumers.next_popped += 1;
+                let popped = Popped {
+                    serial: self.consumers.next_popped,
+                    message: message.clone(),
+                    receipt: receipt.clone(),
+                    received_at: now.mono,
+                    renewed_at: now.mono,
+                    is_busy: false,
+                    outcome: None,
+                };
+                if !sub.matches(&message) {
+                    undelivered.push((popped, PopOutcome::Ack));
+                } else if is_wanted {
+                    bytes += message.size();
+                    assigned.largest_popped = assigned.largest_popped.max(message.size());
                     assigned.popped.push(popped);
                     batch.push(message);
                 } else {
-                    filtered_out.push(popped);
+                    undelivered.push((popped, PopOutcome::Release));
                 }
             }
             if !batch.is_empty() {
                 self.events.push_back(Event::Messages { consumer, queue, batch });
             }
         }
-        for popped in filtered_out {
-            self.send_pop_outcome(now, &name, &popped, None);
+        for (popped, outcome) in undelivered {
+            self.send_pop_outcome(now, &name, &popped, outcome);
         }
         Ok(())
     }
+}
 
-    /// Acknowledges a popped message.
-    pub(crate) fn ack_popped(&mut self, now: Now, consumer: ConsumerId, queue: &MessageQueue, offset: u64) {
-        if let Some((assign, group, popped)) = self.remove_popped(now, consumer, queue, offset, true) {
-            self.send_pop_outcome(now, &group, &popped, None);
-            self.pop(now, assign);
-        }
-    }
-
-    /// Nacks a popped message. It is redelivered after a delay, or moved to the dead-letter queue if its retries are
-    /// exhausted.
-    pub(crate) fn nack_popped(
-        &mut self,
-        now: Now,
-        consumer: ConsumerId,
-        queue: &MessageQueue,
-        offset: u64,
-        policy: RetryPolicy,
-    ) {
-        let Some((assign, group, popped)) = self.remove_popped(now, consumer, queue, offset, false) else { return };
-        let message = popped.message.clone();
-        let master = self.routes.master(&queue.broker).map(ToString::to_string);
-        match master.filter(|_| message.reconsume_times >= policy.retries()) {
-            None => {
-                self.send_pop_outcome(
-                    now,
-                    &group,
-                    &popped,
-                    Some(policy.delay_ms(message.reconsume_times.saturating_add(1))),
-                );
-            }
-            Some(address) => {
-                let request = Request::SendBack {
-                    position: message.position.0 as i64,
-                    group: &group,
-                    delay_level: -1,
-                    origin_id: &message.offset_message_id(),
-                    origin_topic: &message.topic,
-                    max_reconsume_times: Some(0),
-                };
-                let purpose = Purpose::DeadLetter(Box::new((group.clone(), popped)));
-                self.send_request(now, &address, &request, self.config.request_timeout, Urgency::Background, purpose);
-            }
-        }
-        self.pop(now, assign);
-    }
-
-    /// Acks a popped message once the broker has moved it to the dead-letter queue. If the move failed, the message is
-    /// redelivered after its invisible time.
-    pub(crate) fn on_dead_lettered(&mut self, now: Now, (group, popped): &(Arc<str>, Popped), response: &Response<'_>) {
-        if response.is_success() {
-            self.send_pop_outcome(now, group, popped, None);
-        }
-    }
-
-    /// Makes the unacked messages of a released queue visible to other consumers immediately.
-    pub(crate) fn release_popped(
-        &mut self,
-        now: Now,
-        group: (GroupId, &str),
-        unacked: Vec<Popped>,
-        leaving: Option<ConsumerId>,
-    ) {
-        for popped in unacked {
-            self.drop_events(group.0, popped.message.queue(), leaving);
-            self.send_pop_outcome(now, group.1, &popped, Some(0));
-        }
-    }
-
-    /// Removes a message from the consumer's unacked messages and records a trace of the outcome. Returns `None` if the
-    /// message is not found.
-    fn remove_popped(
-        &mut self,
-        now: Now,
-        consumer: ConsumerId,
-        queue: &MessageQueue,
-        offset: u64,
-        acked: bool,
-    ) -> Option<(AssignId, Arc<str>, Popped)> {
-        let (id, topic) = self.consumers.find(consumer)?;
-        let any_queue = MessageQueue { topic: topic.clone(), broker: queue.broker.clone(), id: ANY_QUEUE };
-        let group = self.consumers.groups.get(&id)?;
-        let sub = group.subs.get(&any_queue.topic)?;
-        let (assign, name) = (*sub.assigned.get(&any_queue)?, group.name.clone());
-        let unacked = &mut self.consumers.assigned.get_mut(&assign)?.popped;
-        let index =
-            unacked.iter().position(|entry| entry.message.offset == offset && entry.message.queue() == queue)?;
-        let popped = unacked.swap_remove(index);
-        self.trace_consumed(now, id, &popped.message, popped.received_at, acked);
-        Some((assign, name, popped))
-    }
-
-    /// Acks a popped message or, if `delay` is set, makes it visible again after that many ms. If the request is lost,
-    /// the message is redelivered after its invisible time.
-    fn send_pop_outcome(&mut self, now: Now, group: &str, popped: &Popped, delay: Option<u64>) {
-        let queue = popped.message.queue();
-        let Some(address) = self.routes.master(&queue.broker).map(ToString::to_string) else { return };
-        let (receipt, offset) = (&*popped.receipt, popped.message.offset as i64);
-        let queue = QueueRef { topic: &queue.topic, queue_id: queue.id };
-        let request = Request::Pop(match delay {
-            None => Pop::Ack { group, queue, receipt, offset },
-            Some(ms) => Pop::ChangeInvisible { group, queue, receipt, offset, invisible_ms: ms as i64 },
-        });
-        self.send_request(now, &address, &request, self.config.request_timeout, Urgency::Background, Purpose::Notify);
-    }
+fn total_size(popped: &[Popped]) -> usize {
+    popped.iter().map(|popped| popped.message.size()).sum()
 }

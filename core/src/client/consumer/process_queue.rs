@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 
 use super::ack_window::AckWindow;
 use super::received::Received;
+use crate::client::GroupId;
 use crate::client::config::StartFrom;
 use crate::client::message::MessageQueue;
-use crate::client::{ConsumerId, GroupId};
 use crate::ids::RequestId;
 use crate::time::{Instant, Now};
 
@@ -39,7 +39,7 @@ pub(crate) struct ProcessQueue {
     /// The state of the queue's lock, if its messages are consumed in order.
     pub(crate) lock: Option<Lock>,
     /// The time at which a rebalance gave the queue to another member. Set only while the release is deferred until the
-    /// current message has been processed.
+    /// delivered messages have been processed.
     pub(crate) revoked_at: Option<Instant>,
     /// The unacked messages. `None` until the start offset is known.
     pub(crate) window: Option<AckWindow<Unacked>>,
@@ -55,8 +55,26 @@ pub(crate) struct ProcessQueue {
     pub(super) unregistered: bool,
     /// Whether the last pull response moved the offset to the position that the client already had.
     pub(super) moved_in_place: bool,
-    /// Popped messages that have not been acked or nacked yet.
+    /// The records of the last pull response that exceeded the prefetch limit, and the offset that follows them.
+    pub(super) undecoded: Option<(Vec<u8>, u64)>,
+    /// Whether the start position depends on the group's progress in the topic, which is not known yet.
+    pub(super) needs_progress: bool,
+    /// The highest offset that was acked.
+    pub(super) highest_acked: u64,
+    /// The time since which another member has held the queue's claim or lock.
+    pub(super) waiting_since: Option<Instant>,
+    /// Whether the claim must be sent again, because it ended with the connection to the broker.
+    pub(super) must_reclaim: bool,
+    /// The offset that blocks the queue, and the time since which it has done so.
+    pub(super) blocked: Option<(u64, Instant)>,
+    /// Whether an error was reported for this queue, and no read has succeeded since.
+    pub(super) is_failing: bool,
+    /// Whether the last lock request failed.
+    pub(super) is_lock_failing: bool,
+    /// Popped messages whose outcome has not been sent to the broker yet.
     pub(crate) popped: Vec<Popped>,
+    /// The size of the largest message in the last pop response that had messages, in bytes.
+    pub(super) largest_popped: usize,
 }
 
 impl ProcessQueue {
@@ -76,13 +94,43 @@ impl ProcessQueue {
             seek_to: None,
             unregistered: false,
             moved_in_place: false,
+            undecoded: None,
+            needs_progress: false,
+            highest_acked: 0,
+            waiting_since: None,
+            must_reclaim: false,
+            blocked: None,
+            is_failing: false,
+            is_lock_failing: false,
             popped: Vec::new(),
+            largest_popped: 1,
         }
     }
 
-    /// Returns `true` once the start offset is known.
+    /// Returns `true` if the group is certain to receive the messages that are sent to this queue from now on. That is
+    /// the case once the start offset is known, and while the previous owner hands the queue over.
     pub(crate) fn has_started(&self) -> bool {
-        self.window.is_some()
+        self.window.is_some() || self.uses_claim() && self.waiting_since.is_some()
+    }
+
+    /// Returns `true` if members hand this queue over with a claim. An ordered queue uses its lock instead.
+    pub(super) const fn uses_claim(&self) -> bool {
+        !self.skips_commits && self.lock.is_none()
+    }
+
+    /// Returns `true` if the application has a message of this queue that it has neither acked nor nacked.
+    pub(super) fn has_delivered(&self) -> bool {
+        self.unacked().any(|unacked| matches!(unacked.state, DeliveryState::Delivered))
+    }
+
+    /// Returns `true` if the outcome of an acked or nacked message depends on a request that is in flight.
+    pub(super) fn is_settling(&self) -> bool {
+        self.unacked().any(|unacked| matches!(unacked.state, DeliveryState::SendingBack(_)))
+            || self.popped.iter().any(|popped| popped.is_busy)
+    }
+
+    pub(super) fn unacked(&self) -> impl Iterator<Item = &Unacked> {
+        self.window.iter().flat_map(AckWindow::iter)
     }
 
     pub(crate) fn unacked_mut(&mut self, offset: u64) -> Option<&mut Unacked> {
@@ -102,13 +150,23 @@ pub enum QueuePosition {
 #[derive(Debug)]
 pub(crate) struct Unacked {
     pub(crate) message: Received,
-    /// The retry policy, if the message was nacked and has not been redelivered yet.
-    pub(crate) retry: Option<RetryPolicy>,
+    pub(crate) state: DeliveryState,
     /// When the message arrived at this client.
     pub(crate) received_at: Instant,
-    /// In an ordered queue, the consumer that will receive this message once all earlier messages are acked. `None`
-    /// after delivery.
-    pub(crate) queued_for: Option<ConsumerId>,
+}
+
+/// The state of a pulled message that has not been acked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeliveryState {
+    /// The message waits for an earlier message of an ordered queue or for a consumer of its topic, or the application
+    /// released it.
+    Queued,
+    /// The application has the message.
+    Delivered,
+    /// The message was nacked, and a request that passes it to the broker is in flight.
+    SendingBack(RetryPolicy),
+    /// The message was nacked and waits for its local redelivery.
+    Backoff,
 }
 
 /// Whether this client holds the lock of an ordered queue.
@@ -127,20 +185,33 @@ impl Lock {
     }
 }
 
-/// Returns the delay before a nacked message of an ordered queue is redelivered, in ms, or `None` if its retries are
-/// exhausted.
-pub(crate) fn redelivery_delay(unacked: &Unacked, policy: RetryPolicy) -> Option<u64> {
-    (unacked.message.reconsume_times < policy.retries()).then(|| policy.delay.unwrap_or(RETRY_DELAY_MS))
-}
-
-/// A popped message that has not been acked or nacked yet.
-#[derive(Clone, Debug)]
+/// A popped message whose outcome has not been sent to the broker yet.
+#[derive(Debug)]
 pub(crate) struct Popped {
+    /// Identifies this delivery within the client.
+    pub(super) serial: u64,
     pub(super) message: Received,
-    /// The receipt handle (`POP_CK`) that identifies this delivery to the broker.
+    /// The receipt handle (`POP_CK`) that identifies this delivery to the broker. Each renewal replaces it.
     pub(super) receipt: String,
     /// When the message arrived at this client.
     pub(super) received_at: Instant,
+    /// When the current invisible time started.
+    pub(super) renewed_at: Instant,
+    /// Whether a renewal or a move to the dead-letter queue is in flight.
+    pub(super) is_busy: bool,
+    /// The application's decision. It waits here while a renewal is in flight, because it needs the new receipt handle.
+    pub(super) outcome: Option<PopOutcome>,
+}
+
+/// What the broker is to do with a popped message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PopOutcome {
+    Ack,
+    /// Redeliver the message after this many ms.
+    Retry(u64),
+    /// Redeliver the message immediately, without counting a retry.
+    Release,
+    DeadLetter,
 }
 
 /// The delay and retry limit for redelivering a nacked message.
@@ -148,7 +219,8 @@ pub(crate) struct Popped {
 pub struct RetryPolicy {
     /// The delay in ms, rounded up to one of the broker's delay levels. By default, the delay grows with each retry.
     pub delay: Option<u64>,
-    /// The number of retries before the broker moves the message to the dead-letter queue. Defaults to 16.
+    /// The number of retries before the broker moves the message to the dead-letter queue, or before a broadcast
+    /// consumer skips it. Defaults to 16, and to no limit in an ordered queue.
     pub retries: Option<u32>,
 }
 
@@ -167,6 +239,12 @@ impl RetryPolicy {
     /// Returns the delay before the given retry, in ms. Retries are counted from 1.
     pub(crate) fn delay_ms(self, attempt: i32) -> u64 {
         LEVELS_S[self.level_of(attempt).clamp(1, LEVELS_S.len() as i32) as usize - 1] * 1_000
+    }
+
+    /// Returns the delay before a message of an ordered queue is redelivered, in ms, or `None` if its retries are
+    /// exhausted.
+    pub(super) fn ordered_delay_ms(self, reconsume_times: i32) -> Option<u64> {
+        (self.retries.is_none() || reconsume_times < self.retries()).then(|| self.delay.unwrap_or(RETRY_DELAY_MS))
     }
 
     pub(crate) fn retries(self) -> i32 {

@@ -27,8 +27,8 @@ use crate::{allocate, sorted};
 const REBALANCE_GAP_MS: u64 = 100;
 /// Number of rebalances that may run back to back before `REBALANCE_GAP_MS` applies.
 const REBALANCE_BURST: u64 = 8;
-/// Delay before reading a newly assigned queue, in ms. It lets the previous owner commit its offset, which avoids
-/// consuming messages twice.
+/// Delay before reading a newly assigned queue, in ms. It lets a previous owner that uses no claims commit its offset,
+/// which avoids consuming messages twice.
 const HANDOVER_MS: u64 = 50;
 /// Delay before a failed rebalance is retried, in ms.
 const REBALANCE_RETRY_MS: u64 = 1_000;
@@ -177,7 +177,7 @@ impl Client {
         self.refresh_route_throttled(now, topic);
     }
 
-    /// Releases the queues that are not in `allocation`. Starts reading newly assigned queues after `handover` ms,
+    /// Revokes the queues that are not in `allocation`. Starts reading newly assigned queues after `handover` ms,
     /// which gives their previous owner time to commit.
     fn apply_allocation(
         &mut self,
@@ -187,25 +187,29 @@ impl Client {
         allocation: &[MessageQueue],
         handover: u64,
     ) {
-        let revoked = self.revoked_queues(now, id, topic, allocation);
-        let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
-        for (queue, _) in &revoked {
-            sub.assigned.remove(queue);
+        let Some(sub) = self.consumers.sub(id, topic) else { return };
+        let mut has_revoked = false;
+        for (queue, assign) in sub.assigned.iter().map(|(queue, assign)| (queue.clone(), *assign)).collect::<Vec<_>>() {
+            if allocation.contains(&queue) {
+                self.cancel_revoke(now, assign);
+            } else if self.revoke(now, assign) {
+                self.remove_queue(now, id, &queue);
+                has_revoked = true;
+            }
         }
+        self.clear_consumer_error(id, topic);
+        let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
         let new: Vec<MessageQueue> =
             allocation.iter().filter(|queue| !sub.assigned.contains_key(queue)).cloned().collect();
-        sub.unreported |= !revoked.is_empty() || !new.is_empty();
-        let has_revoked = !revoked.is_empty();
-        let Some(name) = self.consumers.groups.get(&id).map(|group| group.name.clone()) else { return };
-        for (_, assign) in revoked {
-            self.release_queue(now, assign, &name, None);
-        }
+        sub.unreported |= !new.is_empty();
         for queue in new {
             self.consumers.next_assign += 1;
             let assign = AssignId(self.consumers.next_assign);
             let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
             let (skips_commits, ordered) = (sub.options.reads_all_queues(), sub.options.ordered);
-            let existed = sub.initial_queues.as_ref().is_none_or(|initial| initial.contains(&queue));
+            let is_same =
+                |other: &MessageQueue| *other == queue || queue.id == ANY_QUEUE && other.broker == queue.broker;
+            let existed = sub.initial_queues.as_ref().is_none_or(|initial| initial.iter().any(is_same));
             sub.assigned.insert(queue.clone(), assign);
             self.consumers.assigned.insert(assign, ProcessQueue::new(id, queue, existed, skips_commits, ordered));
             // Normally the consumer waits `handover` ms, so that the queue's previous owner can commit its offset. An

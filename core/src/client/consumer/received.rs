@@ -1,8 +1,9 @@
 //! The client's internal representation of received messages. All messages of one response share a [`Batch`], which
 //! avoids an allocation per message. [`Message`] is the owned form that Rust applications receive.
 //!
-//! A batch is freed with its last message, so one unacked message keeps the decompressed bodies of its whole response
-//! in memory. That memory is bounded, because pulls stop at a fixed distance from the oldest unacked message.
+//! A batch is freed with its last message, so one unacked message keeps the bodies of its whole batch in memory. That
+//! memory is bounded, because pulls stop at a fixed distance from the oldest unacked message, and because a message that
+//! waits for a local redelivery is copied out of its batch.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -28,7 +29,7 @@ pub(crate) struct Batch {
 }
 
 /// The fields of a received message other than its body and its properties.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     /// The topic that the message was originally sent to, even if it was read from a retry topic.
     pub topic: Arc<str>,
@@ -122,6 +123,20 @@ impl Received {
     /// Returns the value of a property.
     pub fn property(&self, name: &str) -> Option<&str> {
         properties::get(self.properties(), name)
+    }
+
+    /// Returns the approximate number of bytes that this message occupies in memory.
+    pub(crate) fn size(&self) -> usize {
+        self.record_size.max(self.body_range.len())
+    }
+
+    /// Moves this message into a batch of its own, so that it does not keep other messages in memory.
+    pub(crate) fn detach(&mut self) {
+        let (bodies, properties) = (self.body().to_vec(), self.properties().to_string());
+        let envelope =
+            Envelope { body_range: 0..bodies.len(), properties_range: 0..properties.len(), ..Envelope::clone(self) };
+        let batch = Batch { queue: self.queue().clone(), envelopes: Vec::from([envelope]), bodies, properties };
+        (self.batch, self.index) = (Arc::new(batch), 0);
     }
 
     /// Returns the producer-assigned ID, or the broker-assigned ID if there is none.

@@ -7,16 +7,15 @@
 
 use alloc::format;
 use alloc::string::ToString;
-use alloc::vec::Vec;
 
 use super::decode;
-use super::process_queue::{LOCK_RETRY_MS, RetryPolicy};
+use super::process_queue::{DeliveryState, PopOutcome, RetryPolicy, Unacked};
 use crate::client::connections::Urgency;
 use crate::client::message::{
     MessageQueue, ORIGIN_MESSAGE_ID, OutgoingMessage, RECONSUME_TIME, RETRY_PREFIX, RETRY_TOPIC,
 };
 use crate::client::timers::Timer;
-use crate::client::{AssignId, Client, ConsumerId, Event, Purpose};
+use crate::client::{AssignId, Client, ConsumerId, Purpose};
 use crate::record::properties;
 use crate::time::Now;
 use crate::wire::codes::Code;
@@ -43,31 +42,49 @@ impl Client {
         policy: RetryPolicy,
     ) {
         if let Some(assign) = self.consumers.assignment(consumer, queue) {
-            self.send_back(now, assign, offset, policy);
+            self.retry(now, assign, offset, policy);
         } else {
-            self.nack_popped(now, consumer, queue, offset, policy);
+            self.settle_popped(now, consumer, queue, offset, |times| {
+                if times >= policy.retries() {
+                    PopOutcome::DeadLetter
+                } else {
+                    PopOutcome::Retry(policy.delay_ms(times.saturating_add(1)))
+                }
+            });
         }
         self.process_pending(now);
     }
 
-    fn send_back(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy) {
+    fn retry(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        let (group, queue) = (assigned.group, assigned.queue.clone());
-        let Some(unacked) = assigned.unacked_mut(offset).filter(|unacked| unacked.retry.is_none()) else { return };
-        unacked.retry = Some(policy);
-        let (message, delay, received_at) =
-            (unacked.message.clone(), super::process_queue::redelivery_delay(unacked, policy), unacked.received_at);
-        let in_order = assigned.lock.is_some();
-        self.trace_consumed(now, group, &message, received_at, false);
-        if let Some(ms) = delay.filter(|_| in_order) {
-            self.timers.set(now.mono.plus_ms(ms), Timer::Redeliver(assign, offset));
-            return self.finish_revoke(now, assign);
-        }
-        let Some(group) = self.consumers.groups.get(&group).map(|group| group.name.clone()) else { return };
-        let master = self.routes.master(&queue.broker).map(ToString::to_string);
-        let Some(address) = master.filter(|_| !self.skips_commits(assign)) else {
-            self.schedule_redelivery(now, assign, offset);
+        let (group, in_order, is_broadcast) = (assigned.group, assigned.lock.is_some(), assigned.skips_commits);
+        let Some(unacked) = assigned.unacked_mut(offset).filter(|at| at.state == DeliveryState::Delivered) else {
             return;
+        };
+        unacked.state = DeliveryState::SendingBack(policy);
+        let (message, received_at) = (unacked.message.clone(), unacked.received_at);
+        self.trace_consumed(now, group, &message, received_at, false);
+        match policy.ordered_delay_ms(message.reconsume_times).filter(|_| in_order) {
+            Some(delay) => self.redeliver_after(now, assign, offset, delay),
+            // A broadcast group has no dead-letter queue, so the consumer skips the message.
+            None if is_broadcast && message.reconsume_times >= policy.retries() => {
+                self.apply_acks(now, assign, &[offset]);
+            }
+            None if is_broadcast => self.schedule_redelivery(now, assign, offset),
+            None => self.send_back(now, assign, offset, policy),
+        }
+    }
+
+    /// Asks the broker to redeliver a message later.
+    pub(super) fn send_back(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy) {
+        let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
+        let Some(group) = self.consumers.groups.get(&assigned.group).map(|group| group.name.clone()) else { return };
+        let (in_order, master) = (assigned.lock.is_some(), self.routes.master(&assigned.queue.broker));
+        let Some(unacked) = assigned.unacked_mut(offset) else { return };
+        unacked.state = DeliveryState::SendingBack(policy);
+        let message = unacked.message.clone();
+        let Some(address) = master.map(ToString::to_string) else {
+            return self.schedule_redelivery(now, assign, offset);
         };
         let request = Request::SendBack {
             position: message.position.0 as i64,
@@ -115,8 +132,11 @@ impl Client {
     fn send_retry_copy(&mut self, now: Now, assign: AssignId, offset: u64) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         let group = assigned.group;
-        let Some(unacked) = assigned.unacked_mut(offset) else { return };
-        let (message, policy) = (unacked.message.clone(), unacked.retry.unwrap_or_default());
+        let Some(Unacked { message, state: DeliveryState::SendingBack(policy), .. }) = assigned.unacked_mut(offset)
+        else {
+            return;
+        };
+        let (message, policy) = (message.clone(), *policy);
         let Some(group) = self.consumers.groups.get(&group).map(|group| group.name.clone()) else { return };
         let times = message.reconsume_times.saturating_add(1);
         // If the body could not be decompressed, redeliver the message locally. A copy sent to the retry topic would
@@ -156,30 +176,29 @@ impl Client {
 
     /// Schedules a local redelivery of a message that could not be sent back.
     pub(crate) fn schedule_redelivery(&mut self, now: Now, assign: AssignId, offset: u64) {
-        let Some(unacked) = self.consumers.assigned.get_mut(&assign).and_then(|a| a.unacked_mut(offset)) else {
-            return;
-        };
-        let times = unacked.message.reconsume_times.saturating_add(1);
-        let delay = unacked.retry.unwrap_or_default().delay_ms(times);
-        self.timers.set(now.mono.plus_ms(delay), Timer::Redeliver(assign, offset));
+        let unacked = self.consumers.assigned.get_mut(&assign).and_then(|assigned| assigned.unacked_mut(offset));
+        if let Some(Unacked { message, state: DeliveryState::SendingBack(policy), .. }) = unacked {
+            let delay = policy.delay_ms(message.reconsume_times.saturating_add(1));
+            self.redeliver_after(now, assign, offset, delay);
+        }
+    }
+
+    fn redeliver_after(&mut self, now: Now, assign: AssignId, offset: u64, delay_ms: u64) {
+        if let Some(unacked) = self.consumers.assigned.get_mut(&assign).and_then(|at| at.unacked_mut(offset)) {
+            unacked.state = DeliveryState::Backoff;
+            unacked.message.detach();
+            self.timers.set(now.mono.plus_ms(delay_ms), Timer::Redeliver(assign, offset));
+            self.advance_revoke(now, assign);
+        }
     }
 
     pub(crate) fn redeliver(&mut self, now: Now, assign: AssignId, offset: u64) {
-        let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        if assigned.lock.is_some_and(|lock| !lock.is_valid(now)) {
-            return self.timers.set(now.mono.plus_ms(LOCK_RETRY_MS), Timer::Redeliver(assign, offset));
-        }
-        let (group, queue) = (assigned.group, assigned.queue.clone());
-        // Do nothing unless the message still waits for redelivery. The timer may date from before the client lost the
-        // queue and was assigned it again.
-        let Some(unacked) = assigned.unacked_mut(offset).filter(|unacked| unacked.retry.is_some()) else { return };
-        unacked.retry = None;
-        unacked.message.reconsume_times = unacked.message.reconsume_times.saturating_add(1);
-        let message = unacked.message.clone();
-        let Some(group) = self.consumers.groups.get(&group) else { return };
-        let original = group.subs.get(&message.topic).and_then(|sub| sub.consumer);
-        if let Some(consumer) = original.or_else(|| group.subs.values().find_map(|sub| sub.consumer)) {
-            self.events.push_back(Event::Messages { consumer, queue, batch: Vec::from([message]) });
+        let unacked = self.consumers.assigned.get_mut(&assign).and_then(|assigned| assigned.unacked_mut(offset));
+        // The timer may date from before the client lost the queue and read the message again.
+        if let Some(unacked) = unacked.filter(|unacked| unacked.state == DeliveryState::Backoff) {
+            unacked.state = DeliveryState::Queued;
+            unacked.message.reconsume_times = unacked.message.reconsume_times.saturating_add(1);
+            self.deliver_queued(now, assign);
         }
     }
 }

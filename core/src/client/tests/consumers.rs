@@ -176,11 +176,8 @@ fn revoked_queue_is_committed_and_later_acks_are_ignored() {
     world.ack(consumer, &messages[0]);
     world.put("a", "T", 0, "", "never taken by the user");
     world.cluster.members.entry("g".to_owned()).or_default().insert("he".to_owned());
-    // Another member joined, so the next periodic rebalance (after 20 s) takes queue 0 away from this client.
-    let now = world.time();
-    world.now = world.now.plus_ms(20_000);
-    assert!(world.now > now.mono);
-    world.advance(0);
+    // Another member joined, so the next periodic rebalance (after 20 s) revokes queue 0. Its handover times out.
+    world.advance(55_000);
     assert_eq!(assigned(&world, consumer), ["T/a/1"]);
     assert_eq!(world.offset("g", "T", "a", 0), Some(1), "committed when the queue was released");
     world.ack(consumer, &messages[1]);
@@ -248,7 +245,7 @@ fn pulling_stops_at_max_span() {
 fn pause_and_resume() {
     let mut world = World::new(&["a"]).topic("T", 1);
     let consumer = subscribe(&mut world, from_first());
-    world.client.pause(consumer);
+    world.client.pause(world.time(), consumer);
     world.put("a", "T", 0, "", "in flight");
     let messages = world.delivered();
     assert_eq!(bodies(&messages), ["in flight"], "a pull that was already suspended still delivers");

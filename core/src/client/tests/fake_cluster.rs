@@ -119,7 +119,12 @@ impl Cluster {
             Request::UpdateOffset { queue, offset, .. } => {
                 format!("commit {}/{}={offset}", queue.topic, queue.queue_id)
             }
-            Request::QueryOffset { queue, .. } => format!("progress {}/{}", queue.topic, queue.queue_id),
+            Request::ClaimQueue { queue, claim: Claim::Release, .. } => {
+                format!("release {}/{}", queue.topic, queue.queue_id)
+            }
+            Request::QueryOffset { queue, .. } | Request::ClaimQueue { queue, .. } => {
+                format!("progress {}/{}", queue.topic, queue.queue_id)
+            }
             Request::MaxOffset(queue) => format!("max {}/{}", queue.topic, queue.queue_id),
             Request::Route { topic, .. } => format!("route {topic}"),
             Request::Heartbeat(_) => "beat".to_owned(),
@@ -178,7 +183,8 @@ impl Cluster {
                 })
             }
             Request::Pull(pull) => return self.pull(address, now, call, pull),
-            Request::QueryOffset { group, queue, .. } => {
+            // Like Apache's broker, this one ignores claims.
+            Request::QueryOffset { group, queue, .. } | Request::ClaimQueue { group, queue, .. } => {
                 let key = ((*group).to_owned(), queue.topic.to_owned(), address.to_owned(), queue.queue_id);
                 match self.offsets.get(&key) {
                     Some(offset) => Reply::Offset(*offset),
@@ -283,7 +289,8 @@ impl Cluster {
         let key = (address.to_owned(), pull.topic.to_owned(), pull.queue_id);
         let offset = u64::try_from(pull.offset).unwrap();
         let reply = self.read(&key, offset, usize::try_from(pull.max).unwrap());
-        if let Reply::Pulled(PullResponse { code: Code::PULL_NOT_FOUND, .. }) = reply {
+        let may_suspend = pull.sys_flag & pull_flag::SUSPEND != 0;
+        if may_suspend && matches!(reply, Reply::Pulled(PullResponse { code: Code::PULL_NOT_FOUND, .. })) {
             let until = now.plus_ms(pull.suspend_ms as u64);
             self.parked.push(Parked { conn: call.conn, call, key, offset, until });
             return None;

@@ -33,7 +33,7 @@ use crate::wire::body::{
 use crate::wire::encode;
 use crate::wire::frame::{Frames, MAX_FRAME};
 use crate::wire::reply::{Positions, PullResponse, SendResponse};
-use crate::wire::request::{Admin, Group, PullMessage, QueueRef, SendMessage, pull_flag};
+use crate::wire::request::{Admin, Claim, Group, PullMessage, QueueRef, SendMessage, pull_flag};
 use crate::wire::types::TopicConfig;
 
 const NAMESRV: &str = "10.0.0.1:9876";

@@ -157,13 +157,3 @@ fn revoked_queue_is_released_after_current_message_is_acked() {
     assert!(world.delivered().is_empty());
     assert_eq!(world.offset("g", "T", "a", 0), Some(1));
 }
-
-#[test]
-fn revoked_queue_is_released_after_grace_period() {
-    let mut world = with_messages(2);
-    subscribe(&mut world, ordered());
-    assert_eq!(world.delivered().len(), 1);
-    world.cluster.members.get_mut("g").unwrap().insert("another".to_owned());
-    world.advance(61_000);
-    assert_eq!((world.count("unlock"), world.offset("g", "T", "a", 0)), (1, Some(0)));
-}

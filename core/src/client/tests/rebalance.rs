@@ -49,6 +49,7 @@ fn member_join_triggers_immediate_commit_and_rebalance() {
     assert_eq!(world.client.handle_request(now, call, Request::NotifyConsumerIds { group: "g" }), Admission::Accepted);
     world.run();
     assert_eq!(world.offset("g", "T", "a", 0), Some(1), "offsets are committed first");
+    world.ack(consumer, &messages[1]);
     assert_eq!(
         assigned(&world, consumer),
         ["T/a/1"],

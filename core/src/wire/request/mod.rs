@@ -117,6 +117,28 @@ pub struct QueueRef<'a> {
     pub queue_id: i32,
 }
 
+/// The operation of a [`Request::ClaimQueue`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// Claims the queue, unless another member has claimed it.
+    Acquire,
+    /// Claims the queue even if another member has claimed it.
+    TakeOver,
+    /// Releases the sender's claim.
+    Release,
+}
+
+impl Claim {
+    /// Returns the value of the header field `claim`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Acquire => "acquire",
+            Self::TakeOver => "takeOver",
+            Self::Release => "release",
+        }
+    }
+}
+
 /// Which message a search by timestamp selects: the first at or after the time, or the last at or before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Boundary {
@@ -147,6 +169,14 @@ pub enum Request<'a> {
         queue: QueueRef<'a>,
         /// Whether to return 0 instead of "not found" if the group has no committed offset.
         zero_if_none: bool,
+    },
+    /// Claims or releases a queue for one member of a consumer group, and gets the group's consumer offset. This is
+    /// code 14 with the extra field `claim`. Apache's broker ignores the field and only returns the offset.
+    ClaimQueue {
+        /// The consumer group.
+        group: &'a str,
+        queue: QueueRef<'a>,
+        claim: Claim,
     },
     /// Commits a consumer offset (code 15).
     UpdateOffset {

@@ -26,6 +26,9 @@ family! {
             born_at: Option<Unix> = "bornTime",
             /// The start position for a group with no committed offset: 0 for the start of the queue, 1 for its end.
             init_mode: Option<i32> = "initMode",
+            /// Whether `init_mode` 1 skips every stored message. Without this extension, a new group receives recent
+            /// messages too, as it does from Apache's broker.
+            exact_end: Option<bool> = "exactEnd",
             /// `TAG` or `SQL92`.
             expression_type: Option<&'a str> = "expType",
             /// The filter expression.
@@ -63,6 +66,8 @@ family! {
             offset: i64 = "offset",
             /// The new invisible time, counted from now. With 0, the message is redelivered immediately.
             invisible_ms: i64 = "invisibleTime",
+            /// Whether the next delivery does not count as a retry.
+            suspend: Option<bool> = "suspend",
         },
         /// Reads available messages without popping them (code 200052).
         Peek = PEEK_MESSAGE {

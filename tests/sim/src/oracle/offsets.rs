@@ -15,7 +15,7 @@ impl Oracle {
             Some(QueuePosition { broker: 0, topic, queue, offset: 0 })
         };
         match request {
-            Request::QueryOffset { group, queue, .. } => {
+            Request::QueryOffset { group, queue, .. } | Request::ClaimQueue { group, queue, .. } => {
                 Some(OffsetRequest::Query((*group).into(), queue_pos(queue.topic, queue.queue_id)?))
             }
             Request::UpdateOffset { group, queue, offset } => {

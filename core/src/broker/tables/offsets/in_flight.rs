@@ -41,6 +41,9 @@ pub struct InFlightMessage {
     pub expires_at: Instant,
     /// The number of times that earlier orderly pops have already delivered this message.
     pub redeliveries: i32,
+    /// Whether the consumer returned the message unprocessed, so that the next delivery does not count as a retry. This
+    /// flag is neither persisted nor replicated.
+    pub is_suspended: bool,
 }
 
 impl InFlightMessage {
@@ -67,7 +70,7 @@ impl InFlightMessage {
         // invisible for longer than requested.
         let remaining_ms = range.visible_at.saturating_sub(now.wall.max(range.popped_at).0).max(0);
         let expires_at = now.mono.plus_ms(remaining_ms as u64);
-        Self { popped_at: range.popped_at, expires_at, redeliveries: range.redeliveries }
+        Self { popped_at: range.popped_at, expires_at, redeliveries: range.redeliveries, is_suspended: false }
     }
 }
 
@@ -288,12 +291,9 @@ impl ConsumerOffsets {
             i32::from(order.is_some() && !repeated && (*offset < previous_next || old.contains_key(offset)))
         };
         let times: Vec<i32> = offsets.iter().map(|offset| previous_count(offset) + increment(offset)).collect();
-        state.messages.extend(
-            offsets
-                .iter()
-                .zip(&times)
-                .map(|(offset, times)| (*offset, InFlightMessage { popped_at, expires_at, redeliveries: *times })),
-        );
+        state.messages.extend(offsets.iter().zip(&times).map(|(offset, times)| {
+            (*offset, InFlightMessage { popped_at, expires_at, redeliveries: *times, is_suspended: false })
+        }));
         in_flight.count += state.messages.len();
         // An orderly pop sets the next offset to the end of this batch, even if that moves it backward. The broker then
         // delivers all later messages again, including those already acknowledged.
@@ -330,16 +330,23 @@ impl ConsumerOffsets {
         offset: i64,
         at: Unix,
         (wall, until): (Unix, Instant),
+        suspend: bool,
     ) -> Option<Unix> {
         let state = self.in_flight.table.get_mut(group_queue)?;
         let new = if state.order.is_some() { at } else { wall };
         let message = state.messages.get_mut(&offset).filter(|message| message.popped_at == at)?;
-        (message.popped_at, message.expires_at) = (new, until);
+        (message.popped_at, message.expires_at, message.is_suspended) = (new, until, suspend);
         state.due = if state.order.is_some() { state.next_due() } else { state.due.min(until) };
         self.in_flight.due = self.in_flight.due.min(state.due);
         self.in_flight.changes.mark(group_queue, [&offset]);
         self.dirty = true;
         Some(new)
+    }
+
+    /// Returns `true` if the next delivery of an in-flight message does not count as a retry.
+    pub fn is_suspended(&self, group_queue: &GroupQueue, offset: i64) -> bool {
+        let message = self.in_flight.table.get(group_queue).and_then(|state| state.messages.get(&offset));
+        message.is_some_and(|message| message.is_suspended)
     }
 
     /// Returns up to `max` pops whose invisible time has expired, and the time of the next expiry. An unordered pop
@@ -518,7 +525,7 @@ mod tests {
     fn in_flight_state_is_restored_up_to_queue_end() {
         // This test covers guarantee DEL-1 in docs/guarantees.md.
         let (mut offsets, group_queue, until) = popped(None);
-        let later = offsets.change_invisible_time(&group_queue, 6, NOW.wall, (NOW.wall + 7, until.plus_ms(50)));
+        let later = offsets.change_invisible_time(&group_queue, 6, NOW.wall, (NOW.wall + 7, until.plus_ms(50)), false);
         assert_eq!(later, Some(NOW.wall + 7));
         let saved = offsets.in_flight.save(NOW);
         assert_eq!(saved[0].ranges.len(), 3);
