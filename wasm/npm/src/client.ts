@@ -11,7 +11,7 @@ import { Calls } from "./calls.js";
 import { CodecLoader } from "./codecs.js";
 import { WasmConsumer } from "./consumer.js";
 import { disposable } from "./dispose.js";
-import { errorFrom, type Failure, SkylarkError, tell, UsageError } from "./errors.js";
+import { errorFrom, type Failure, SkylarkError, tell, TimeoutError, UsageError } from "./errors.js";
 import { HookedProducer } from "./hooked-producer.js";
 import type { Hooks } from "./hooks.js";
 import { type Client as Glue, listeners } from "./load.js";
@@ -19,9 +19,11 @@ import { readMessages, type ReceivedMessage, Sent } from "./message.js";
 import type { KeptOutbox } from "./outbox.js";
 import { Parcel } from "./parcel.js";
 import { WasmProducer } from "./producer.js";
+import { isInHandler } from "./runner.js";
+import { CLOSE_TIMEOUT_MS, closeTimeout, Deadline, releaseHandler } from "./shutdown.js";
 import type { AdminRequest, Driver, DriverOptions, Host } from "./wasm/client.js";
 import type {
-  Admin, Client, ClientEvent, Consumer, ConsumerOptions, Message, Producer, ProducerOptions, QueueRef, SendResult, SendStatus,
+  Admin, Client, ClientEvent, ClientState, CloseOptions, Consumer, ConsumerOptions, Message, Producer, ProducerOptions, QueueRef, SendResult, SendStatus,
 } from "./types.js";
 
 /** The results of successful sends, in the order in which the module numbers them. */
@@ -70,11 +72,22 @@ export class WasmClient implements Client {
   /** Sends that wait for earlier ones to end, because the limit is reached. They start in their order. */
   readonly #line = new Set<Send>();
   readonly #asks = new Map<number, Ask>();
+  /** The consumers that have subscribed, by their number in the module. */
   readonly #consumers = new Map<number, WasmConsumer>();
+  /** All consumers that have not closed. */
+  readonly #open = new Set<WasmConsumer>();
   readonly #over: Waiting<void>;
-  /** New commands are refused. */
+  /** `close` was called. */
   #closing = false;
-  /** Messages can no longer be acknowledged or given back. */
+  /** The client is closing and its handlers have finished, so it refuses new sends. */
+  #draining = false;
+  /** The number of accepted operations that are not in `#sends` or `#line`. See `track`. */
+  #tracked = 0;
+  #transacting = 0;
+  readonly #deadline = new Deadline(() => this.#leave());
+  /** The request that `state` started in order to reconnect. */
+  #probe: Promise<unknown> | undefined;
+  /** The module accepts no more commands. */
   #left = false;
   #ended = false;
 
@@ -114,7 +127,7 @@ export class WasmClient implements Client {
     this.#driver = guard(() => new glue.Driver(options, this.#host(dial, advice)));
     listeners.add(this.#broke);
     this.#deaf = whenBack(() => {
-      if (!this.#closing) this.#driver.wake();
+      this.settling?.wake();
       this.outbox?.wake();
     });
     disposable(this, () => this.close());
@@ -128,8 +141,47 @@ export class WasmClient implements Client {
 
   /** The driver, for commands. Throws when the client is closed. */
   get driver(): Driver {
-    if (this.#closing) throw new UsageError("the client is closed; connect again");
+    if (this.#left) throw closedError();
     return this.#driver;
+  }
+
+  get state(): ClientState {
+    if (this.#closing) return this.#ended ? "closed" : "closing";
+    if (this.#driver.isConnected()) return [...this.#open].some(({ trouble }) => trouble !== undefined) ? "degraded" : "connected";
+    // An idle client reconnects only when it has a request to send.
+    this.#probe ??= this.ask({ op: "clusters" }).catch(() => undefined).then(() => (this.#probe = undefined));
+    return "disconnected";
+  }
+
+  /** Throws if the client accepts no new sends. A closing client accepts them while its handlers run. */
+  admit(): void {
+    if (this.#draining || this.#left) throw closedError();
+  }
+
+  /** Makes `close` wait for an accepted operation that has not reached `send` yet, or that continues after it. */
+  track(operation: Promise<unknown> | undefined): void {
+    const done = (): void => {
+      this.#tracked -= 1;
+      this.advanceClose();
+    };
+    this.#tracked += 1;
+    Promise.resolve(operation).then(done, done);
+  }
+
+  /** Runs a transaction. `close` waits for it as for a handler. Only a handler may start one while the client is closing. */
+  async transact<T>(transaction: () => Promise<T>): Promise<T> {
+    if (this.#closing && !this.#hasBusyConsumer()) throw closedError();
+    this.#transacting += 1;
+    try {
+      return await transaction();
+    } finally {
+      this.#transacting -= 1;
+      this.advanceClose();
+    }
+  }
+
+  #hasBusyConsumer(): boolean {
+    return [...this.#open].some(({ isBusy }) => isBusy);
   }
 
   /** Gives the module a command. What it refuses is thrown as an error of this package. */
@@ -148,34 +200,63 @@ export class WasmClient implements Client {
   }
 
   producer(options: ProducerOptions = {}): Producer {
+    this.admit();
     const producer = guard(() => new WasmProducer(this, options));
     return this.hooks.send === undefined ? producer : new HookedProducer(producer, this.hooks.send);
   }
 
   consumer(topic: string, options: ConsumerOptions): Consumer {
-    const consumer = guard(() => new WasmConsumer(this, topic, options));
-    this.#consumers.set(consumer.id, consumer);
+    if (this.#closing) throw closedError();
+    const consumer = guard(() => new WasmConsumer(this, topic, options, [...this.#open]));
+    this.#open.add(consumer);
     return consumer;
   }
 
-  close(): Promise<void> {
-    if (!this.#closing) {
-      this.#closing = true;
-      this.outbox?.close();
-      const consumers = [...this.#consumers.values()];
-      for (const consumer of consumers) consumer.stop();
-      const working = consumers.map((consumer) => consumer.rest()).filter((rest) => rest !== undefined);
-      if (working.length === 0) this.#leave();
-      else void Promise.all(working).then(() => this.#leave());
+  subscribed(id: number, consumer: WasmConsumer): void {
+    this.#consumers.set(id, consumer);
+  }
+
+  forget(consumer: WasmConsumer): void {
+    this.#open.delete(consumer);
+  }
+
+  close(options?: CloseOptions): Promise<void> {
+    const timeout = closeTimeout(options);
+    if (timeout !== undefined || !this.#closing) this.#deadline.add(timeout ?? CLOSE_TIMEOUT_MS);
+    // `#closing` is set last, so that `advanceClose` waits until every consumer knows the timeout.
+    for (const consumer of [...this.#open]) consumer.drain(timeout);
+    this.#closing = true;
+    this.advanceClose();
+    return isInHandler() && !this.#left ? releaseHandler(this.closed) : this.closed;
+  }
+
+  /** Continues the shutdown: waits for the handlers, then for the accepted sends, and then closes the module's client. */
+  advanceClose(): void {
+    if (!this.#closing || this.#left) return;
+    if (!this.#draining) {
+      if (this.#transacting > 0 || this.#hasBusyConsumer()) return;
+      this.#draining = true;
     }
-    return this.closed;
+    if (this.#tracked > 0) return;
+    this.outbox?.close();
+    if (this.#sends.size === 0 && this.#line.size === 0) this.#leave();
   }
 
   #leave(): void {
-    if (this.#ended) return;
-    for (const consumer of this.#consumers.values()) consumer.tellDone();
+    if (this.#left) return;
+    this.#deadline.cancel();
+    // Prevents `consumer.leave` from calling this method again.
+    this.#tracked += 1;
+    for (const consumer of [...this.#open]) consumer.leave();
     this.#left = true;
-    for (const consumer of this.#consumers.values()) consumer.finish();
+    this.outbox?.close();
+    // Only a shutdown that timed out has unfinished sends.
+    const late = new TimeoutError("the client closed before the send completed, so the message may not be stored; raise the timeout of close()", -1, "CLOSED", true);
+    for (const send of [...this.#sends.takeAll(), ...this.#line]) {
+      if (send.call !== undefined) this.#driver.cancel(send.call);
+      send.reject(late);
+    }
+    this.#line.clear();
     this.#driver.close();
   }
 
@@ -227,6 +308,7 @@ export class WasmClient implements Client {
       }
       this.#line.delete(send);
     }
+    this.advanceClose();
   }
 
   /** Sends an admin request. The promise resolves with the return value of `read`. */
@@ -273,7 +355,7 @@ export class WasmClient implements Client {
       messages: (consumer, queue, texts, numbers, bodies) => {
         const receiver = this.#consumers.get(consumer);
         if (receiver === undefined && consumer < CHECKS) return;
-        const batch = readMessages(queue, queueOf(queue), new Parcel(texts, numbers), bodies, receiver, this.codecs);
+        const batch = readMessages(queue, queueOf(queue), new Parcel(texts, numbers), bodies, receiver?.leaseOf(queue, queueOf(queue)), this.codecs);
         if (consumer === QUERY) return void found.push(...batch);
         this.codecs.whenLoaded(() => {
           if (receiver !== undefined) receiver.receive(batch);
@@ -295,6 +377,9 @@ export class WasmClient implements Client {
         const message = failure.kind === "connection" ? failure.message + advice : failure.message;
         this.#consumers.get(consumer)?.hamper(errorFrom({ ...failure, message }));
       },
+      recovered: (consumer) => this.#consumers.get(consumer)?.hamper(undefined),
+      revoking: (consumer, queue) => this.#consumers.get(consumer)?.revoke(queue),
+      lost: (consumer, queue) => this.#consumers.get(consumer)?.lose(queue),
       unsubscribed: (consumer) => take(this.#consumers, consumer)?.finish(),
     };
   }
@@ -335,16 +420,24 @@ export class WasmClient implements Client {
     this.#deaf();
     this.outbox?.close();
     // A module that broke is not to be touched again.
-    if (!broken) this.#driver.shut();
+    if (!broken) {
+      this.#driver.shut();
+      this.#driver.free();
+    }
+    this.#deadline.cancel();
     const why = error ?? new UsageError("operation canceled: the client was closed");
     for (const waiting of [...this.#sends.takeAll(), ...this.#asks.values(), ...this.#line]) waiting.reject(why);
-    for (const consumer of this.#consumers.values()) consumer.finish(error instanceof SkylarkError ? error : undefined);
+    for (const consumer of [...this.#open]) consumer.finish(error instanceof SkylarkError ? error : undefined);
     this.#line.clear();
     this.#asks.clear();
     this.#consumers.clear();
     if (error === undefined) this.#over.resolve();
     else this.#over.reject(error);
   }
+}
+
+function closedError(): UsageError {
+  return new UsageError("the client is closed; connect again");
 }
 
 /** A queue as a key. */

@@ -1,15 +1,23 @@
 // Messages of one subscription as an async iterator, or for a handler. Asking for the next message acknowledges those handed out
 // before it, unless they were settled or held. How many may wait here, which queues are read and what is committed is the core's affair.
 //
-// A consumer that stops, for whatever reason, hands out no more messages. It leaves its group when the handlers of `run` have finished. After
-// that nothing can be acknowledged, and messages that were not are delivered to the group again.
+// A consumer that stops hands out no more messages, and returns those that it has buffered. It leaves its group when its handlers have
+// finished or the shutdown times out. After that nothing can be acknowledged, and the group receives the unacknowledged messages again.
 
-import { duration, maybe, text, time, whole } from "./check.js";
+import { maybe, text, time, whole } from "./check.js";
 import type { WasmClient } from "./client.js";
-import { type SkylarkError, tell, UsageError } from "./errors.js";
-import { ReceivedMessage, type Receiver } from "./message.js";
+import { SkylarkError, UsageError } from "./errors.js";
+import { Lease, type Lessee } from "./lease.js";
+import { ReceivedMessage } from "./message.js";
 import { disposable } from "./dispose.js";
-import type { Consumer, ConsumerOptions, Delivery, Message, QueueRef, RunOptions } from "./types.js";
+import { CONSUMER_OPTIONS } from "./option-names.js";
+import { isInHandler, type MessageSource, Runner } from "./runner.js";
+import { after, CLOSE_TIMEOUT_MS, closeTimeout, Deadline, OptionalPromise, releaseHandler } from "./shutdown.js";
+import type {
+  BatchContext, CloseOptions, Consumer, ConsumerOptions, ConsumerState, Delivery, Message, QueueRef, RunBatchOptions, RunOptions,
+} from "./types.js";
+import { warnUnknown } from "./unknown-options.js";
+import type { Driver } from "./wasm/client.js";
 
 type Next = IteratorResult<ReceivedMessage, undefined>;
 
@@ -23,27 +31,38 @@ interface Waiter {
 const DONE: IteratorReturnResult<undefined> = { done: true, value: undefined };
 /** The most acknowledgements that are passed to the module in one call. */
 const TOGETHER = 64;
-/** How long a closing consumer waits for its handlers, ms. There is a limit because a handler may itself wait for the consumer to close. */
-const PATIENCE = 5_000;
+/**
+ * How long the current message of a loop delays the handover of an unordered queue, in ms. The limit is shorter than for a handler, because
+ * the program may have stopped asking for messages.
+ */
+const LOOP_HANDOVER_MS = 3_000;
+/** How often a subscription conflict is checked again, in ms. */
+const RECHECK_MS = 10_000;
 
-export class WasmConsumer implements Consumer, Receiver {
+export class WasmConsumer implements Consumer, Lessee {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   readonly ready: Promise<void>;
   /** Resolves when the group was left. */
   readonly closed: Promise<void>;
-  readonly id: number;
+  /** The consumer's number in the module. Undefined while it waits for a closing consumer of the same group and topic. */
+  #id: number | undefined;
   readonly #client: WasmClient;
   readonly #topic: string;
   readonly #group: string;
   readonly #signal: AbortSignal | undefined;
   readonly #retries: number | undefined;
   readonly #allocate: Exclude<ConsumerOptions["allocate"], string | undefined> | undefined;
-  readonly #broadcast: boolean;
-  #joined!: () => void;
-  #never!: (error: unknown) => void;
+  readonly #options: Pick<ConsumerOptions, "broadcast" | "ordered" | "allocate">;
+  readonly #joined = new OptionalPromise();
   #over!: () => void;
   #assigned: readonly QueueRef[] = [];
+  /** The error that the module reported. */
   #trouble: SkylarkError | undefined;
+  /** An error in the consumer's configuration, which this class detects. */
+  #misuse: SkylarkError | undefined;
+  #recheck: ReturnType<typeof setTimeout> | undefined;
+  /** The lease of each queue that has delivered messages, by the queue's number. */
+  readonly #leases = new Map<number, Lease>();
   /** Came and not handed out; the next one is at #head. */
   #ready: ReceivedMessage[] = [];
   #head = 0;
@@ -53,9 +72,15 @@ export class WasmConsumer implements Consumer, Receiver {
   readonly #done = new Float64Array(2 * TOGETHER);
   #doneCount = 0;
   #waiters: Waiter[] = [];
-  /** The number of handlers of `run` that are running, and the promise that resolves when none is. */
+  /** The number of messages that runners have taken and not finished. */
   #working = 0;
-  #resting: { readonly over: Promise<void>; readonly end: () => void } | undefined;
+  readonly #runners: Runner[] = [];
+  /** Callbacks of the runners that wait for more messages to fill a batch. */
+  readonly #collectors = new Set<(more: boolean) => void>();
+  readonly #deadline = new Deadline(() => this.leave());
+  /** Whether the shutdown waits for the current message of a loop. */
+  #waitsForLoop = false;
+  #isClosed = false;
   #paused = false;
   /** No more messages are handed out. */
   #stopped = false;
@@ -64,35 +89,38 @@ export class WasmConsumer implements Consumer, Receiver {
   /** What the iteration throws, once, before it is done. */
   #failure: { readonly error: unknown } | undefined;
 
-  constructor(client: WasmClient, topic: string, options: ConsumerOptions) {
+  /** `others` are the client's consumers that have not closed. */
+  constructor(client: WasmClient, topic: string, options: ConsumerOptions, others: readonly WasmConsumer[]) {
     if (typeof topic !== "string" || typeof options?.group !== "string") {
       throw new UsageError('cannot create a consumer: missing topic or group; call consumer("orders", { group: "billing" })');
     }
     const { group, tags = "*", sql, from = "last", prefetch, broadcast = false, ordered = false, retries, allocate = "average", signal } = options;
+    warnUnknown("consumer", options, CONSUMER_OPTIONS);
     signal?.throwIfAborted();
     if (sql !== undefined && options.tags !== undefined) throw new UsageError("cannot create a consumer: both tags and sql are set; use only sql, and filter on TAGS");
     this.#client = client;
     this.#topic = topic;
     this.#allocate = typeof allocate === "function" ? allocate : undefined;
     this.#group = group;
-    this.#broadcast = Boolean(broadcast);
     this.#signal = signal;
     this.#retries = maybe(whole, retries, "retries");
-    this.ready = new Promise((resolve, reject) => {
-      this.#joined = resolve;
-      this.#never = reject;
-    });
-    // Without this, a rejection would end the process of a program that does not use `ready`.
-    this.ready.catch(() => undefined);
+    this.#options = { broadcast, ordered, allocate };
+    this.ready = this.#joined.promise;
     this.closed = new Promise((resolve) => {
       this.#over = resolve;
     });
     const filter = sql === undefined ? text(tags ?? "*", "tags") : text(sql, "sql");
     const allocation = typeof allocate === "function" ? "own" : text(allocate, "allocate");
-    this.id = client.driver.subscribe(
-      group, topic, filter, sql !== undefined, time(from) as string | number, maybe(whole, prefetch, "prefetch"), Boolean(broadcast),
-      Boolean(ordered), allocation,
-    );
+    const limits = [maybe(whole, prefetch, "prefetch"), maybe(whole, options.prefetchBytes, "prefetchBytes")] as const;
+    const start = time(from) as string | number;
+    const subscribe = (): void => {
+      const id = client.run((driver) => driver.subscribe(group, topic, filter, sql !== undefined, start, ...limits, Boolean(broadcast), Boolean(ordered), allocation));
+      client.subscribed((this.#id = id), this);
+      if (this.#paused) this.pause();
+    };
+    const closing = others.find((other) => other.#group === group && other.#topic === topic && other.#stopped && !other.#left);
+    if (closing === undefined) subscribe();
+    else void closing.closed.then(() => this.#stopped || subscribe()).catch((error: SkylarkError) => this.finish(error));
     signal?.addEventListener("abort", this.#abort);
     disposable(this, () => this.close());
   }
@@ -102,7 +130,18 @@ export class WasmConsumer implements Consumer, Receiver {
   }
 
   get trouble(): SkylarkError | undefined {
-    return this.#trouble;
+    return this.#trouble ?? this.#misuse;
+  }
+
+  get state(): ConsumerState {
+    if (this.#stopped) return this.#isClosed ? "closed" : "closing";
+    if (this.trouble !== undefined) return "troubled";
+    return this.#joined.isPending ? "starting" : this.#paused ? "paused" : "running";
+  }
+
+  /** Whether a handler or a loop that the shutdown waits for is still processing a message. */
+  get isBusy(): boolean {
+    return !this.#left && (this.#working > 0 || (this.#waitsForLoop && this.#inHand.length > 0));
   }
 
   [Symbol.asyncIterator](): this {
@@ -112,47 +151,62 @@ export class WasmConsumer implements Consumer, Receiver {
   next(): Promise<Next> {
     // Setting the length to 0 instead would make the array allocate again for each message.
     for (let message; (message = this.#inHand.pop()) !== undefined; ) ReceivedMessage.passed(message);
+    if (this.#stopped) this.#leaveIfIdle();
     return this.#next(false);
   }
 
   async return(): Promise<IteratorReturnResult<undefined>> {
+    this.#inHand = [];
     await this.close();
     return DONE;
   }
 
   async run(handler: (message: Delivery) => unknown, options?: RunOptions): Promise<void> {
-    const { concurrency = 1, delay, failed = complain } = options ?? {};
-    if (typeof handler !== "function" || typeof failed !== "function") throw new UsageError("invalid handler or failed callback: expected a function");
-    const unknown = Object.keys(options ?? {}).find((name) => !["concurrency", "delay", "failed"].includes(name));
-    if (unknown !== undefined) {
-      throw new UsageError(`unknown run option ${unknown}: expected concurrency, delay or failed; pass other options to consumer()`);
-    }
-    if (whole(concurrency, "concurrency") < 1) throw new UsageError("invalid concurrency: expected at least 1");
-    maybe(duration, delay, "delay");
-    const work = async (): Promise<void> => {
-      for (let next = await this.#next(true); !next.done; next = await this.#next(true)) {
-        const message = next.value;
-        this.#working += 1;
-        try {
-          await handler(message);
-          ReceivedMessage.passed(message);
-        } catch (error) {
-          message.nack({ delay });
-          tell(failed, error, message);
-        }
-        this.#working -= 1;
-        if (this.#working === 0) this.#resting?.end();
-      }
-    };
-    await Promise.all(Array.from({ length: concurrency }, work));
+    return this.#start(Runner.single(this.#source, this.#client.hooks.consume, handler, options ?? {}));
   }
+
+  async runBatch(handler: (messages: readonly Delivery[], context: BatchContext) => unknown, options?: RunBatchOptions): Promise<void> {
+    return this.#start(Runner.batched(this.#source, this.#client.hooks.consume, handler, options ?? {}));
+  }
+
+  async #start(runner: Runner): Promise<void> {
+    this.#runners.push(runner);
+    await runner.run(this.closed);
+    // No runner has received the failure if all handlers outlasted the shutdown.
+    await this.#last();
+  }
+
+  readonly #source: MessageSource = {
+    poll: () => (this.#stopped || this.#paused || this.#waiters.length > 0 ? undefined : this.#take(true)),
+    take: () => this.#next(true),
+    arrival: (ms) => new Promise((resolve) => {
+      if (this.#stopped || ms <= 0) return resolve(false);
+      this.tellDone();
+      const cancel = after(ms, () => wake(false));
+      const wake = (more: boolean): void => {
+        cancel();
+        this.#collectors.delete(wake);
+        resolve(more);
+      };
+      this.#collectors.add(wake);
+    }),
+    processed: (count) => {
+      this.#working -= count;
+      if (this.#stopped) this.#leaveIfIdle();
+    },
+    warn: (error) => this.#client.tell({ kind: "trouble", topic: this.#topic, group: this.#group, error }),
+  };
 
   pause(): void {
     this.#paused = true;
+    this.#command((driver, id) => driver.pause(id, true));
+    if (this.#options.allocate === "pop") this.#release(this.#drop(() => true));
   }
 
   resume(): void {
+    if (this.#stopped) return;
     this.#paused = false;
+    this.#command((driver, id) => driver.pause(id, false));
     this.#handOut();
   }
 
@@ -161,8 +215,11 @@ export class WasmConsumer implements Consumer, Receiver {
     const offset = typeof to === "bigint" || typeof to === "number" ? Number(to) : undefined;
     const from = offset === undefined ? (time(to) as string | number) : "first";
     this.tellDone();
-    this.#client.run((driver) => driver.seek(this.id, text(topic, "queue.topic"), text(broker, "queue.broker"), whole(id, "queue.id"), offset, from));
-    this.#drop((of) => of.topic === topic && of.broker === broker && of.id === id);
+    // The module has no consumer 0, so it reports that the queue is not assigned.
+    this.#client.run((driver) => driver.seek(this.#id ?? 0, text(topic, "queue.topic"), text(broker, "queue.broker"), whole(id, "queue.id"), offset, from));
+    for (const [number, { queue: other }] of this.#leases) {
+      if (other.topic === topic && other.broker === broker && other.id === id) this.lose(number);
+    }
   }
 
   /** The queues that this member takes, by the program's function. */
@@ -170,54 +227,107 @@ export class WasmConsumer implements Consumer, Receiver {
     try {
       const share: unknown = this.#allocate?.(queues, members, this.#client.id) ?? [];
       if (!Array.isArray(share)) throw new TypeError("expected an array of queues, returned synchronously");
-      return (share as QueueRef[]).map(({ topic, broker, id }) => ({ topic, broker, id }));
+      const copies = (share as QueueRef[]).map(({ topic, broker, id }) => ({ topic, broker, id }));
+      if (this.#misuse?.codeName === "USAGE") this.#setMisuse(undefined);
+      return copies;
     } catch (cause) {
-      this.hamper(new UsageError(`no queues assigned for topic "${this.#topic}": the allocate function failed: ${String(cause)}`));
+      this.#setMisuse(new UsageError(`no queues assigned for topic "${this.#topic}": the allocate function failed: ${String(cause)}`));
       return [];
     }
   }
 
   async reply(message: Message, body: Uint8Array | string): Promise<void> {
-    const { reply } = await import("./request.js");
-    return reply(this.#client, message, body);
+    const replied = import("./request.js").then(({ reply }) => reply(this.#client, message, body));
+    this.#client.track(replied);
+    return replied;
   }
 
-  close(): Promise<void> {
-    if (!this.#stopped) {
-      this.stop();
-      const rest = this.rest();
-      if (rest === undefined) this.#leave();
-      else void rest.then(() => this.#leave());
-    }
-    return this.closed;
+  close(options?: CloseOptions): Promise<void> {
+    const timeout = closeTimeout(options);
+    this.drain(timeout);
+    return isInHandler() && this.isBusy ? releaseHandler(this.closed) : this.closed;
   }
 
-  /** Resolves when no handler of `run` is running, or after `PATIENCE`. Returns undefined if none is running now. */
-  rest(): Promise<void> | undefined {
-    if (this.#working > 0 && this.#resting === undefined) {
-      let end!: () => void;
-      const over = new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, PATIENCE);
-        end = () => (clearTimeout(timer), resolve());
-      });
-      this.#resting = { over, end };
-    }
-    return this.#working > 0 ? this.#resting?.over : undefined;
+  /** Starts the shutdown. A later call with a `timeout` can shorten it. */
+  drain(timeout: number | undefined): void {
+    if (timeout !== undefined || !this.#stopped) this.#deadline.add(timeout ?? CLOSE_TIMEOUT_MS);
+    this.#waitsForLoop ||= timeout !== undefined;
+    this.#stop();
+    this.#leaveIfIdle();
   }
 
-  #leave(): void {
+  #leaveIfIdle(): void {
+    if (!this.isBusy) this.leave();
+  }
+
+  /** Ends the shutdown: commits, leaves the group, and aborts the handlers that still run. */
+  leave(): void {
     if (this.#left) return;
     this.tellDone();
+    if (this.#id === undefined) return this.finish();
+    this.#command((driver, id) => driver.unsubscribe(id));
+    this.#abandon();
+    this.#client.advanceClose();
+  }
+
+  #abandon(): void {
     this.#left = true;
-    this.#client.settling?.unsubscribe(this.id);
+    this.#deadline.cancel();
+    this.#inHand = [];
+    const reason = new SkylarkError("the consumer closed before the message was acknowledged; the group will receive it again", -1, "CLOSED", false);
+    for (const lease of this.#leases.values()) lease.end(reason);
+    for (const runner of this.#runners.splice(0)) runner.abort(reason);
+    this.#leases.clear();
+  }
+
+  /** Calls the module, unless the consumer has not joined its group or has left it. */
+  #command(command: (driver: Driver, id: number) => void): void {
+    const driver = this.#client.settling;
+    if (!this.#left && this.#id !== undefined && driver !== undefined) command(driver, this.#id);
+  }
+
+  /** Returns the lease for the messages that arrive from a queue now. */
+  leaseOf(number: number, queue: QueueRef): Lease {
+    let lease = this.#leases.get(number);
+    if (lease === undefined) this.#leases.set(number, (lease = new Lease(this, queue)));
+    return lease;
   }
 
   /** Messages came. */
   receive(messages: readonly ReceivedMessage[]): void {
-    this.#trouble = undefined;
-    if (this.#stopped) return;
+    if (messages[0] === undefined || ReceivedMessage.isLost(messages[0])) return;
+    if (this.#stopped || (this.#paused && this.#options.allocate === "pop")) return this.#release(messages);
     this.#ready.push(...messages);
     this.#handOut();
+  }
+
+  /** Returns the buffered messages of a queue that moves to another member. The module waits for the others. */
+  revoke(number: number): void {
+    const queue = this.#leases.get(number)?.queue;
+    this.tellDone();
+    this.#release(this.#drop((other) => other === queue));
+    this.#wakeCollectors(false);
+    const current = this.#inHand.filter((message) => message.queue === queue);
+    if (current.length === 0 || this.#options.ordered) return;
+    const timer = setTimeout(() => {
+      const unfinished = current.filter((message) => this.#inHand.includes(message));
+      this.#release(unfinished);
+      for (const message of unfinished) ReceivedMessage.abort(message, lostError(message.queue));
+    }, LOOP_HANDOVER_MS);
+    (timer as { unref?: () => void }).unref?.();
+  }
+
+  /** Drops the buffered messages of a queue that the consumer no longer holds, and aborts the others. */
+  lose(number: number): void {
+    const lease = this.#leases.get(number);
+    if (lease === undefined) return;
+    this.#leases.delete(number);
+    this.#drop((other) => other === lease.queue);
+    lease.end(lostError(lease.queue));
+  }
+
+  #release(messages: readonly ReceivedMessage[]): void {
+    if (messages.length > 0) this.#command((driver, id) => driver.release(id, ReceivedMessage.release(messages)));
   }
 
   done(queue: number, offset: number): void {
@@ -231,47 +341,66 @@ export class WasmConsumer implements Consumer, Receiver {
   }
 
   again(queue: number, offset: number, delay: number | undefined): void {
-    if (!this.#left) this.#client.settling?.nack(this.id, queue, offset, delay, this.#retries);
+    this.#command((driver, id) => driver.nack(id, queue, offset, delay, this.#retries));
   }
 
   /** The queues are others now. */
   assign(queues: readonly QueueRef[]): void {
-    this.#joined();
+    if (this.#stopped) return;
+    this.#joined.resolve();
     this.#assigned = Object.freeze(queues);
     this.#client.tell({ kind: "assigned", topic: this.#topic, group: this.#group, queues });
     // Whoever came or left may subscribe otherwise. Where the question is refused, nothing is known.
-    if (!this.#broadcast) this.#compare().catch(() => undefined);
-    // What another member reads now is not handed out here any more. Queues of the group's retry topic are never told.
-    const ours = new Set(queues.map(({ broker, id }) => `${id} ${broker}`));
-    this.#drop(({ topic, broker, id }) => topic === this.#topic && !ours.has(`${id} ${broker}`) && !ours.has(`-1 ${broker}`));
+    // Broadcast consumers skip the check, because listing all members on each join makes joining a large group quadratic.
+    if (!this.#options.broadcast) this.#compare().catch(() => undefined);
   }
 
   /** Tells when the group's members do not subscribe alike: then some messages reach none of them. */
   async #compare(): Promise<void> {
     const { disagreement = [] } = await this.#client.admin.groupMembers(this.#group);
-    if (disagreement.length === 0 || this.#stopped) return;
+    if (this.#stopped) return;
+    if (disagreement.length === 0) return this.#misuse?.codeName === "GROUP_DISAGREES" ? this.#setMisuse(undefined) : undefined;
     const what = `subscription conflict in consumer group "${this.#group}": messages can be lost; use the same subscription for all consumers`;
-    this.hamper(new UsageError(`${what} (${disagreement.join("; ")})`, -1, "GROUP_DISAGREES"));
+    const message = `${what} (${disagreement.join("; ")})`;
+    if (message !== this.#misuse?.message) this.#setMisuse(new UsageError(message, -1, "GROUP_DISAGREES"));
+    // The conflict can end without a change in this member's queues.
+    clearTimeout(this.#recheck);
+    this.#recheck = setTimeout(() => this.#stopped || this.#compare().catch(() => undefined), RECHECK_MS);
+    (this.#recheck as { unref?: () => void }).unref?.();
   }
 
-  /** Forgets messages that were not handed out. */
-  #drop(which: (queue: QueueRef) => boolean): void {
-    this.#ready = this.#ready.slice(this.#head).filter(({ queue }) => !which(queue));
+  /** Removes buffered messages and returns them. */
+  #drop(which: (queue: QueueRef) => boolean): ReceivedMessage[] {
+    const buffered = this.#ready.slice(this.#head);
+    this.#ready = buffered.filter(({ queue }) => !which(queue));
     this.#head = 0;
+    return buffered.filter(({ queue }) => which(queue));
   }
 
-  /** It cannot read for now. */
-  hamper(error: SkylarkError): void {
+  /** Records the error that the module reported, or with `undefined`, that its cause is gone. */
+  hamper(error: SkylarkError | undefined): void {
     this.#trouble = error;
-    this.#client.tell({ kind: "trouble", topic: this.#topic, group: this.#group, error });
+    this.#tellTrouble(error);
+  }
+
+  #setMisuse(error: SkylarkError | undefined): void {
+    this.#misuse = error;
+    this.#tellTrouble(error);
+  }
+
+  #tellTrouble(error: SkylarkError | undefined): void {
+    if (error !== undefined) this.#source.warn(error);
+    else if (this.trouble === undefined) this.#client.tell({ kind: "recovered", topic: this.#topic, group: this.#group });
   }
 
   /** It is over: left, or with the error that made it so. */
   finish(error?: SkylarkError): void {
     if (error !== undefined && !this.#stopped) this.#failure = { error };
-    this.stop();
-    this.#left = true;
+    this.#left = this.#isClosed = true;
+    this.#stop();
+    this.#abandon();
     this.#over();
+    this.#client.forget(this);
   }
 
   readonly #abort = (): void => {
@@ -283,7 +412,7 @@ export class WasmConsumer implements Consumer, Receiver {
   readonly tellDone = (): void => {
     const count = this.#doneCount;
     this.#doneCount = 0;
-    if (count > 0 && !this.#left) this.#client.settling?.ack(this.id, this.#done.subarray(0, 2 * count));
+    if (count > 0) this.#command((driver, id) => driver.ack(id, this.#done.subarray(0, 2 * count)));
   };
 
   #next(holds: boolean): Promise<Next> {
@@ -305,7 +434,8 @@ export class WasmConsumer implements Consumer, Receiver {
       this.#ready = [];
       this.#head = 0;
     }
-    if (!holds) this.#inHand.push(message);
+    if (holds) this.#working += 1;
+    else this.#inHand.push(message);
     return message;
   }
 
@@ -313,21 +443,27 @@ export class WasmConsumer implements Consumer, Receiver {
     while (!this.#paused) {
       const waiter = this.#waiters[0];
       const message = waiter === undefined ? undefined : this.#take(waiter.holds);
-      if (message === undefined) return;
+      if (message === undefined) break;
       this.#waiters.shift()?.resolve({ done: false, value: message });
     }
+    this.#wakeCollectors(true);
+  }
+
+  #wakeCollectors(more: boolean): void {
+    if (this.#collectors.size > 0) for (const wake of [...this.#collectors]) wake(more);
   }
 
   /** Lets go of messages and of everyone who waits for one. */
-  stop(): void {
+  #stop(): void {
     if (this.#stopped) return;
     this.#stopped = true;
     this.#signal?.removeEventListener("abort", this.#abort);
-    this.#never(this.#failure?.error ?? new UsageError("cannot join the consumer group: the consumer was closed"));
+    this.#joined.reject(this.#failure?.error ?? new UsageError("cannot join the consumer group: the consumer was closed"));
     this.#assigned = [];
-    this.#ready = [];
-    this.#head = 0;
-    this.#inHand = [];
+    clearTimeout(this.#recheck);
+    this.#command((driver, id) => driver.pause(id, true));
+    this.#release(this.#drop(() => true));
+    this.#wakeCollectors(false);
     for (const { resolve, reject } of this.#waiters.splice(0)) void this.#last().then(resolve, reject);
   }
 
@@ -340,6 +476,6 @@ export class WasmConsumer implements Consumer, Receiver {
   }
 }
 
-function complain(error: unknown, { topic, messageId }: Delivery): void {
-  console.error(`handler failed for message ${messageId} of topic "${topic}":`, error);
+function lostError({ topic, broker, id }: QueueRef): SkylarkError {
+  return new SkylarkError(`the consumer no longer holds this message of queue ${id} of topic "${topic}" on ${broker}; stop processing it`, -1, "QUEUE_LOST", true);
 }

@@ -20,6 +20,11 @@ export interface Receiver {
   again(queue: number, offset: number, delay: number | undefined): void;
   /** The message is answered. */
   reply(message: Message, body: Uint8Array | string): Promise<void>;
+  /** Aborts the controller when the consumer loses the message, until `unwatch` is called. */
+  watch(controller: AbortController): void;
+  unwatch(controller: AbortController): void;
+  /** Whether the consumer has lost the message. */
+  readonly isEnded: boolean;
 }
 
 /** Bodies of at most this many bytes that arrive together share buffers. */
@@ -107,6 +112,8 @@ export class ReceivedMessage implements Delivery {
   #receiver: Receiver | undefined;
   readonly #answers: Receiver | undefined;
   #held = false;
+  /** Created when the program first reads `signal`. */
+  #controller: AbortController | undefined;
 
   /** Reads the message's fields from a parcel. */
   constructor(place: number, queue: QueueRef, common: Common, parcel: Parcel, bodies: Bodies, receiver: Receiver | undefined) {
@@ -154,8 +161,34 @@ export class ReceivedMessage implements Delivery {
     if (!message.#held) message.ack();
   }
 
+  /** Aborts the message's signal. */
+  static abort(message: ReceivedMessage, reason: Error): void {
+    (message.#controller ??= new AbortController()).abort(reason);
+  }
+
+  /** Returns true if the consumer no longer holds the message's queue. */
+  static isLost(message: ReceivedMessage): boolean {
+    return message.#answers?.isEnded ?? false;
+  }
+
+  /** Detaches unsettled messages from their consumer, and returns their queue numbers and offsets for `Driver.release`. */
+  static release(messages: readonly ReceivedMessage[]): Float64Array {
+    const unsettled = messages.filter((message) => message.#receiver?.isEnded === false);
+    for (const message of unsettled) message.#receiver = undefined;
+    return Float64Array.from(unsettled.flatMap((message) => [message.#place, message.#offset]));
+  }
+
+  get signal(): AbortSignal {
+    if (this.#controller === undefined) {
+      this.#controller = new AbortController();
+      this.#receiver?.watch(this.#controller);
+    }
+    return this.#controller.signal;
+  }
+
   #settle(): Receiver | undefined {
     const receiver = this.#receiver;
+    if (this.#controller !== undefined) receiver?.unwatch(this.#controller);
     this.#receiver = undefined;
     return receiver;
   }

@@ -3,11 +3,15 @@
 import type { Hooks } from "./hooks.js";
 import type {
   AskOptions,
+  CloseOptions,
   ConnectOptions,
+  ConsumerOptions,
   OutgoingMessage,
   ProducerOptions,
   QueryOptions,
   RequestOptions,
+  RunBatchOptions,
+  RunOptions,
   SendOptions,
   TopicOptions,
   TransactionOptions,
@@ -70,6 +74,33 @@ export const BATCH_OPTIONS = namesOf<Omit<SendOptions, "oneway" | "until">>({ by
 export const TRANSACTION_OPTIONS = namesOf<TransactionOptions>({ by: true });
 
 export const REQUEST_OPTIONS = namesOf<RequestOptions>({ timeout: true, signal: true });
+
+export const CONSUMER_OPTIONS = namesOf<ConsumerOptions>({
+  group: true,
+  tags: true,
+  sql: true,
+  from: true,
+  signal: true,
+  prefetch: true,
+  prefetchBytes: true,
+  broadcast: true,
+  ordered: true,
+  retries: true,
+  allocate: true,
+});
+
+export const RUN_OPTIONS = namesOf<RunOptions>({ concurrency: true, delay: true, timeout: true, failed: true });
+
+export const RUN_BATCH_OPTIONS = namesOf<RunBatchOptions>({
+  size: true,
+  wait: true,
+  concurrency: true,
+  delay: true,
+  timeout: true,
+  failed: true,
+});
+
+export const CLOSE_OPTIONS = namesOf<CloseOptions>({ timeout: true });
 
 export const ADMIN_OPTIONS = namesOf<AskOptions>({ signal: true });
 

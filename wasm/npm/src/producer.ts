@@ -99,6 +99,7 @@ export class WasmProducer implements Producer {
   send(message: OutgoingMessage, options: SendOptions & ({ oneway: true } | { until: "kept" })): Promise<void>;
   send(message: OutgoingMessage, options?: SendOptions): Promise<SendResult | void> {
     try {
+      this.#client.admit();
       const { signal, oneway = false, until = "stored", by, queue } = options ?? {};
       if (options !== undefined) warnUnknown("send", options, SEND_OPTIONS);
       const letter = letterOf(message, typeof queue === "function" ? undefined : queue, by);
@@ -111,6 +112,7 @@ export class WasmProducer implements Producer {
       const compresses = this.#compress !== undefined && letter.body.length >= this.#compress;
       if (!compresses && typeof queue !== "function" && this.#order.pending === undefined) return leave(letter);
       const sent = this.#order.enqueue(this.#prepare(copied(letter), compresses, queue), leave);
+      this.#client.track(this.#order.pending);
       return signal ? abortable(sent, signal) : sent;
     } catch (error) {
       return Promise.reject(error);
@@ -133,6 +135,7 @@ export class WasmProducer implements Producer {
 
   async sendBatch(messages: readonly OutgoingMessage[], options: Omit<SendOptions, "oneway" | "until"> = {}): Promise<SendResult[]> {
     const { signal, by } = options;
+    this.#client.admit();
     warnUnknown("sendBatch", options, BATCH_OPTIONS);
     if (!Array.isArray(messages)) throw new UsageError("invalid batch: expected an array of messages");
     const { queue } = options;
@@ -145,6 +148,7 @@ export class WasmProducer implements Producer {
     const sent = fits
       ? this.#order.enqueue(chosen, (to) => this.#submitBatch(batch, to, signal))
       : this.#order.exclusive(chosen, (to) => this.#submitInParts(batch, to, signal));
+    this.#client.track(this.#order.pending);
     return signal ? abortable(sent, signal) : sent;
   }
 
@@ -178,11 +182,14 @@ export class WasmProducer implements Producer {
     warnUnknown("transaction", options, TRANSACTION_OPTIONS);
     if (typeof work !== "function") throw new UsageError("invalid transaction callback: expected a function");
     const letter = copied(marked(letterOf(message, undefined, options?.by), HALF, this.#group));
-    const { transact } = await import("./transaction.js");
-    return transact(this.#client, this.#group, () => this.submit(letter), work);
+    return this.#client.transact(async () => {
+      const { transact } = await import("./transaction.js");
+      return transact(this.#client, this.#group, () => this.submit(letter), work);
+    });
   }
 
   async request(message: OutgoingMessage, options: RequestOptions = {}): Promise<Message> {
+    this.#client.admit();
     warnUnknown("request", options, REQUEST_OPTIONS);
     const own = { ...message, body: bytesOf(message?.body).slice() };
     const { request } = await import("./request.js");

@@ -3,12 +3,14 @@
 // Offsets are bigint, since a queue's offset may pass 2^53. Times are milliseconds or Date. Everything that
 // was handed out is read-only, and JSON.stringify takes it: offsets become text.
 
+import type { ClientState, CloseOptions, Consumer, ConsumerOptions } from "./consumer-types.js";
 import type { SkylarkError } from "./errors.js";
 import type { Hooks } from "./hooks.js";
 import type { Outbox, OutboxEvent, OutboxOptions } from "./outbox-types.js";
 import type { Pem, TlsOptions } from "./tls-types.js";
 
 export type * from "./hooks.js";
+export type * from "./consumer-types.js";
 export type * from "./outbox-types.js";
 export type * from "./tls-types.js";
 
@@ -110,6 +112,14 @@ export type ClientEvent =
     /** Why, and what to do. */
     readonly error: SkylarkError;
   }
+  | {
+    /** The cause of a consumer's `trouble` is gone. */
+    readonly kind: "recovered";
+    /** The consumer's topic. */
+    readonly topic: string;
+    /** The consumer's group. */
+    readonly group: string;
+  }
   | OutboxEvent;
 
 /** A connection to a cluster: its NameServer, and the brokers that routes name as they are needed. */
@@ -124,8 +134,13 @@ export interface Client extends AsyncDisposable {
   readonly outbox?: Outbox | undefined;
   /** Resolves when the client is closed, whoever closed it. Rejects when it closed because it broke. */
   readonly closed: Promise<void>;
-  /** Closes consumers (progress is committed, the group is left) and connections. May be called twice. */
-  close(): Promise<void>;
+  /** The client's current state, for health checks. Reading it while the client is disconnected starts a reconnect. */
+  readonly state: ClientState;
+  /**
+   * Closes the client gracefully. Its consumers stop fetching, running handlers and transactions finish and may still send, accepted sends
+   * complete, and offsets are committed. Repeated calls are allowed.
+   */
+  close(options?: CloseOptions): Promise<void>;
 }
 
 /** How to send. */
@@ -261,90 +276,6 @@ export interface QueueRef {
   readonly id: number;
 }
 
-/** How to consume. */
-export interface ConsumerOptions {
-  /** The consumer group: its members share the topic's queues, and its progress is kept by the brokers. */
-  group: string;
-  /** Which messages: "*" (default) or tags joined by "||", such as "A || B". */
-  tags?: string | undefined;
-  /** Which messages, by a condition on their properties instead: `price > 5 AND TAGS = 'fruit'`. Brokers allow it with `enablePropertyFilter`. */
-  sql?: string | undefined;
-  /** Where a group without progress begins: after the last message (default), at the first, or at a time. */
-  from?: "last" | "first" | Date | undefined;
-  /** Closes the consumer when it aborts; the iteration throws the signal's reason. */
-  signal?: AbortSignal | undefined;
-  /** How many messages of each queue may wait in this client, or be in hand, at most. Default: 1000. */
-  prefetch?: number | undefined;
-  /**
-   * Reads every queue, whoever else is in the group, and keeps no progress: each start follows `from`, and nothing
-   * is left on the brokers. A group is wholly one or the other. Default: false.
-   */
-  broadcast?: boolean | undefined;
-  /**
-   * Messages of each queue come one after the other, the next once the one before is done, and to one member at a time: for messages that
-   * were sent with one key (`by`). One that is given back comes again after a second, before those behind it. Default: false.
-   */
-  ordered?: boolean | undefined;
-  /**
-   * How often a message that was given back comes again before its broker puts it into the group's dead letters, the topic
-   * "%DLQ%" + group. Default: 16.
-   */
-  retries?: number | undefined;
-  /**
-   * How the queues are shared out among the group's members, who must all do it alike: neighbouring queues together ("average", the default),
-   * in turn ("circle"), by hashes, so that few move when a member comes or goes ("hash"), or by a function of your own. It is given all queues
-   * and the client ids of all members, both sorted, and this member's id, and returns this member's queues.
-   *
-   * With "pop" they are not shared out: each member takes messages from any queue, up to `prefetch` of each broker and 32 at most. What it
-   * has not acknowledged within a minute goes to another member, also what still waits in this client: for slow work use `prefetch: 1`.
-   * In `assigned` the queue -1 stands for all of a broker's.
-   */
-  allocate?: "average" | "circle" | "hash" | "pop" | ((queues: readonly QueueRef[], members: readonly string[], me: string) => readonly QueueRef[]) | undefined;
-}
-
-/** How `run` calls its handler. */
-export interface RunOptions {
-  /** How many messages may be in work at once. Default: 1. */
-  concurrency?: number | undefined;
-  /** When a message comes again for which the handler threw: see `NackOptions`. */
-  delay?: number | undefined;
-  /** Hears what the handler threw. Default: `console.error`. */
-  failed?: ((error: unknown, message: Delivery) => void) | undefined;
-}
-
-/**
- * Messages of a topic, as they come. Asking for the next one acknowledges those before it, unless they were settled or held; leaving a
- * `for await` closes the consumer, and the message in hand comes again to the group.
- */
-export interface Consumer extends AsyncIterableIterator<Delivery, undefined, undefined>, AsyncDisposable {
-  /**
-   * Calls `handler` with each message. One is acknowledged when the handler has returned, or its promise has resolved, unless it holds it;
-   * one for which it throws is given back and comes again later, while the others go on. Resolves when the consumer is closed, or rejects
-   * with the reason of its signal. Handlers at work when it closes may go on for 5 s, and what they finish is acknowledged.
-   */
-  run(handler: (message: Delivery) => unknown, options?: RunOptions): Promise<void>;
-  /**
-   * Resolves when it has joined its group: what is sent to its queues from now on is received. While the topic does not exist it waits, and
-   * `trouble` says so.
-   */
-  readonly ready: Promise<void>;
-  /** Hands out no more messages until `resume`. Those that wait here stay. */
-  pause(): void;
-  /** Goes on after `pause`. */
-  resume(): void;
-  /**
-   * Goes on reading one of its queues from elsewhere: an offset, the first message kept, behind the last, or a time. The group's progress is
-   * then there.
-   */
-  seek(queue: QueueRef, to: bigint | "first" | "last" | Date): void;
-  /** Commits progress and leaves the group. May be called twice. */
-  close(): Promise<void>;
-  /** The queues that are this member's now. Changes as members come and go. */
-  readonly assigned: readonly QueueRef[];
-  /** Why nothing can be read for now, such as a topic that does not exist yet. It goes on trying. */
-  readonly trouble: SkylarkError | undefined;
-}
-
 /** A message that was received. */
 export interface Message {
   /** The topic. */
@@ -392,6 +323,11 @@ export interface NackOptions {
 
 /** A message that a consumer received, and what becomes of it. What was settled once is settled. */
 export interface Delivery extends Message {
+  /**
+   * Aborts when processing of this message should stop: at the handler's time limit, when the consumer loses the message's queue, or when a
+   * shutdown times out. The message is then redelivered.
+   */
+  readonly signal: AbortSignal;
   /** It is done. */
   ack(): void;
   /** It could not be consumed: it comes again later, to this member of the group or another, and does not hold up the others. */

@@ -44,6 +44,12 @@ export interface Host {
   assigned(consumer: number, topics: string[], brokers: string[], queues: number[]): void;
   /** A consumer cannot read for now; it goes on trying. */
   trouble(consumer: number, failure: Failure): void;
+  /** The cause of the consumer's last `trouble` is gone. */
+  recovered(consumer: number): void;
+  /** A queue moves to another member. The consumer must `release` the messages that it has not started. */
+  revoking(consumer: number, queue: number): void;
+  /** The consumer no longer holds the queue's messages. */
+  lost(consumer: number, queue: number): void;
   /** A consumer has left its group. */
   unsubscribed(consumer: number): void;
   /** The client has closed. This is the last call. */
@@ -106,8 +112,8 @@ export class Driver {
   cancel(call: number): void;
   /** Starts a consumer. With `sql` the tags are a condition. `from` is "last", "first" or ms since 1970. */
   subscribe(
-    group: string, topic: string, tags: string, sql: boolean, from: string | number, prefetch: number | undefined, broadcast: boolean,
-    ordered: boolean, allocation: string,
+    group: string, topic: string, tags: string, sql: boolean, from: string | number, prefetch: number | undefined,
+    prefetchBytes: number | undefined, broadcast: boolean, ordered: boolean, allocation: string,
   ): number;
   /** Answers `allocate`. */
   take(consumer: number, queues: Float64Array): void;
@@ -117,6 +123,12 @@ export class Driver {
   wake(): void;
   /** Acknowledges messages: the number of the queue and the offset of each. */
   ack(consumer: number, messages: Float64Array): void;
+  /** Returns messages that were not started, in the format of `ack`. This does not count as a retry. */
+  release(consumer: number, messages: Float64Array): void;
+  /** Pauses or resumes pulling. */
+  pause(consumer: number, paused: boolean): void;
+  /** Returns true if a connection to at least one server is open. */
+  isConnected(): boolean;
   /** Gives a message back. It comes again after so many ms, at most so often. */
   nack(consumer: number, queue: number, offset: number, delay: number | undefined, retries: number | undefined): void;
   /** Commits and leaves the group; then comes `unsubscribed`. */

@@ -1,0 +1,159 @@
+// The public types of consumers and of graceful shutdown.
+
+import type { SkylarkError } from "./errors.js";
+import type { Delivery, QueueRef } from "./types.js";
+
+/** Options for `client.consumer`. */
+export interface ConsumerOptions {
+  /** The consumer group. Its members share the topic's queues, and the brokers store its offsets. */
+  group: string;
+  /** Filters messages by tag: "*" (default), or tags joined by "||", such as "A || B". */
+  tags?: string | undefined;
+  /**
+   * Filters messages by their properties instead of `tags`: `price > 5 AND TAGS = 'fruit'`. Requires the broker setting
+   * `enablePropertyFilter`.
+   */
+  sql?: string | undefined;
+  /**
+   * Where a group that has no offsets in the topic starts: after the last message (default), at the first message, or
+   * at a time. A group that has offsets reads a new queue from its first message.
+   */
+  from?: "last" | "first" | Date | undefined;
+  /** Closes the consumer when it aborts. The iteration, or `run`, then throws the signal's reason. */
+  signal?: AbortSignal | undefined;
+  /** The maximum number of unacknowledged messages per queue, buffered or in progress. Default: 1,000. */
+  prefetch?: number | undefined;
+  /**
+   * The maximum total size of the unacknowledged messages after decompression, in bytes. Each assigned queue gets an
+   * equal share, which its last message can exceed. Default: 100 MiB.
+   */
+  prefetchBytes?: number | undefined;
+  /**
+   * Reads every queue regardless of other members, and commits no offsets, so each start follows `from`. All members of
+   * a group must agree on this option. Default: false.
+   */
+  broadcast?: boolean | undefined;
+  /**
+   * Processes one message per queue at a time, in one member at a time, so that messages with the same `by` key are
+   * consumed in order. A failed message is retried after a second, before the next one. Default: false.
+   */
+  ordered?: boolean | undefined;
+  /**
+   * How often a failed message is redelivered. The broker then moves it to the topic "%DLQ%" + group, and a broadcast
+   * consumer skips it. Default: 16, and no limit with `ordered`.
+   */
+  retries?: number | undefined;
+  /**
+   * How the members divide the queues; all must use the same strategy. "average" (default) assigns adjacent queues,
+   * "circle" assigns round-robin, and "hash" moves few queues when the membership changes. A function receives the
+   * sorted queues, the sorted client IDs of all members and this member's ID, and returns this member's queues.
+   *
+   * "pop" assigns no queues. Each member takes up to `prefetch` messages from each broker, at most 32, and keeps them
+   * from other members until it has processed them. Use `prefetch: 1` for slow jobs. In `assigned`, the queue ID -1
+   * stands for all queues of a broker.
+   */
+  allocate?:
+    | "average"
+    | "circle"
+    | "hash"
+    | "pop"
+    | ((queues: readonly QueueRef[], members: readonly string[], me: string) => readonly QueueRef[])
+    | undefined;
+}
+
+/** Options for `consumer.run`. */
+export interface RunOptions {
+  /** The maximum number of handlers that run at the same time. Default: 1. */
+  concurrency?: number | undefined;
+  /** The delay before a failed message is redelivered, in ms. See `NackOptions`. */
+  delay?: number | undefined;
+  /**
+   * The time limit of one handler call, in ms. At the limit, `message.signal` aborts, the call counts as failed, and
+   * the consumer stops waiting for it. Default: no limit.
+   */
+  timeout?: number | undefined;
+  /** Receives the error of each failed handler call. Default: `console.error`. */
+  failed?: ((error: unknown, message: Delivery) => void) | undefined;
+}
+
+/** Options for `consumer.runBatch`. */
+export interface RunBatchOptions extends Omit<RunOptions, "failed"> {
+  /** The maximum number of messages in a batch. Default: 100. */
+  size?: number | undefined;
+  /** How long a batch waits for more messages after its first one, in ms. Default: 100. */
+  wait?: number | undefined;
+  /** Receives the error of each failed handler call. Default: `console.error`. */
+  failed?: ((error: unknown, messages: readonly Delivery[]) => void) | undefined;
+}
+
+/** The second argument of a batch handler. */
+export interface BatchContext {
+  /** Aborts when the signal of any message in the batch aborts. */
+  readonly signal: AbortSignal;
+}
+
+/** Options for `client.close` and `consumer.close`. */
+export interface CloseOptions {
+  /**
+   * How long to wait for running handlers and accepted sends, in ms. When the time is up, the handlers' signals abort
+   * and their messages are redelivered to the group. Default: 30,000.
+   *
+   * If this option is set, `close` also waits for a `for await` loop to finish its current message.
+   */
+  timeout?: number | undefined;
+}
+
+/**
+ * The state of a client. "disconnected" means that no server is connected. "degraded" means that a server is connected
+ * but a consumer has `trouble`.
+ */
+export type ClientState = "connected" | "degraded" | "disconnected" | "closing" | "closed";
+
+/** The state of a consumer. It is "starting" until `ready` resolves, and "troubled" while `trouble` is set. */
+export type ConsumerState = "starting" | "running" | "paused" | "troubled" | "closing" | "closed";
+
+/**
+ * A subscription to a topic, as an async iterator. Requesting the next message acknowledges the previous ones, unless
+ * they were settled or held. Leaving a `for await` loop closes the consumer, and the current message is redelivered.
+ */
+export interface Consumer extends AsyncIterableIterator<Delivery, undefined, undefined>, AsyncDisposable {
+  /**
+   * Calls `handler` for each message. A message is acknowledged when the handler returns or its promise resolves,
+   * unless the handler held it. If the handler throws, the message is redelivered later. Resolves when the consumer
+   * has closed, or then rejects with the reason of the consumer's `signal`.
+   */
+  run(handler: (message: Delivery) => unknown, options?: RunOptions): Promise<void>;
+  /**
+   * Like `run`, but calls `handler` with up to `size` messages. If the handler throws, every message of the batch that
+   * it has not acknowledged is redelivered. With `ordered`, a batch has at most one message per queue.
+   */
+  runBatch(
+    handler: (messages: readonly Delivery[], context: BatchContext) => unknown,
+    options?: RunBatchOptions,
+  ): Promise<void>;
+  /**
+   * Resolves when the consumer has joined its group. The group receives every message that is sent to this member's
+   * queues from then on. While the topic does not exist, the consumer waits and sets `trouble`.
+   */
+  readonly ready: Promise<void>;
+  /** Stops delivering and fetching until `resume`. A pop consumer returns its buffered messages to the group. */
+  pause(): void;
+  /** Continues after `pause`. */
+  resume(): void;
+  /**
+   * Continues reading an assigned queue at an offset, the first retained message, the end, or a time, and commits that
+   * position.
+   */
+  seek(queue: QueueRef, to: bigint | "first" | "last" | Date): void;
+  /**
+   * Stops fetching, waits for running handlers, commits the offsets and leaves the group. Repeated calls are allowed. A
+   * handler that closes its own consumer should not await the result, because `close` waits for that handler.
+   */
+  close(options?: CloseOptions): Promise<void>;
+  /** The queues that are assigned to this member. They change when members join or leave. */
+  readonly assigned: readonly QueueRef[];
+  /** The error that currently prevents reading, such as a missing topic. The consumer keeps retrying. */
+  readonly trouble: SkylarkError | undefined;
+  /** The consumer's current state, for health checks. */
+  readonly state: ConsumerState;
+}
