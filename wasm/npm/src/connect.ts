@@ -43,7 +43,8 @@ export async function connectWith(load: Load, to: string | readonly string[] | P
     if (options.outbox) {
       // What is sent is kept, so nobody has to be there yet.
       const { KeptOutbox } = await import("./outbox.js");
-      client.outbox = await KeptOutbox.open(client, way.shown, options.outbox === true ? {} : options.outbox);
+      const owner = { accessKey: options.accessKey, timeout, port: typeof to === "string" || Array.isArray(to) ? undefined : (to as Port) };
+      client.outbox = await KeptOutbox.open(client, way.shown, options.outbox === true ? {} : options.outbox, owner);
     } else {
       await client.ask({ op: "clusters" }, signal);
     }

@@ -78,6 +78,7 @@ export class WasmProducer implements Producer {
   readonly #client: WasmClient;
   readonly #id: number;
   readonly #group: string;
+  readonly #timeout: number | undefined;
   readonly #compress: number | undefined;
   readonly #order = new SendOrder();
   /** The queues that functions of the program choose from, by topic. */
@@ -91,6 +92,7 @@ export class WasmProducer implements Producer {
     this.#compress = maybe(whole, compress, "compress");
     if (check !== undefined && typeof check !== "function") throw new UsageError("invalid check: expected a function");
     const limits = [maybe(duration, timeout, "timeout"), maybe(whole, retries, "retries")] as const;
+    this.#timeout = limits[0];
     this.#id = client.run((driver) => driver.producer(this.#group, ...limits, check !== undefined));
     if (check !== undefined) client.checks.set(this.#group, check);
   }
@@ -108,7 +110,7 @@ export class WasmProducer implements Producer {
         throw new UsageError('cannot send: until: "kept" requires an outbox; connect with { outbox: true }');
       }
       const leave = (letter: Letter): Promise<SendResult | void> =>
-        outbox !== undefined && !oneway ? outbox.send(this.#group, letter, until, signal) : this.submit(letter, signal, Boolean(oneway));
+        outbox !== undefined && !oneway ? outbox.send(this.#group, letter, until, signal, this.#timeout) : this.submit(letter, signal, Boolean(oneway));
       const compresses = this.#compress !== undefined && letter.body.length >= this.#compress;
       if (!compresses && typeof queue !== "function" && this.#order.pending === undefined) return leave(letter);
       const sent = this.#order.enqueue(this.#prepare(copied(letter), compresses, queue), leave);
