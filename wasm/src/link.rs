@@ -81,8 +81,8 @@ impl Link {
         let on_close = on.clone();
         let message = Closure::<dyn Fn(JsValue)>::new(move |event: JsValue| {
             let data = event.unchecked_ref::<MessageEvent>().data();
-            match data.dyn_into::<ArrayBuffer>() {
-                Ok(buffer) => on(LinkEvent::Bytes(Uint8Array::new(&buffer))),
+            match into_bytes(data) {
+                Ok(bytes) => on(LinkEvent::Bytes(bytes)),
                 Err(data) if data.is_null() => on(LinkEvent::Open),
                 Err(data) => on(LinkEvent::Closed(data.as_string().unwrap_or_default())),
             }
@@ -99,14 +99,10 @@ impl Link {
         let on_close = on.clone();
         let on_open_or_message = Closure::<dyn Fn(JsValue)>::new(move |event: JsValue| {
             let data = event.unchecked_ref::<MessageEvent>().data();
-            match data.dyn_into::<ArrayBuffer>() {
-                Ok(buffer) => on(LinkEvent::Bytes(Uint8Array::new(&buffer))),
+            match into_bytes(data) {
+                Ok(bytes) => on(LinkEvent::Bytes(bytes)),
                 Err(data) if data.is_undefined() => on(LinkEvent::Open),
-                // The npm package's Node connections pass a Uint8Array instead of an ArrayBuffer, to avoid a copy.
-                Err(data) => on(match data.dyn_into() {
-                    Ok(bytes) => LinkEvent::Bytes(bytes),
-                    Err(_) => LinkEvent::Closed("the server sent a text message instead of binary data".into()),
-                }),
+                Err(_) => on(LinkEvent::Closed("the server sent a text message instead of binary data".into())),
             }
         });
         // Handle an error event as a close. Outside browsers, the error has more detail than the close event that
@@ -195,6 +191,22 @@ impl Transport {
             }
         };
     }
+}
+
+/// Returns the bytes of a binary message, or any other data as the error. Avoids `instanceof`, because test runners
+/// such as Vitest with jsdom take the global buffer classes from another realm.
+fn into_bytes(data: JsValue) -> Result<Uint8Array, JsValue> {
+    // The npm package's Node connections pass a Uint8Array instead of an ArrayBuffer, to avoid a copy.
+    if ArrayBuffer::is_view(&data) {
+        return Ok(data.unchecked_into());
+    }
+    if !data.is_object() {
+        return Err(data);
+    }
+    // An object that is not a buffer, such as a Blob, converts to an empty array.
+    let bytes = Uint8Array::new(&data);
+    let is_buffer = bytes.length() > 0 || Reflect::get(&data, &"byteLength".into()).is_ok_and(|n| !n.is_undefined());
+    if is_buffer { Ok(bytes) } else { Err(data) }
 }
 
 /// Returns whether the socket's `send` method copies its argument before returning. The WebSocket standard requires

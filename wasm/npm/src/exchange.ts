@@ -14,6 +14,11 @@ interface Link {
   close(): void;
 }
 
+/** Avoids `instanceof`, which is false for a buffer of another realm. */
+function isBinary(data: unknown): data is ArrayBuffer | Uint8Array {
+  return typeof (data as { byteLength?: unknown } | undefined)?.byteLength === "number";
+}
+
 /** Sends a frame when the link is open, and resolves with the frame that comes back. */
 export function exchange(link: object, frame: Uint8Array, timeout: number): Promise<Uint8Array> {
   const end = link as Link;
@@ -37,7 +42,7 @@ export function exchange(link: object, frame: Uint8Array, timeout: number): Prom
       // A port says null when its other end listens, and a text when it is gone.
       if (data === null) return send();
       // The connections that this package implements for Node pass a Uint8Array.
-      if (!(data instanceof ArrayBuffer || data instanceof Uint8Array)) return fail(typeof data === "string" ? data : undefined);
+      if (!isBinary(data)) return fail(typeof data === "string" ? data : undefined);
       const all = new Uint8Array(came.length + data.byteLength);
       all.set(came);
       all.set(new Uint8Array(data), came.length);

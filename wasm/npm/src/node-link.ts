@@ -49,7 +49,6 @@ export abstract class NodeLink extends EventTarget {
   }
 
   protected came(data: Uint8Array): void {
-    // The module checks `instanceof Uint8Array`. Jest runs tests in a realm with its own classes, in which Node's Buffer fails that check.
     this.onmessage?.({ data: new Uint8Array(data.buffer, data.byteOffset, data.length) });
   }
 
