@@ -3,21 +3,22 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, writeFileSync } from "node:fs";
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
+import { gunzipSync } from "node:zlib";
 import { build } from "rolldown";
 import { installPackage, installTool } from "./install.mjs";
-import { startServer } from "./support.mjs";
+import { root, sendRaw, startServer } from "./support.mjs";
 
 const RUNTIMES = {
   deno: { name: "@deno/linux-x64-glibc", version: "2.9.6", program: "deno" },
   bun: { name: "@oven/bun-linux-x64", version: "1.5.0", program: "bin/bun" },
   workerd: { name: "@cloudflare/workerd-linux-64", version: "1.20261211.1", program: "bin/workerd" },
 };
-const WASM = "skylark-mq/wasm/client.wasm";
+const MODULES = ["skylark-mq/wasm/client.wasm", "skylark-mq/wasm/codecs.wasm"];
 const TIMEOUT_MS = 60_000;
 
 const project = installPackage();
@@ -47,6 +48,23 @@ test("workerd sends and consumes with one client per request", async (t) => {
   assert.equal(await get("second"), "hello from second ✓");
 });
 
+test("workerd rejects a client that another request created", async (t) => {
+  const get = await startWorker(t);
+  assert.equal(await get("shared"), "[]");
+  const errors = JSON.parse(await get("shared"));
+  assert.equal(errors.length, 4);
+  for (const error of errors) assert.match(error, /^UsageError: .*another request.*connect once per request/);
+});
+
+test("workerd decodes an LZ4 body with codecsWasm", async (t) => {
+  const { vectors } = JSON.parse(readFileSync(join(root, "tests/golden/compression-vectors.json"), "utf8"));
+  const { sysFlag, gzippedBody } = vectors.find(({ codec, content }) => codec === "LZ4" && content === "json");
+  // This creates the topic with one queue, so the Worker receives the compressed message before its own.
+  await sendRaw(server, { topic: "lz4", sysFlag, body: gunzipSync(Buffer.from(gzippedBody, "base64")) });
+  const get = await startWorker(t);
+  assert.equal(JSON.parse(await get("lz4")).length, 100);
+});
+
 /**
  * Bundles the Worker as Wrangler would, and serves it until the test ends.
  *
@@ -55,14 +73,15 @@ test("workerd sends and consumes with one client per request", async (t) => {
  */
 async function startWorker(t) {
   const output = { file: join(project.path, "bundle.js"), codeSplitting: false };
-  await build({ cwd: project.path, input: "worker.mjs", external: [WASM, /^node:/], output });
+  await build({ cwd: project.path, input: "worker.mjs", external: [...MODULES, /^node:/], output });
+  const modules = MODULES.map((name) => `(name = "${name}", wasm = embed "node_modules/${name}")`);
   const config = `
     using Workerd = import "/workerd/workerd.capnp";
     const config :Workerd.Config = (
       services = [
         (name = "main", worker = (
           compatibilityDate = "2026-01-01",
-          modules = [(name = "bundle.js", esModule = embed "bundle.js"), (name = "${WASM}", wasm = embed "node_modules/${WASM}")],
+          modules = [(name = "bundle.js", esModule = embed "bundle.js"), ${modules.join(", ")}],
           bindings = [(name = "SERVER", text = "${url}")],
         )),
         (name = "internet", network = (allow = ["127.0.0.1/32"])),

@@ -57,7 +57,7 @@ async function sendOne(url, options) {
   }
 }
 
-for (const scheme of ["tcp"]) {
+for (const scheme of ["tcp", "wss"]) {
   test(`${scheme}:// verifies the server with ca`, async () => {
     const url = `${scheme}://${server.namesrv}`;
     await sendOne(url, { ca });

@@ -55,6 +55,7 @@ export class FakeCluster {
       keys,
       body,
       text: () => new TextDecoder().decode(body),
+      json: () => JSON.parse(new TextDecoder().decode(body)),
       properties: { UNIQ_KEY: messageId, WAIT: "true", ...(message.tag ? { TAGS: message.tag } : {}), ...(keys.length ? { KEYS: keys.join(" ") } : {}), ...message.properties },
       bornAt: now,
       storedAt: now,

@@ -96,7 +96,7 @@ async function throughWebSockets(urls: NonEmpty<string>, options: WayOptions): P
   } else if (wantsTls(options) && !isBuiltIn && (options.tls !== true || options.ca !== undefined)) {
     warnOnce("ignoring the tls and ca options, which apply only to the package's WebSocket for Node; configure the runtime or your WebSocket class");
   }
-  const open = isBuiltIn ? await (await import("./websocket.js")).dialer() : opener(options.WebSocket);
+  const open = isBuiltIn ? await (await import("./websocket.js")).dialer(shown.startsWith("wss:") ? await nodeTls(options) : undefined) : opener(options.WebSocket);
   return { namesrvs: [namesrv, ...others.map((other) => other.namesrv)], shown, advice: PAGE, dial: (address) => routes.dial(address, open) };
 }
 

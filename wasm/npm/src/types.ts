@@ -298,6 +298,8 @@ export interface Message {
   readonly body: Uint8Array;
   /** The content as UTF-8 text; what is not UTF-8 shows as U+FFFD. */
   text(): string;
+  /** Parses the content as JSON, without validating it against `T`. Throws a `BodyError` that names the message if it is not JSON. */
+  json<T = unknown>(): T;
   /** All properties, the system's own included. */
   readonly properties: Readonly<Record<string, string>>;
   /** When its producer made it. */

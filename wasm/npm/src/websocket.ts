@@ -3,6 +3,7 @@
 
 import { Framer, SHORT_PAYLOAD } from "./framer.js";
 import { builtin, type NodeError, NodeLink, type Socket } from "./node-link.js";
+import type { NodeTlsOptions } from "./tls.js";
 
 /** What is used of `node:http` and `node:https`. */
 interface Http {
@@ -32,7 +33,7 @@ const [TEXT, BINARY, CLOSE, PING, PONG] = [1, 2, 8, 9, 10];
 const GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /** Opens connections to ws:// and wss:// addresses. */
-export async function dialer(): Promise<(url: string) => object> {
+export async function dialer(tls?: NodeTlsOptions): Promise<(url: string) => object> {
   const [http, https, { createHash }] = await Promise.all([
     builtin<Http>("node:http"),
     builtin<Http>("node:https"),
@@ -43,7 +44,7 @@ export async function dialer(): Promise<(url: string) => object> {
     const headers = { Connection: "Upgrade", Upgrade: "websocket", "Sec-WebSocket-Key": key, "Sec-WebSocket-Version": "13" };
     const { protocol, host, pathname, search } = new URL(url);
     const isSecure = protocol === "wss:" || protocol === "https:";
-    const request = (isSecure ? https : http).request(`${isSecure ? "https" : "http"}://${host}${pathname}${search}`, { headers });
+    const request = (isSecure ? https : http).request(`${isSecure ? "https" : "http"}://${host}${pathname}${search}`, { ...tls, headers });
     return new NodeWebSocket(request, createHash("sha1").update(key + GUID).digest("base64"));
   };
 }
