@@ -25,6 +25,7 @@ pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
 use serde_json::{Map, Value, json};
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::{ClusterInfo, TopicRoute};
+use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::Credentials;
 pub use transport::{AdminResponse, Transport, send_request};
@@ -36,12 +37,14 @@ pub enum CommandError {
     Usage(String),
     /// The command was valid but could not be completed.
     Failed(String),
+    /// A server refused a request with this response code.
+    Refused(Code, String),
 }
 
 impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Usage(message) | Self::Failed(message) => f.write_str(message),
+            Self::Usage(message) | Self::Failed(message) | Self::Refused(_, message) => f.write_str(message),
         }
     }
 }
@@ -140,8 +143,8 @@ impl<L: Transport> Invocation<L> {
     /// Runs the command with the given name from [`COMMANDS`].
     ///
     /// # Errors
-    /// [`CommandError::Usage`] for an unknown command or invalid flags, and [`CommandError::Failed`] if a request
-    /// fails.
+    /// [`CommandError::Usage`] for an unknown command or invalid flags, [`CommandError::Refused`] if a server
+    /// refuses a request, and [`CommandError::Failed`] for any other failure.
     pub async fn run(&self, name: &str) -> Result<CommandOutput, CommandError> {
         let Some(spec) = COMMANDS.iter().find(|spec| spec.name == name) else {
             return Err(CommandError::Usage(format!("unknown command {name:?}; see `skylark admin --help`")));

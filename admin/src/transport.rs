@@ -32,7 +32,7 @@ pub struct AdminResponse {
 impl AdminResponse {
     /// Returns the response if its code is `SUCCESS`, and an error otherwise.
     pub fn into_result(self) -> Result<Self, CommandError> {
-        if self.code == Code::SUCCESS { Ok(self) } else { Err(CommandError::Failed(self.error_message)) }
+        if self.code == Code::SUCCESS { Ok(self) } else { Err(CommandError::Refused(self.code, self.error_message)) }
     }
 
     pub fn text(&self) -> String {

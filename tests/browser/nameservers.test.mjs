@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, connect as dial } from "node:net";
 import { after, test } from "node:test";
+import { openCommands } from "../../target/npm/skylark-mq/commands.js";
 import { connect } from "../../target/npm/skylark-mq/index.js";
 import { startGateway, startServer, waitFor } from "./support.mjs";
 
@@ -72,6 +73,26 @@ test("connections to brokers move to the gateway that is still running", async (
   t.after(() => gateways.find((gateway) => gateway !== used).stop());
   await used.stop();
   assert.equal((await producer.send({ topic: "gateways", body: "after" })).status, "SEND_OK");
+});
+
+test("admin commands fail over, and change every NameServer", async (t) => {
+  const other = await startServer();
+  t.after(() => other.stop());
+  const relay = await startRelay(t);
+  const commands = await openCommands([`ws://${relay.address}/ws`, `ws://${other.namesrv}/ws`]);
+  const planned = await commands.run("updateKvConfig", { namespace: "n", key: "k", value: "v" }, { dryRun: true });
+  assert.deepEqual(
+    planned.map((line) => line.split(" ").at(-1)),
+    [relay.address, other.namesrv],
+  );
+  relay.stop();
+  assert.match(JSON.stringify(await commands.run("topicList")), /TBW102/);
+});
+
+test("an admin command throws a server's refusal as a RefusedError", async () => {
+  const commands = await openCommands(`ws://${server.namesrv}/ws`);
+  const expected = { name: "RefusedError", code: 17, codeName: "TOPIC_NOT_EXIST" };
+  await assert.rejects(commands.run("topicRoute", { topic: "missing" }), expected);
 });
 
 test("an invalid address list is a usage error", async () => {

@@ -28,9 +28,15 @@ impl Transport for JsTransport {
 }
 
 /// Runs a command. `flags` contains alternating names and values. Returns JSON: `{answer, planned, notes}` on success,
-/// or `{failure, usage}`.
+/// or `{failure, usage, refusal}`. `refusal` is present if a server refused a request.
 #[wasm_bindgen]
-pub async fn run(command: String, flags: Vec<String>, namesrv: String, dry_run: bool, exchange: Function) -> String {
+pub async fn run(
+    command: String,
+    flags: Vec<String>,
+    namesrvs: Vec<String>,
+    dry_run: bool,
+    exchange: Function,
+) -> String {
     let invocation = Invocation {
         flags: flags
             .as_chunks()
@@ -38,7 +44,7 @@ pub async fn run(command: String, flags: Vec<String>, namesrv: String, dry_run: 
             .iter()
             .map(|[name, value]| (name.clone(), value.clone()))
             .collect::<BTreeMap<_, _>>(),
-        namesrvs: vec![namesrv],
+        namesrvs,
         transport: JsTransport(exchange),
         credentials: None,
         dry_run,
@@ -48,6 +54,9 @@ pub async fn run(command: String, flags: Vec<String>, namesrv: String, dry_run: 
     let result = match invocation.run(&command).await {
         Ok(output) => {
             json!({ "answer": output.json(), "planned": invocation.planned.take(), "notes": invocation.notes.take() })
+        }
+        Err(CommandError::Refused(code, message)) => {
+            json!({ "failure": message, "refusal": { "code": code.0, "codeName": code.name() } })
         }
         Err(error) => json!({ "failure": error.to_string(), "usage": matches!(error, CommandError::Usage(_)) }),
     };

@@ -3,7 +3,7 @@
 
 import { text } from "./check.js";
 import { type Way, type WayOptions, wayTo } from "./connect.js";
-import { SkylarkError, UsageError } from "./errors.js";
+import { RefusedError, SkylarkError, UsageError } from "./errors.js";
 import { exchange } from "./exchange.js";
 import { bytes, start } from "./load.js";
 import { CONNECT_OPTIONS } from "./option-names.js";
@@ -58,7 +58,7 @@ async function load(given: WebAssembly.Module | undefined): Promise<typeof Glue>
  * console.log(await commands.run("updateKvConfig", { namespace: "mine", key: "a", value: "b" }, { dryRun: true }));
  */
 export async function openCommands(
-  to: string | Port, options: WayOptions & Pick<ConnectOptions, "timeout" | "wasm"> = {},
+  to: string | readonly string[] | Port, options: WayOptions & Pick<ConnectOptions, "timeout" | "wasm"> = {},
 ): Promise<Commands> {
   // Programs share one options object between `connect` and this function.
   warnUnknown("openCommands", options, CONNECT_OPTIONS);
@@ -77,10 +77,11 @@ export async function openCommands(
       warnUnknown("commands.run", runOptions, namesOf<RunCommandOptions>({ dryRun: true, note: true }));
       const given = Object.entries(flags).filter(([, value]) => value !== undefined);
       const words = given.flatMap(([flag, value]) => [flag, times.has(flag) ? moment(value, flag) : text(typeof value === "boolean" ? String(value) : value, flag)]);
-      const said = await glue.run(text(name, "name"), words, way.namesrvs[0], dryRun, (address, frame) => exchange(way.dial(address), frame, timeout));
-      const { answer, planned, notes, failure, usage } = JSON.parse(said) as {
-        answer: unknown; planned: string[]; notes: string[]; failure?: string; usage?: boolean;
+      const said = await glue.run(text(name, "name"), words, [...way.namesrvs], dryRun, (address, frame) => exchange(way.dial(address), frame, timeout));
+      const { answer, planned, notes, failure, usage, refusal } = JSON.parse(said) as {
+        answer: unknown; planned: string[]; notes: string[]; failure?: string; usage?: boolean; refusal?: { code: number; codeName: string };
       };
+      if (failure !== undefined && refusal !== undefined) throw new RefusedError(failure, refusal.code, refusal.codeName, false);
       if (failure !== undefined) throw usage === true ? new UsageError(failure) : new SkylarkError(failure, -1, "COMMAND_FAILED", false);
       notes.forEach((sentence) => note(sentence));
       return dryRun && planned.length > 0 ? planned : answer;

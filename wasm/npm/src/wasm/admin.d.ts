@@ -3,8 +3,8 @@
 /** Brings a frame to the server at host:port, and its answer back. */
 export type Exchange = (address: string, frame: Uint8Array) => Promise<Uint8Array>;
 
-/** Runs a command. `flags` are names and values in turn. Answers JSON: `{answer, planned, notes}`, or `{failure, usage}`. */
-export function run(command: string, flags: string[], namesrv: string, dryRun: boolean, exchange: Exchange): Promise<string>;
+/** Runs a command. `flags` are names and values in turn. Answers JSON: `{answer, planned, notes}`, or `{failure, usage, refusal}`. */
+export function run(command: string, flags: string[], namesrvs: string[], dryRun: boolean, exchange: Exchange): Promise<string>;
 
 /** All commands as JSON. */
 export function commands(): string;

@@ -133,7 +133,9 @@ impl Admin {
         }
         let output = result.map_err(|error| match error {
             skylark_admin::CommandError::Usage(message) => CommandError::Usage(message),
-            skylark_admin::CommandError::Failed(message) => CommandError::Failed(escape::message(&message)),
+            skylark_admin::CommandError::Failed(message) | skylark_admin::CommandError::Refused(_, message) => {
+                CommandError::Failed(escape::message(&message))
+            }
         })?;
         self.print_output(output, &invocation.planned.take());
         Ok(())
