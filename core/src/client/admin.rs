@@ -13,6 +13,7 @@ use super::connections::Urgency;
 use super::consumer::received::{Batch, Received};
 use super::error::{ClientError, ErrorKind};
 use super::message::{KEYS, MessageQueue, UNIQ_KEY, check_group, check_topic};
+use super::namesrv::Attempt;
 use super::{AdminId, Client, Event, Purpose, refused};
 use crate::record::{Record, RecordError, sys_flag};
 use crate::sorted::{self, Map};
@@ -107,7 +108,7 @@ impl Client {
         self.admins.calls.insert(id, AdminCall { request, pending: 1, response: None, error: None });
         match initial_step {
             AdminStep::Broker(address) => self.send_admin_to_brokers(now, id, &[(address.clone(), address)]),
-            step => self.send_admin_to_namesrv(now, id, step, 0),
+            step => self.send_admin_to_namesrv(now, id, step, self.first_attempt()),
         }
         self.process_pending(now);
         Ok(id)
@@ -118,7 +119,7 @@ impl Client {
         self.admins.calls.remove(&id);
     }
 
-    fn send_admin_to_namesrv(&mut self, now: Now, id: AdminId, step: AdminStep, tries: usize) {
+    fn send_admin_to_namesrv(&mut self, now: Now, id: AdminId, step: AdminStep, attempt: Attempt) {
         let Some(call) = self.admins.calls.get(&id) else { return };
         let topic = match &call.request {
             AdminRequest::Route { topic }
@@ -133,8 +134,7 @@ impl Client {
             _ if topic.is_empty() => Request::ClusterInfo,
             _ => Request::Route { topic: &topic, standard_json: true, zone: None },
         };
-        let timeout = self.config.request_timeout;
-        self.request_namesrv(now, &request, timeout, Purpose::Admin { id, step, tries });
+        self.request_namesrv(now, attempt, &request, Purpose::Admin { id, step, attempt });
     }
 
     fn send_admin_to_brokers(&mut self, now: Now, id: AdminId, brokers: &[(String, String)]) {
@@ -185,7 +185,7 @@ impl Client {
             return self.finish_admin(id, Ok(AdminResponse::Done));
         }
         for (name, address) in brokers {
-            let purpose = Purpose::Admin { id, step: AdminStep::Broker(name.clone()), tries: 0 };
+            let purpose = Purpose::Admin { id, step: AdminStep::Broker(name.clone()), attempt: self.first_attempt() };
             self.send_request(now, address, &request, self.config.request_timeout, Urgency::Now, purpose);
         }
     }
@@ -264,11 +264,18 @@ impl Client {
         }
     }
 
-    pub(super) fn on_admin_failed(&mut self, now: Now, id: AdminId, step: AdminStep, tries: usize, error: ClientError) {
+    pub(super) fn on_admin_failed(
+        &mut self,
+        now: Now,
+        id: AdminId,
+        step: AdminStep,
+        attempt: Attempt,
+        error: ClientError,
+    ) {
         if matches!(step, AdminStep::Broker(_)) {
             self.merge_admin_result(now, id, Err(error));
-        } else if self.next_namesrv(tries) {
-            self.send_admin_to_namesrv(now, id, step, tries + 1);
+        } else if let Some(next) = self.next_attempt(attempt) {
+            self.send_admin_to_namesrv(now, id, step, next);
         } else {
             let error = ClientError::new(ErrorKind::NoNameServer, format!("no NameServer is reachable: {error}"));
             self.finish_admin(id, Err(error));

@@ -20,6 +20,7 @@ mod error;
 mod heartbeat;
 mod idempotency;
 mod message;
+mod namesrv;
 mod producer;
 mod request_reply;
 mod route_refresh;
@@ -161,7 +162,7 @@ enum Purpose {
     Route {
         topic: Arc<str>,
         default: bool,
-        tries: usize,
+        attempt: namesrv::Attempt,
     },
     Send(SendId),
     Heartbeat {
@@ -202,7 +203,7 @@ enum Purpose {
     Admin {
         id: AdminId,
         step: admin::AdminStep,
-        tries: usize,
+        attempt: namesrv::Attempt,
     },
 }
 
@@ -298,7 +299,7 @@ impl Client {
 
     fn on_request_failed(&mut self, now: Now, purpose: Purpose, error: ClientError, was_sent: bool) {
         match purpose {
-            Purpose::Route { topic, default, tries } => self.on_route_failed(now, topic, default, tries, &error),
+            Purpose::Route { topic, default, attempt } => self.on_route_failed(now, topic, default, attempt, &error),
             Purpose::Send(id) => self.on_send_failed(now, id, error, was_sent),
             Purpose::Heartbeat { address, version } => self.heartbeats.on_failed(&address, version),
             Purpose::Members { group, topic } => self.on_members_failed(now, group, &topic, &error),
@@ -316,7 +317,7 @@ impl Client {
             Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
             Purpose::Lock(assign) => self.on_lock_failed(now, assign, &error),
             Purpose::Leave(consumer) => self.on_leave_completed(consumer),
-            Purpose::Admin { id, step, tries } => self.on_admin_failed(now, id, step, tries, error),
+            Purpose::Admin { id, step, attempt } => self.on_admin_failed(now, id, step, attempt, error),
         }
     }
 
@@ -325,12 +326,6 @@ impl Client {
     fn on_connection_lost(&mut self, now: Now, address: &str) {
         self.heartbeats.reset(address);
         self.on_broker_disconnected(now, address);
-    }
-
-    /// Sends a request to the current NameServer. [`Self::next_namesrv`] fails over to the next one.
-    fn request_namesrv(&mut self, now: Now, request: &Request<'_>, timeout_ms: u64, purpose: Purpose) -> RequestId {
-        let address = self.config.namesrvs[self.namesrv % self.config.namesrvs.len()].clone();
-        self.send_request(now, &address, request, timeout_ms, Urgency::Now, purpose)
     }
 
     fn send_request(
@@ -343,12 +338,6 @@ impl Client {
         purpose: Purpose,
     ) -> RequestId {
         self.connections.send_request(now.mono, &mut self.timers, address, request, false, timeout_ms, urgency, purpose)
-    }
-
-    /// Fails over to the next NameServer. Returns `false` once all NameServers have been tried.
-    fn next_namesrv(&mut self, tries: usize) -> bool {
-        self.namesrv = (self.namesrv + 1) % self.config.namesrvs.len();
-        tries + 1 < self.config.namesrvs.len()
     }
 
     /// Ends all backoffs, so that pending connections, sends and pulls are retried immediately. Call this when network
@@ -409,8 +398,8 @@ impl Machine for Client {
     fn handle_response(&mut self, now: Now, conn: ConnId, request_id: RequestId, response: &Response<'_>) {
         if let Some(purpose) = self.connections.on_response(now.mono, conn, request_id) {
             match purpose {
-                Purpose::Route { topic, default, tries } => {
-                    self.on_route_response(now, topic, default, tries, response);
+                Purpose::Route { topic, default, attempt } => {
+                    self.on_route_response(now, topic, default, attempt, response);
                 }
                 Purpose::Send(id) => self.on_send_response(now, id, response),
                 Purpose::Heartbeat { address, version } => self.on_heartbeat_response(now, &address, version, response),
@@ -434,7 +423,7 @@ impl Machine for Client {
                 Purpose::Commit(_) | Purpose::Notify | Purpose::Unlock => {}
                 Purpose::Lock(assign) => self.on_lock_response(now, assign, response),
                 Purpose::Leave(consumer) => self.on_leave_completed(consumer),
-                Purpose::Admin { id, step, tries: _ } => self.on_admin_response(now, id, &step, response),
+                Purpose::Admin { id, step, attempt: _ } => self.on_admin_response(now, id, &step, response),
             }
         }
         self.process_pending(now);

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::error::{ClientError, ErrorKind};
 use super::message::MessageQueue;
+use super::namesrv::Attempt;
 use super::route_table::DEFAULT_TOPIC;
 use super::{Client, Purpose, refused};
 use crate::time::Now;
@@ -32,8 +33,7 @@ impl Client {
         }
         entry.in_flight = true;
         entry.requested_at = Some(now.mono);
-        let purpose = Purpose::Route { topic: Arc::from(topic), default: false, tries: 0 };
-        self.send_route_request(now, topic, purpose);
+        self.send_route_request(now, &Arc::from(topic), false, self.first_attempt());
     }
 
     /// Like [`Self::refresh_route`], but at most once a second. Called after a failure that a stale route may have
@@ -45,9 +45,11 @@ impl Client {
         }
     }
 
-    fn send_route_request(&mut self, now: Now, topic: &str, purpose: Purpose) {
-        let timeout = self.config.request_timeout;
-        self.request_namesrv(now, &Request::Route { topic, standard_json: true, zone: None }, timeout, purpose);
+    /// Requests the route of `topic`, or that of the default topic on its behalf if `default` is set.
+    fn send_route_request(&mut self, now: Now, topic: &Arc<str>, default: bool, attempt: Attempt) {
+        let name = if default { DEFAULT_TOPIC } else { topic };
+        let request = Request::Route { topic: name, standard_json: true, zone: None };
+        self.request_namesrv(now, attempt, &request, Purpose::Route { topic: topic.clone(), default, attempt });
     }
 
     pub(super) fn on_route_response(
@@ -55,7 +57,7 @@ impl Client {
         now: Now,
         topic: Arc<str>,
         default: bool,
-        tries: usize,
+        attempt: Attempt,
         response: &Response<'_>,
     ) {
         if response.code == Code::SUCCESS {
@@ -63,7 +65,13 @@ impl Client {
                 Ok(route) => self.on_route_found(now, &topic, &route, default),
                 Err(cause) => {
                     let message = format!("malformed route for topic '{topic}' from the NameServer: {cause}");
-                    self.on_route_failed(now, topic, default, tries, &ClientError::new(ErrorKind::Malformed, message));
+                    self.on_route_failed(
+                        now,
+                        topic,
+                        default,
+                        attempt,
+                        &ClientError::new(ErrorKind::Malformed, message),
+                    );
                 }
             }
             return;
@@ -73,7 +81,7 @@ impl Client {
         if response.code == Code::TOPIC_NOT_EXIST && !default && entry.write.is_empty() && !entry.waiting.is_empty() {
             // A send is waiting for a topic that does not exist. Use the route of the default topic (`TBW102`): the
             // brokers in that route create a topic when they receive its first message.
-            self.send_route_request(now, DEFAULT_TOPIC, Purpose::Route { topic, default: true, tries: 0 });
+            self.send_route_request(now, &topic, true, self.first_attempt());
             return;
         }
         let error = if response.code == Code::TOPIC_NOT_EXIST {
@@ -99,13 +107,11 @@ impl Client {
         now: Now,
         topic: Arc<str>,
         default: bool,
-        tries: usize,
+        attempt: Attempt,
         error: &ClientError,
     ) {
-        if self.next_namesrv(tries) {
-            let name = if default { DEFAULT_TOPIC } else { &topic };
-            let name = name.to_string();
-            self.send_route_request(now, &name, Purpose::Route { topic, default, tries: tries + 1 });
+        if let Some(next) = self.next_attempt(attempt) {
+            self.send_route_request(now, &topic, default, next);
             return;
         }
         let error = ClientError::new(ErrorKind::NoNameServer, format!("no NameServer is reachable: {error}"));

@@ -9,6 +9,7 @@ mod chaos;
 mod consumers;
 mod fake_cluster;
 mod heartbeats;
+mod namesrv_failover;
 mod orderly;
 mod rebalance;
 mod retry;

@@ -1,0 +1,39 @@
+//! Selects the NameServer for a request, and fails over to the next one.
+//!
+//! Invariant: a request tries every NameServer once before it fails, even if other requests fail at the same time.
+
+use super::connections::Urgency;
+use super::{Client, Purpose};
+use crate::time::Now;
+use crate::wire::request::Request;
+
+/// One attempt to send a request to a NameServer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempt {
+    /// Index in `config.namesrvs` of the NameServer.
+    index: usize,
+    /// Number of NameServers that have already failed this request.
+    failures: usize,
+}
+
+impl Client {
+    /// Returns an attempt on the NameServer in use.
+    pub(super) fn first_attempt(&self) -> Attempt {
+        Attempt { index: self.namesrv, failures: 0 }
+    }
+
+    /// Fails over to the next NameServer. Returns `None` once the request has tried all NameServers.
+    pub(super) fn next_attempt(&mut self, failed: Attempt) -> Option<Attempt> {
+        let count = self.config.namesrvs.len();
+        let next = Attempt { index: (failed.index + 1) % count, failures: failed.failures + 1 };
+        if self.namesrv == failed.index {
+            self.namesrv = next.index;
+        }
+        (next.failures < count).then_some(next)
+    }
+
+    pub(super) fn request_namesrv(&mut self, now: Now, attempt: Attempt, request: &Request<'_>, purpose: Purpose) {
+        let address = self.config.namesrvs[attempt.index].clone();
+        self.send_request(now, &address, request, self.config.request_timeout, Urgency::Now, purpose);
+    }
+}
