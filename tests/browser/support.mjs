@@ -254,7 +254,7 @@ export function stage() {
 
 const TYPES = { ".html": "text/html", ".js": "text/javascript", ".wasm": "application/wasm" };
 
-function builtPackage() {
+export function builtPackage() {
   const built = join(root, "target/npm/skylark-mq");
   assert.ok(existsSync(join(built, "tab.js")), `there is no package in ${built}: run \`cargo xtask build-web\``);
   return built;

@@ -84,6 +84,7 @@ export class WasmClient implements Client {
   /** The number of accepted operations that are not in `#sends` or `#line`. See `track`. */
   #tracked = 0;
   #transacting = 0;
+  #isOutboxClosing = false;
   readonly #deadline = new Deadline(() => this.#leave());
   /** The request that `state` started in order to reconnect. */
   #probe: Promise<unknown> | undefined;
@@ -238,7 +239,10 @@ export class WasmClient implements Client {
       this.#draining = true;
     }
     if (this.#tracked > 0) return;
-    this.outbox?.close();
+    if (this.outbox !== undefined && !this.#isOutboxClosing) {
+      this.#isOutboxClosing = true;
+      return this.track(this.outbox.close());
+    }
     if (this.#sends.size === 0 && this.#line.size === 0) this.#leave();
   }
 

@@ -4,6 +4,7 @@
 // A consumer that stops hands out no more messages, and returns those that it has buffered. It leaves its group when its handlers have
 // finished or the shutdown times out. After that nothing can be acknowledged, and the group receives the unacknowledged messages again.
 
+import { onAbort } from "./abort.js";
 import { maybe, text, time, whole } from "./check.js";
 import type { WasmClient } from "./client.js";
 import { SkylarkError, UsageError } from "./errors.js";
@@ -50,6 +51,7 @@ export class WasmConsumer implements Consumer, Lessee {
   readonly #topic: string;
   readonly #group: string;
   readonly #signal: AbortSignal | undefined;
+  readonly #ignoreSignal: (() => void) | undefined;
   readonly #retries: number | undefined;
   readonly #allocate: Exclude<ConsumerOptions["allocate"], string | undefined> | undefined;
   readonly #options: Pick<ConsumerOptions, "broadcast" | "ordered" | "allocate">;
@@ -121,7 +123,7 @@ export class WasmConsumer implements Consumer, Lessee {
     const closing = others.find((other) => other.#group === group && other.#topic === topic && other.#stopped && !other.#left);
     if (closing === undefined) subscribe();
     else void closing.closed.then(() => this.#stopped || subscribe()).catch((error: SkylarkError) => this.finish(error));
-    signal?.addEventListener("abort", this.#abort);
+    this.#ignoreSignal = signal ? onAbort(signal, this.#abort) : undefined;
     disposable(this, () => this.close());
   }
 
@@ -457,7 +459,7 @@ export class WasmConsumer implements Consumer, Lessee {
   #stop(): void {
     if (this.#stopped) return;
     this.#stopped = true;
-    this.#signal?.removeEventListener("abort", this.#abort);
+    this.#ignoreSignal?.();
     this.#joined.reject(this.#failure?.error ?? new UsageError("cannot join the consumer group: the consumer was closed"));
     this.#assigned = [];
     clearTimeout(this.#recheck);
