@@ -34,6 +34,11 @@ class TcpLink extends NodeLink {
     socket.on("close", () => this.closed());
   }
 
+  /** The number of bytes that wait to be written, as for a browser's WebSocket. */
+  get bufferedAmount(): number {
+    return this.#socket.writableLength;
+  }
+
   send(bytes: ArrayBuffer): void {
     this.#socket.write(new Uint8Array(bytes));
   }
