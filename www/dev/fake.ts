@@ -117,7 +117,7 @@ export function connectFake(cluster: FakeCluster): Client {
           if (!message) await new Promise<void>((resolve) => (wake = resolve));
           else if (!tags || tags.includes(message.tag ?? "")) {
             cluster.got(message.queue.broker);
-            return { done: false, value: Object.assign(message, { ack: () => undefined, nack: () => undefined, hold: () => undefined, reply: async () => undefined }) };
+            return { done: false, value: Object.assign(message, { signal: new AbortController().signal, ack: () => undefined, nack: () => undefined, hold: () => undefined, reply: async () => undefined }) };
           }
         }
       };
@@ -129,12 +129,14 @@ export function connectFake(cluster: FakeCluster): Client {
         },
         seek: () => undefined,
         trouble: undefined,
+        state: "running",
         assigned: logs(topic).map((log) => log.queue),
         close: async () => undefined,
         ready: Promise.resolve(),
         run: async (handler) => {
           for (let result = await next(); !result.done; result = await next()) await handler(result.value);
         },
+        runBatch: (handler) => consumer.run((message) => handler([message], message)),
         next,
         [Symbol.asyncDispose]: async () => undefined,
         [Symbol.asyncIterator]: () => consumer,
@@ -174,6 +176,7 @@ export function connectFake(cluster: FakeCluster): Client {
         };
       },
     },
+    state: "connected",
     closed,
     close: async () => end(),
     [Symbol.asyncDispose]: async () => end(),

@@ -2,7 +2,8 @@
 // is a separate channel between a client and a worker.
 
 import type { ClusterId, ClusterIdRequest } from "./cluster-id.js";
-import type { Ended, Hello } from "./connect.js";
+import type { Ended } from "./connect.js";
+import type { Hello } from "./connect-types.js";
 import type { Port } from "./types.js";
 
 export class ClientPorts {

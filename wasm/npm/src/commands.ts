@@ -2,7 +2,8 @@
 // do not carry it.
 
 import { text } from "./check.js";
-import { type Way, type WayOptions, wayTo } from "./connect.js";
+import { type Way, wayTo } from "./connect.js";
+import type { WayOptions } from "./connect-types.js";
 import { RefusedError, SkylarkError, UsageError } from "./errors.js";
 import { exchange } from "./exchange.js";
 import { bytes, start } from "./load.js";

@@ -6,6 +6,7 @@ import { text } from "./check.js";
 import { abortable, WasmClient } from "./client.js";
 import { ConnectionError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
 import { parseHooks } from "./hooked-producer.js";
+import type { Hello, WayOptions } from "./connect-types.js";
 import type { Load } from "./load.js";
 import { CONNECT_OPTIONS } from "./option-names.js";
 import { isCloudflareWorker, RequestBoundClient } from "./request-bound-client.js";
@@ -54,9 +55,6 @@ export async function connectWith(load: Load, to: string | readonly string[] | P
     throw error instanceof SkylarkError ? unreachable(way, error) : error;
   }
 }
-
-/** The options that determine how connections are opened. */
-export type WayOptions = Pick<ConnectOptions, "WebSocket" | "resolve" | "accessKey" | "secretKey" | "tls" | "ca">;
 
 /** How an address leads to a cluster. Requests are signed on the way, if there is a user. */
 export async function wayTo(to: string | readonly string[] | Port, options: WayOptions): Promise<Way> {
@@ -142,12 +140,6 @@ function tcpAddress(url: string): string {
   const { hostname, port } = URL.canParse(url) ? new URL(url) : { hostname: "", port: "" };
   if (hostname === "" || port === "") throw new UsageError(`cannot connect: "${url}" has no host or port; use a URL such as tcp://127.0.0.1:9876`);
   return `${hostname}:${port}`;
-}
-
-/** What a client sends on its port to open a link. */
-export interface Hello {
-  readonly address: string;
-  readonly port: MessagePort;
 }
 
 /** What it hears there: who had this address is gone. */

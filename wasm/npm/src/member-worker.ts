@@ -1,6 +1,6 @@
 // The script of a worker that is one machine of several: a NameServer and a broker, which dial others through the page. See preset.ts.
 
-import type { Hello } from "./connect.js";
+import type { Hello } from "./connect-types.js";
 import { attend } from "./crew.js";
 import { bytes, listeners, start as run } from "./load.js";
 import type { FromMember, Link, ToMember } from "./preset.js";

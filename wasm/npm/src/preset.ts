@@ -7,7 +7,8 @@
 import { text } from "./check.js";
 import { ClientPorts } from "./client-ports.js";
 import { ClusterId } from "./cluster-id.js";
-import { type Hello, TAB_NAMESRV } from "./connect.js";
+import { TAB_NAMESRV } from "./connect.js";
+import type { Hello } from "./connect-types.js";
 import { type Crew, hire } from "./crew.js";
 import { disposable } from "./dispose.js";
 import { SkylarkError, UsageError } from "./errors.js";

@@ -8,7 +8,7 @@
 // Must stay true: a hub runs only while the lock is held; who loses it shuts the hub first. That a stolen lock or a
 // frozen tab harms nothing is not decided here, but in each transaction of the store (wasm/src/store/mod.rs).
 
-import type { Hello } from "./connect.js";
+import type { Hello } from "./connect-types.js";
 import { attend, type Parent } from "./crew.js";
 import { bytes, listeners, start as run } from "./load.js";
 import type { FromWorker, Order, Start, TabEvent, ToWorker } from "./tab.js";

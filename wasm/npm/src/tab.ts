@@ -5,7 +5,7 @@
 import { text } from "./check.js";
 import { ClientPorts } from "./client-ports.js";
 import { ClusterId } from "./cluster-id.js";
-import type { Hello } from "./connect.js";
+import type { Hello } from "./connect-types.js";
 import { type Crew, hire } from "./crew.js";
 import { disposable } from "./dispose.js";
 import { ConnectionError, SkylarkError, UsageError } from "./errors.js";
