@@ -15,7 +15,8 @@ async fn main() -> Result<(), ClientError> {
     let client = Client::connect("127.0.0.1:9876").await?;
     let producer = client.producer("shop")?;
     // The client calls this callback when the broker checks a transaction that was neither committed nor rolled back,
-    // for example because the application crashed.
+    // for example because the application crashed. With several processes, return `None` for a recent message, whose
+    // transaction may still be running in another process.
     let saved_orders = Arc::clone(&orders);
     producer.on_check(move |message| {
         Some(saved_orders.lock().unwrap_or_else(PoisonError::into_inner).contains(message.text()?))

@@ -4,14 +4,15 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use skylark_core::client::{
-    AdminId, AdminRequest, AdminResponse, ClientError, ErrorKind, Message, QueueProgress, QueueRange, Received,
+    AdminId, AdminRequest, AdminResponse, ClientError, ErrorKind, GroupMembers, Message, QueueProgress, QueueRange,
+    Received,
 };
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{ClusterInfo, TopicRoute};
 use skylark_core::wire::types::TopicConfig;
 use tokio::sync::oneshot;
 
-use super::driver::{Handle, Shared};
+use crate::driver::{Handle, Shared};
 
 /// Queries brokers, topics and consumer groups, and creates topics. A `broker` argument accepts a broker name or a
 /// `host:port` address.
@@ -36,11 +37,11 @@ impl Drop for PendingCall<'_> {
 }
 
 impl Admin {
-    pub(super) fn new(handle: Arc<Handle>) -> Self {
+    pub(crate) fn new(handle: Arc<Handle>) -> Self {
         Self { handle }
     }
 
-    pub(super) async fn call<T>(
+    pub(crate) async fn call<T>(
         &self,
         request: AdminRequest,
         extract: impl FnOnce(AdminResponse) -> Option<T>,
@@ -118,6 +119,24 @@ impl Admin {
         let request = AdminRequest::ConsumeStats { group: group.to_owned(), topic: topic.map(ToOwned::to_owned) };
         self.call(request, |response| match response {
             AdminResponse::ConsumeStats(queues) => Some(queues),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Returns the consumer groups that subscribe to a topic or have offsets in it, sorted.
+    pub async fn topic_groups(&self, topic: &str) -> Result<Vec<String>, ClientError> {
+        self.call(AdminRequest::TopicGroups { topic: topic.to_owned() }, |response| match response {
+            AdminResponse::TopicGroups(groups) => Some(groups),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Returns the connected members of a consumer group, which may be none.
+    pub async fn group_members(&self, group: &str) -> Result<GroupMembers, ClientError> {
+        self.call(AdminRequest::GroupMembers { group: group.to_owned() }, |response| match response {
+            AdminResponse::GroupMembers(members) => Some(members),
             _ => None,
         })
         .await

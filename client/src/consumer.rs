@@ -1,22 +1,21 @@
 //! The async consumer API: a stream of messages in which requesting the next message acks the previous one.
 
 use std::fmt;
-use std::ops::Deref;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_core::Stream;
 use skylark_core::client::{
-    Allocation, ClientError, ConsumerId, ErrorKind, Message, MessageQueue, QueuePosition, Received, RetryPolicy,
-    SendOptions, SendResult, StartFrom, SubscribeOptions,
+    Allocation, ClientError, ConsumerId, ErrorKind, MessageQueue, QueuePosition, Received, StartFrom, SubscribeOptions,
 };
-use tokio::sync::Notify;
 
-use super::driver::{AllocateFn, Handle, Inbox};
-use super::producer::Producer;
-
-/// The producer group that sends reply messages.
-const REPLY_GROUP: &str = "SKYLARK_REPLY";
+use crate::delivery::Delivery;
+use crate::driver::{AllocateFn, Handle, Shared};
+use crate::inbox::{Inbox, wait_for};
+use crate::shutdown;
 
 /// Configures a [`Consumer`]. Call [`Self::start`] to start consuming.
 #[derive(Clone)]
@@ -38,7 +37,7 @@ impl fmt::Debug for ConsumerBuilder {
 }
 
 impl ConsumerBuilder {
-    pub(super) fn new(handle: Arc<Handle>, group: &str, topic: &str) -> Self {
+    pub(crate) fn new(handle: Arc<Handle>, group: &str, topic: &str) -> Self {
         let options = SubscribeOptions::default();
         Self { handle, group: group.to_owned(), topic: topic.to_owned(), options, allocator: None, retries: None }
     }
@@ -62,6 +61,13 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Sets the maximum total size of this consumer's unacked messages, in bytes after decompression. Defaults to 100
+    /// MiB. The limit is checked before each fetch, so the responses in flight can exceed it.
+    pub fn prefetch_bytes(mut self, bytes: usize) -> Self {
+        self.options.prefetch_bytes = bytes;
+        self
+    }
+
     /// Enables broadcast mode: the consumer reads every queue regardless of other group members, and no offsets are
     /// stored on the broker.
     pub fn broadcast(mut self) -> Self {
@@ -71,7 +77,7 @@ impl ConsumerBuilder {
 
     /// Enables ordered consumption: each queue is read by one group member at a time, and its next message is delivered
     /// only after the previous one is acked. Messages sent with the same [sharding
-    /// key](skylark_core::client::OutgoingMessage::by) are then processed in order. A nacked message is redelivered
+    /// key](crate::OutgoingMessage::by) are then processed in order. A nacked message is redelivered
     /// before the next one.
     pub fn ordered(mut self) -> Self {
         self.options.ordered = true;
@@ -107,7 +113,7 @@ impl ConsumerBuilder {
     }
 
     /// Sets how many times a nacked message is redelivered before the broker moves it to the dead-letter topic,
-    /// `%DLQ%<group>`. Defaults to 16.
+    /// `%DLQ%<group>`. Defaults to 16, except that an [ordered](Self::ordered) consumer retries without limit.
     pub fn retries(mut self, times: u32) -> Self {
         self.retries = Some(times);
         self
@@ -123,41 +129,37 @@ impl ConsumerBuilder {
             let message = "the consumer uses Allocation::Own (custom queue allocation) but has no allocation function; pass one to allocate()".to_owned();
             return Err(ClientError { kind: ErrorKind::Usage, message });
         }
-        let arrived = Arc::new(Notify::new());
         let id = self.handle.shared.with(|state, now| {
+            if state.closing {
+                return Err(shutdown::closed_error());
+            }
             let id = state.machine.subscribe(now, &self.group, &self.topic, self.options)?;
-            state.inboxes.insert(id, Inbox { arrived: arrived.clone(), ..Inbox::default() });
+            state.inboxes.insert(id, Inbox::default());
             state.callbacks.allocators.extend(self.allocator.map(|allocator| (id, allocator)));
             Ok(id)
         })?;
-        Ok(Consumer { handle: self.handle, id, arrived, last: None, retries: self.retries })
+        Ok(Consumer { handle: self.handle, id, last: Mutex::default(), retries: self.retries })
     }
-}
-
-/// The position and ack state of a delivered message.
-#[derive(Debug)]
-struct LastDelivery {
-    queue: MessageQueue,
-    offset: u64,
-    /// Whether the application has already acked or nacked the message, or called `hold` to ack it later. The message's
-    /// [`Delivery`] shares this flag.
-    settled: Arc<AtomicBool>,
 }
 
 /// A member of a consumer group that reads one topic.
 ///
-/// Requesting the next message acks the previous one, unless it was already acked, nacked or [held](Delivery::hold). A
-/// message that is never acked is redelivered after a restart or to another member. A dropped consumer leaves its group
-/// in the background.
+/// There are three ways to receive messages:
+/// - [`Self::run`] and [`Self::run_with`] call a handler for each message, and ack or nack it by the handler's result.
+/// - [`Self::next`] acks the previous message, unless it was already acked, nacked or [held](Delivery::hold).
+/// - As a [`Stream`], the consumer yields held messages, each of which the application must ack or nack. A stream
+///   combinator may read ahead, so an automatic ack could lose a message that was never processed.
+///
+/// A message that is never acked is redelivered after a restart or to another member. A dropped consumer closes in the
+/// background, as with [`Self::close`].
 #[derive(Debug)]
 pub struct Consumer {
-    handle: Arc<Handle>,
-    id: ConsumerId,
-    arrived: Arc<Notify>,
-    /// The last delivered message. The next call to `next_event` acks it automatically, unless the application has
+    pub(crate) handle: Arc<Handle>,
+    pub(crate) id: ConsumerId,
+    pub(crate) retries: Option<u32>,
+    /// The last message that `next_event` returned. The next request for a message acks it, unless the application has
     /// called `ack`, `nack` or `hold` on it.
-    last: Option<LastDelivery>,
-    retries: Option<u32>,
+    last: Mutex<Option<Delivery>>,
 }
 
 /// An event returned by [`Consumer::next_event`].
@@ -172,6 +174,23 @@ pub enum ConsumerEvent {
 }
 
 impl Consumer {
+    /// Waits until the consumer has joined its group and has its first assignment, which may be empty. Every message
+    /// sent to its queues from then on is delivered. Waits as long as the brokers are unreachable.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Closed`] if the client is closed.
+    pub async fn ready(&self) -> Result<(), ClientError> {
+        let is_ready = |inbox: &mut Inbox| (inbox.joined || inbox.stopping).then_some(!inbox.stopping);
+        let is_ready = wait_for(&self.handle.shared, self.id, is_ready).await;
+        if is_ready == Some(true) { Ok(()) } else { Err(shutdown::closed_error()) }
+    }
+
+    /// Returns the error that currently keeps the consumer from making progress, for use in a health check. Returns
+    /// `None` again once the consumer has recovered, even if no message arrives.
+    pub fn trouble(&self) -> Option<ClientError> {
+        self.handle.shared.inspect(|state| state.inboxes.get(&self.id)?.trouble.clone())
+    }
+
     /// Acks the previous message and waits for the next one. Returns `None` once the consumer or the client is closed.
     ///
     /// This method is cancel safe: dropping the future does not lose a message.
@@ -185,27 +204,32 @@ impl Consumer {
 
     /// Like [`Self::next`], but also returns assignment changes and read errors.
     pub async fn next_event(&mut self) -> Option<ConsumerEvent> {
-        if let Some(LastDelivery { queue, offset, settled }) = self.last.take()
-            && !settled.swap(true, Ordering::Relaxed)
-        {
-            self.handle.shared.with(|state, now| state.machine.ack(now, self.id, &queue, offset));
+        self.ack_last();
+        let event = poll_fn(|cx| self.poll_event(cx)).await;
+        if let Some(ConsumerEvent::Message(delivery)) = &event {
+            *self.last.get_mut().unwrap_or_else(PoisonError::into_inner) = Some(delivery.share());
         }
-        loop {
-            let arrived = self.arrived.clone();
-            match self.handle.shared.inspect(|state| state.inboxes.get_mut(&self.id).map(poll_inbox)) {
-                Some(Polled::Message(queue, message)) => {
-                    let message = Box::new(message.to_message());
-                    let settled = Arc::new(AtomicBool::new(false));
-                    self.last =
-                        Some(LastDelivery { queue: queue.clone(), offset: message.offset, settled: settled.clone() });
-                    let (handle, id, retries) = (self.handle.clone(), self.id, self.retries);
-                    return Some(ConsumerEvent::Message(Delivery { handle, id, queue, message, settled, retries }));
-                }
-                Some(Polled::Other(event)) => return Some(event),
-                Some(Polled::Nothing) => arrived.notified().await,
-                Some(Polled::End) | None => return None,
-            }
+        event
+    }
+
+    pub(crate) fn ack_last(&self) {
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(last) = last {
+            last.ack_unless_held();
         }
+    }
+
+    fn poll_event(&mut self, cx: &Context<'_>) -> Poll<Option<ConsumerEvent>> {
+        let polled = self
+            .handle
+            .shared
+            .inspect(|state| state.inboxes.get_mut(&self.id).map_or(Polled::End, |inbox| poll_inbox(inbox, cx)));
+        Poll::Ready(match polled {
+            Polled::Message(queue, message) => Some(ConsumerEvent::Message(Delivery::new(self, queue, &message))),
+            Polled::Other(event) => Some(event),
+            Polled::Nothing => return Poll::Pending,
+            Polled::End => None,
+        })
     }
 
     /// Stops pulling messages. Messages that were already pulled are still delivered.
@@ -215,7 +239,11 @@ impl Consumer {
 
     /// Resumes pulling after [`Self::pause`].
     pub fn resume(&self) {
-        self.handle.shared.with(|state, now| state.machine.resume(now, self.id));
+        self.handle.shared.with(|state, now| {
+            if state.inboxes.get(&self.id).is_some_and(|inbox| !inbox.stopping) {
+                state.machine.resume(now, self.id);
+            }
+        });
     }
 
     /// Moves the read position of a queue and resets the consumer group's offset to it. The queue's unacked messages
@@ -239,27 +267,63 @@ impl Consumer {
         self.handle.shared.inspect(|state| state.machine.assigned(self.id).cloned().collect())
     }
 
-    /// Leaves the consumer group and waits until the offsets are committed. Does not ack the last delivered message.
+    /// Like [`Self::close_within`], with a timeout of 30 seconds.
     pub async fn close(self) {
-        self.handle.shared.with(|state, now| state.machine.unsubscribe(now, self.id));
+        self.close_within(shutdown::DEFAULT_TIMEOUT).await;
+    }
+
+    /// Closes the consumer gracefully: stops fetching, waits for the running handlers of [`Self::run`], commits the
+    /// offsets and leaves the consumer group. Handlers that still run after `timeout` are
+    /// [canceled](crate::Cancellation).
+    ///
+    /// Does not ack the last message that [`Self::next`] returned, and does not wait for held messages.
+    pub async fn close_within(self, timeout: Duration) {
+        shutdown::close_consumer(&self.handle.shared, self.id, timeout).await;
+    }
+}
+
+impl Stream for Consumer {
+    type Item = Delivery;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
+        self.ack_last();
         loop {
-            let ended = self.handle.shared.inspect(|state| state.inboxes.get(&self.id).is_none_or(|inbox| inbox.ended));
-            if ended {
-                return;
+            match ready!(self.poll_event(cx)) {
+                Some(ConsumerEvent::Message(delivery)) => return Poll::Ready(Some(delivery)),
+                Some(ConsumerEvent::Assigned(_) | ConsumerEvent::Trouble(_)) => {}
+                None => return Poll::Ready(None),
             }
-            self.arrived.notified().await;
         }
     }
 }
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        self.handle.shared.with(|state, now| {
-            state.inboxes.remove(&self.id);
-            state.callbacks.allocators.remove(&self.id);
-            state.machine.unsubscribe(now, self.id);
+        let (shared, id) = (&self.handle.shared, self.id);
+        let has_handlers = shared.with(|state, now| {
+            shutdown::stop_fetching(state, now, id);
+            state.inboxes.get(&id).is_some_and(|inbox| !inbox.ended && !inbox.handlers.is_empty())
+        });
+        if !has_handlers {
+            return remove(shared, id);
+        }
+        let handle = self.handle.clone();
+        shared.runtime.spawn(async move {
+            shutdown::close_consumer(&handle.shared, id, shutdown::DEFAULT_TIMEOUT).await;
+            remove(&handle.shared, id);
         });
     }
+}
+
+/// Unsubscribes a consumer and frees its state in the driver.
+fn remove(shared: &Arc<Shared>, id: ConsumerId) {
+    shared.with(|state, now| {
+        if let Some(mut inbox) = state.inboxes.remove(&id) {
+            inbox.wake();
+        }
+        state.callbacks.allocators.remove(&id);
+        state.machine.unsubscribe(now, id);
+    });
 }
 
 enum Polled {
@@ -269,7 +333,7 @@ enum Polled {
     End,
 }
 
-fn poll_inbox(inbox: &mut Inbox) -> Polled {
+fn poll_inbox(inbox: &mut Inbox, cx: &Context<'_>) -> Polled {
     if inbox.ended {
         return Polled::End;
     }
@@ -279,73 +343,9 @@ fn poll_inbox(inbox: &mut Inbox) -> Polled {
     if let Some((queue, message)) = inbox.messages.pop_front() {
         return Polled::Message(queue, message);
     }
-    inbox.error.take().map_or(Polled::Nothing, |error| Polled::Other(ConsumerEvent::Trouble(error)))
-}
-
-/// A delivered message that must be acked or nacked. Dereferences to [`Message`].
-#[derive(Debug)]
-pub struct Delivery {
-    handle: Arc<Handle>,
-    id: ConsumerId,
-    queue: MessageQueue,
-    message: Box<Message>,
-    settled: Arc<AtomicBool>,
-    retries: Option<u32>,
-}
-
-impl Delivery {
-    /// Acknowledges that the message has been consumed.
-    pub fn ack(self) {
-        self.settled.store(true, Ordering::Relaxed);
-        self.handle.shared.with(|state, now| state.machine.ack(now, self.id, &self.queue, self.message.offset));
+    if let Some(error) = inbox.error.take() {
+        return Polled::Other(ConsumerEvent::Trouble(error));
     }
-
-    /// Reports that the message could not be consumed. It is redelivered later, to this or another group member.
-    pub fn nack(self) {
-        self.nack_with(None);
-    }
-
-    /// Like [`Self::nack`], but redelivers after `delay`, rounded up to one of the broker's delay levels: 1 s, 5 s, 10
-    /// s, 30 s, 1 min and so on.
-    pub fn nack_after(self, delay: Duration) {
-        let delay = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-        self.nack_with(Some(delay));
-    }
-
-    fn nack_with(self, delay: Option<u64>) {
-        let policy = RetryPolicy { delay, retries: self.retries };
-        self.settled.store(true, Ordering::Relaxed);
-        let (queue, offset) = (&self.queue, self.message.offset);
-        self.handle.shared.with(|state, now| state.machine.nack_with(now, self.id, queue, offset, policy));
-    }
-
-    /// Replies to a [request](super::Producer::request) message. The request must still be acked.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Usage`] if the message is not a request, and [`ErrorKind::Refused`] if the requester has
-    /// disconnected.
-    pub async fn reply(&self, body: impl Into<Vec<u8>>) -> Result<SendResult, ClientError> {
-        let Some((reply, queue)) = self.message.answer(body) else {
-            let message = "cannot reply: the message was not sent as a request (with Producer::request), so no producer is waiting for a reply".to_owned();
-            return Err(ClientError { kind: ErrorKind::Usage, message });
-        };
-        let options = SendOptions { queue: Some(queue), ..SendOptions::default() };
-        Producer::new(self.handle.clone(), REPLY_GROUP)?.send_with(reply, &options).await
-    }
-
-    /// Disables the automatic ack of this message. The application must call [`Self::ack`] or [`Self::nack`] later,
-    /// possibly from another task. Until then, the group's committed offset does not pass the message.
-    #[must_use = "after hold(), call ack() or nack(); until then, the consumer group's committed offset cannot advance past this message"]
-    pub fn hold(self) -> Self {
-        self.settled.store(true, Ordering::Relaxed);
-        self
-    }
-}
-
-impl Deref for Delivery {
-    type Target = Message;
-
-    fn deref(&self) -> &Message {
-        &self.message
-    }
+    inbox.reader = Some(cx.waker().clone());
+    Polled::Nothing
 }

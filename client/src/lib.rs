@@ -21,24 +21,38 @@
 //! # }
 //! ```
 //!
+//! [`Consumer::run_with`] processes messages concurrently and supports a graceful shutdown.
+//!
 //! Dropping a future cancels only its own operation. Handles are cheap to clone. When the last one is dropped, the
 //! client closes in the background; await [`Client::close`] to wait for the final offset commits.
 #![warn(missing_docs)]
 
 mod admin;
+mod cancellation;
 mod clock;
+mod connection;
 mod consumer;
+mod delivery;
 mod driver;
+mod events;
+mod inbox;
 mod producer;
+mod run;
+mod shutdown;
 mod socket;
 mod tls;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use admin::Admin;
-pub use consumer::{Consumer, ConsumerBuilder, ConsumerEvent, Delivery};
+pub use cancellation::{CancelReason, Cancellation};
+pub use consumer::{Consumer, ConsumerBuilder, ConsumerEvent};
+pub use delivery::Delivery;
+pub use events::{ConnectionEvent, ConnectionEvents};
 pub use producer::{Producer, Transaction};
+pub use run::{HandlerError, HandlerFailure, RunOptions};
 pub use skylark_core::client::{
     Allocation, BodyError, BodyErrorKind, ClientConfig, ClientError, ErrorKind, GroupMembers, Message, MessageQueue,
     OutgoingMessage, Properties, QueuePosition, QueueProgress, QueueRange, SendOptions, SendResult, SendStatus,
@@ -144,10 +158,27 @@ impl Client {
         Admin::new(self.handle.clone())
     }
 
-    /// Closes the client gracefully: waits for in-flight sends, commits offsets and leaves all groups. Completes within
-    /// five seconds, even if the servers do not respond.
+    /// Subscribes to changes in the client's connections. The subscription starts with a
+    /// [`Connected`](ConnectionEvent::Connected) event for each connection that is already open.
+    pub fn connection_events(&self) -> ConnectionEvents {
+        self.handle.shared.inspect(|state| state.conns.subscribe())
+    }
+
+    /// Like [`Self::close_within`], with a timeout of 30 seconds.
     pub async fn close(&self) {
-        self.handle.close().await;
+        self.close_within(shutdown::DEFAULT_TIMEOUT).await;
+    }
+
+    /// Closes the client gracefully: stops fetching, waits for the running handlers of [`Consumer::run`], completes the
+    /// accepted sends, commits offsets and leaves all groups. New sends are accepted until the handlers have finished.
+    ///
+    /// Handlers that still run after `timeout` are [canceled](Cancellation). The remaining steps take at most seven
+    /// more seconds, even if the servers do not respond. The shutdown continues if this future is dropped, and a second
+    /// call with a shorter timeout shortens it.
+    ///
+    /// A handler that awaits this method waits for itself until the timeout, so it should spawn a task for the call.
+    pub async fn close_within(&self, timeout: Duration) {
+        self.handle.close(timeout).await;
     }
 }
 
@@ -175,6 +206,11 @@ fn local_ip(peer: &str) -> Option<IpAddr> {
     socket.connect(peer).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
+
+/// Compiles the code in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/rust.md")]
+struct Manual;
 
 #[cfg(test)]
 mod tests {

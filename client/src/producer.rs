@@ -12,8 +12,9 @@ use skylark_core::wire::body::QueueData;
 use skylark_core::wire::codes::Code;
 use tokio::sync::oneshot;
 
-use super::admin::Admin;
-use super::driver::{Handle, SendOutcome, Shared, seed};
+use crate::admin::Admin;
+use crate::driver::{Handle, SendOutcome, Shared, seed};
+use crate::shutdown::AcceptedSend;
 
 /// Sends messages for one producer group. Clones share the same client.
 #[derive(Clone, Debug)]
@@ -33,13 +34,14 @@ impl Drop for PendingSend<'_> {
         self.shared.with(|state, now| {
             if state.sends.remove(&self.id).is_some() {
                 state.machine.cancel(now, self.id);
+                self.shared.send_gate.notify();
             }
         });
     }
 }
 
 impl Producer {
-    pub(super) fn new(handle: Arc<Handle>, group: &str) -> Result<Self, ClientError> {
+    pub(crate) fn new(handle: Arc<Handle>, group: &str) -> Result<Self, ClientError> {
         handle.shared.with(|state, now| state.machine.register_producer(now, group))?;
         Ok(Self { handle, group: Arc::from(group) })
     }
@@ -61,8 +63,7 @@ impl Producer {
     /// # Errors
     /// As for [`Self::send`].
     pub async fn send_with(&self, message: OutgoingMessage, options: &SendOptions) -> Result<SendResult, ClientError> {
-        let (results, _) = self.execute_send(|machine, now| machine.send(now, &self.group, message, options)).await?;
-        results.into_iter().next().ok_or_else(closed_error)
+        Ok(self.send_one(self.accept()?, message, options).await?.0)
     }
 
     /// Sends a message to the queue that `choose` selects from the topic's sorted writable queues. A failed send is not
@@ -84,6 +85,7 @@ impl Producer {
         message: OutgoingMessage,
         choose: impl FnOnce(&[MessageQueue]) -> &MessageQueue,
     ) -> Result<SendResult, ClientError> {
+        let accepted = self.accept()?;
         let cached = self.handle.shared.inspect(|state| state.machine.writable(&message.topic).to_vec());
         let queues = if cached.is_empty() { self.queues_or_default(&message.topic).await? } else { cached };
         if queues.is_empty() {
@@ -91,7 +93,7 @@ impl Producer {
             return Err(ClientError { kind: ErrorKind::NoRoute, message: reason });
         }
         let options = SendOptions { queue: Some(choose(&queues).clone()), ..SendOptions::default() };
-        self.send_with(message, &options).await
+        Ok(self.send_one(accepted, message, &options).await?.0)
     }
 
     /// Returns a topic's writable queues. If the topic does not exist, returns the queues that automatic topic creation
@@ -107,18 +109,33 @@ impl Producer {
     }
 
     /// Sends messages of one topic in one request, so that either all are stored in order or none is. The exception is
-    /// a batch that exceeds `max_message_size` (4 MiB by default), which is split into consecutive requests. If one of
-    /// those fails, the messages of the earlier requests remain stored.
+    /// a batch that exceeds `max_message_size` (4 MiB by default), which is split into consecutive requests to one queue.
+    /// If one of those fails, the messages of the earlier requests remain stored.
     ///
     /// # Errors
     /// As for [`Self::send`]. Also fails if the messages cannot be batched, for example because their topics differ.
     pub async fn send_batch(&self, messages: &[OutgoingMessage]) -> Result<Vec<SendResult>, ClientError> {
-        let (mut results, mut count) = (Vec::with_capacity(messages.len()), messages.len());
+        self.send_batch_with(messages, &SendOptions::default()).await
+    }
+
+    /// Like [`Self::send_batch`], but with custom options. If the batch is split, the timeout applies to each request.
+    ///
+    /// # Errors
+    /// As for [`Self::send_batch`].
+    pub async fn send_batch_with(
+        &self,
+        messages: &[OutgoingMessage],
+        options: &SendOptions,
+    ) -> Result<Vec<SendResult>, ClientError> {
+        let (accepted, mut options) = (self.accept()?, options.clone());
+        let (mut results, mut count) = (Vec::<SendResult>::with_capacity(messages.len()), messages.len());
         loop {
             let rest = &messages[results.len()..];
             let part = &rest[..count.min(rest.len())];
-            let options = SendOptions::default();
-            match self.execute_send(|machine, now| machine.send_batch(now, &self.group, part, &options)).await {
+            // Later parts go to the queue of the first, which keeps the batch in order.
+            options.queue = options.queue.or_else(|| results.first().map(|first| first.queue.clone()));
+            let start = |machine: &mut Client, now| machine.send_batch(now, &self.group, part, &options);
+            match self.execute_send(accepted.clone(), start).await {
                 Err(error) if error.kind == ErrorKind::BatchTooLarge && count > 1 => count = count.div_ceil(2),
                 sent => results.extend(sent?.0),
             }
@@ -149,10 +166,7 @@ impl Producer {
     /// # Errors
     /// As for [`Self::send`].
     pub async fn send_recallable(&self, message: OutgoingMessage) -> Result<(SendResult, String), ClientError> {
-        let options = SendOptions::default();
-        let (results, handle) =
-            self.execute_send(|machine, now| machine.send(now, &self.group, message, &options)).await?;
-        Ok((results.into_iter().next().ok_or_else(closed_error)?, handle))
+        self.send_one(self.accept()?, message, &SendOptions::default()).await
     }
 
     /// Recalls a timer message so that it is never delivered.
@@ -172,6 +186,7 @@ impl Producer {
     /// configuration requires.
     pub async fn begin(&self, message: OutgoingMessage) -> Result<Transaction, ClientError> {
         let sent = self.send(message.half(&*self.group)).await?;
+        self.handle.shared.inspect(|state| state.open_transactions.insert(sent.message_id.clone()));
         let transaction = Transaction { producer: self.clone(), sent };
         let status = transaction.sent.status;
         if status != SendStatus::SendOk {
@@ -186,10 +201,11 @@ impl Producer {
     }
 
     /// Sets the transaction check callback of this producer group. A broker calls it for a transaction that was not
-    /// resolved in time, for example because the application crashed.
+    /// resolved in time, for example because the application crashed. This client does not call it for its own open
+    /// [`Transaction`]s.
     ///
-    /// Return `Some(true)` to commit, `Some(false)` to roll back, or `None` if the outcome is not known yet. The
-    /// callback may block.
+    /// Return `Some(true)` to commit, `Some(false)` to roll back, or `None` if the outcome is not known yet. Return
+    /// `None` as long as another process might still be running the transaction. The callback may block.
     pub fn on_check(&self, check: impl Fn(&Message) -> Option<bool> + std::marker::Send + Sync + 'static) {
         let check = Arc::new(check);
         self.handle.shared.with(|state, now| {
@@ -209,7 +225,7 @@ impl Producer {
     }
 
     /// Sends a request message and waits for the reply, which a consumer sends with
-    /// [`Delivery::reply`](super::Delivery::reply).
+    /// [`Delivery::reply`](crate::Delivery::reply).
     ///
     /// # Errors
     /// [`ErrorKind::Timeout`] if no reply arrives in time, and otherwise as for [`Self::send`].
@@ -247,7 +263,27 @@ impl Producer {
         self.send_with(message, &SendOptions { oneway: true, ..SendOptions::default() }).await
     }
 
-    async fn execute_send(&self, start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>) -> SendOutcome {
+    fn accept(&self) -> Result<AcceptedSend<'_>, ClientError> {
+        self.handle.shared.send_gate.accept()
+    }
+
+    /// Sends one message, and returns its result and its recall handle.
+    async fn send_one(
+        &self,
+        accepted: AcceptedSend<'_>,
+        message: OutgoingMessage,
+        options: &SendOptions,
+    ) -> Result<(SendResult, String), ClientError> {
+        let start = |machine: &mut Client, now| machine.send(now, &self.group, message, options);
+        let (results, handle) = self.execute_send(accepted, start).await?;
+        Ok((results.into_iter().next().ok_or_else(closed_error)?, handle))
+    }
+
+    async fn execute_send(
+        &self,
+        accepted: AcceptedSend<'_>,
+        start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>,
+    ) -> SendOutcome {
         // The semaphore is never closed.
         let _permit = self.handle.send_permits.acquire().await;
         let shared = &self.handle.shared;
@@ -258,6 +294,8 @@ impl Producer {
             Ok::<_, ClientError>(id)
         })?;
         let _pending = PendingSend { shared, id };
+        // From here on, a shutdown waits for the entry in `sends`, which is removed even if this future is not polled.
+        drop(accepted);
         outcome.await.unwrap_or_else(|_| Err(closed_error()))
     }
 }
@@ -292,11 +330,12 @@ impl Transaction {
     /// Commits the transaction, which makes the message visible to consumers.
     ///
     /// # Errors
-    /// Fails if the broker did not confirm the commit. The broker then resolves the transaction later through the
-    /// [`Producer::on_check`] callback.
+    /// [`ErrorKind::Refused`] with [`Code::SYSTEM_ERROR`] if a check or the broker's check limit has already ended the
+    /// transaction. The message is then delivered only if a check committed it. After any other error, the broker
+    /// resolves the transaction later through the [`Producer::on_check`] callback.
     pub async fn commit(self) -> Result<SendResult, ClientError> {
         self.end(true).await?;
-        Ok(self.sent)
+        Ok(self.sent.clone())
     }
 
     /// Rolls back the transaction, so that no consumer receives the message.
@@ -308,6 +347,7 @@ impl Transaction {
     }
 
     async fn end(&self, commit: bool) -> Result<(), ClientError> {
+        let _accepted = self.producer.accept()?;
         let request = AdminRequest::EndTransaction {
             group: self.producer.group.to_string(),
             broker: self.sent.queue.broker.to_string(),
@@ -317,7 +357,20 @@ impl Transaction {
             commit: Some(commit),
             checked: false,
         };
-        self.producer.admin_call(request).await
+        self.producer.admin_call(request).await.map_err(|mut error| {
+            // The broker has no dedicated response code for a transaction that is no longer open.
+            if error.kind == ErrorKind::Refused(Code::SYSTEM_ERROR) {
+                error.message += "; the transaction has probably ended already, so return None from on_check while it \
+                                  may be running, or raise the broker's transactionCheckMax";
+            }
+            error
+        })
+    }
+}
+
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        self.producer.handle.shared.inspect(|state| state.open_transactions.remove(&self.sent.message_id));
     }
 }
 

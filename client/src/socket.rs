@@ -91,7 +91,7 @@ pub async fn dial(address: &str, tls: Option<&Connector>) -> io::Result<(Socket,
     dial_from(None, address, tls).await
 }
 
-/// Like [`dial`], but connects from the local address `source` if that address [can reach](can_reach) the target.
+/// Like [`dial`], but connects from the local address `source` if that address can reach the target.
 pub async fn dial_from(
     source: Option<IpAddr>,
     address: &str,

@@ -35,6 +35,7 @@ mod raft_peers;
 mod registration;
 mod replicated_state;
 mod replication;
+mod rust_client;
 mod scale;
 mod scenarios;
 mod source_address;

@@ -75,7 +75,8 @@ fn parse<'f>(path: &'f str, text: &str) -> Vec<Declaration<'f>> {
         if is_public || in_enum || in_signature {
             // A variant's line starts with its name, which is not a type.
             let is_variant = in_enum && item.starts_with(char::is_uppercase);
-            let mentions = type_names(item).skip(usize::from(is_variant)).collect();
+            // `Output` in a `Future` bound is an associated type, not core's `Output`.
+            let mentions = type_names(&item.replace("<Output =", "<")).skip(usize::from(is_variant)).collect();
             found.push(Declaration { path, owner: owner.clone(), mentions });
             in_signature = (in_signature || item.contains("fn ")) && !item.contains('{');
         }

@@ -1,0 +1,103 @@
+//! The driver's state of one consumer: the messages and events that the application has not taken yet, and the
+//! handlers that are running.
+//!
+//! Invariant: every buffered message is either handed to the application or released to the state machine, unless its
+//! queue is lost or the consumer has ended.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::task::Waker;
+
+use skylark_core::client::{Client, ClientError, ConsumerId, MessageQueue, Received};
+use skylark_core::time::Now;
+use tokio::sync::Notify;
+
+use crate::cancellation::{CancelReason, Canceler};
+use crate::driver::Shared;
+
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    /// The subscription's prefetch limits bound these messages.
+    pub(crate) messages: VecDeque<(MessageQueue, Received)>,
+    /// An assignment that the application has not been told about.
+    pub(crate) assigned: Option<Vec<MessageQueue>>,
+    /// An error that the application has not been told about.
+    pub(crate) error: Option<ClientError>,
+    /// The error that currently keeps the consumer from making progress.
+    pub(crate) trouble: Option<ClientError>,
+    /// Whether the first assignment has arrived.
+    pub(crate) joined: bool,
+    /// Whether a shutdown has begun, so that no more messages are handed out.
+    pub(crate) stopping: bool,
+    /// Whether the consumer has left its group.
+    pub(crate) ended: bool,
+    /// The running handlers by ID, each with the queue of its message.
+    pub(crate) handlers: HashMap<u64, (MessageQueue, Canceler)>,
+    pub(crate) next_handler: u64,
+    /// The task that polls the consumer for its next event.
+    pub(crate) reader: Option<Waker>,
+    /// Wakes the tasks in [`wait_for`].
+    changed: Arc<Notify>,
+}
+
+impl Inbox {
+    /// Wakes every task that waits for this inbox to change.
+    pub(crate) fn wake(&mut self) {
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+        self.changed.notify_waiters();
+    }
+
+    /// Removes the buffered messages of the selected queues and returns them to the state machine unprocessed.
+    pub(crate) fn release(
+        &mut self,
+        machine: &mut Client,
+        now: Now,
+        id: ConsumerId,
+        is_selected: impl Fn(&MessageQueue) -> bool,
+    ) {
+        let mut released: HashMap<MessageQueue, Vec<u64>> = HashMap::new();
+        self.messages.retain(|(queue, message)| {
+            if is_selected(queue) {
+                released.entry(queue.clone()).or_default().push(message.offset);
+            }
+            !is_selected(queue)
+        });
+        for (queue, offsets) in released {
+            machine.release_messages(now, id, &queue, &offsets);
+        }
+    }
+
+    /// Cancels the running handlers of the selected queues.
+    pub(crate) fn cancel_handlers(&self, reason: CancelReason, is_selected: impl Fn(&MessageQueue) -> bool) {
+        for (_, canceler) in self.handlers.values().filter(|(queue, _)| is_selected(queue)) {
+            canceler.cancel(reason);
+        }
+    }
+}
+
+/// Returns whether a message of `queue` belongs to the assignment `assigned`. In pop mode, queue ID -1 stands for all
+/// queues of a broker.
+pub(crate) fn covers(assigned: &MessageQueue, queue: &MessageQueue) -> bool {
+    assigned == queue || assigned.id < 0 && assigned.broker == queue.broker
+}
+
+/// Calls `check` after each change of a consumer's inbox until it returns a value. Returns `None` once the consumer has
+/// ended.
+pub(crate) async fn wait_for<T>(
+    shared: &Shared,
+    id: ConsumerId,
+    mut check: impl FnMut(&mut Inbox) -> Option<T>,
+) -> Option<T> {
+    let changed = shared.inspect(|state| Some(state.inboxes.get(&id)?.changed.clone()))?;
+    loop {
+        // Register before the check, so that no change is missed.
+        let notified = changed.notified();
+        let found = shared.inspect(|state| state.inboxes.get_mut(&id).filter(|inbox| !inbox.ended).map(&mut check))?;
+        if found.is_some() {
+            return found;
+        }
+        notified.await;
+    }
+}
