@@ -374,6 +374,7 @@ fn wasm_suite(project: &Project) -> Result<()> {
     let node = Node::set_up(project)?;
     let tests = project.root.join("wasm/npm/test");
     project.run(node.tool(project, "tsc").arg("--project").arg(&tests))?;
+    project.run(node.tool(project, "tsc").args(["--project", "examples"]))?;
     project.run(project.command("node").arg("--test").args(node_test_files(&tests)?))?;
     let toolchain = WasmToolchain::find_or_set_up(project)?;
     let mut cargo = toolchain.cargo(project, "test");
