@@ -40,6 +40,12 @@ pub struct ChunkSlice {
     range: Range<usize>,
 }
 
+impl ChunkSlice {
+    pub fn zeros(len: usize) -> Self {
+        Self { chunk: vec![0; len].into(), range: 0..len }
+    }
+}
+
 impl Deref for ChunkSlice {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
@@ -217,6 +223,13 @@ impl Chunks {
             return ReadResult::Corrupt;
         }
         ReadResult::Ready(ChunkSlice { chunk: chunk.clone(), range: start..end })
+    }
+
+    /// Returns the number of bytes from `at` to the next chunk if `at` is between two chunks, and otherwise 0. The unused
+    /// space after a segment's filler is not stored, so it appears as such a gap.
+    pub fn gap_len(&self, at: LogPos) -> usize {
+        let is_past_chunk = self.slots.range(..=at).next_back().is_some_and(|(from, slot)| from.plus(slot.len) <= at);
+        self.slots.range(at..).next().filter(|_| is_past_chunk).map_or(0, |(next, _)| (next.0 - at.0) as usize)
     }
 
     /// Returns the number of bytes from `at` to the end of its chunk, or 0 if that chunk is not in memory.

@@ -273,6 +273,55 @@ fn slave_retains_log_when_master_restarts_empty() {
 }
 
 #[test]
+fn slave_of_an_in_memory_master_follows_it_across_segments() {
+    let (mut world, master, slave) = pair_with(Role::AsyncMaster, 0, |config| config.segment_size = Some(64 << 10));
+    for _ in 0..20 {
+        send(&mut world, master, "T", &[7; 10_000]);
+    }
+    world.run(10_000);
+    assert_eq!(read(&mut world, slave, "T").len(), 20);
+}
+
+#[test]
+fn slave_truncates_a_filler_that_its_master_replaced_with_a_record() {
+    // This test covers guarantee ORD-3 in docs/guarantees.md. The two clusters store identical messages. The second
+    // master then replaces the first, as if the first had lost its unflushed data and stored another message.
+    const SEGMENT: u64 = 64 << 10;
+    let [(mut world, master, slave), (mut twin, ..)] = [(); 2].map(|()| {
+        let (mut world, master, slave) = pair_with(Role::AsyncMaster, 0, |config| config.segment_size = Some(SEGMENT));
+        for _ in 0..6 {
+            send(&mut world, master, "T", &[7; 10_000]);
+        }
+        world.run(10_000);
+        (world, master, slave)
+    });
+    let log_end = |world: &mut World, broker| {
+        let Some(Reply::Body(info)) = world.request(broker, Request::BrokerInfo) else { panic!("no runtime info") };
+        let info: serde_json::Value = serde_json::from_slice(&info).expect("JSON");
+        info["table"]["commitLogMaxOffset"].as_str().and_then(|end| end.parse::<u64>().ok()).expect("an offset")
+    };
+    let filler = log_end(&mut world, slave);
+    // The next message does not fit the segment. The slave receives the filler, but not the message.
+    world.bandwidth = Some(100);
+    send(&mut world, master, "T", &[7; 10_000]);
+    let mut ends = (0..100).map(|_| {
+        world.run(10);
+        log_end(&mut world, slave)
+    });
+    let found = ends.find(|end| *end > filler);
+    assert_eq!(found, Some(SEGMENT));
+    world.kill(master);
+    world.bandwidth = None;
+
+    twin.kill(slave);
+    send(&mut twin, master, "T", b"small");
+    twin.disconnect_node(master);
+    world.nodes[master] = twin.nodes[master].take();
+    world.run(30_000);
+    assert_eq!(world.resyncs, [(slave, Resync::TruncateAfter(LogPos(filler)))]);
+}
+
+#[test]
 fn slave_does_not_rewind_consumer_that_is_ahead() {
     let (mut world, master, slave) = pair(Role::AsyncMaster, 3);
     world.kill(master);
