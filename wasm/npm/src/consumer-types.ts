@@ -15,8 +15,8 @@ export interface ConsumerOptions {
    */
   sql?: string | undefined;
   /**
-   * Where a group that has no offsets in the topic starts: after the last message (default), at the first message, or
-   * at a time. A group that has offsets reads a new queue from its first message.
+   * The start position of a group that has no offsets in the topic: after the last message (default), at the first
+   * message, or at a time. A group that has offsets reads a new queue from its first message.
    */
   from?: "last" | "first" | Date | undefined;
   /** Closes the consumer when it aborts. The iteration, or `run`, then throws the signal's reason. */
@@ -39,12 +39,12 @@ export interface ConsumerOptions {
    */
   ordered?: boolean | undefined;
   /**
-   * How often a failed message is redelivered. The broker then moves it to the topic "%DLQ%" + group, and a broadcast
-   * consumer skips it. Default: 16, and no limit with `ordered`.
+   * The maximum number of redeliveries of a failed message. The broker then moves it to the topic "%DLQ%" + group, and
+   * a broadcast consumer skips it. Default: 16, and no limit with `ordered`.
    */
   retries?: number | undefined;
   /**
-   * How the members divide the queues; all must use the same strategy. "average" (default) assigns adjacent queues,
+   * The allocation strategy, which all members must agree on. "average" (default) assigns adjacent queues,
    * "circle" assigns round-robin, and "hash" moves few queues when the membership changes. A function receives the
    * sorted queues, the sorted client IDs of all members and this member's ID, and returns this member's queues.
    *
@@ -80,7 +80,7 @@ export interface RunOptions {
 export interface RunBatchOptions extends Omit<RunOptions, "failed"> {
   /** The maximum number of messages in a batch. Default: 100. */
   size?: number | undefined;
-  /** How long a batch waits for more messages after its first one, in ms. Default: 100. */
+  /** The time for which a batch waits for more messages after its first one, in ms. Default: 100. */
   wait?: number | undefined;
   /** Receives the error of each failed handler call. Default: `console.error`. */
   failed?: ((error: unknown, messages: readonly Delivery[]) => void) | undefined;
@@ -95,7 +95,7 @@ export interface BatchContext {
 /** Options for `client.close` and `consumer.close`. */
 export interface CloseOptions {
   /**
-   * How long to wait for running handlers and accepted sends, in ms. When the time is up, the handlers' signals abort
+   * The time to wait for running handlers and accepted sends, in ms. When the time is up, the handlers' signals abort
    * and their messages are redelivered to the group. Default: 30,000.
    *
    * If this option is set, `close` also waits for a `for await` loop to finish its current message.

@@ -33,11 +33,11 @@ const DONE: IteratorReturnResult<undefined> = { done: true, value: undefined };
 /** The most acknowledgements that are passed to the module in one call. */
 const TOGETHER = 64;
 /**
- * How long the current message of a loop delays the handover of an unordered queue, in ms. The limit is shorter than for a handler, because
- * the program may have stopped asking for messages.
+ * The time for which a loop's current message delays the handover of an unordered queue, in ms. The limit is shorter than for a handler, because
+ * the application may have stopped asking for messages.
  */
 const LOOP_HANDOVER_MS = 3_000;
-/** How often a subscription conflict is checked again, in ms. */
+/** The interval between checks of a subscription conflict, in ms. */
 const RECHECK_MS = 10_000;
 
 export class WasmConsumer implements Consumer, Lessee {

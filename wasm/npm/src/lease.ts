@@ -16,7 +16,7 @@ export interface Lessee {
 export class Lease implements Receiver {
   readonly queue: QueueRef;
   readonly #lessee: Lessee;
-  /** The controllers of the unsettled messages whose signal the program has read. */
+  /** The controllers of the unsettled messages whose signal the application has read. */
   readonly #controllers = new Set<AbortController>();
   #endedBy: Error | undefined;
 

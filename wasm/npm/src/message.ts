@@ -112,7 +112,7 @@ export class ReceivedMessage implements Delivery {
   #receiver: Receiver | undefined;
   readonly #answers: Receiver | undefined;
   #held = false;
-  /** Created when the program first reads `signal`. */
+  /** Created when the application first reads `signal`. */
   #controller: AbortController | undefined;
 
   /** Reads the message's fields from a parcel. */

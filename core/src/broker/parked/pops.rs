@@ -26,7 +26,7 @@ pub enum PopKind {
     Notification,
 }
 
-/// Where a pop starts in a queue in which the consumer group has no offset.
+/// The position at which a pop starts in a queue in which the consumer group has no offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PopStart {
     /// At the oldest retained message.

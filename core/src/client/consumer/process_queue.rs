@@ -203,7 +203,7 @@ pub(crate) struct Popped {
     pub(super) outcome: Option<PopOutcome>,
 }
 
-/// What the broker is to do with a popped message.
+/// The action that the client requests for a popped message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PopOutcome {
     Ack,
