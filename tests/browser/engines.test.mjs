@@ -38,15 +38,15 @@ for (const engine of /** @type {const} */ (["firefox", "webkit"])) {
 
     const persisted = await page.evaluate(async () => {
       const cluster = await (await import("/tab.js")).startTabCluster();
-      await (await cluster.connect()).producer().send({ topic: "stored", body: "before the reload" });
+      await (await cluster.connect()).producer().send({ topic: "stored", body: "before the navigation" });
       return cluster.persisted;
     });
     assert.equal(persisted, "relaxed");
-    await page.reload();
+    await page.goto(`${files.address}?second`);
     const stored = await page.evaluate(async () => {
       const client = await (await (await import("/tab.js")).startTabCluster()).connect();
       return (await client.consumer("stored", { group: "readers", from: "first" }).next()).value.text();
     });
-    assert.equal(stored, "before the reload");
+    assert.equal(stored, "before the navigation");
   });
 }
