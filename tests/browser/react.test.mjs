@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { build } from "rolldown";
-import { connectHere, launch, servePackage, startServer, waitFor } from "./support.mjs";
+import { connectHere, folder, launch, servePackage, startServer, startServerIn, waitFor } from "./support.mjs";
 
 const { output } = await build({
   input: join(import.meta.dirname, "react/page.tsx"),
@@ -24,6 +24,34 @@ after(async () => {
   await Promise.all([browser.close(), client.close()]);
   files.close();
   await server.stop();
+});
+
+test("the example shows each order once, and follows the connection through a server restart", async (t) => {
+  const directory = folder();
+  let own = await startServerIn(directory, "127.0.0.1:0", "127.0.0.1:0", ...origin);
+  t.after(() => own.kill().then(directory.remove));
+  const sender = await connectHere(own, { timeout: 20_000 });
+  t.after(() => sender.close());
+  await sender.admin.createTopic("orders");
+  const { page, errors } = await openPage(t);
+  const state = (name) => page.getByRole("status").getByText(name, { exact: true }).waitFor();
+  const order = async (body) => {
+    await sender.producer().send({ topic: "orders", body });
+    await page.getByRole("listitem").getByText(body).waitFor();
+  };
+
+  await page.evaluate((url) => fixture.renderApp(url), urlOf(own));
+  await state("connected");
+  await page.locator('ul[aria-busy="false"]').waitFor({ state: "attached" });
+  await order("first");
+  await own.kill();
+  await state("disconnected");
+  own = await startServerIn(directory, own.namesrv, own.broker, ...origin);
+  await state("connected");
+  await order("second");
+  assert.deepEqual(await page.getByRole("listitem").allInnerTexts(), ["first", "second"]);
+  await sender.close();
+  assert.deepEqual(errors, []);
 });
 
 test("the example reports an invalid URL, and connects when the URL changes", async (t) => {

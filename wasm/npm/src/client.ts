@@ -401,10 +401,13 @@ export class WasmClient implements Client {
       isOpen = false;
     };
     const target = link as Partial<EventTarget>;
-    target.addEventListener?.("open", opened);
-    // A port has no `open` event; its first message shows that the other end listens.
-    if ("postMessage" in link) target.addEventListener?.("message", opened, { once: true });
-    target.addEventListener?.("close", closed);
+    // Browsers run microtasks between listeners. Listen after the driver does, so that `state` is current in `on`.
+    queueMicrotask(() => {
+      target.addEventListener?.("open", opened);
+      // A port has no `open` event; its first message shows that the other end listens.
+      if ("postMessage" in link) target.addEventListener?.("message", opened, { once: true });
+      target.addEventListener?.("close", closed);
+    });
     return link;
   }
 
