@@ -106,16 +106,18 @@ test("a page downloads the decoder only when it receives such a body", async (t)
   const { admin } = await connectFresh(t);
   await admin.createTopic("page", { readQueues: 1, writeQueues: 1 });
   await sendRaw(server, { topic: "page", body: Buffer.from("1") });
-  const page = await browser.newPage();
-  const downloads = [];
-  page.on("request", (request) => request.url().includes("wasm/codecs") && downloads.push(request.url()));
+  const page = await (await browser.newContext()).newPage();
+  const downloads = () =>
+    page.evaluate(
+      () => performance.getEntriesByType("resource").filter(({ name }) => name.includes("wasm/codecs")).length,
+    );
   await page.goto(files.address);
   const next = () => page.evaluate(async () => (await globalThis.consumer.next()).value.json());
   await page.evaluate(async (url) => {
     const { connect } = await import("/index.js");
     globalThis.consumer = (await connect(url, { timeout: 20_000 })).consumer("page", { group: "page", from: "first" });
   }, server.playground);
-  assert.deepEqual([await next(), downloads], [1, []]);
+  assert.deepEqual([await next(), await downloads()], [1, 0]);
   await sendRaw(server, { topic: "page", ...vector("LZ4", "json") });
-  assert.deepEqual([await next(), downloads.length], [ITEMS, 2]);
+  assert.deepEqual([await next(), await downloads()], [ITEMS, 2]);
 });

@@ -8,7 +8,7 @@ import { randomBytes } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { binary, folder, launchIn, packageStage, waitFor } from "./support.mjs";
+import { binary, chromiumTest, folder, launchIn, packageStage, waitFor } from "./support.mjs";
 
 const { files, browser } = await packageStage();
 
@@ -142,7 +142,7 @@ test("a store that was cleared begins again under another name, and says so (STO
   await context.close();
 });
 
-test("a store that is cleared under a running cluster: nothing more is acknowledged by it (STO-8)", async () => {
+chromiumTest("a store that is cleared under a running cluster: nothing more is acknowledged by it (STO-8)", async () => {
   const context = await browser.newContext();
   const page = await tab(context);
   const [old] = await send(page, "t", 1);
@@ -156,7 +156,7 @@ test("a store that is cleared under a running cluster: nothing more is acknowled
   await context.close();
 });
 
-test("with the quota used up sends are refused in a sentence, reads go on, and it resumes (STO-1)", async () => {
+chromiumTest("with the quota used up sends are refused in a sentence, reads go on, and it resumes (STO-1)", async () => {
   // A private window's quota cannot be set.
   const home = folder();
   const context = await launchIn(home.path);

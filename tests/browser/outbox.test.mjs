@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect as dial, createServer } from "node:net";
 import { after, test } from "node:test";
-import { connectHere, packageStage, startServer, waitFor } from "./support.mjs";
+import { chromiumTest, connectHere, packageStage, startServer, waitFor } from "./support.mjs";
 
 const { files, browser } = await packageStage();
 const server = await startServer("--origin", new URL(files.address).origin);
@@ -77,7 +77,6 @@ test("1,000 messages of five tabs that are killed 20 times arrive, in order for 
   test.after(() => (net.close(), context.close(), here.close()));
   await here.admin.createTopic("orders", { readQueues: 4, writeQueues: 4 });
   const kept = new Set();
-  await context.exposeFunction("kept", (bodies) => bodies.forEach((body) => kept.add(body)));
   const [TABS, LIVES, COUNT] = [5, 5, 40];
   const live = async (tabNumber) => {
     for (let life = 0; life < LIVES; life++) {
@@ -85,13 +84,15 @@ test("1,000 messages of five tabs that are killed 20 times arrive, in order for 
       // The network comes when half is done.
       if (life > LIVES / 2) net.on = true;
       const sending = page.evaluate(async ([key, from, count]) => {
+        const saved = [];
         for (let n = from; n < from + count; n += 5) {
           const bodies = Array.from({ length: 5 }, (_, i) => `${key} ${n + i}`);
           await Promise.all(bodies.map((body) => producer.send({ topic: "orders", body }, { by: key, until: "kept" })));
-          await kept(bodies);
+          saved.push(...bodies);
         }
+        return saved;
       }, [`tab-${tabNumber}`, life * COUNT, COUNT]);
-      await sending;
+      for (const body of await sending) kept.add(body);
       // The last ones of a tab are on their way when it ends.
       if (life < LIVES - 1) await page.close();
     }
@@ -115,7 +116,7 @@ test("1,000 messages of five tabs that are killed 20 times arrive, in order for 
   assert.deepEqual([...kept].filter((body) => !seen.has(body)), []);
 });
 
-test("the example of a chat shows what was said", async () => {
+chromiumTest("the example of a chat shows what was said", async () => {
   const page = await browser.newPage();
   await page.goto(`${files.address}chat.html?server=ws://${server.namesrv}/ws?token=${server.token}`);
   // Until the client has connected, submitting the form would reload the page.
