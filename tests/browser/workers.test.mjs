@@ -50,7 +50,7 @@ async function count(topic) {
 }
 
 for (const mode of ["shared", "ordered", "pop"]) {
-  test(`a ${mode} worker pool finishes every job exactly once across ${RESTARTS} restarts`, async (t) => {
+  test(`a worker pool finishes every job exactly once across ${RESTARTS} restarts (${mode})`, async (t) => {
     const topic = `jobs-${mode}`;
     await Promise.all([client.admin.createTopic(topic), client.admin.createTopic(`${topic}-done`)]);
     const results = [];

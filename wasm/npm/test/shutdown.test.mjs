@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { startTabCluster, take } from "./package.mjs";
+import { folder, startTabCluster, take } from "./package.mjs";
 
 let cluster;
 let admin;
@@ -270,4 +270,22 @@ test("the consume hook wraps handlers and sees their errors", async () => {
   await until(() => log.length === 3);
   assert.deepEqual(log, ["before a", "after", "no"]);
   await client.close();
+});
+
+test("close frees the memory of the messages that the client has buffered", async () => {
+  const options = await fill("buffered", ...Array(4).fill(new Uint8Array(1 << 20)));
+  const { memory } = await (await import(new URL("wasm/client.js", folder))).default();
+  const closed = [];
+  async function cycle() {
+    const client = await cluster.connect();
+    await client.consumer("buffered", { ...options, broadcast: true }).next();
+    await client.close();
+    // A program may keep its closed client, so the garbage collector cannot be what frees the memory.
+    closed.push(client);
+    return memory.buffer.byteLength;
+  }
+  for (let round = 0; round < 5; round++) await cycle();
+  const before = await cycle();
+  for (let round = 0; round < 30; round++) await cycle();
+  assert.ok((await cycle()) - before < 8 << 20);
 });
