@@ -152,10 +152,10 @@ impl<S: Store> Broker<S> {
     }
 
     /// Handles the failed save of a table that the held checkpoint may depend on. Retention needs checkpoints to free
-    /// disk space, so it must not wait for that table.
+    /// disk space, so on a full disk it must not wait for that table.
     fn on_checkpoint_blocked(&mut self, now: Now, table: Table, error: &StoreError) {
         let Some((_, write)) = self.held_checkpoint.take_if(|(versions, _)| versions.contains(table)) else { return };
-        if self.is_raft_node() {
+        if self.is_raft_node() || *error != StoreError::Full {
             self.log.handle_stored(
                 now,
                 &self.config,

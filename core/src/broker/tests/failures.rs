@@ -165,6 +165,29 @@ impl Store for CorruptStore {
 }
 
 #[test]
+fn checkpoint_passes_unsaved_deliveries_only_on_a_full_disk() {
+    // This test covers guarantee DEL-2 in docs/guarantees.md.
+    for (error, is_checkpointed) in [(StoreError::Failed("EIO".into()), false), (StoreError::Full, true)] {
+        let mut world = World::plain();
+        world.hold = |request| matches!(request, StoreRequest::WriteTable { table: Table::DelayOffsets, .. });
+        world.request(Request::Send(SendMessage { properties: "DELAY\u{1}1\u{2}", ..message("T", "", b"1") }));
+        for _ in 0..130 {
+            world.advance(1_000);
+            for _ in core::mem::take(&mut world.held) {
+                let kind = StoreRequestKind::WriteTable(Table::DelayOffsets);
+                let failure = StoreCompletion::Stored { kind, result: Err(error.clone()) };
+                world.broker.handle_store_completion(world.now, failure);
+                world.drain();
+            }
+        }
+        assert_eq!(world.expect_pull(Request::Pull(pull("T", 0))).slices.len(), 1, "the message was delivered");
+        let checkpoint = world.broker.log.store().table(Table::Checkpoint).map(Checkpoint::decode);
+        let end = world.broker.log.end();
+        assert_eq!(matches!(checkpoint, Some(CheckpointFile::Valid(at, _)) if at.queues == end), is_checkpointed);
+    }
+}
+
+#[test]
 fn corrupt_message_is_skipped_reported_once_and_checkpointed() {
     // This test covers guarantees STO-2 and STO-3 in docs/guarantees.md.
     let mut now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
