@@ -143,6 +143,11 @@ impl<S: Store, A> Log<S, A> {
         if self.repairs.lost.len() < MAX_LOST {
             self.repairs.lost.insert(at);
         }
+        self.postpone_repair(at);
+    }
+
+    /// Leaves the record at `at` for the next round of background repairs.
+    pub fn postpone_repair(&mut self, at: LogPos) {
         self.repairs.round.0 = self.repairs.round.0.max(at.plus(1));
     }
 

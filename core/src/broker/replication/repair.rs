@@ -150,7 +150,8 @@ impl<S: Store> Broker<S> {
                 "a Raft peer cannot catch up: the log data that it needs is corrupt on this broker, and no reachable peer has an intact copy",
             );
         }
-        self.abandon_repair(at);
+        // While a disconnected peer may have the record, a later read must wait for a repair instead of skipping it.
+        if is_peer_down { self.log.postpone_repair(at) } else { self.abandon_repair(at) }
     }
 
     /// Handles a peer's response to a repair request, which contains the peer's log from `start` on.
