@@ -263,16 +263,15 @@ impl Connections {
     /// Handles a closed connection and fails its in-flight requests. Returns the server's address, or `None` if the
     /// connection is unknown.
     pub(super) fn on_closed(&mut self, conn: ConnId) -> Option<Arc<str>> {
-        let Conn { address, .. } = self.conns.remove(&conn)?;
+        let Conn { address, progress } = self.conns.remove(&conn)?;
+        let hint = if progress.has_response() { "" } else { " (if the server requires TLS, enable TLS)" };
         if let Some(link) = self.by_address.get_mut(&address) {
             link.state = State::Down;
         }
         let lost: Vec<RequestId> =
             self.requests.iter().filter(|(_, pending)| pending.conn == Some(conn)).map(|(id, _)| *id).collect();
         for id in lost {
-            let message = format!(
-                "the connection to {address} closed before the response arrived (if the server requires TLS, enable TLS)"
-            );
+            let message = format!("the connection to {address} closed before the response arrived{hint}");
             self.fail(id, ClientError::new(ErrorKind::Connect, message));
         }
         Some(address)

@@ -34,6 +34,9 @@ impl Client {
 
     pub(super) fn request_namesrv(&mut self, now: Now, attempt: Attempt, request: &Request<'_>, purpose: Purpose) {
         let address = self.config.namesrvs[attempt.index].clone();
-        self.send_request(now, &address, request, self.config.request_timeout, Urgency::Now, purpose);
+        // The first attempt gets half the time, so that a send can fail over from a silent NameServer before it times out.
+        let has_fallback = attempt.failures == 0 && self.config.namesrvs.len() > 1;
+        let timeout = self.config.request_timeout.div_ceil(if has_fallback { 2 } else { 1 });
+        self.send_request(now, &address, request, timeout, Urgency::Now, purpose);
     }
 }

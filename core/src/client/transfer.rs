@@ -108,6 +108,11 @@ impl Progress {
         self.is_transferring = false;
     }
 
+    /// Returns `true` if the server has answered a request on this connection.
+    pub(super) const fn has_response(&self) -> bool {
+        self.confirmed > 0
+    }
+
     /// Records that bytes arrived or that buffered bytes drained.
     pub(super) fn on_transfer(&mut self, now: Instant) {
         // Bytes that complete a frame at once are ordinary traffic, which must not extend deadlines.

@@ -185,7 +185,7 @@ fn attempts(code_name: &str, options: &SendOptions, message: OutgoingMessage, as
 #[test]
 fn attempt_counts_match_npm_readme() {
     let readme = include_str!("../../../../wasm/npm/README.md").lines();
-    let rows = readme.skip_while(|line| !line.starts_with("| `codeName` |")).skip(2);
+    let rows = readme.skip_while(|line| !line.starts_with("| `codeName` | Attempts")).skip(2);
     let rows: Vec<Vec<&str>> =
         rows.take_while(|line| line.starts_with('|')).map(|row| row.split('|').map(str::trim).collect()).collect();
     assert_eq!(rows.len(), 7, "{rows:?}");
@@ -564,4 +564,17 @@ fn close_finishes_sends_and_unregisters_producer() {
     assert_eq!(world.requests_to(&address), ["send T/0", "send T/0", "leave producer p"]);
     assert!(world.conns.is_empty());
     assert_eq!(world.client.poll_timeout(), None);
+}
+
+#[test]
+fn first_send_fails_over_from_a_silent_namesrv() {
+    for silent in [NAMESRV, "10.0.0.9:9876"] {
+        let config = ClientConfig::new([NAMESRV.to_owned(), "10.0.0.9:9876".to_owned()].into(), "me");
+        let mut world = World::with(&["a"], config).topic("T", 1);
+        world.cluster.silent.insert(silent.to_owned());
+        let now = world.time();
+        let id = world.client.send(now, "P", OutgoingMessage::new("T", "x"), &SendOptions::default()).unwrap();
+        world.advance(3_000);
+        assert_eq!(world.sent(id).map(|results| results.len()), Ok(1));
+    }
 }
