@@ -187,8 +187,8 @@ enum Purpose {
     Pop(AssignId),
     /// Extends the invisible time of the popped message with this serial number.
     Renew(AssignId, u64),
-    /// Moves the popped message with this serial number to the dead-letter queue.
-    DeadLetter(AssignId, u64),
+    /// Acks, returns or dead-letters the popped message with this serial number.
+    PopOutcome(AssignId, u64),
     /// Asks whether a consumer group has an offset on the queue's broker. `version` identifies the subscription.
     Progress {
         group: GroupId,
@@ -312,7 +312,7 @@ impl Client {
             Purpose::SendBack(assign, offset) => self.schedule_redelivery(now, assign, offset),
             Purpose::Commit(assign) => self.on_commit_failed(assign),
             Purpose::Renew(assign, serial) => self.on_renewed(now, assign, serial, None),
-            Purpose::DeadLetter(assign, serial) => self.on_dead_lettered(now, assign, serial, false),
+            Purpose::PopOutcome(assign, serial) => self.on_pop_outcome(now, assign, serial, None),
             Purpose::Progress { group, queue, version } => self.on_progress(now, group, &queue, version, Err(error)),
             Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
             Purpose::Lock(assign) => self.on_lock_failed(now, assign, &error),
@@ -412,9 +412,7 @@ impl Machine for Client {
                 Purpose::Pull(assign) => self.on_pull_response(now, assign, response),
                 Purpose::Pop(assign) => self.on_pop_response(now, assign, response),
                 Purpose::Renew(assign, serial) => self.on_renewed(now, assign, serial, Some(response)),
-                Purpose::DeadLetter(assign, serial) => {
-                    self.on_dead_lettered(now, assign, serial, response.is_success());
-                }
+                Purpose::PopOutcome(assign, serial) => self.on_pop_outcome(now, assign, serial, Some(response.code)),
                 Purpose::Progress { group, queue, version } => {
                     self.on_progress(now, group, &queue, version, consumer::progress::parse(&queue, response));
                 }

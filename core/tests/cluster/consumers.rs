@@ -278,6 +278,37 @@ fn popped_message_stays_invisible_while_it_is_held() {
 }
 
 #[test]
+fn ack_of_a_popped_message_is_repeated_after_an_outage() {
+    let mut world = cluster(1);
+    put(&mut world, BROKER, 0, "job");
+    let options = SubscribeOptions { allocation: Allocation::Pop, prefetch: 1, ..from_first() };
+    let member = Member::join(&mut world, "a", options);
+    let job = member.take(&mut world);
+    world.isolate(member.client, &[BROKER]);
+    member.ack(&mut world, &job);
+    world.run(10_000);
+    world.blocked.clear();
+    world.run(120_000);
+    assert_eq!((texts(&job), member.take(&mut world)), (vec!["job"], vec![]));
+}
+
+#[test]
+fn handover_continues_after_the_broker_has_lost_its_claims() {
+    let mut world = cluster(1);
+    let (old, new, messages) = handover(&mut world);
+    // The waiting member reconnects first.
+    world.isolate(old.client, &[BROKER]);
+    world.disconnect_node(BROKER);
+    world.run(1_500);
+    world.blocked.clear();
+    world.run(15_000);
+    assert_eq!(new.take(&mut world), []);
+    old.ack(&mut world, &messages[..1]);
+    world.run(2_000);
+    assert_eq!(texts(&new.take(&mut world)), ["buffered"]);
+}
+
+#[test]
 fn popped_message_that_is_released_uses_no_retry() {
     let mut world = cluster(1);
     put(&mut world, BROKER, 0, "job");

@@ -159,7 +159,10 @@ export class Runner {
         for (const message of messages) ReceivedMessage.passed(message);
       } catch (error) {
         for (const message of messages) message.nack({ delay: this.#delay });
-        tell(this.#settings.failed, error, messages);
+        // A handler that stops because the consumer canceled it has not failed.
+        const isCanceled =
+          error instanceof SkylarkError && messages.some((m) => ReceivedMessage.isLost(m) && m.signal.reason === error);
+        if (!isCanceled) tell(this.#settings.failed, error, messages);
         // A handler that throws synchronously must not keep the loop from yielding.
         await undefined;
       }

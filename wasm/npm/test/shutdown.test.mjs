@@ -93,6 +93,20 @@ test("a shutdown that times out aborts the handler, and the group receives its m
   assert.deepEqual([again.text(), again.reconsumeTimes], ["a", 0]);
 });
 
+test("a handler that stops because its signal aborted is not reported as failed", async () => {
+  const consumer = admin.consumer("canceled", await fill("canceled", "a"));
+  const [started, failures] = [deferred(), []];
+  const handler = async ({ signal }) => {
+    started.resolve();
+    await once(signal, "abort");
+    throw signal.reason;
+  };
+  const running = consumer.run(handler, { failed: (error) => failures.push(error) });
+  await started;
+  await Promise.all([consumer.close({ timeout: 0 }), running]);
+  assert.deepEqual(failures, []);
+});
+
 test("close with a timeout waits for the current message of a loop", async () => {
   const consumer = admin.consumer("looped", await fill("looped", "a", "b"));
   let closed;

@@ -57,7 +57,9 @@ impl Client {
         for (assign, assigned) in &mut self.consumers.assigned {
             if self.routes.master_or_any(&assigned.queue.broker) == Some(address) {
                 assigned.committed = None;
-                assigned.must_reclaim = assigned.uses_claim();
+                if assigned.claimed_on.take().is_some() {
+                    self.timers.set_sooner(now.mono, Timer::Watch);
+                }
                 if assigned.lock.is_some() {
                     self.timers.set_sooner(now.mono.plus_ms(LOCK_RETRY_MS), Timer::Lock(*assign));
                 }

@@ -23,6 +23,8 @@ use crate::wire::request::{Claim, QueueRef, Request};
 const HANDOVER_TIMEOUT_MS: u64 = 30_000;
 /// Time after which the next owner assumes that the previous owner is stuck, and takes the queue over, in ms.
 const TAKE_OVER_MS: u64 = HANDOVER_TIMEOUT_MS + 10_000;
+/// Time for which a waiting member lets the previous owner renew its claim after a restart or failover, in ms.
+const RECLAIM_GRACE_MS: u64 = 5_000;
 /// Minimum and maximum delay before a refused claim is repeated, in ms.
 const CLAIM_RETRY_MS: (u64, u64) = (20, 500);
 
@@ -87,7 +89,7 @@ impl Client {
         }
         self.commit_final(now, &assigned, group_name, leaving);
         if assigned.uses_claim() {
-            self.send_claim_for(now, group_name, &assigned.queue, Claim::Release);
+            self.send_claim(now, group_name, &assigned.queue, Claim::Release);
         } else if assigned.lock.is_some() {
             self.timers.unset(&Timer::Lock(assign));
             self.unlock(now, group_name, &assigned.queue);
@@ -127,6 +129,58 @@ impl Client {
         offsets
     }
 
+    /// Delays the claim of a member that was waiting for a queue when its broker lost all claims. Returns `true` if the
+    /// claim is delayed.
+    pub(super) fn defer_claim(&mut self, now: Now, assign: AssignId) -> bool {
+        let Some(assigned) = self.consumers.assigned.get_mut(&assign).filter(|at| at.uses_claim()) else {
+            return false;
+        };
+        let address = self.routes.master_or_any(&assigned.queue.broker);
+        let Some(address) = address.filter(|address| assigned.claimed_on.as_deref() != Some(address)) else {
+            return false;
+        };
+        let is_waiting = assigned.waiting_since.is_some_and(|since| now.mono.ms_since(since) < TAKE_OVER_MS);
+        if is_waiting && !self.connections.is_up(address) {
+            self.connections.open(now.mono, &mut self.timers, address);
+            self.timers.set(now.mono.plus_ms(CLAIM_RETRY_MS.1), Timer::Queue(assign));
+            self.watch_soon(now, assign);
+            return true;
+        }
+        assigned.claimed_on = Some(address.to_string());
+        if is_waiting {
+            self.timers.set(now.mono.plus_ms(RECLAIM_GRACE_MS), Timer::Queue(assign));
+        }
+        is_waiting
+    }
+
+    /// Claims a queue again after its broker has restarted or has a new master.
+    pub(super) fn renew_claim(&mut self, now: Now, assign: AssignId) {
+        let assigned = self.consumers.assigned.get_mut(&assign);
+        let Some(assigned) = assigned.filter(|at| at.uses_claim() && at.window.is_some()) else { return };
+        let Some(group) = self.consumers.groups.get(&assigned.group).map(|group| group.name.clone()) else { return };
+        match self.routes.master_or_any(&assigned.queue.broker) {
+            Some(address) if assigned.claimed_on.as_deref() == Some(address) => {
+                // A follower serves the queue only until the election ends.
+                if self.routes.master(&assigned.queue.broker).is_none() && assigned.has_delivered() {
+                    self.watch_soon(now, assign);
+                }
+            }
+            Some(address) if self.connections.is_up(address) => {
+                assigned.claimed_on = Some(address.to_string());
+                let queue = assigned.queue.clone();
+                self.send_claim(now, &group, &queue, Claim::Acquire);
+                self.watch_soon(now, assign);
+            }
+            address if assigned.has_delivered() => {
+                if let Some(address) = address {
+                    self.connections.open(now.mono, &mut self.timers, address);
+                }
+                self.watch_soon(now, assign);
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the claim to send with the query for a queue's start offset, if the queue uses claims.
     pub(super) fn next_claim(&self, now: Now, assign: AssignId) -> Option<Claim> {
         let assigned = self.consumers.assigned.get(&assign).filter(|assigned| assigned.uses_claim())?;
@@ -144,15 +198,8 @@ impl Client {
         self.report_assignment(group, &topic, false);
     }
 
-    pub(super) fn send_claim(&mut self, now: Now, assign: AssignId, claim: Claim) {
-        let Some(assigned) = self.consumers.assigned.get(&assign) else { return };
-        let Some(group) = self.consumers.groups.get(&assigned.group) else { return };
-        let (name, queue) = (group.name.clone(), assigned.queue.clone());
-        self.send_claim_for(now, &name, &queue, claim);
-    }
-
     /// Sends a claim as a one-way request. A claim ends with its connection, so a release needs no new connection.
-    fn send_claim_for(&mut self, now: Now, group: &str, queue: &MessageQueue, claim: Claim) {
+    fn send_claim(&mut self, now: Now, group: &str, queue: &MessageQueue, claim: Claim) {
         let address = self.routes.master_or_any(&queue.broker).filter(|address| self.connections.is_up(address));
         let Some(address) = address.map(ToString::to_string) else { return };
         let request = Request::ClaimQueue { group, queue: QueueRef { topic: &queue.topic, queue_id: queue.id }, claim };

@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::process_queue::{DeliveryState, ProcessQueue, RetryPolicy};
+use super::process_queue::{DeliveryState, Lock, ProcessQueue, RetryPolicy};
 use crate::client::error::{ClientError, ErrorKind};
 use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, Event, GroupId};
@@ -14,6 +14,8 @@ use crate::time::Now;
 
 /// Interval between checks of the assigned queues, in ms.
 pub(super) const WATCH_INTERVAL_MS: u64 = 2_500;
+/// Delay before the next check after a failure that the check repairs, in ms.
+const WATCH_RETRY_MS: u64 = 500;
 /// Time for which a queue must be blocked before it is reported, in ms.
 const STALL_MS: u64 = 10_000;
 /// Time for which a retried message waits in this client for a consumer of its topic, in ms. It then returns to the
@@ -51,6 +53,7 @@ impl Client {
         }
         for assign in self.consumers.assigned.keys().copied().collect::<Vec<_>>() {
             self.renew_popped(now, assign);
+            self.renew_claim(now, assign);
             self.return_orphans(now, assign);
             self.report_stall(now, assign);
             self.advance_revoke(now, assign);
@@ -58,6 +61,14 @@ impl Client {
             if self.is_reading(assign) {
                 self.deliver_queued(now, assign);
             }
+        }
+    }
+
+    /// Refreshes the queue's route, because its broker may have a new master, and schedules an early check.
+    pub(super) fn watch_soon(&mut self, now: Now, assign: AssignId) {
+        self.timers.set_sooner(now.mono.plus_ms(WATCH_RETRY_MS), Timer::Watch);
+        if let Some(topic) = self.consumers.assigned.get(&assign).map(|assigned| assigned.queue.topic.clone()) {
+            self.refresh_route_throttled(now, &topic);
         }
     }
 
@@ -91,7 +102,11 @@ impl Client {
             assigned.blocked.filter(|(blocked, _)| *blocked == offset).unwrap_or((offset, now.mono))
         });
         if let Some(description) = describe_stall(now, assigned) {
-            assigned.is_failing = true;
+            if assigned.window.is_some() && assigned.blocked.is_none() {
+                assigned.is_lock_failing = true;
+            } else {
+                assigned.is_failing = true;
+            }
             let (group, topic) = (assigned.group, assigned.queue.topic.clone());
             self.report_consumer_error(group, &topic, &ClientError::new(ErrorKind::Stalled, description));
         }
@@ -103,6 +118,11 @@ fn describe_stall(now: Now, assigned: &ProcessQueue) -> Option<String> {
     if let Some((offset, _)) = assigned.blocked.filter(|(_, since)| now.mono.ms_since(*since) >= STALL_MS) {
         return Some(format!(
             "consumption of {queue} has stopped: the message at offset {offset} is not acknowledged; check that its handler finishes and succeeds"
+        ));
+    }
+    if assigned.lock.is_some_and(|lock| lock != Lock::Wanted && !lock.is_valid(now)) {
+        return Some(format!(
+            "consumption of {queue} is waiting for the renewal of its lock; check that the connection to the broker is fast enough for the messages"
         ));
     }
     assigned.waiting_since.filter(|since| now.mono.ms_since(*since) >= STALL_MS)?;

@@ -12,6 +12,10 @@ use crate::client::{Client, ConsumerId, Event, Purpose};
 use crate::time::Now;
 use crate::wire::request::Request;
 
+/// Maximum time for which a leaving consumer waits for its acks and nacks, in ms. It is shorter than the timeout of
+/// `Client::close`, which must leave time for the commits.
+const SETTLE_TIMEOUT_MS: u64 = 4_000;
+
 impl Client {
     /// Stops a consumer: commits its offsets, releases its queues, and leaves the group if it was the group's last
     /// consumer. Its unacked messages are redelivered to the group. [`Event::Unsubscribed`] follows.
@@ -21,22 +25,24 @@ impl Client {
     }
 
     pub(crate) fn leave(&mut self, now: Now, consumer: ConsumerId) {
-        if self.consumers.find(consumer).is_some() && !self.consumers.settling.contains(&consumer) {
+        if self.consumers.find(consumer).is_some() && !self.consumers.settling.contains_key(&consumer) {
             self.set_paused(consumer, true);
-            self.consumers.settling.push(consumer);
+            self.consumers.settling.insert(consumer, now.mono.plus_ms(SETTLE_TIMEOUT_MS));
             self.advance_leaves(now);
         }
     }
 
-    /// Removes the unsubscribed consumers that have no send-back or renewal in flight. An earlier commit would not pass
+    /// Removes the unsubscribed consumers whose acks and nacks have reached the broker. An earlier commit would not pass
     /// a nacked message, so the group would receive that message and the acked ones after it twice.
     pub(crate) fn advance_leaves(&mut self, now: Now) {
         if self.consumers.settling.is_empty() {
             return;
         }
-        for consumer in self.consumers.settling.clone() {
+        for (consumer, deadline) in self.consumers.settling.iter().map(|(id, at)| (*id, *at)).collect::<Vec<_>>() {
             let is_settling = |assign| self.consumers.assigned.get(&assign).is_some_and(ProcessQueue::is_settling);
-            if !self.consumers.queues_of(consumer).into_iter().any(is_settling) {
+            if now.mono < deadline && self.consumers.queues_of(consumer).into_iter().any(is_settling) {
+                self.timers.set_sooner(deadline, Timer::Watch);
+            } else {
                 self.remove_consumer(now, consumer);
             }
         }
@@ -46,13 +52,13 @@ impl Client {
     pub(super) fn leave_now(&mut self, now: Now, group: &str, topic: &str) {
         let group = self.consumers.groups.values().find(|other| *other.name == *group);
         let consumer = group.and_then(|group| group.subs.get(topic)?.consumer);
-        if let Some(consumer) = consumer.filter(|consumer| self.consumers.settling.contains(consumer)) {
+        if let Some(consumer) = consumer.filter(|consumer| self.consumers.settling.contains_key(consumer)) {
             self.remove_consumer(now, consumer);
         }
     }
 
     fn remove_consumer(&mut self, now: Now, consumer: ConsumerId) {
-        self.consumers.settling.retain(|other| *other != consumer);
+        self.consumers.settling.remove(&consumer);
         self.requeue_retries(consumer);
         self.events.retain(|event| !matches!(event, Event::Messages { consumer: other, .. } if *other == consumer));
         let Some((id, topic)) = self.consumers.by_id.remove(&consumer) else { return };

@@ -106,8 +106,9 @@ pub(super) struct Consumers {
     pub(super) groups: Map<GroupId, Group>,
     by_id: Map<ConsumerId, (GroupId, Arc<str>)>,
     pub(super) assigned: Map<AssignId, ProcessQueue>,
-    /// Consumers that were unsubscribed, and that leave once their nacks have reached the broker.
-    settling: Vec<ConsumerId>,
+    /// Consumers that were unsubscribed, and that leave once their acks and nacks have reached the broker. Each has
+    /// the time at which it leaves regardless.
+    settling: Map<ConsumerId, Instant>,
     /// Consumers that are leaving, each with the number of responses that it still waits for.
     leaving: Map<ConsumerId, usize>,
     next_group: u32,
@@ -316,7 +317,7 @@ impl Client {
 
     /// Resumes pulling after [`Self::pause`], and delivers the released messages again.
     pub fn resume(&mut self, now: Now, consumer: ConsumerId) {
-        if !self.consumers.settling.contains(&consumer) {
+        if !self.consumers.settling.contains_key(&consumer) {
             self.set_paused(consumer, false);
             for assign in self.consumers.queues_of(consumer) {
                 self.deliver_queued(now, assign);

@@ -10,7 +10,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::ack_window::AckWindow;
-use super::pop_outcome::INVISIBLE_MS;
 use super::process_queue::{ANY_QUEUE, PopOutcome, Popped};
 use super::received::Batch;
 use crate::client::config::StartFrom;
@@ -49,7 +48,11 @@ impl Client {
         let Some(group) = self.consumers.groups.get(&assigned.group) else { return };
         let Some(sub) = group.subs.get(&assigned.queue.topic) else { return };
         let free_bytes = sub.bytes_per_queue().saturating_sub(total_size(&assigned.popped));
-        let capacity = sub.options.prefetch.min(MAX_UNACKED).saturating_sub(assigned.popped.len());
+        let capacity = sub
+            .options
+            .prefetch
+            .min(MAX_UNACKED)
+            .saturating_sub(assigned.popped.iter().filter(|popped| popped.is_prefetched()).count());
         let capacity = capacity.min(free_bytes.div_ceil(assigned.largest_popped));
         if capacity == 0 || sub.paused && !is_first {
             return;
@@ -62,7 +65,7 @@ impl Client {
             group: &group.name,
             queue: QueueRef { topic: &queue.topic, queue_id: ANY_QUEUE },
             max: sub.options.batch.min(capacity) as i32,
-            invisible_ms: INVISIBLE_MS as i64,
+            invisible_ms: assigned.invisible_ms as i64,
             poll_ms: if is_first || assigned.is_failing { 0 } else { self.config.pull_suspend as i64 },
             born_at: Some(now.wall),
             init_mode: Some(i32::from(from_end)),
@@ -162,6 +165,7 @@ impl Client {
                     receipt: receipt.clone(),
                     received_at: now.mono,
                     renewed_at: now.mono,
+                    expires_at: now.mono.plus_ms(invisible_time.parse().unwrap_or(assigned.invisible_ms)),
                     is_busy: false,
                     outcome: None,
                 };
@@ -181,12 +185,12 @@ impl Client {
             }
         }
         for (popped, outcome) in undelivered {
-            self.send_pop_outcome(now, &name, &popped, outcome);
+            self.send_pop_outcome(now, &name, &popped, outcome, Purpose::Notify);
         }
         Ok(())
     }
 }
 
 fn total_size(popped: &[Popped]) -> usize {
-    popped.iter().map(|popped| popped.message.size()).sum()
+    popped.iter().filter(|popped| popped.is_prefetched()).map(|popped| popped.message.size()).sum()
 }

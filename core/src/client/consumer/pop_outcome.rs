@@ -1,7 +1,7 @@
 //! Keeps popped messages invisible while this client holds them, and sends their outcome to the broker.
 //!
-//! A renewal replaces the message's receipt handle, so an outcome waits for a renewal that is in flight. If an outcome
-//! is lost, the broker redelivers the message after its invisible time.
+//! A renewal replaces the message's receipt handle, so an outcome waits for a renewal that is in flight. A renewal or
+//! an outcome that fails is repeated until the invisible time ends, which covers a broker restart or an election.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::process_queue::{ANY_QUEUE, PopOutcome, Popped};
 use crate::client::connections::Urgency;
+use crate::client::error::{ClientError, ErrorKind};
 use crate::client::message::MessageQueue;
 use crate::client::{AssignId, Client, ConsumerId, GroupId, Purpose};
 use crate::time::Now;
@@ -17,8 +18,9 @@ use crate::wire::codes::Code;
 use crate::wire::request::{Pop, QueueRef, Request};
 use crate::wire::response::Response;
 
-/// Time for which a popped message is hidden from other consumers, in ms. Java: `popInvisibleTime`.
-pub(super) const INVISIBLE_MS: u64 = 60_000;
+/// Upper limit of the invisible time, in ms. The time doubles whenever a renewal is too slow, for example behind a large
+/// upload on the same connection.
+const MAX_INVISIBLE_MS: u64 = 960_000;
 /// Age at which the invisible time is renewed, in ms. The remaining time covers a broker restart or an election.
 const RENEW_MS: u64 = 15_000;
 
@@ -44,68 +46,83 @@ impl Client {
             self.trace_consumed(now, group, &message, received_at, outcome == PopOutcome::Ack);
         }
         self.apply_outcome(now, assign, serial);
+        self.pop(now, assign);
     }
 
     /// Sends a message's outcome, if it has one and no request for the message is in flight.
     fn apply_outcome(&mut self, now: Now, assign: AssignId, serial: u64) {
         let Some((group, all, index)) = self.find_popped(assign, serial) else { return };
         let Some(outcome) = all[index].outcome.filter(|_| !all[index].is_busy) else { return };
-        if outcome != PopOutcome::DeadLetter {
-            let popped = all.swap_remove(index);
-            self.send_pop_outcome(now, &group, &popped, outcome);
-            return self.pop(now, assign);
-        }
         all[index].is_busy = true;
-        let message = all[index].message.clone();
-        let request = Request::SendBack {
-            position: message.position.0 as i64,
-            group: &group,
-            delay_level: -1,
-            origin_id: &message.offset_message_id(),
-            origin_topic: &message.topic,
-            max_reconsume_times: Some(0),
-        };
-        if !self.send_to_master(now, message.queue(), &request, Purpose::DeadLetter(assign, serial)) {
-            self.on_dead_lettered(now, assign, serial, false);
+        let popped = all[index].clone();
+        if !self.send_pop_outcome(now, &group, &popped, outcome, Purpose::PopOutcome(assign, serial)) {
+            self.on_pop_outcome(now, assign, serial, None);
         }
     }
 
-    /// Acks a popped message once the broker has moved it to the dead-letter queue. If the move failed, the message is
-    /// redelivered after its invisible time.
-    pub(crate) fn on_dead_lettered(&mut self, now: Now, assign: AssignId, serial: u64, is_moved: bool) {
-        let Some((group, all, index)) = self.find_popped(assign, serial) else { return };
-        let popped = all.swap_remove(index);
-        if is_moved {
-            self.send_pop_outcome(now, &group, &popped, PopOutcome::Ack);
+    /// Handles the response to an outcome, or its absence. A message is acked once it is in the dead-letter queue.
+    pub(crate) fn on_pop_outcome(&mut self, now: Now, assign: AssignId, serial: u64, code: Option<Code>) {
+        let Some((_, all, index)) = self.find_popped(assign, serial) else { return };
+        all[index].is_busy = false;
+        match code {
+            Some(Code::SUCCESS) if all[index].outcome == Some(PopOutcome::DeadLetter) => {
+                all[index].outcome = Some(PopOutcome::Ack);
+                self.apply_outcome(now, assign, serial);
+            }
+            // `NO_MESSAGE` means that the receipt handle is no longer valid, so a repeat cannot succeed.
+            Some(Code::SUCCESS | Code::NO_MESSAGE) => {
+                all.swap_remove(index);
+                self.pop(now, assign);
+            }
+            _ => self.watch_soon(now, assign),
+        }
+    }
+
+    /// Renews the invisible times that are due, repeats failed outcomes, and gives up the messages that have expired.
+    pub(super) fn renew_popped(&mut self, now: Now, assign: AssignId) {
+        self.drop_expired(now, assign);
+        let Some(assigned) = self.consumers.assigned.get(&assign) else { return };
+        let invisible_ms = assigned.invisible_ms as i64;
+        for popped in assigned.popped.iter().filter(|popped| !popped.is_busy).cloned().collect::<Vec<_>>() {
+            let Popped { serial, message, receipt, .. } = &popped;
+            if popped.outcome.is_some() {
+                self.apply_outcome(now, assign, *serial);
+            } else if now.mono.ms_since(popped.renewed_at) >= RENEW_MS
+                && let Some((group, all, index)) = self.find_popped(assign, *serial)
+            {
+                all[index].is_busy = true;
+                let queue = QueueRef { topic: &message.queue().topic, queue_id: message.queue().id };
+                let offset = message.offset as i64;
+                let renewal =
+                    Pop::ChangeInvisible { group: &group, queue, receipt, offset, invisible_ms, suspend: None };
+                if !self.send_to_master(now, message.queue(), &Request::Pop(renewal), Purpose::Renew(assign, *serial)) {
+                    self.on_renewed(now, assign, *serial, None);
+                }
+            }
+        }
+    }
+
+    /// Forgets the messages whose invisible time has ended, and reports that the group will receive them again.
+    fn drop_expired(&mut self, now: Now, assign: AssignId) {
+        let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
+        let expired: Vec<Popped> = assigned.popped.extract_if(.., |popped| popped.expires_at <= now.mono).collect();
+        if expired.is_empty() {
+            return;
+        }
+        let (group, queue) = (assigned.group, assigned.queue.clone());
+        if expired.iter().any(|popped| popped.is_busy) {
+            assigned.invisible_ms = (assigned.invisible_ms * 2).min(MAX_INVISIBLE_MS);
+        }
+        assigned.is_failing = true;
+        let description = format!(
+            "popped messages of topic '{}' will be redelivered: their invisible time could not be renewed; check the connection to broker '{}', and send large messages through a separate client",
+            queue.topic, queue.broker
+        );
+        self.report_consumer_error(group, &queue.topic, &ClientError::new(ErrorKind::Timeout, description));
+        for popped in expired.iter().filter(|popped| popped.outcome.is_none()) {
+            self.lose_popped(now, assign, popped.message.queue());
         }
         self.pop(now, assign);
-    }
-
-    /// Renews the invisible times that are due, and gives up the messages whose invisible time has expired.
-    pub(super) fn renew_popped(&mut self, now: Now, assign: AssignId) {
-        let Some(assigned) = self.consumers.assigned.get(&assign) else { return };
-        let is_due = |popped: &&Popped| !popped.is_busy && now.mono.ms_since(popped.renewed_at) >= RENEW_MS;
-        for serial in assigned.popped.iter().filter(is_due).map(|popped| popped.serial).collect::<Vec<_>>() {
-            let Some((group, all, index)) = self.find_popped(assign, serial) else { continue };
-            let Popped { message, receipt, renewed_at, .. } = &all[index];
-            let (message, receipt) = (message.clone(), receipt.clone());
-            if now.mono.ms_since(*renewed_at) >= INVISIBLE_MS {
-                self.lose_popped(now, assign, message.queue());
-                continue;
-            }
-            let request = Request::Pop(Pop::ChangeInvisible {
-                group: &group,
-                queue: QueueRef { topic: &message.queue().topic, queue_id: message.queue().id },
-                receipt: &receipt,
-                offset: message.offset as i64,
-                invisible_ms: INVISIBLE_MS as i64,
-                suspend: None,
-            });
-            let is_sent = self.send_to_master(now, message.queue(), &request, Purpose::Renew(assign, serial));
-            if let Some((_, all, index)) = self.find_popped(assign, serial) {
-                all[index].is_busy = is_sent;
-            }
-        }
     }
 
     /// Handles the response to a renewal, or its absence. A failed renewal is repeated at the next check.
@@ -116,12 +133,15 @@ impl Client {
         match response {
             Some(response) if response.is_success() => {
                 (popped.receipt, popped.renewed_at) = (renewed_receipt(popped, response), now.mono);
+                let invisible_ms = response.field("invisibleTime").and_then(|ms| ms.parse().ok());
+                popped.expires_at = now.mono.plus_ms(invisible_ms.unwrap_or(RENEW_MS * 2));
             }
             Some(response) if response.code == Code::NO_MESSAGE && popped.outcome.is_none() => {
                 let queue = popped.message.queue().clone();
-                return self.lose_popped(now, assign, &queue);
+                self.lose_popped(now, assign, &queue);
+                return self.pop(now, assign);
             }
-            _ => {}
+            _ => self.watch_soon(now, assign),
         }
         self.apply_outcome(now, assign, serial);
     }
@@ -143,28 +163,43 @@ impl Client {
 
     /// Sends the outcomes of a released queue's messages. The undecided ones become available to other members.
     pub(super) fn release_popped(&mut self, now: Now, group: (GroupId, &str), all: &[Popped], must_report: bool) {
-        for popped in all {
+        // An outcome that is in flight must not be sent twice.
+        for popped in all.iter().filter(|popped| popped.is_prefetched()) {
             if must_report && popped.outcome.is_none() {
                 self.report_lost(group.0, popped.message.queue());
             }
-            self.send_pop_outcome(now, group.1, popped, popped.outcome.unwrap_or(PopOutcome::Release));
+            self.send_pop_outcome(now, group.1, popped, popped.outcome.unwrap_or(PopOutcome::Release), Purpose::Notify);
         }
     }
 
-    pub(super) fn send_pop_outcome(&mut self, now: Now, group: &str, popped: &Popped, outcome: PopOutcome) {
-        let source = popped.message.queue();
-        let (receipt, offset) = (&*popped.receipt, popped.message.offset as i64);
-        let queue = QueueRef { topic: &source.topic, queue_id: source.id };
-        let change =
-            |invisible_ms, suspend| Pop::ChangeInvisible { group, queue, receipt, offset, invisible_ms, suspend };
-        let request = Request::Pop(match outcome {
-            PopOutcome::Ack => Pop::Ack { group, queue, receipt, offset },
+    /// Sends an outcome to the master of the message's broker. Returns `false` if the master is unknown.
+    pub(super) fn send_pop_outcome(
+        &mut self,
+        now: Now,
+        group: &str,
+        Popped { message, receipt, .. }: &Popped,
+        outcome: PopOutcome,
+        purpose: Purpose,
+    ) -> bool {
+        let queue = QueueRef { topic: &message.queue().topic, queue_id: message.queue().id };
+        let (offset, origin_id) = (message.offset as i64, message.offset_message_id());
+        let change = |invisible_ms, suspend| {
+            Request::Pop(Pop::ChangeInvisible { group, queue, receipt, offset, invisible_ms, suspend })
+        };
+        let request = match outcome {
+            PopOutcome::Ack => Request::Pop(Pop::Ack { group, queue, receipt, offset }),
             PopOutcome::Retry(ms) => change(ms as i64, None),
             PopOutcome::Release => change(0, Some(true)),
-            // The move to the dead-letter queue is not confirmed, so the invisible time must expire.
-            PopOutcome::DeadLetter => return,
-        });
-        self.send_to_master(now, source, &request, Purpose::Notify);
+            PopOutcome::DeadLetter => Request::SendBack {
+                position: message.position.0 as i64,
+                group,
+                delay_level: -1,
+                origin_id: &origin_id,
+                origin_topic: &message.topic,
+                max_reconsume_times: Some(0),
+            },
+        };
+        self.send_to_master(now, message.queue(), &request, purpose)
     }
 
     /// Sends a request to the master of the queue's broker. Returns `false` if the master is unknown.

@@ -18,6 +18,8 @@ const LOCK_VALID_MS: u64 = 30_000;
 pub(crate) const LOCK_RETRY_MS: u64 = 1_000;
 /// Default delay before a nacked message is redelivered, in ms.
 const RETRY_DELAY_MS: u64 = 1_000;
+/// Initial time for which a popped message is hidden from other consumers, in ms. Java: `popInvisibleTime`.
+const INVISIBLE_MS: u64 = 60_000;
 /// The queue ID that tells a broker to pop from any of the topic's queues.
 pub(crate) const ANY_QUEUE: i32 = -1;
 /// Default number of redeliveries before the broker moves a message to the dead-letter queue.
@@ -63,16 +65,18 @@ pub(crate) struct ProcessQueue {
     pub(super) highest_acked: u64,
     /// The time since which another member has held the queue's claim or lock.
     pub(super) waiting_since: Option<Instant>,
-    /// Whether the claim must be sent again, because it ended with the connection to the broker.
-    pub(super) must_reclaim: bool,
+    /// The address of the broker to which the claim was sent. A claim ends with its connection, which clears this field.
+    pub(super) claimed_on: Option<String>,
     /// The offset that blocks the queue, and the time since which it has done so.
     pub(super) blocked: Option<(u64, Instant)>,
     /// Whether an error was reported for this queue, and no read has succeeded since.
     pub(super) is_failing: bool,
-    /// Whether the last lock request failed.
+    /// Whether the last lock request failed or is overdue.
     pub(super) is_lock_failing: bool,
-    /// Popped messages whose outcome has not been sent to the broker yet.
+    /// Popped messages whose outcome the broker has not confirmed yet.
     pub(crate) popped: Vec<Popped>,
+    /// The invisible time that pops and renewals request, in ms.
+    pub(super) invisible_ms: u64,
     /// The size of the largest message in the last pop response that had messages, in bytes.
     pub(super) largest_popped: usize,
 }
@@ -98,11 +102,12 @@ impl ProcessQueue {
             needs_progress: false,
             highest_acked: 0,
             waiting_since: None,
-            must_reclaim: false,
+            claimed_on: None,
             blocked: None,
             is_failing: false,
             is_lock_failing: false,
             popped: Vec::new(),
+            invisible_ms: INVISIBLE_MS,
             largest_popped: 1,
         }
     }
@@ -123,10 +128,10 @@ impl ProcessQueue {
         self.unacked().any(|unacked| matches!(unacked.state, DeliveryState::Delivered))
     }
 
-    /// Returns `true` if the outcome of an acked or nacked message depends on a request that is in flight.
+    /// Returns `true` if the outcome of an acked or nacked message has not reached the broker yet.
     pub(super) fn is_settling(&self) -> bool {
         self.unacked().any(|unacked| matches!(unacked.state, DeliveryState::SendingBack(_)))
-            || self.popped.iter().any(|popped| popped.is_busy)
+            || self.popped.iter().any(|popped| popped.is_busy || popped.outcome.is_some())
     }
 
     pub(super) fn unacked(&self) -> impl Iterator<Item = &Unacked> {
@@ -185,8 +190,8 @@ impl Lock {
     }
 }
 
-/// A popped message whose outcome has not been sent to the broker yet.
-#[derive(Debug)]
+/// A popped message whose outcome the broker has not confirmed yet.
+#[derive(Clone, Debug)]
 pub(crate) struct Popped {
     /// Identifies this delivery within the client.
     pub(super) serial: u64,
@@ -197,10 +202,20 @@ pub(crate) struct Popped {
     pub(super) received_at: Instant,
     /// When the current invisible time started.
     pub(super) renewed_at: Instant,
-    /// Whether a renewal or a move to the dead-letter queue is in flight.
+    /// When the current invisible time ends.
+    pub(super) expires_at: Instant,
+    /// Whether a renewal or the outcome is in flight.
     pub(super) is_busy: bool,
     /// The application's decision. It waits here while a renewal is in flight, because it needs the new receipt handle.
     pub(super) outcome: Option<PopOutcome>,
+}
+
+impl Popped {
+    /// Returns `true` if the message counts toward the prefetch limits. One whose outcome is in flight does not, so that
+    /// the next pop need not wait for the response.
+    pub(super) const fn is_prefetched(&self) -> bool {
+        !(self.is_busy && self.outcome.is_some())
+    }
 }
 
 /// The action that the client requests for a popped message.

@@ -19,7 +19,7 @@ use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, Purpose, refused};
 use crate::time::Now;
 use crate::wire::codes::Code;
-use crate::wire::request::{Claim, PullMessage, Request, pull_flag};
+use crate::wire::request::{PullMessage, Request, pull_flag};
 use crate::wire::response::Response;
 
 /// Pulling pauses when the next offset to pull is more than this far ahead of the oldest unacked offset. Apache's
@@ -168,10 +168,6 @@ impl Client {
         assigned.suggested = result.suggested_broker;
         assigned.unregistered = false;
         assigned.is_failing = false;
-        if core::mem::take(&mut assigned.must_reclaim) {
-            self.send_claim(now, assign, Claim::Acquire);
-        }
-        let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         let Some(window) = &mut assigned.window else { return };
         let previous_position = window.position();
         let next = result.next.max(0) as u64;

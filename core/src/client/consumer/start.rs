@@ -67,6 +67,9 @@ impl Client {
             self.start_without_offset(now, assign);
             return;
         }
+        if self.defer_claim(now, assign) {
+            return;
+        }
         let claim = self.next_claim(now, assign);
         self.query_offset(
             now,
@@ -198,7 +201,7 @@ impl Client {
         if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
             (assigned.window, assigned.seek_to) = (Some(AckWindow::new(offset)), None);
             (assigned.undecoded, assigned.highest_acked, assigned.waiting_since) = (None, 0, None);
-            (assigned.is_failing, assigned.must_reclaim) = (false, false);
+            assigned.is_failing = false;
             let (group, topic) = (assigned.group, assigned.queue.topic.clone());
             self.clear_consumer_error(group, &topic);
             self.report_assignment(group, &topic, false);
