@@ -487,6 +487,10 @@ impl RaftNode {
                 changes.push(change);
             }
         }
+        // The `raft` crate leaves a leader in office after its own removal, and then panics on its next durable entry.
+        if raw.raft.state == StateRole::Leader && raw.raft.prs().get(raw.raft.id).is_none() {
+            raw.raft.become_follower(raw.raft.term, ::raft::INVALID_ID);
+        }
         raw.advance_apply();
         if let Some(last) = committed.last() {
             raw.mut_store().commit_to(last.index);
