@@ -1,7 +1,7 @@
 // Internal types that appear in the declarations of public entry points. They are separate from connect.ts, whose
 // declarations refer to types that only the sources have.
 
-import type { ConnectOptions } from "./types.js";
+import type { ConnectOptions, Port } from "./types.js";
 
 /** The options that determine how the client reaches a cluster. */
 export type WayOptions = Pick<ConnectOptions, "WebSocket" | "resolve" | "accessKey" | "secretKey" | "tls" | "ca">;
@@ -9,5 +9,5 @@ export type WayOptions = Pick<ConnectOptions, "WebSocket" | "resolve" | "accessK
 /** The message that a client sends on a tab cluster's port to open a connection. */
 export interface Hello {
   readonly address: string;
-  readonly port: MessagePort;
+  readonly port: Port;
 }

@@ -161,7 +161,8 @@ impl Client {
         match self.routes.master_or_any(&assigned.queue.broker) {
             Some(address) if assigned.claimed_on.as_deref() == Some(address) => {
                 // A follower serves the queue only until the election ends.
-                if self.routes.master(&assigned.queue.broker).is_none() && assigned.has_delivered() {
+                let expects_new_master = self.routes.master(&assigned.queue.broker).is_none();
+                if expects_new_master && assigned.has_delivered() {
                     self.watch_soon(now, assign);
                 }
             }

@@ -210,7 +210,8 @@ impl Consumers {
 }
 
 impl Client {
-    /// Subscribes to a topic as a member of a consumer group. Messages arrive as [`Event::Messages`].
+    /// Subscribes to a topic as a member of a consumer group. Messages arrive as
+    /// [`Event::Messages`](super::Event::Messages).
     ///
     /// All consumers of one group on one client count as one member. Every member of a group must subscribe to the same
     /// topics with the same tags. If the topic does not exist yet, the consumer waits for it.
