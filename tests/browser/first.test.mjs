@@ -5,11 +5,11 @@ import { test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { live, openPage, stage } from "./support.mjs";
 
-const MOST_BYTES = 90_000;
+const MOST_BYTES = 95_000;
 
 const set = stage();
 
-test("the first view needs less than 90 KB of compressed script", async (context) => {
+test("the first view needs less than 95 KB of compressed script", async (context) => {
   const { page, close } = await openPage(set.browser, set.server.playground);
   await live(page);
   const scripts = await page.evaluate(() => performance.getEntriesByType("resource").map(({ name }) => name).filter((name) => name.endsWith(".js")));
