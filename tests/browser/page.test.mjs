@@ -167,7 +167,7 @@ test("a body that cannot be unpacked says why, and all other messages are shown 
     { sysFlag: 0x101, body: Buffer.from("x"), shown: "LZ4" },
     { sysFlag: 0x201, body: Buffer.from("x"), shown: "ZSTD" },
     { sysFlag: 0x401, body: Buffer.from("x"), shown: "unknown compression type" },
-    { sysFlag: 0x301, body: Buffer.from("not zlib"), shown: "cannot decompress the body" },
+    { sysFlag: 0x301, body: Buffer.from("not zlib"), shown: "flagged it as zlib" },
     { sysFlag: 0x301, body: deflateSync(Buffer.alloc((16 << 20) + 1)), shown: "exceeds 16777216 bytes" },
     { sysFlag: 0x301, body: deflateSync("packed and good"), shown: "packed and good" },
     // A time that no calendar has.

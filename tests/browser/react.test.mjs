@@ -78,7 +78,9 @@ for (const key of ["subscriptionKey", "clientKey"]) {
     await render(props);
     await page.waitForFunction(() => fixture.log.includes("start slow"));
     await render({ ...props, [key]: 1 });
-    assert.equal(await page.locator("output").innerText(), "starting");
+    // A new client joins the group at once and waits for the queue. A new subscription waits for the old one to close.
+    if (key === "clientKey") await page.locator("output").getByText("ready").waitFor();
+    else assert.equal(await page.locator("output").innerText(), "starting");
     await page.evaluate(() => fixture.finishSlowJob());
     await page.waitForFunction(() => fixture.log.includes("end next"));
     await page.locator("output").getByText("ready").waitFor();
