@@ -121,11 +121,14 @@ test("close with a timeout waits for the current message of a loop", async () =>
 test("run rejects with the signal's reason only after its handlers have finished", async () => {
   const stop = new AbortController();
   const consumer = admin.consumer("aborted", { ...(await fill("aborted", "a")), signal: stop.signal });
+  let isFinished = false;
   const handler = async () => {
     stop.abort(new Error("stop"));
     await admin.admin.clusters();
+    isFinished = true;
   };
   await assert.rejects(consumer.run(handler, { concurrency: 2 }), /stop/);
+  assert.ok(isFinished);
   assert.equal(await committed("aborted"), 1);
 });
 
