@@ -42,6 +42,8 @@ test("the five arrows of the picture are lit by what happens", async () => {
   });
   await page.reload();
   await live(page);
+  // The page detects a send as the difference between two samples, so wait until it has taken the first.
+  await page.locator(".producers .node-figure").filter({ hasText: /\d/ }).waitFor();
   await sendInPage(page, { topic: "lit", body: "on its way" });
   await selectTopic(page, "lit");
   await tailRow(page, "on its way").waitFor();

@@ -19,8 +19,8 @@ export function Flow(): JSX.Element {
   const into = () => rates()?.in ?? null;
   const out = () => rates()?.out ?? null;
   const kept = () => watch.userTopics().reduce((sum, topic) => sum + (watch.view(topic)?.messages ?? 0n), 0n);
-  const stored = () => Math.round(into() ?? 0);
-  const pulled = () => Math.round(out() ?? 0);
+  const stored = () => Math.ceil(into() ?? 0);
+  const pulled = () => Math.ceil(out() ?? 0);
 
   return (
     <section class="card flow" aria-labelledby="flow-title">
