@@ -9,7 +9,7 @@ use skylark_core::wire::types::TopicConfig;
 
 use crate::raft::{send, start_group, start_group_with};
 use crate::raft_faults::{elect, followers};
-use crate::replication::read;
+use crate::replication::{message, read};
 use crate::world::World;
 
 const BOB: Body<'_> = Body(br#"{"password":"hunter2"}"#);
@@ -143,6 +143,42 @@ fn node_that_skips_entries_gets_a_snapshot_and_can_lead() {
     world.blocked.clear();
     world.run(5000);
     assert_eq!(send(&mut world, &members, b"third").map(|(node, _)| node), Some(absent));
+}
+
+#[test]
+fn node_with_the_longest_log_but_no_tables_hands_its_log_to_a_peer() {
+    let mut world = World::new();
+    let members = start_group_with(&mut world, 3, |config| config.raft.retained_entries = 8);
+    let leader = elect(&mut world, &members);
+    create_old_rows(&mut world, leader);
+    let [absent, other] = followers(&members, leader)[..] else { panic!("expected two followers") };
+    world.isolate(absent, &members);
+    change_everything(&mut world, leader);
+    for _ in 0..20 {
+        send(&mut world, &[leader], b"skipped").expect("two nodes are a majority");
+    }
+    world.run(1000);
+    let expected = state(&mut world, leader);
+    world.blocked.clear();
+    world.isolate(other, &members);
+    // Kill the leader as soon as it has committed a message with `absent`, which has yet to get its snapshot.
+    world.request(leader, Request::Send(message("T", b"last")));
+    let is_acked = (0..900).any(|_| {
+        world.run(1);
+        matches!(world.response(), Some(Reply::Sent(_)))
+    });
+    assert!(is_acked);
+    world.kill(leader);
+    world.blocked.clear();
+    world.run(8000);
+    let health = world.as_broker(absent).raft_health().expect("a Raft node");
+    assert_eq!(health.leader, None, "a silent leader is forgotten");
+    world.run(20_000);
+    assert_eq!(send(&mut world, &members, b"next").map(|(node, _)| node), Some(other));
+    for member in [absent, other] {
+        assert!(read(&mut world, member, "T").ends_with(&[b"last".to_vec(), b"next".to_vec()]));
+        assert_eq!(state(&mut world, member), expected);
+    }
 }
 
 #[test]

@@ -99,6 +99,9 @@ impl<S: Store> Broker<S> {
             NodeState::Bootstrapping(_) => Some("this node is waiting for its peers in order to join the Raft group"),
             NodeState::CatchingUp(_) => Some("this node is catching up with the Raft leader"),
             _ if node.leader().is_none() => Some("this node knows of no Raft leader"),
+            _ if node.is_leader() && node.meta.lacks_tables => {
+                Some("this node is waiting for a peer that has the tables")
+            }
             _ if node.is_lagging() && !node.is_leader() => Some("this node is catching up with the Raft leader"),
             _ => None,
         }

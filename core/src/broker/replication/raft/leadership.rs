@@ -3,6 +3,8 @@
 //! A new leader serves clients only after an entry of its own term is committed, which guarantees that it has applied
 //! all earlier entries. Its tables and its delivery progress then match the end of the log. A follower acts as a slave,
 //! except that its log and its tables come from Raft.
+//!
+//! A leader that lacks tables never serves. It only replicates its log, and then hands the leadership to a peer.
 
 use alloc::boxed::Box;
 
@@ -33,7 +35,7 @@ impl<S: Store> Broker<S> {
         });
         if node.is_serving() && !is_leader {
             self.become_follower();
-        } else if !node.is_serving() && is_leader && is_caught_up && !self.stopping {
+        } else if !node.is_serving() && is_leader && is_caught_up && !node.meta.lacks_tables && !self.stopping {
             self.become_master();
         }
         self.stop_after_transfer();
@@ -104,10 +106,15 @@ impl<S: Store> Broker<S> {
 
     /// Transfers leadership if this leader has been unable to serve clients for [`UNFIT_TIMEOUT_MS`] and a peer is able
     /// to. If no peer is, the leader stays: it still serves consumers, and clients that have cached its address.
+    /// A leader that lacks tables transfers leadership at once, to any peer that has them.
     pub(super) fn step_down_if_unfit(&mut self, now: Instant) {
         let is_fit = self.can_serve_clients() || self.stopping;
         let Some(node) = &mut self.replication.raft else { return };
-        if is_fit || !node.is_serving() {
+        if node.is_leader() && node.meta.lacks_tables {
+            if node.can_propose() && !node.transfer_leadership(|peer| peer.can_serve) {
+                node.transfer_leadership(|peer| peer.is_current);
+            }
+        } else if is_fit || !node.is_serving() {
             node.unfit_since = None;
         } else if now.ms_since(*node.unfit_since.get_or_insert(now)) >= UNFIT_TIMEOUT_MS {
             node.unfit_since = None;

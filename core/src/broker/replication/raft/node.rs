@@ -33,8 +33,8 @@ use crate::wire::raft_frame::NodeStatus;
 pub const TICK_MS: u64 = 100;
 /// Interval between leader heartbeats, in ticks.
 const HEARTBEAT_TICKS: usize = 2;
-/// Number of election timeouts for which a node with outdated tables lets the other nodes try to elect a leader.
-const OUTDATED_ELECTION_TIMEOUTS: usize = 20;
+/// Number of election timeouts for which a node that needs a snapshot lets the other nodes try to elect a leader.
+const YIELD_ELECTION_TIMEOUTS: usize = 20;
 /// Maximum number of log bytes in one append message.
 const MAX_APPEND_BYTES: u64 = 256 << 10;
 /// Maximum number of append messages in flight to one peer.
@@ -143,8 +143,8 @@ pub struct RaftNode {
     /// Whether a committed entry has deleted messages that are still in their queues.
     pub has_deletions: bool,
     pub table_sync: TableSync,
-    /// The number of ticks for which this node, whose tables are outdated, has seen a quorum fail to elect a leader.
-    pub outdated_ticks: usize,
+    /// The number of ticks for which this node, which needs a snapshot, has seen a quorum fail to elect a leader.
+    pub leaderless_ticks: usize,
     /// Earliest time at which this node asks for a snapshot again.
     pub request_snapshot_at: Instant,
     /// Data that the node needs from storage and has not requested yet.
@@ -233,7 +233,7 @@ impl RaftNode {
             committed: LogPos(0),
             has_deletions: false,
             table_sync: TableSync::Idle,
-            outdated_ticks: 0,
+            leaderless_ticks: 0,
             request_snapshot_at: now,
             missing: Vec::new(),
             forwarded: Vec::new(),
@@ -347,7 +347,7 @@ impl RaftNode {
 
     /// Advances the Raft clock by one tick.
     pub fn tick(&mut self) {
-        let (is_lagging, min_ticks) = (self.is_lagging(), self.election_ticks);
+        let (may_campaign, min_ticks) = (self.may_campaign(), self.election_ticks);
         let Some((term, role)) = self.raw().map(|raw| (raw.raft.term, raw.raft.state)) else { return };
         if (self.election_timeout.term, self.election_timeout.role) != (term, role) {
             let ticks = min_ticks + (self.next_random() >> 33) as usize % min_ticks;
@@ -356,15 +356,17 @@ impl RaftNode {
         let timeout = self.election_timeout;
         let Some(raw) = self.raw_mut() else { return };
         let raft = &mut raw.raft;
-        let defer_election = is_lagging && raft.state != StateRole::Leader;
+        let defer_election = !may_campaign && raft.state != StateRole::Leader;
         // Override the timeout that the `raft` crate picks on each term or role change, because its choice is random
         // and would make simulations irreproducible.
         raft.set_randomized_election_timeout(if defer_election { 2 * min_ticks - 1 } else { timeout.ticks });
-        // A node that lacks log entries or metadata tables must not start an election, so stop its election timer at
-        // `min_ticks`. At that value, Raft lets the node vote for other candidates, but the node's own election
-        // timeout has not expired.
+        // If the node must not start an election, stop its election timer at `min_ticks`. At that value, Raft lets the
+        // node vote for other candidates, but the node's own election timeout has not expired.
         if !defer_election || raft.election_elapsed < min_ticks {
             raw.tick();
+        } else {
+            // Raft forgets a silent leader only when it starts an election.
+            raft.leader_id = raft::INVALID_ID;
         }
         self.retry_stalled_snapshots();
     }
@@ -386,9 +388,14 @@ impl RaftNode {
     /// Returns whether this node is still catching up: it lacks log entries that it once had, or has not synchronized
     /// its metadata tables.
     pub fn is_lagging(&self) -> bool {
-        self.meta.lacks_tables
-            || self.meta.tables_outdated && self.outdated_ticks < OUTDATED_ELECTION_TIMEOUTS * self.election_ticks
-            || self.entries().is_some_and(|entries| entries.last_term_index() < self.meta.min_vote_entry)
+        self.meta.lacks_tables || !self.may_campaign()
+    }
+
+    /// Returns whether this node may start an election. A node that needs a snapshot does so only after its peers have
+    /// failed to elect a leader, because it may have the longest log.
+    fn may_campaign(&self) -> bool {
+        (!self.needs_snapshot() || self.leaderless_ticks >= YIELD_ELECTION_TIMEOUTS * self.election_ticks)
+            && self.entries().is_none_or(|entries| entries.last_term_index() >= self.meta.min_vote_entry)
     }
 
     /// Passes a message to Raft, unless acting on it could lose committed entries. For example, a node that has lost

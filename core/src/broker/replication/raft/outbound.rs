@@ -19,6 +19,10 @@ impl RaftNode {
             let to = message.to;
             if let Some(peer) = self.peers.0.get_mut(&to).filter(|_| message.msg_type == MessageType::MsgSnapshot) {
                 peer.snapshot_active_at = self.tick_at;
+                // A catch-up would cost the peer its tables, and this node could not replace them.
+                if self.meta.lacks_tables {
+                    continue;
+                }
             }
             let Some(entries) = self.entries() else { return };
             let queued = if message.entries.is_empty() {

@@ -29,14 +29,16 @@ use crate::wire::raft_frame::{RaftPayload, TableMessage};
 const REQUEST_INTERVAL_MS: u64 = 1000;
 
 impl RaftNode {
-    fn needs_snapshot(&self) -> bool {
+    pub(super) fn needs_snapshot(&self) -> bool {
         self.meta.lacks_tables || self.meta.tables_outdated
     }
 
-    /// Returns whether this node and its reachable peers are a majority.
-    fn reaches_quorum(&self) -> bool {
-        let reachable = self.peers.0.values().filter(|peer| peer.is_reachable == Some(true)).count();
-        2 * (reachable + 1) > self.peers.0.len() + 1
+    /// Returns whether electing this node could end an outage. This node and its reachable peers must be a majority, and
+    /// one of them must have tables.
+    fn could_restore_service(&self) -> bool {
+        let reachable = || self.peers.0.values().filter(|peer| peer.is_reachable == Some(true));
+        2 * (reachable().count() + 1) > self.peers.0.len() + 1
+            && (!self.meta.lacks_tables || reachable().any(|peer| peer.is_current))
     }
 }
 
@@ -53,7 +55,11 @@ impl<S: Store> Broker<S> {
     /// On a node that lacks tables, requests a snapshot if one is due, or completes the snapshot once it is saved.
     pub(super) fn sync_tables(&mut self, now: Instant) {
         let Some(node) = self.replication.raft.as_mut().filter(|node| node.needs_snapshot()) else { return };
-        node.outdated_ticks += usize::from(node.leader().is_none() && node.reaches_quorum());
+        match node.leader() {
+            None => node.leaderless_ticks += usize::from(node.could_restore_service()),
+            Some(leader) if leader != node.id => node.leaderless_ticks = 0,
+            Some(_) => {}
+        }
         match &node.table_sync {
             TableSync::Saving(versions) if self.writer.are_saved(versions) => {
                 (node.table_sync, node.meta.lacks_tables, node.meta.tables_in_log) = (TableSync::Idle, false, true);
@@ -64,7 +70,8 @@ impl<S: Store> Broker<S> {
             // A snapshot that started in an earlier term may never end.
             TableSync::Receiving(term, _) if *term == node.meta.term => {}
             _ => {
-                let Some((leader, entries)) = node.leader().zip(node.entries()) else { return };
+                let leader = node.leader().filter(|leader| *leader != node.id);
+                let Some((leader, entries)) = leader.zip(node.entries()) else { return };
                 if node.request_snapshot_at <= now {
                     let request = RaftPayload::Tables(TableMessage::NeedSnapshot(entries.commit_index));
                     node.peers.enqueue_control(leader, node.encode_frame(request));
