@@ -117,6 +117,11 @@ pub fn check_deliveries(store: &Path, violations: &mut Violations) {
     // Both maps count records by destination topic and message id.
     let (mut deferred, mut delivered) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, usize>::new());
     scan_log(store, |record| {
+        // A timer message that arrives after its delivery time is stored directly. It has no `REAL_TOPIC`, and is not
+        // the delivery of a deferred record.
+        if record.property("REAL_TOPIC").is_empty() {
+            return;
+        }
         let (counts, topic) = if DEFERRED_TOPICS.contains(&&*record.topic) {
             (&mut deferred, record.property("REAL_TOPIC"))
         } else {
