@@ -20,6 +20,8 @@ mod lines;
 mod reference;
 mod serve;
 mod settings;
+#[allow(dead_code)]
+mod table;
 mod token;
 
 use std::ffi::OsString;
