@@ -8,6 +8,7 @@ mod address_space;
 mod admin;
 mod backup;
 mod cases;
+mod cli_apache;
 mod cli_errors;
 mod cli_input;
 mod clients;
