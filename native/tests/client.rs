@@ -516,7 +516,7 @@ fn cli_errors_name_the_cause() {
         (&["topic", "create", "a b"], 1, "' '"),
         (&["topic", "create", "t", "--broker", "zz"], 1, "'zz'"),
         (&["produce", "t", ""], 1, "empty"),
-        (&["produce", "t", "x", "--namesrv", "here"], 2, "HOST:PORT"),
+        (&["produce", "t", "x", "--namesrv", "here:x"], 2, "HOST:PORT"),
         (&["consume", "t", "--from", "noon"], 2, "milliseconds"),
         (&["up", "--segment-size", "3"], 2, "a multiple of 64K"),
     ] {

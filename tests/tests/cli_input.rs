@@ -67,13 +67,40 @@ fn message_content_is_escaped_in_terminal_output() {
         &["query", "--topic", "T", "--key", "k"],
         &["admin", "queryMsgByKey", "-t", "T", "-k", "k"],
     ] {
-        let output = stdout_of(&[args, &["-n", &server.namesrv]].concat(), b"");
+        let output = terminal_output(&[args, &["-n", &server.namesrv]].concat());
         let lines = if args[0] == "admin" { 2 } else { 1 };
         assert!(is_escaped(&output) && output.lines().count() == lines, "{args:?}: {output:?}");
         if args.contains(&"--json") {
             assert_eq!(serde_json::from_str::<Value>(&output).expect("JSON")["tag"], hostile);
         }
     }
+}
+
+/// Runs the binary with a terminal as its standard output, and returns what it printed there.
+fn terminal_output(args: &[&str]) -> String {
+    let command = format!("NO_COLOR=1 '{}' {} 2>/dev/null", binary().display(), args.join(" "));
+    let output = Command::new("script").args(["-qec", &command, "/dev/null"]).output().expect("run script");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text").replace("\r\n", "\n")
+}
+
+#[test]
+fn ordinary_text_is_printed_unchanged() {
+    let tmp = TempDir::new();
+    let server = Server::start(&tmp, &Options::default());
+    let ordinary = "{\"a\":\"x\\\"y\"} \u{4f60}\u{3000}\u{597d}\u{a0}\u{1f469}\u{200d}\u{1f4bb}";
+    let sent = stdout_of(&["produce", "--topic", "T", ordinary, "--key", "k", "--json", "-n", &server.namesrv], b"");
+    let sent: Value = serde_json::from_str(&sent).expect("JSON");
+    assert_eq!((&sent["status"], &sent["topic"], &sent["offset"]), (&"SEND_OK".into(), &"T".into(), &0.into()));
+    for args in [&["consume", "--topic", "T", "--from", "earliest", "--count", "1"][..], &["query", "T", "--key", "k"]]
+    {
+        let args = [args, &["-n", &server.namesrv]].concat();
+        for output in [stdout_of(&args, b""), terminal_output(&args)] {
+            assert!(output.ends_with(&format!(" #k {ordinary}\n")), "{args:?}: {output}");
+        }
+    }
+    stdout_of(&["produce", "U", "a\tb\nc", "--key", "k", "-n", &server.namesrv], b"");
+    assert!(stdout_of(&["query", "U", "--key", "k", "-n", &server.namesrv], b"").ends_with(" a\tb\nc\n"));
 }
 
 #[test]

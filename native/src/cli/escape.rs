@@ -12,15 +12,27 @@ use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::debug_fn;
 
-/// Escapes `text` for use within one line. Quotes are left alone, because they are harmless and common in JSON.
+/// Escapes the control characters in `text`, for use within one line. All other characters stay as they are.
 pub(super) fn line(text: &str) -> String {
-    text.escape_debug().to_string().replace("\\\"", "\"").replace("\\'", "'")
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\t' | '\n' | '\r' => out.extend(c.escape_default()),
+            _ if c.is_control() || is_layout_control(c) => out.extend(c.escape_unicode()),
+            _ => out.push(c),
+        }
+    }
+    out
 }
 
-/// Escapes an error or log message like [`line()`], but does not double backslashes, because parts of the message may
-/// already be escaped.
+/// Escapes an error or log message. Escaping is idempotent, so parts of the message may already be escaped.
 pub(super) fn message(text: &str) -> String {
-    line(text).replace("\\\\", "\\")
+    line(text)
+}
+
+/// Returns whether `c` is a Unicode character that ends a line or changes the text direction.
+fn is_layout_control(c: char) -> bool {
+    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Escapes multi-line text, such as a consumer's stack traces, preserving its line breaks.
@@ -45,7 +57,7 @@ pub(super) fn json(value: &Value) -> String {
 /// Replaces control and bidirectional characters in serialized JSON with `\u` escapes. The replaced characters can
 /// occur only inside JSON strings, so the result parses to the same value.
 pub(super) fn json_text(json: &str) -> String {
-    let needs_escape = |c: char| matches!(c, '\u{7f}'..='\u{9f}' | '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let needs_escape = |c: char| matches!(c, '\u{7f}'..='\u{9f}') || is_layout_control(c);
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
         if needs_escape(c) {
@@ -99,7 +111,9 @@ mod tests {
     #[test]
     fn harmless_text_is_not_escaped() {
         assert_eq!(line(r#"{"who": "Ann's"}"#), r#"{"who": "Ann's"}"#);
-        assert_eq!(line("two\nlines, \u{1b}[2J, \\\""), r#"two\nlines, \u{1b}[2J, \\""#);
+        assert_eq!(line("two\nlines, \u{1b}[2J, \\\""), r#"two\nlines, \u{1b}[2J, \""#);
+        let ordinary = "{\"a\":\"x\\\"y\"} \u{4f60}\u{3000}\u{597d}\u{a0}\u{1f469}\u{200d}\u{1f4bb} e\u{301}";
+        assert_eq!(line(ordinary), ordinary);
         assert_eq!(message(r"[a\u{1b}] in C:\x"), r"[a\u{1b}] in C:\x");
         assert_eq!(json(&serde_json::json!("\u{fc}\u{1f426}")), "\"\u{fc}\u{1f426}\"");
     }

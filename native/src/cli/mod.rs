@@ -109,7 +109,7 @@ const CONNECTION_HEADING: &str = "Connection";
 /// Options shared by all commands that connect to a cluster.
 #[derive(Debug, Args)]
 struct ClusterArgs {
-    /// NameServer addresses, separated by `;`.
+    /// NameServer addresses, separated by `;`. The port defaults to 9876.
     #[arg(long, short, value_name = "HOST:PORT", default_value = DEFAULT_NAMESRV, env = "NAMESRV_ADDR", value_parser = parse_namesrv_arg, help_heading = CONNECTION_HEADING)]
     namesrv: String,
     #[command(flatten)]
@@ -211,7 +211,9 @@ pub fn main() -> ExitCode {
     match run(cli.command, cli.log_format) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprint_line!("skylark: {}", hints::for_cli(&error.to_string()));
+            let style = clap::builder::styling::AnsiColor::Red.on_default().bold();
+            let style = if use_stderr_color() { style } else { clap::builder::styling::Style::new() };
+            eprint_line!("{style}skylark:{style:#} {}", hints::for_cli(&error.to_string()));
             ExitCode::from(if matches!(error, CommandError::Usage(_)) { 2 } else { 1 })
         }
     }
@@ -290,13 +292,18 @@ fn init_logging(format: LogFormat) -> Result<(), CommandError> {
         })?,
         Err(_) => LevelFilter::WARN,
     };
-    let use_color = std::io::IsTerminal::is_terminal(&std::io::stderr());
     let log = tracing_subscriber::fmt().with_max_level(level).with_writer(std::io::stderr).with_target(false);
     match format {
-        LogFormat::Text => log.with_ansi(use_color).compact().fmt_fields(escape::log_fields()).init(),
+        LogFormat::Text => log.with_ansi(use_stderr_color()).compact().fmt_fields(escape::log_fields()).init(),
         LogFormat::Json => log.json().flatten_event(true).with_current_span(false).with_span_list(false).init(),
     }
     Ok(())
+}
+
+/// Returns whether standard error is a terminal and the user has not set `NO_COLOR`.
+fn use_stderr_color() -> bool {
+    std::io::IsTerminal::is_terminal(&std::io::stderr())
+        && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty())
 }
 
 /// Parses a listen address, `HOST:PORT`, where HOST is an IP address or a name of this host.
@@ -320,12 +327,14 @@ fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
         .ok_or_else(|| format!("cannot resolve host {host:?}; use an IP address, such as 127.0.0.1:{port}"))
 }
 
-/// Parses NameServer addresses separated by `;` or `,`.
+/// Parses NameServer addresses separated by `;` or `,`. An address without a port gets the default port.
 fn parse_namesrvs(text: &str) -> Result<Vec<String>, String> {
     let items = text.split([';', ',']).map(str::trim).filter(|item| !item.is_empty());
     let address = |item: &str| {
         let message = || format!("invalid address {item:?}; expected HOST:PORT, such as 127.0.0.1:9876");
-        is_address(item).then(|| item.to_owned()).ok_or_else(message)
+        let is_host = !item.bytes().all(|byte| byte.is_ascii_digit()) && (!item.contains(':') || item.ends_with(']'));
+        let address = if is_host { format!("{item}:9876") } else { item.to_owned() };
+        is_address(&address).then_some(address).ok_or_else(message)
     };
     items.map(address).collect()
 }
@@ -377,12 +386,26 @@ mod tests {
     }
 
     #[test]
+    fn server_help_fits_two_screens() {
+        for command in ["up", "broker", "namesrv"] {
+            let help = Cli::try_parse_from(["skylark", command, "--help"]).expect_err("help").to_string();
+            assert!(help.lines().count() <= 64 && help.contains("docs/configuration.md"), "{help}");
+        }
+        Cli::try_parse_from(["skylark", "broker", "--d-leger-peers", "n0-a:1"]).expect("an unlisted flag works");
+        let typo = Cli::try_parse_from(["skylark", "up", "--max-mesage-size", "1M"]).expect_err("unknown flag");
+        assert!(typo.to_string().contains("--max-message-size"), "{typo}");
+    }
+
+    #[test]
     fn parse_errors_show_the_expected_format() {
         assert_eq!(parse_listen_address("localhost:9876"), Ok(([127, 0, 0, 1], 9876).into()));
         for bad in ["9876", ":9876", "127.0.0.1", "127.0.0.1:x", "127.0.0.1:99999"] {
             assert!(parse_listen_address(bad).expect_err(bad).contains("HOST:PORT"), "{bad}");
+        }
+        for bad in ["9876", ":9876", "a b", "127.0.0.1:x", "127.0.0.1:99999"] {
             assert!(parse_namesrvs(bad).expect_err(bad).contains("HOST:PORT"), "{bad}");
         }
+        assert_eq!(parse_namesrv_arg("localhost,[::1]"), Ok("localhost:9876;[::1]:9876".into()));
         assert_eq!(parse_namesrvs("a:1;b:2"), Ok(vec!["a:1".into(), "b:2".into()]));
         assert_eq!(parse_origin("https://MQ.example.org/"), Ok("https://mq.example.org".into()));
         assert!(

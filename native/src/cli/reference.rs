@@ -215,7 +215,7 @@ fn setting_flags(command: &Command) -> Option<String> {
     let has = |id: &str| command.get_arguments().any(|arg| arg.get_id() == id);
     has("config").then(|| {
         let server = if has("brokerName") { "broker" } else { "NameServer" };
-        let common = command.get_arguments().filter(|arg| is_setting(arg) && !arg.is_hide_short_help_set());
+        let common = command.get_arguments().filter(|arg| is_setting(arg) && !arg.is_hide_set());
         let common: Vec<String> = common.filter_map(Arg::get_long).map(|long| format!("`--{long}`")).collect();
         let target = format!("configuration.md#{}-settings", server.to_lowercase());
         let description = format!("Set a [{server} setting]({target}) with its flag, such as {}.", common.join(", "));

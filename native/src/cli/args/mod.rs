@@ -1,5 +1,6 @@
 //! Argument types that several subcommands share.
 
 pub(crate) mod credentials;
+pub(crate) mod name;
 pub(crate) mod paths;
 pub(crate) mod time;

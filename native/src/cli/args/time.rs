@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use skylark_core::time::Unix;
 
+use crate::client::StartFrom;
 use crate::store::time_zone;
 
 /// Returns the current time in Unix milliseconds.
@@ -15,6 +16,17 @@ pub(crate) fn now_ms() -> i64 {
 /// 2000-01-01 in Unix milliseconds. A smaller positive timestamp is rejected, because it is probably in seconds, as
 /// printed by `date +%s`.
 const YEAR_2000: i64 = 946_684_800_000;
+
+/// Parses a position in a queue: its start, its end, or a time in the past.
+pub(crate) fn parse_position(text: &str) -> Result<StartFrom, String> {
+    match text {
+        "latest" | "last" => Ok(StartFrom::Last),
+        "earliest" | "first" => Ok(StartFrom::First),
+        _ => parse_past_time(text)
+            .map(StartFrom::Time)
+            .map_err(|reason| format!("{reason}; `earliest` and `latest` are also accepted")),
+    }
+}
 
 /// Parses a timestamp, or a duration that is subtracted from the current time.
 pub(crate) fn parse_past_time(text: &str) -> Result<Unix, String> {
@@ -140,6 +152,14 @@ fn utc_offset(at: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn position_is_a_keyword_or_a_time() {
+        let (first, last) = (StartFrom::First, StartFrom::Last);
+        let parsed = ["earliest", "first", "latest", "last", "0"].map(parse_position);
+        assert_eq!(parsed, [first, first, last, last, StartFrom::Time(Unix(0))].map(Ok));
+        assert!(parse_position("yesterday").expect_err("not a time").contains("milliseconds"));
+    }
 
     #[test]
     fn past_time_is_a_timestamp_or_a_duration() {

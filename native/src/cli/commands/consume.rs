@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use skylark_core::wire::codes::Code;
 
+use crate::cli::args::name::TopicName;
 use crate::cli::args::time;
 use crate::cli::{ClusterArgs, CommandError, escape, hints};
 use crate::client::{ConsumerEvent, ErrorKind, Message, StartFrom};
@@ -15,24 +16,26 @@ use crate::client::{ConsumerEvent, ErrorKind, Message, StartFrom};
 /// Options for `skylark consume`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  skylark consume orders --from first --count 10\n  skylark consume orders --group billing --tags 'fruit || bread'\n\n\
+    after_help = "Examples:\n  skylark consume orders --from earliest --count 10\n  skylark consume orders --group billing --tags 'fruit || bread'\n\n\
     Prints one line per message: topic/broker/queue@offset, the [tag], each #key and the body.\n\n\
+    On a terminal, control characters are escaped. In a pipe or a file, text is written unchanged, so a\n\
+    message can span lines; use --json for exactly one line per message.\n\n\
     Without --group, all queues are read and no offsets are committed. Press Ctrl-C to stop."
 )]
 pub(crate) struct Consume {
-    /// Topic to consume from.
-    topic: String,
+    #[command(flatten)]
+    topic: TopicName,
     #[command(flatten)]
     cluster: ClusterArgs,
     /// Consumer group to join. Its consumers share the queues and resume from the committed offsets.
-    #[arg(long)]
+    #[arg(long, short)]
     group: Option<String>,
     /// Receive only messages with one of these tags, such as `A || B`; `*` matches all messages.
-    #[arg(long, default_value = "*")]
+    #[arg(long, alias = "tag", default_value = "*")]
     tags: String,
-    /// Start position if there is no committed offset: `last` (new messages only), `first`, a duration ago (`15m`), or
-    /// a timestamp (`2030-01-31T08:00:00Z` or Unix milliseconds).
-    #[arg(long, value_name = "POSITION", default_value = "last", value_parser = parse_start)]
+    /// Start position if there is no committed offset: `latest` or `last` (new messages only), `earliest` or `first`, a
+    /// duration ago (`15m`), or a timestamp (`2030-01-31T08:00:00Z` or Unix milliseconds).
+    #[arg(long, value_name = "POSITION", default_value = "latest", value_parser = time::parse_position)]
     from: StartFrom,
     /// Exit after N messages.
     #[arg(long, value_name = "N")]
@@ -45,22 +48,12 @@ pub(crate) struct Consume {
     json: bool,
 }
 
-fn parse_start(text: &str) -> Result<StartFrom, String> {
-    match text {
-        "last" => Ok(StartFrom::Last),
-        "first" => Ok(StartFrom::First),
-        _ => time::parse_past_time(text)
-            .map(StartFrom::Time)
-            .map_err(|reason| format!("{reason}; `first` and `last` are also accepted")),
-    }
-}
-
 impl Consume {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         let client = self.cluster.connect().await?;
         let group =
             self.group.clone().unwrap_or_else(|| format!("skylark-consume-{:x}", crate::client::internal::seed()));
-        let builder = client.consumer(&group, &self.topic).tags(&self.tags).from(self.from).prefetch(256);
+        let builder = client.consumer(&group, self.topic.get()).tags(&self.tags).from(self.from).prefetch(256);
         // Without --group, use broadcast mode, which reads every queue and commits no offsets.
         let mut consumer = if self.group.is_none() { builder.broadcast() } else { builder }.start()?;
         let show_state = std::io::stderr().is_terminal();
@@ -93,14 +86,14 @@ impl Consume {
                     message.ack();
                 }
                 Some(ConsumerEvent::Assigned(queues)) if show_state => {
-                    let (topic, queues) = (&self.topic, crate::cli::pluralize(queues.len(), "queue"));
+                    let (topic, queues) = (self.topic.get(), crate::cli::pluralize(queues.len(), "queue"));
                     match (&self.group, self.from) {
                         (Some(group), _) => {
                             eprint_line!("consuming from {queues} of topic '{topic}' in consumer group '{group}'");
                         }
                         (None, StartFrom::Last) => {
                             eprint_line!(
-                                "waiting for new messages on {queues} of topic '{topic}'; use --from first to include existing messages"
+                                "waiting for new messages on {queues} of topic '{topic}'; use --from earliest to include existing messages"
                             );
                         }
                         (None, _) => eprint_line!("consuming from {queues} of topic '{topic}'"),
@@ -124,6 +117,7 @@ impl Consume {
     }
 }
 
+/// Formats a message for standard output. Only a terminal gets escaped text.
 pub(crate) fn format_text(message: &Message) -> String {
     let mut line = format!("{}@{}", message.queue, message.offset);
     if let Some(tag) = message.tag() {
@@ -143,7 +137,7 @@ pub(crate) fn format_text(message: &Message) -> String {
             let _ = write!(line, " ({error})");
         }
     }
-    escape::line(&line)
+    if std::io::stdout().is_terminal() { escape::line(&line) } else { line }
 }
 
 fn hex_preview(bytes: &[u8]) -> String {
@@ -189,15 +183,6 @@ pub(crate) fn format_json(message: &Message) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn start_position_is_a_keyword_or_a_time() {
-        assert_eq!(
-            (parse_start("last"), parse_start("first"), parse_start("0")),
-            (Ok(StartFrom::Last), Ok(StartFrom::First), Ok(StartFrom::Time(skylark_core::time::Unix(0))))
-        );
-        assert!(parse_start("yesterday").expect_err("not a time").contains("milliseconds"));
-    }
 
     #[test]
     fn hex_preview_is_truncated_after_64_bytes() {

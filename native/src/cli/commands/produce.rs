@@ -29,10 +29,14 @@ const DEFAULT_DELAY_LEVELS: u8 = 18;
     The broker's maxMessageSize limits the body size. It defaults to 4 MiB and can be raised to 15 MiB."
 )]
 pub(crate) struct Produce {
-    /// Topic to send to.
-    topic: String,
+    /// Topic to send to. Omit it if you pass --topic.
+    #[arg(value_name = "TOPIC", required_unless_present = "topic_flag")]
+    topic: Option<String>,
     /// Message bodies, sent in order. If omitted, each non-empty line of standard input is sent as a message.
     message: Vec<String>,
+    /// Topic name, as an alternative to the argument. All arguments are then message bodies.
+    #[arg(long = "topic", short = 't', value_name = "TOPIC")]
+    topic_flag: Option<String>,
     #[command(flatten)]
     pub(in crate::cli) cluster: ClusterArgs,
     /// Message tag, which consumers can filter on.
@@ -64,6 +68,9 @@ pub(crate) struct Produce {
     /// Print only the summary.
     #[arg(long, short)]
     quiet: bool,
+    /// Print each result as one line of JSON.
+    #[arg(long, conflicts_with = "quiet")]
+    json: bool,
 }
 
 fn parse_property(text: &str) -> Result<(String, String), String> {
@@ -75,7 +82,7 @@ fn parse_property(text: &str) -> Result<(String, String), String> {
 
 impl Produce {
     fn build_message(&self, body: impl Into<Vec<u8>>) -> OutgoingMessage {
-        let mut message = OutgoingMessage::new(self.topic.as_str(), body);
+        let mut message = OutgoingMessage::new(self.topic.as_deref().unwrap_or_default(), body);
         message.tag.clone_from(&self.tag);
         message.keys.clone_from(&self.key);
         message.properties = self.property.iter().cloned().collect();
@@ -88,7 +95,16 @@ impl Produce {
     }
 
     fn print_result(&self, result: &SendResult) {
-        if !self.quiet {
+        if self.json {
+            crate::cli::print_line(&escape::json(&serde_json::json!({
+                "status": result.status.name(),
+                "messageId": result.message_id,
+                "topic": &*result.queue.topic,
+                "broker": &*result.queue.broker,
+                "queue": result.queue.id,
+                "offset": result.offset.filter(|_| self.delivery_time().is_none()),
+            })));
+        } else if !self.quiet {
             // A delayed message's offset refers to the broker's internal delay queue, so print the delivery time
             // instead.
             let suffix = self
@@ -113,7 +129,10 @@ impl Produce {
         at.filter(|at| *at > now).map(|at| format!(", to be delivered at {}", time::format_timestamp(at))).or(level)
     }
 
-    pub(crate) async fn run(self) -> Result<(), CommandError> {
+    pub(crate) async fn run(mut self) -> Result<(), CommandError> {
+        if let Some(topic) = self.topic_flag.take() {
+            self.message.splice(..0, self.topic.replace(topic));
+        }
         let client = self.cluster.connect().await?;
         let producer = client.producer(&self.group)?;
         let options = SendOptions { timeout: Some(self.timeout), ..SendOptions::default() };

@@ -117,7 +117,7 @@ impl<T: Schema> clap::Args for SettingsArgs<T> {
     fn augment_args(command: Command) -> Command {
         let config = Arg::new("config").long("config").short('c').value_name("FILE").help_heading("Settings");
         let config = config.action(ArgAction::Append);
-        let help = "Configuration file in properties format, such as Apache's broker.conf or tls.properties; can be repeated. Flags override SKYLARK_* environment variables, which override files";
+        let help = "Configuration file in properties format, such as Apache's broker.conf or tls.properties; can be repeated. docs/configuration.md lists all settings. Each is also a flag and a SKYLARK_* variable; flags override variables, which override files";
         let mut command = command.arg(config.value_parser(paths::parser()).help(help));
         let defaults = T::defaults();
         for setting in settings_with_flags::<T>() {
@@ -130,7 +130,7 @@ impl<T: Schema> clap::Args for SettingsArgs<T> {
             let arg = Arg::new(setting.key).value_name("VALUE").help_heading("Settings").value_parser(validate);
             let arg = arg.help(format!("{}{default}", setting.help.trim_end_matches('.')));
             command = command.arg(match setting.flag {
-                "" => arg.long(flag_name(setting.key)).hide_short_help(true),
+                "" => arg.long(flag_name(setting.key)).hide(true),
                 short => arg.long(short).alias(flag_name(setting.key)),
             });
         }
