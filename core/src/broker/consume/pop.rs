@@ -454,14 +454,22 @@ impl<S: Store> Broker<S> {
     /// Acknowledges a popped message. Does nothing if the message is not in flight under this receipt. That case is not
     /// an error, because a duplicate ack cannot be distinguished from a late ack.
     fn ack_popped(&mut self, now: Now, group_queue: &GroupQueue, offset: i64, at: Unix) {
-        if !self.tables.offsets.acknowledge(group_queue, offset, at) || self.parked.pops.len() == 0 {
+        if !self.tables.offsets.acknowledge(group_queue, offset, at) {
+            return;
+        }
+        if let Some(due) = self.tables.offsets.next_expiry(group_queue).filter(|due| *due > now.mono) {
+            self.deferred.wake_at(due);
+        }
+        if self.parked.pops.len() == 0 {
             return;
         }
         // A pop can be suspended even though the queue has unread messages, because it must wait for earlier messages
         // to be acked. Wake such pops, since this ack may let them proceed.
         let (group, topic, id) = group_queue;
-        let next = self.tables.offsets.in_flight_stats(group, topic, *id).map(|(_, next)| next);
-        let next = next.or_else(|| self.tables.offsets.get(group, topic, *id)).unwrap_or(0);
+        // If the rest of an orderly batch has expired, the next pop starts again at the committed offset.
+        let restart = self.tables.offsets.next_pop_offset(now.mono, group_queue, Some(""), 0);
+        let next = restart.or_else(|| self.tables.offsets.in_flight_stats(group, topic, *id).map(|(_, next)| next));
+        let next = next.unwrap_or(0);
         if self.log.queues().topic_key(topic).is_some_and(|key| self.log.queues().bounds(key, *id).max as i64 > next) {
             self.on_queue_unblocked(now, group_queue);
         }

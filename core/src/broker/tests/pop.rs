@@ -329,6 +329,26 @@ fn orderly_queue_restarts_at_first_nacked_message() {
 }
 
 #[test]
+fn waiting_orderly_pop_returns_when_the_last_unacked_message_expires() {
+    for (ack_after_ms, expected_ms) in [(0, 2_000), (5_000, 5_000)] {
+        let mut world = World::plain();
+        for body in [b"1", b"2", b"3"] {
+            world.send_ok("T", "a", body);
+        }
+        let first = decode(world.request(orderly(3, "x")));
+        world.request(first[0].ack());
+        world.request(first[1].change_invisible(2_000));
+        assert_eq!(world.request(PopArgs { poll_ms: 30_000, attempt: Some("y"), ..POP }.request()), None);
+        world.advance(ack_after_ms);
+        assert!(world.replies.is_empty());
+        world.request(first[2].ack());
+        world.advance(expected_ms - ack_after_ms);
+        let popped = decode(Some(world.replies.pop_front().expect("the pop has returned").1));
+        assert_eq!(popped.iter().map(|msg| &*msg.body).collect::<Vec<_>>(), ["2", "3"]);
+    }
+}
+
+#[test]
 fn orderly_redelivery_in_small_batches_skips_nothing() {
     // This test covers guarantee ORD-4 in docs/guarantees.md.
     let mut node = RestartableBroker::new();

@@ -163,7 +163,12 @@ impl InFlight {
     /// Returns the consumer offset to commit for a queue. It is the lower of the first unacked offset and the next
     /// offset to pop. Removes the queue's entry if no message is unacked.
     fn update_committed(&mut self, group_queue: &GroupQueue) -> Option<i64> {
-        let state = self.table.get(group_queue)?;
+        let state = self.table.get_mut(group_queue)?;
+        if state.order.is_some() {
+            // An orderly batch expires with its last message, so removing a message can make it expire sooner.
+            state.due = state.due.min(state.next_due());
+            self.due = self.due.min(state.due);
+        }
         let (first, next) = (state.messages.keys().next().copied(), state.next);
         if first.is_none() {
             self.table.remove(group_queue);
@@ -376,6 +381,11 @@ impl ConsumerOffsets {
         }
         self.in_flight.due = next;
         (expired, (next < NEVER).then_some(next))
+    }
+
+    /// Returns the time before which no in-flight message of a queue expires, or `None` if nothing is in flight.
+    pub fn next_expiry(&self, group_queue: &GroupQueue) -> Option<Instant> {
+        self.in_flight.table.get(group_queue).map(|state| state.due).filter(|due| *due < NEVER)
     }
 
     /// Returns a queue's in-flight count and next pop offset, or `None` if nothing is in flight.
