@@ -326,7 +326,7 @@ impl<S: Store> Broker<S> {
         }
         let queues = rules.queues;
         let queue_id = match send.queue_id {
-            -1 => self.defaults.last_queue.wrapping_add(1) % rules.write_queues,
+            ..0 => self.defaults.last_queue.wrapping_add(1) % rules.write_queues,
             id if (0..queues).contains(&id) => id as u32,
             id => {
                 let remark =
@@ -334,7 +334,7 @@ impl<S: Store> Broker<S> {
                 return Err(Refusal::new(Code::INVALID_PARAMETER, remark));
             }
         };
-        if send.queue_id == -1 {
+        if send.queue_id < 0 {
             self.defaults.last_queue = queue_id;
         }
         Ok(Destination { topic, queue_id })

@@ -279,6 +279,18 @@ fn heartbeat_registers_consumer_and_pull_commits_offset() {
 }
 
 #[test]
+fn every_negative_queue_id_means_any_queue() {
+    let mut world = World::plain();
+    let queues = [-1, -2, -100, i32::MIN].map(|queue_id| {
+        match world.request(Request::Send(SendMessage { queue_id, ..message("T", "", b"1") })) {
+            Some(Reply::Sent(sent)) => sent.queue_id,
+            other => panic!("queue {queue_id}: {other:?}"),
+        }
+    });
+    assert_eq!(queues, [0, 1, 2, 3]);
+}
+
+#[test]
 fn offset_search_by_timestamp() {
     let mut world = World::plain();
     let start = world.now.wall;
