@@ -36,6 +36,9 @@ const SCAN_BATCH: usize = 64;
 const MAX_FILTER_BYTES: usize = 8 << 20;
 /// Maximum long-polling time in milliseconds.
 const MAX_HOLD_MS: i64 = 60_000;
+/// Maximum long-polling time right after a response with unfiltered messages, in milliseconds. A Java consumer drops the
+/// messages that it does not want, but moves its offset past them only when a later pull finds nothing.
+const HOLD_AFTER_UNFILTERED_MS: u64 = 1000;
 
 /// The result of scanning a queue.
 pub(crate) struct PullBatch<L> {
@@ -108,7 +111,10 @@ impl<S: Store> Broker<S> {
             return Err(Refusal::new(Code::INVALID_PARAMETER, remark));
         }
         let filter = self.pull_filter(pull)?;
-        let hold = if pull.sys_flag & pull_flag::SUSPEND == 0 { 0 } else { pull.suspend_ms.clamp(0, MAX_HOLD_MS) };
+        let unfiltered_at = self.clients.groups.consumers(pull.group).and_then(|group| group.unfiltered_at);
+        let follows_unfiltered = unfiltered_at.is_some_and(|at| now.mono.ms_since(at) < HOLD_AFTER_UNFILTERED_MS);
+        let max_hold = if follows_unfiltered { HOLD_AFTER_UNFILTERED_MS as i64 } else { MAX_HOLD_MS };
+        let hold = if pull.sys_flag & pull_flag::SUSPEND == 0 { 0 } else { pull.suspend_ms.clamp(0, max_hold) };
         Ok(HeldPull {
             call,
             group: pull.group.into(),
@@ -121,7 +127,8 @@ impl<S: Store> Broker<S> {
                 .filter(|b| *b > 0)
                 .map_or(self.config.max_transfer_bytes, |b| b as usize)
                 .min(self.config.max_transfer_bytes),
-            filter,
+            is_unfiltered: filter.is_none(),
+            filter: filter.unwrap_or(Filter::All),
             started_at: now.mono,
             deadline: now.mono.plus_ms(hold as u64),
         })
@@ -154,15 +161,17 @@ impl<S: Store> Broker<S> {
         Err(Refusal::new(Code::NO_PERMISSION, remark))
     }
 
-    fn pull_filter(&mut self, pull: &PullMessage<'_>) -> Result<Filter, Refusal> {
+    /// Returns the filter of a pull, or `None` if the pull must be served unfiltered because the broker's copy of the
+    /// subscription is outdated.
+    fn pull_filter(&mut self, pull: &PullMessage<'_>) -> Result<Option<Filter>, Refusal> {
         if pull.sys_flag & pull_flag::SUBSCRIPTION != 0 {
             let (kind, expression) = (pull.expression_type.unwrap_or(""), pull.subscription.unwrap_or("*"));
-            return self.clients.filters.for_expression(&self.config, kind, expression);
+            return self.clients.filters.for_expression(&self.config, kind, expression).map(Some);
         }
         let group = self.clients.groups.consumers(pull.group);
         let Some((subscription, filter)) = group.and_then(|g| g.filter(pull.topic)) else {
             if group.is_some() && pull.topic.starts_with(RETRY) {
-                return Ok(Filter::All);
+                return Ok(Some(Filter::All));
             }
             let remark = format!(
                 "consumer group [{}] has no subscription to topic [{}] on this broker; retry after the consumer's next heartbeat registers the subscription",
@@ -175,7 +184,7 @@ impl<S: Store> Broker<S> {
             // The broker's copy of the subscription is stale. After a rebalance, a Java client may not send its new
             // subscription for 30 s. Serving a tag subscription unfiltered is safe, because clients check tags again.
             if pull.expression_type == Some("TAG") {
-                return Ok(Filter::All);
+                return Ok(None);
             }
             let remark = format!(
                 "the broker has not yet received the latest subscription of consumer group [{}]; retry after the consumer's next heartbeat",
@@ -184,10 +193,10 @@ impl<S: Store> Broker<S> {
             return Err(Refusal::new(Code::SUBSCRIPTION_NOT_LATEST, remark));
         }
         match filter {
-            Some(filter) => Ok(filter.clone()),
+            Some(filter) => Ok(Some(filter.clone())),
             // The filter failed to compile earlier. Compile it again, so that the response can report the error if it
             // still fails.
-            None => self.clients.filters.for_subscription(&self.config, subscription),
+            None => self.clients.filters.for_subscription(&self.config, subscription).map(Some),
         }
     }
 
@@ -250,6 +259,9 @@ impl<S: Store> Broker<S> {
         };
         self.statistics.record_read(!slices.is_empty(), now.mono.ms_since(pull.started_at));
         if !slices.is_empty() {
+            if pull.is_unfiltered {
+                self.clients.groups.record_unfiltered_pull(&pull.group, now.mono);
+            }
             let bytes = slices.iter().map(|slice| slice.as_ref().len() as u64).sum();
             let (client, quota) = (QuotaKey::Consumer(pull.call.conn), self.config.client_quota);
             self.clients.quotas.charge(now.mono, client, quota, slices.len() as u64, bytes);

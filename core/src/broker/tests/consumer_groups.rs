@@ -249,6 +249,17 @@ fn tag_pull_with_newer_subscription_is_served_unfiltered() {
     assert_eq!(world.expect_pull(Request::Pull(newer)).slices.len(), 1);
     let sql = PullMessage { expression_type: Some("SQL92"), ..newer };
     assert_eq!(world.expect_refusal(Request::Pull(sql)).code, Code::SUBSCRIPTION_NOT_LATEST);
+    // A Java consumer commits past the message that it dropped once a pull finds nothing, so only that pull ends early.
+    let waiting = PullMessage { sys_flag: pull_flag::SUSPEND, suspend_ms: 15_000, offset: 1, ..current };
+    for expected in [Some(Code::PULL_NOT_FOUND), None] {
+        assert_eq!(world.request(Request::Pull(waiting)), None);
+        world.advance(1000);
+        let reply = world.replies.pop_front();
+        assert_eq!(
+            reply.map(|(_, reply)| if let Reply::Pulled(pulled) = reply { pulled.code } else { panic!() }),
+            expected
+        );
+    }
 }
 
 fn sql_pull(topic: &str, offset: i64) -> PullMessage<'_> {

@@ -94,6 +94,8 @@ pub struct ConsumerGroup {
     pub conflict: Option<SubscriptionConflict>,
     /// The time at which the broker last reported that this group's members have conflicting subscriptions.
     conflict_reported_at: Option<Instant>,
+    /// The last time at which a pull returned unfiltered messages because the broker's subscription was outdated.
+    pub unfiltered_at: Option<Instant>,
 }
 
 impl ConsumerGroup {
@@ -343,6 +345,13 @@ impl ConnectedGroups {
     pub fn request_full_heartbeat(&mut self, group: &str) {
         if let Some(group) = self.consumers.get_mut(group) {
             group.fingerprint = 0;
+        }
+    }
+
+    /// Records that a pull of `group` has returned messages that its subscription may not match.
+    pub fn record_unfiltered_pull(&mut self, group: &str, now: Instant) {
+        if let Some(group) = self.consumers.get_mut(group) {
+            group.unfiltered_at = Some(now);
         }
     }
 
