@@ -54,6 +54,13 @@ pub(crate) fn parse<T: Schema>(text: &str, path: &Path) -> ParsedFile {
             ));
             continue;
         }
+        if let Some((name, sign)) = full_width_separator::<T>(&property) {
+            let name = escape::line(name);
+            parsed
+                .errors
+                .push(format!("{location}: {name} is followed by the full-width `{sign}`; replace it with `=`"));
+            continue;
+        }
         if let Some(setting) = find(T::SETTINGS, key) {
             match check_value(&lines[property.line - 1..], &property) {
                 Ok(None) => {}
@@ -69,13 +76,21 @@ pub(crate) fn parse<T: Schema>(text: &str, path: &Path) -> ParsedFile {
                     continue;
                 }
             }
+            let earlier = parsed.settings.iter().rfind(|earlier| earlier.key == property.key);
+            if let Some(Property { key, line, .. }) = earlier.filter(|earlier| earlier.value != property.value) {
+                parsed.warnings.push(format!(
+                    "{location}: {key} overrides a different value on line {line}; remove one of the two lines"
+                ));
+            }
             parsed.settings.push(property);
             continue;
         }
-        let is_rejected =
+        let is_set =
             |(name, value, _): &&(&str, &str, &str)| *name == key && property.value.eq_ignore_ascii_case(value);
-        if let Some((_, value, feature)) = apache_keys::REJECTED.iter().find(is_rejected) {
+        if let Some((_, value, feature)) = apache_keys::REJECTED.iter().find(is_set) {
             parsed.errors.push(format!("{location}: {key} = {value} requires {feature}"));
+        } else if let Some((_, value, effect)) = apache_keys::NOTICEABLE.iter().find(is_set) {
+            parsed.warnings.push(format!("{location}: {key} = {value} has no effect: {effect}"));
         } else if apache_keys::contains(T::APACHE_KEYS, key) {
             unsupported.push(property.key);
         } else if apache_keys::contains(&[apache_keys::NAMESRV], key) {
@@ -102,6 +117,17 @@ pub(crate) fn parse<T: Schema>(text: &str, path: &Path) -> ParsedFile {
         ));
     }
     parsed
+}
+
+/// Detects a key that is followed by the full-width `=` or `:` of a Chinese or Japanese input method. Returns the key and
+/// the sign. A key without effect is left alone if a space ends it, because its value does not matter.
+fn full_width_separator<T: Schema>(Property { key, value, .. }: &Property) -> Option<(&str, char)> {
+    const SIGNS: [char; 2] = ['\u{ff1d}', '\u{ff1a}'];
+    if let Some(at) = key.find(SIGNS) {
+        return Some((&key[..at], key[at..].chars().next()?));
+    }
+    let has_effect = find(T::SETTINGS, key).is_some() || apache_keys::REJECTED.iter().any(|(name, ..)| name == key);
+    Some((key, value.chars().next().filter(|first| has_effect && SIGNS.contains(first))?))
 }
 
 /// Returns the remedy for an unknown key: a suggested spelling, or to remove it.
@@ -148,6 +174,9 @@ fn check_value(lines: &[&str], Property { key, value, .. }: &Property) -> Result
 pub(crate) fn hint(value: &str) -> &'static str {
     match value {
         _ if [" #", "\t#"].iter().any(|comment| value.contains(comment)) => "; a comment must be on its own line",
+        _ if value.contains(|c| ('\u{ff01}'..='\u{ff5e}').contains(&c)) => {
+            "; replace the full-width characters with ASCII"
+        }
         _ if value.starts_with(['"', '\'']) => "; remove the quotes, which count as part of the value",
         _ => "",
     }
@@ -238,6 +267,34 @@ mod tests {
         assert!(
             errors[0].ends_with("did you mean brokerName?") && errors[1].ends_with("did you mean timerStopDequeue?")
         );
+    }
+
+    #[test]
+    fn advice_preserves_what_the_line_intends() {
+        for (line, advice) in [
+            (
+                "flushDiskType\u{ff1d}SYNC_FLUSH",
+                ":1: flushDiskType is followed by the full-width `\u{ff1d}`; replace it with `=`",
+            ),
+            ("storePathRootDir \u{ff1a} /data", "storePathRootDir is followed by the full-width `\u{ff1a}`"),
+            ("aclEnable \u{ff1d} true", "replace it with `=`"),
+            ("enableControllerMode=true", "run a Raft group"),
+        ] {
+            let errors = parse_bytes::<BrokerSchema>(line.as_bytes()).errors;
+            assert!(errors.len() == 1 && errors[0].contains(advice), "{errors:?}");
+        }
+        assert!(hint("a:1\u{ff1b}b:2").contains("full-width"));
+        for (text, advice) in [
+            (
+                "flushDiskType=SYNC_FLUSH\n\nflushDiskType=ASYNC_FLUSH",
+                ":3: flushDiskType overrides a different value on line 1",
+            ),
+            ("enableLmq=true", "pulls from %LMQ% topics fail"),
+        ] {
+            let ParsedFile { warnings, errors, .. } = parse_bytes::<BrokerSchema>(text.as_bytes());
+            assert!(errors.is_empty() && warnings.len() == 1 && warnings[0].contains(advice), "{warnings:?}");
+        }
+        assert_eq!(parse_valid(b"brokerName=b\nbrokerName=b").len(), 2);
     }
 
     #[test]
