@@ -324,6 +324,21 @@ fn check_sync_master_reports_slave_failure(all: &[Value]) {
 }
 
 #[test]
+fn every_broker_serves_the_vip_channel() {
+    let tmp = TempDir::new();
+    let _cluster = start(&tmp, &[]);
+    let all = brokers(&tmp);
+    assert!(all.len() >= 2);
+    for broker in all {
+        let mut vip: std::net::SocketAddr =
+            broker["address"].as_str().and_then(|at| at.parse().ok()).expect("an address");
+        vip.set_port(vip.port() - 2);
+        let output = Command::new(binary()).args(["admin", "brokerStatus", "-b", &vip.to_string()]).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    }
+}
+
+#[test]
 fn cluster_file_defines_topology() {
     let tmp = TempDir::new();
     let file = tmp.join("small.conf");

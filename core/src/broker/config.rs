@@ -126,6 +126,8 @@ pub struct BrokerConfig {
     pub listen_ip: IpAddr,
     /// Port that the broker listens on. Apache RocketMQ setting: `listenPort`. Default: 10911.
     pub listen_port: u16,
+    /// Whether the broker must also listen on `listen_port - 2`. Setting: `enableVipPort`. Default: `false`.
+    pub vip_port: bool,
     /// The `host:port` registered with NameServers. If `None`, the broker registers the bound address or, for a
     /// wildcard address, the local address of each NameServer connection. Apache RocketMQ setting: `brokerIP1`.
     pub advertise: Option<String>,
@@ -245,6 +247,7 @@ impl Default for BrokerConfig {
             host: SocketAddr::from((Ipv4Addr::LOCALHOST, 10911)),
             listen_ip: Ipv4Addr::LOCALHOST.into(),
             listen_port: 10911,
+            vip_port: false,
             advertise: None,
             namesrvs: Vec::new(),
             raft: RaftConfig::default(),

@@ -28,6 +28,8 @@ const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 /// broker port minus 2.
 const DEFAULT_BROKER_PORT: u16 = 10911;
 const VIP_PORT: u16 = DEFAULT_BROKER_PORT - 2;
+/// Number of free ports that a broker tries in order to find one whose VIP channel port is free too.
+const FREE_PAIR_ATTEMPTS: u32 = 100;
 /// Size of the buffer for a new connection's first read.
 const FIRST_READ_BYTES: usize = 4 << 10;
 /// A connection must hold this permit to send a `/metrics` response that exceeds its memory budget, which happens with
@@ -87,15 +89,37 @@ impl Listener {
         Ok(Self { socket, vip: None, address, tls: None })
     }
 
-    /// Binds a broker's port. The VIP channel port (the broker port minus 2) is also bound, but only for the default
-    /// broker port: with any other port, it may belong to another broker.
-    pub async fn bind_broker(address: SocketAddr, option: &str) -> Result<Self, BindError> {
+    /// Binds a broker's port, and its VIP channel port (the broker port minus 2) if `needs_vip` is set. Otherwise the VIP
+    /// port is tried only for the default broker port: with any other port, it may belong to another broker.
+    pub async fn bind_broker(address: SocketAddr, needs_vip: bool, option: &str) -> Result<Self, BindError> {
+        if needs_vip {
+            return Self::bind_pair(address, option).await;
+        }
         let listener = Self::bind(address, option).await?;
         Ok(if address.port() == DEFAULT_BROKER_PORT {
             listener.with_vip(SocketAddr::new(address.ip(), VIP_PORT)).await
         } else {
             listener
         })
+    }
+
+    /// Binds `address` and its VIP channel port. For port 0, looks for a free pair of ports.
+    async fn bind_pair(address: SocketAddr, option: &str) -> Result<Self, BindError> {
+        let mut attempts = if address.port() == 0 { FREE_PAIR_ATTEMPTS } else { 1 };
+        loop {
+            let listener = Self::bind(address, option).await?;
+            let vip = SocketAddr::new(address.ip(), listener.address.port().saturating_sub(2).max(1));
+            attempts -= 1;
+            match TcpListener::bind(vip).await {
+                Ok(vip) => return Ok(Self { vip: Some(vip), ..listener }),
+                Err(_) if attempts > 0 => {}
+                Err(error) => {
+                    return Err(BindError(format!(
+                        "cannot listen on {vip}, the VIP channel port: {error}; choose another broker port with {option}, or set enableVipPort=false"
+                    )));
+                }
+            }
+        }
     }
 
     /// Also binds the VIP channel port (the broker port minus 2), which Java slaves always use to fetch the master's
@@ -361,7 +385,7 @@ mod tests {
         // Retry, because another process may take the port between the two binds.
         let listener = loop {
             let free = Listener::bind(ANY_PORT.into(), "").await.expect("a free port").address;
-            if let Ok(listener) = Listener::bind_broker(free, "").await {
+            if let Ok(listener) = Listener::bind_broker(free, false, "").await {
                 break listener;
             }
         };
@@ -396,5 +420,15 @@ mod tests {
         let other = Listener::bind(ANY_PORT.into(), "").await.expect("a free port");
         let listener = Listener::bind(ANY_PORT.into(), "").await.expect("a free port").with_vip(other.address).await;
         assert!(listener.vip.is_none());
+    }
+
+    #[tokio::test]
+    async fn required_vip_port_is_bound_or_reported() {
+        let listener = Listener::bind_broker(([127, 0, 0, 1], 0).into(), true, "--listen").await.expect("a free pair");
+        let Listener { socket, vip, address, .. } = listener;
+        assert_eq!(vip.as_ref().map(|vip| vip.local_addr().expect("an address").port()), Some(address.port() - 2));
+        drop(socket);
+        let error = Listener::bind_broker(address, true, "--listen").await.expect_err("the VIP port is in use");
+        assert!(error.0.contains("--listen"), "{error}");
     }
 }

@@ -145,6 +145,25 @@ fn own_raft_address(config: &BrokerConfig) -> Option<(&str, &str)> {
     address.rsplit_once(':')
 }
 
+/// Fails if the settings give the replication port the number of one of the broker's client ports.
+pub(crate) fn check_port_conflict(config: &BrokerConfig) -> Result<(), BindError> {
+    let (port, setting) = if config.raft.enabled {
+        (own_raft_port(config), "this node's entry in dLegerPeers")
+    } else {
+        (if config.slaves.is_empty() { 0 } else { config.ha_port }, "haListenPort")
+    };
+    let other = match config.listen_port.checked_sub(port) {
+        Some(0) if port != 0 => "listenPort",
+        Some(2) if port != 0 && config.vip_port => "the VIP channel (enableVipPort)",
+        _ => return Ok(()),
+    };
+    Err(BindError(format!("{setting} and {other} both use port {port}; give replication a port of its own")))
+}
+
+fn own_raft_port(config: &BrokerConfig) -> u16 {
+    own_raft_address(config).and_then(|(_, port)| port.parse().ok()).unwrap_or_default()
+}
+
 /// Binds the replication port if slaves or Raft peers are configured, and updates `config.ha_port`. Returns the
 /// broker's listener and the replication listener.
 ///
@@ -154,10 +173,10 @@ pub(crate) async fn bind(
     config: &mut BrokerConfig,
     broker: Listener,
 ) -> Result<(Listener, Option<Listener>), BindError> {
+    check_port_conflict(config)?;
     if config.raft.enabled {
         config.ha_port = 0;
-        let port = own_raft_address(config).and_then(|(_, port)| port.parse().ok()).unwrap_or_default();
-        let port = SocketAddr::new(local_ip(config), port);
+        let port = SocketAddr::new(local_ip(config), own_raft_port(config));
         return Ok((broker, Some(Listener::bind(port, "dLegerPeers").await?)));
     }
     if config.slaves.is_empty() {

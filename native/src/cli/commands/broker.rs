@@ -78,7 +78,8 @@ impl Broker {
         }
         let listen = SocketAddr::new(config.listen_ip, config.listen_port);
         self.server.check_exposure(&[listen], &config.auth, &config.tls)?;
-        let listener = Listener::bind_broker(listen, "--listen").await?.with_tls(Acceptor::start(&config.tls)?);
+        let listener =
+            Listener::bind_broker(listen, config.vip_port, "--listen").await?.with_tls(Acceptor::start(&config.tls)?);
         let (listener, replication) = replication_port::bind(&mut config, listener).await?;
         let connector = Connector::new(&config.tls_client)?;
         let (address, summary) = (listener.address(), serve::summary(&config));

@@ -10,6 +10,7 @@ use crate::cli::args::paths;
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::{BrokerSchema, NamesrvSchema, Schema};
 use crate::cli::{CommandError, print_line};
+use crate::server::replication_port::check_port_conflict;
 use crate::tls::{Acceptor, Connector};
 
 /// Options for `skylark config`.
@@ -83,7 +84,8 @@ fn check_broker(config: &mut BrokerConfig, warnings: &mut Vec<String>) -> Vec<St
     }
     let tls_errors = [Acceptor::start(&config.tls).err(), Connector::new(&config.tls_client).err()];
     let tls_errors = tls_errors.into_iter().flatten().map(|error| error.to_string());
-    config.validate().err().map(str::to_owned).into_iter().chain(tls_errors).collect()
+    let port_error = check_port_conflict(config).err().map(|error| error.0);
+    config.validate().err().map(str::to_owned).into_iter().chain(port_error).chain(tls_errors).collect()
 }
 
 fn check_namesrv(config: &mut NamesrvConfig, _warnings: &mut Vec<String>) -> Vec<String> {
@@ -127,6 +129,8 @@ mod tests {
             (false, "brokerRole=SLAVE", "requires a brokerId"),
             (false, "enableDLegerCommitLog=true", "requires dLegerPeers"),
             (false, &format!("{RAFT}\ndLegerSelfId=n7"), "dLegerSelfId to name one of them"),
+            (false, &format!("{RAFT}\ndLegerSelfId=n1\nlistenPort=2"), "dLegerPeers and listenPort both use port 2"),
+            (false, "haSlaves=10.0.0.1\nhaListenPort=10911", "haListenPort and listenPort both use port 10911"),
             (false, &cert_only, "must be set together"),
             (true, &cert_only, "must be set together"),
             (false, "brokerName=\"orders-a\"", "invalid value [\"orders-a\"]"),

@@ -69,7 +69,7 @@ impl Up {
         }
         config.validate().map_err(|message| CommandError::Usage(message.into()))?;
         let namesrv_listener = Listener::bind(self.namesrv, "--namesrv").await?.with_tls(tls.clone());
-        let broker_listener = Listener::bind_broker(broker, "--broker").await?.with_tls(tls);
+        let broker_listener = Listener::bind_broker(broker, config.vip_port, "--broker").await?.with_tls(tls);
         let (namesrv, broker) = (namesrv_listener.address(), broker_listener.address());
         let (broker_listener, replication) = replication_port::bind(&mut config, broker_listener).await?;
         let wildcard = broker.ip().is_unspecified() && config.advertise.is_none();

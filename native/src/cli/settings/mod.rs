@@ -384,6 +384,7 @@ mod tests {
             "maxInFlight",
             "topicStoredBytes",
             "haSlaves",
+            "enableVipPort",
             "raftElectionTimeoutMs",
         ];
         let apache_keys = || apache_keys::keys(&[apache_keys::BROKER, apache_keys::NAMESRV]);
