@@ -116,11 +116,8 @@ impl FanOut {
         } else if !is_raft {
             // NameServers drop a slave as soon as it stops, so only the master's settings reveal that it exists.
             let listed = setting("haSlaves").unwrap_or_default();
-            // A network can contain any number of slaves, so it shows only that there is at least one.
-            let hosts: BTreeSet<&str> = listed.split(';').filter(|entry| !entry.contains('/')).collect();
-            let expected = if listed.is_empty() { 0 } else { hosts.len().max(1) };
             let registered = broker.addresses.len() - 1;
-            if registered < expected {
+            if registered < expected_slaves(listed) {
                 let reason = format!(
                     "the master has haSlaves={listed}, but the NameServers list {}; start the missing slave, or remove it from haSlaves",
                     pluralize(registered, "slave")
@@ -180,4 +177,11 @@ impl FanOut {
             missed.join(" ")
         )))
     }
+}
+
+/// Returns the minimum number of slaves that a master's `haSlaves` setting implies.
+pub fn expected_slaves(ha_slaves: &str) -> usize {
+    // A network can contain any number of slaves, so it shows only that there is at least one.
+    let hosts: BTreeSet<&str> = ha_slaves.split(';').filter(|entry| !entry.contains('/')).collect();
+    if ha_slaves.is_empty() { 0 } else { hosts.len().max(1) }
 }

@@ -22,6 +22,7 @@ use std::fmt;
 use std::str::FromStr;
 
 pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
+pub use fan_out::expected_slaves;
 use serde_json::{Map, Value, json};
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::{ClusterInfo, TopicRoute};

@@ -9,6 +9,8 @@
 //! may change in any release.
 
 #[cfg(feature = "server")]
+pub mod bench;
+#[cfg(feature = "server")]
 pub mod cli;
 #[cfg(feature = "server")]
 pub mod gateway;

@@ -14,6 +14,8 @@ fn commands_work_against_apache() {
     // The broker is named `broker-a`.
     let (namesrv, _broker) = ready["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
     check_topic_list(namesrv);
+    crate::cli_status::check_apache(namesrv);
+    crate::cli_bench::check_apache(namesrv);
 }
 
 fn check_topic_list(namesrv: &str) {

@@ -78,6 +78,8 @@ enum Command {
     Gateway(commands::gateway::Gateway),
     /// Run a local test cluster, with each server in its own process.
     Cluster(commands::cluster::LocalCluster),
+    /// Show the health of a whole cluster.
+    Status(commands::status::Status),
     /// Send messages to a topic.
     Produce(commands::produce::Produce),
     /// Consume messages from a topic and print them.
@@ -98,6 +100,10 @@ enum Command {
     Config(commands::config::Config),
     /// Export, import or verify a broker's store.
     Store(commands::store::StoreCommand),
+    /// Measure the throughput and latency of a Skylark or Apache RocketMQ cluster.
+    Bench(commands::bench::Bench),
+    /// Print a shell completion script.
+    Completions(commands::completions::Completions),
 }
 
 /// The NameServer address that servers and clients use by default.
@@ -269,6 +275,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Broker(_) => Ok(()),
             Command::Gateway(gateway) => gateway.run().await,
             Command::Cluster(cluster) => cluster.run().await,
+            Command::Status(status) => status.run().await,
             Command::Produce(produce) => produce.run().await,
             Command::Consume(consume) => consume.run().await,
             Command::Query(query) => query.run().await,
@@ -276,6 +283,8 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Admin(admin) => admin.run().await,
             Command::Config(config) => config.run(),
             Command::Store(store) => store.run().await,
+            Command::Bench(bench) => bench.run().await,
+            Command::Completions(completions) => completions.run(),
         }
     });
     // A blocking read of stdin cannot be canceled, so do not wait for background tasks.

@@ -1,14 +1,17 @@
 //! The subcommands of `skylark`, one module each.
 
 pub(crate) mod admin;
+pub(crate) mod bench;
 pub(crate) mod broker;
 pub(crate) mod cluster;
+pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod consume;
 pub(crate) mod gateway;
 pub(crate) mod namesrv;
 pub(crate) mod produce;
 pub(crate) mod query;
+pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod topic;
 pub(crate) mod up;

@@ -1,17 +1,17 @@
-//! Measures send latency at a fixed rate.
-//!
-//! Requests follow a schedule that does not depend on the responses, and each latency runs from the scheduled time. A
-//! server that stalls is therefore charged for every request that was due during the stall.
+//! Measures send latency at a fixed rate, with the same schedule and statistics as `skylark bench`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
+
+use skylark::bench::{Latencies, Schedule};
 
 use crate::load::{self, WARM_UP};
 use crate::work::Workload;
 
 /// Sends per second.
-pub(crate) const RATE: u32 = 1000;
+pub(crate) const RATE: NonZeroU32 = NonZeroU32::new(1000).expect("not zero");
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Latency percentiles, in ms.
@@ -24,7 +24,7 @@ pub(crate) struct Percentiles {
 /// Sends at [`RATE`] for `seconds` on one connection. `numbered` returns a workload with the given number of requests,
 /// whose ids count from 0.
 pub(crate) fn measure(address: &str, numbered: impl FnOnce(usize) -> Workload, seconds: f64) -> Percentiles {
-    let requests_in = |seconds: f64| (seconds * f64::from(RATE)).ceil().max(1.0) as usize;
+    let requests_in = |seconds: f64| (seconds * f64::from(RATE.get())).ceil().max(1.0) as usize;
     let warm_up = requests_in(WARM_UP.as_secs_f64());
     let count = warm_up + requests_in(seconds);
     let (mut workload, stream) = (numbered(count), load::connect(address));
@@ -33,22 +33,21 @@ pub(crate) fn measure(address: &str, numbered: impl FnOnce(usize) -> Workload, s
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("set the read timeout");
     sender.write_all(workload.greeting.as_bytes()).expect("send the greeting");
     let requests: Vec<Vec<u8>> = (0..count).map(|_| workload.next_request()).collect();
-    let started = Instant::now();
-    let due = |id: usize| started + Duration::from_secs(id as u64) / RATE;
+    let schedule = Schedule { start: Instant::now(), rate: RATE };
     let responses = std::thread::scope(|scope| {
         scope.spawn(|| {
             for (id, request) in requests.iter().enumerate() {
-                std::thread::sleep(due(id).saturating_duration_since(Instant::now()));
+                schedule.sleep_until_due(id as u64);
                 sender.write_all(request).expect("send a request");
             }
         });
         receive(&stream, &workload, count)
     });
-    let measured = responses.into_iter().filter(|(id, _)| *id >= warm_up);
-    let mut latencies: Vec<Duration> = measured.map(|(id, received_at)| received_at - due(id)).collect();
-    latencies.sort();
-    let percentile = |percent: usize| latencies[(latencies.len() * percent).div_ceil(100) - 1].as_secs_f64() * 1e3;
-    Percentiles { p50: percentile(50), p99: percentile(99) }
+    let mut latencies = Latencies::default();
+    for (id, received_at) in responses.into_iter().filter(|(id, _)| *id >= warm_up) {
+        latencies.record(received_at - schedule.due(id as u64));
+    }
+    Percentiles { p50: latencies.percentile_ms(50.0), p99: latencies.percentile_ms(99.0) }
 }
 
 /// Reads `count` responses, which may arrive in any order. Returns the request id and arrival time of each.

@@ -1,0 +1,239 @@
+//! Derives the cluster's health and its list of problems from a survey.
+//!
+//! Invariant: a server that denies a request is never reported as down. Its state is unknown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::probe::Failure;
+use super::replication::{self, RaftGroup};
+use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
+use crate::cli::pluralize;
+
+/// The state of a cluster, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Health {
+    Healthy,
+    /// No fault was found, but some servers could not be checked.
+    Unknown,
+    Degraded,
+    /// No NameServer responds, or a cluster has no broker that accepts messages.
+    Unavailable,
+}
+
+impl Health {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Unknown => "unknown",
+            Self::Degraded => "degraded",
+            Self::Unavailable => "unavailable",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Problem {
+    /// The best health that a cluster with this problem can have.
+    pub health: Health,
+    /// A stable identifier for scripts, such as `no-master`.
+    pub kind: &'static str,
+    /// The server's address, or the name of the broker or cluster.
+    pub subject: String,
+    pub message: String,
+    pub remedy: String,
+}
+
+impl Problem {
+    pub(super) fn degraded(kind: &'static str, subject: &str, message: String, remedy: impl Into<String>) -> Self {
+        Self { health: Health::Degraded, kind, subject: subject.to_owned(), message, remedy: remedy.into() }
+    }
+
+    fn with_health(self, health: Health) -> Self {
+        Self { health, ..self }
+    }
+}
+
+pub(super) struct Diagnosis {
+    pub health: Health,
+    pub raft_groups: Vec<RaftGroup>,
+    /// The worst problems come first.
+    pub problems: Vec<Problem>,
+}
+
+pub(super) fn diagnose(survey: &Survey, expected_names: &[String]) -> Diagnosis {
+    let (mut problems, mut raft_groups) = (Vec::new(), Vec::new());
+    check_namesrvs(&survey.namesrvs, &mut problems);
+    if survey.namesrvs.iter().any(|namesrv| namesrv.brokers.is_ok()) {
+        check_clusters(survey, expected_names, &mut problems);
+    }
+    for set in &survey.sets {
+        if let Some(group) = RaftGroup::from_set(set) {
+            group.check(&mut problems);
+            raft_groups.push(group);
+        } else {
+            replication::check_master_and_slaves(set, &mut problems);
+        }
+        for broker in &set.brokers {
+            check_broker(set, broker, &mut problems);
+        }
+    }
+    problems.sort_by_key(|problem| std::cmp::Reverse(problem.health));
+    Diagnosis { health: problems.first().map_or(Health::Healthy, |worst| worst.health), raft_groups, problems }
+}
+
+fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
+    let (brokers, topics) = (all_brokers(namesrvs), all_topics(namesrvs));
+    let are_all_down = namesrvs.iter().all(|namesrv| matches!(namesrv.brokers, Err(Failure::Unreachable(_))));
+    for Namesrv { address, brokers: own_brokers, topics: own_topics } in namesrvs {
+        let server = format!("NameServer {address}");
+        let own_brokers = match own_brokers {
+            Ok(own_brokers) => own_brokers,
+            Err(Failure::Unreachable(reason)) => {
+                let message = format!("{server} is unreachable: {reason}");
+                let problem =
+                    Problem::degraded("namesrv-unreachable", address, message, "start it, or correct --namesrv");
+                problems.push(problem.with_health(if are_all_down { Health::Unavailable } else { Health::Degraded }));
+                continue;
+            }
+            Err(failure) => {
+                problems.push(unchecked(&server, address, failure));
+                continue;
+            }
+        };
+        let missing = brokers.iter().filter(|broker| !own_brokers.contains(broker));
+        let missing: Vec<_> =
+            missing.map(|broker| format!("{} (ID {}) at {}", broker.name, broker.id, broker.address)).collect();
+        let missing_topics = own_topics.iter().flat_map(|own| topics.iter().filter(|topic| !own.contains(**topic)));
+        let missing_topics: Vec<_> = missing_topics.map(ToString::to_string).collect();
+        let (noun, missing, remedy) = match (missing.is_empty(), missing_topics.is_empty()) {
+            (true, true) => continue,
+            (false, _) => (
+                "broker",
+                missing,
+                "list every NameServer in each broker's namesrvAddr; a restarted NameServer catches up within 30 s",
+            ),
+            (true, false) => {
+                ("topic", missing_topics, "create or delete the topic again, with every NameServer in --namesrv")
+            }
+        };
+        let count = pluralize(missing.len(), noun);
+        let message = format!("{server} lacks {count} that another NameServer lists: {}", abbreviate(&missing));
+        problems.push(Problem::degraded("namesrvs-disagree", address, message, remedy));
+    }
+}
+
+/// Joins the first three items, and counts the rest.
+fn abbreviate(items: &[String]) -> String {
+    match items.split_at_checked(3) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
+}
+
+/// Returns the problem for a running server that did not report its state.
+fn unchecked(server: &str, address: &str, failure: &Failure) -> Problem {
+    let remedy = match failure {
+        Failure::Denied(reason) if reason.to_lowercase().contains("certificate") => {
+            "check --tls-ca, --tls-cert and --tls-key, and that the server's certificate is valid for this address"
+        }
+        Failure::Denied(_) => {
+            "set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY to a user with the Get permission on the cluster"
+        }
+        _ => "check that the address belongs to this kind of server, and read the server's log",
+    };
+    let message = format!("cannot check {server}: {}", failure.reason());
+    Problem::degraded("unchecked", address, message, remedy).with_health(Health::Unknown)
+}
+
+fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec<Problem>) {
+    const REMEDY: &str = "start the broker, and check that its namesrvAddr lists these NameServers";
+    if survey.sets.is_empty() {
+        let problem = Problem::degraded("no-brokers", "", "no broker is registered".into(), REMEDY);
+        problems.push(problem.with_health(Health::Unavailable));
+    }
+    let expected_names: BTreeSet<&str> = expected_names.iter().map(|name| name.trim()).collect();
+    for name in expected_names.into_iter().filter(|name| survey.sets.iter().all(|set| set.name != *name)) {
+        problems.push(Problem::degraded(
+            "broker-missing",
+            name,
+            format!("no broker named {name} is registered"),
+            REMEDY,
+        ));
+    }
+    let mut clusters: BTreeMap<&str, bool> = BTreeMap::new();
+    for set in &survey.sets {
+        let may_accept = set.brokers.iter().any(|broker| accepts_writes(set, broker) != Some(false));
+        *clusters.entry(&set.cluster).or_default() |= may_accept;
+    }
+    for (cluster, _) in clusters.into_iter().filter(|(_, may_accept)| !may_accept) {
+        let message = format!("no broker of cluster {cluster} accepts messages");
+        let problem =
+            Problem::degraded("no-writable-broker", cluster, message, "resolve the other problems in this list");
+        problems.push(problem.with_health(Health::Unavailable));
+    }
+}
+
+/// Returns whether producers can send to a broker, or `None` if that is unknown.
+pub(super) fn accepts_writes(set: &ReplicaSet, broker: &Broker) -> Option<bool> {
+    match &broker.details {
+        _ if !broker.is_master() || set.is_route_read_only => Some(false),
+        Ok(details) => Some(details.unready_reason.is_none() && !is_disk_full(details) && !is_read_only(details)),
+        Err(Failure::Unreachable(_)) => Some(false),
+        Err(_) => None,
+    }
+}
+
+fn is_read_only(details: &Details) -> bool {
+    details.setting("brokerPermission").is_some_and(|permission: i32| permission & WRITE == 0)
+}
+
+pub(super) fn is_disk_full(details: &Details) -> bool {
+    details.disk_percent() > Some(details.setting("diskSpaceWarningLevelRatio").unwrap_or(90))
+}
+
+pub(super) fn is_disk_nearly_full(details: &Details) -> bool {
+    details.disk_percent() > Some(details.setting("diskSpaceCleanForciblyRatio").unwrap_or(85))
+}
+
+fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) {
+    let (name, address) = (&set.name, &broker.address);
+    let server = format!("broker {name} at {address}");
+    let mut report = |kind, fault: &str, remedy: &str| {
+        problems.push(Problem::degraded(kind, address, format!("{server} {fault}"), remedy));
+    };
+    let details = match &broker.details {
+        Ok(details) => details,
+        Err(Failure::Unreachable(reason)) => {
+            let remedy =
+                "check that it is running, and that this host can reach the address that it advertises (brokerIP1)";
+            return report("broker-unreachable", &format!("is unreachable: {reason}"), remedy);
+        }
+        Err(failure) => return problems.push(unchecked(&server, address, failure)),
+    };
+    // Every node of a Raft group without a leader is unready, and the group's problem already explains that.
+    if let Some(reason) = details.unready_reason.as_ref().filter(|reason| !reason.contains("no Raft leader")) {
+        report("broker-not-ready", &format!("is not ready: {reason}"), "read the broker's log if this state persists");
+    }
+    let used = details.disk_percent().unwrap_or_default();
+    if is_disk_full(details) {
+        let fault = format!("refuses messages, because its disk is {used}% full (diskSpaceWarningLevelRatio)");
+        report("disk-full", &fault, "free disk space, or lower fileReservedTime");
+    } else if is_disk_nearly_full(details) {
+        let fault = format!(
+            "may delete unexpired messages or refuse new ones, because its disk is {used}% full (diskSpaceCleanForciblyRatio)"
+        );
+        report("disk-nearly-full", &fault, "free disk space, or lower fileReservedTime");
+    }
+    if let Some(ranges @ 1..) = details.statistic::<u64>("damagedRanges") {
+        let fault = format!("has {} in its commit log", pluralize(ranges, "corrupt range"));
+        report("corrupt-log", &fault, "check the disk; the broker's log names the affected records");
+    }
+    if broker.is_master() && is_read_only(details) {
+        let remedy =
+            format!("to allow writes, run: skylark admin updateBrokerConfig -b {address} -k brokerPermission -v 6");
+        report("read-only", "is read-only (brokerPermission)", &remedy);
+    } else if broker.is_master() && set.is_route_read_only {
+        let remedy = format!("to allow writes, run: skylark admin addWritePerm -b {name}");
+        report("read-only", "is read-only in a NameServer's routes", &remedy);
+    }
+}

@@ -1,0 +1,75 @@
+//! `skylark status`: reports the health of a whole cluster.
+//!
+//! `survey` asks the servers, `diagnosis` and `replication` turn their responses into a list of problems, `summary`
+//! totals the lag and the dead letters, and `output` prints the result.
+//!
+//! Invariant: the command sends only requests that change nothing. In particular, it never asks for one consumer
+//! group's settings, because a broker creates a missing group for that request.
+
+mod diagnosis;
+mod output;
+mod probe;
+mod replication;
+mod summary;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use clap::Args;
+
+use self::diagnosis::Health;
+use self::probe::Prober;
+use crate::cli::args::time;
+use crate::cli::{ClusterArgs, CommandError, escape, print_line};
+
+/// Options for `skylark status`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    skylark status\n  \
+    skylark status -n '10.0.0.1:9876;10.0.0.2:9876' --expect orders-a,orders-b --json\n\n\
+    The exit code is 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable (it accepts no \
+    messages). The exit code is 1 if the health is unknown, for example because the user lacks the Get permission on \
+    the cluster.")]
+pub(crate) struct Status {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Broker names that must be registered, separated by commas. NameServers forget a name when its last broker stops,
+    /// so only this option detects that case.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    expect: Vec<String>,
+    /// Time to wait for each response, from 1ms to 10s.
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = parse_timeout)]
+    timeout: Duration,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    match time::parse_duration(text)? {
+        ms @ 1..=10_000 => Ok(Duration::from_millis(ms as u64)),
+        _ => Err("expected a duration from 1ms to 10s".into()),
+    }
+}
+
+impl Status {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
+        let prober = Prober::new(self.cluster.tls.connector()?, self.cluster.auth.credentials()?, self.timeout);
+        let survey = survey::collect(&prober, &self.cluster.namesrv).await;
+        let diagnosis = diagnosis::diagnose(&survey, &self.expect);
+        let summary = summary::collect(&prober, &survey).await;
+        if self.json {
+            print_line(&escape::json(&output::to_json(&survey, &diagnosis, &summary)));
+        } else {
+            output::print(&survey, &diagnosis, &summary);
+        }
+        std::process::exit(match diagnosis.health {
+            Health::Healthy => return Ok(()),
+            Health::Unknown => 1,
+            Health::Degraded => 3,
+            Health::Unavailable => 4,
+        })
+    }
+}

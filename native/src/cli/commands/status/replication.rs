@@ -1,0 +1,211 @@
+//! Checks Raft groups, and masters with their slaves.
+//!
+//! NameServers drop a broker as soon as it stops, so a missing replica shows only in what the remaining brokers expect:
+//! the membership of a Raft group, or a master's `haSlaves`.
+
+use std::fmt::Write as _;
+
+use serde_json::Value;
+
+use super::diagnosis::Problem;
+use super::probe::Failure;
+use super::survey::{Broker, Details, ReplicaSet};
+use crate::cli::pluralize;
+
+/// The state of a Raft group, as its best-informed node reports it.
+pub(super) struct RaftGroup {
+    pub name: String,
+    /// The leader's member ID, if the leader responds and is in the routes.
+    pub leader: Option<String>,
+    /// `None` for Apache's DLedger, which does not report it.
+    pub term: Option<u64>,
+    pub tolerated_failures: u64,
+    pub members: Vec<Member>,
+    /// Whether the registered master denied the request, so that the absence of `leader` proves nothing.
+    is_leader_unchecked: bool,
+    max_lag: u64,
+}
+
+pub(super) struct Member {
+    pub id: String,
+    /// The address of the member's Raft port.
+    pub address: String,
+    /// A state that `haStatus` reports, or `missing` for a member that is not among the responding brokers.
+    pub state: String,
+    pub lag_bytes: Option<u64>,
+    pub last_contact_ms: Option<u64>,
+}
+
+impl Member {
+    pub(super) fn is_down(&self) -> bool {
+        matches!(&*self.state, "unreachable" | "missing")
+    }
+
+    fn is_voting(&self) -> bool {
+        matches!(&*self.state, "leader" | "follower")
+    }
+}
+
+impl RaftGroup {
+    /// Returns `None` unless a responding broker of `set` is a Raft node.
+    pub(super) fn from_set(set: &ReplicaSet) -> Option<Self> {
+        let nodes = set.responding().filter(|(_, details)| details.is_raft());
+        let term = |details: &Details| details.replication["raft"]["term"].as_u64();
+        let (_, view) = nodes.max_by_key(|(broker, details)| (broker.is_master(), term(details)))?;
+        let leader: Option<String> = set.master().and_then(|(_, details)| member_id(details));
+        let raft = &view.replication["raft"];
+        let mut members = match raft["members"].as_array() {
+            Some(members) => members.iter().map(reported_member).collect(),
+            None => configured_members(view, leader.as_deref()),
+        };
+        let voting = |members: &[Member]| members.iter().filter(|member| member.is_voting()).count() as u64;
+        let tolerated = raft["toleratedFailures"].as_u64().unwrap_or(members.len().saturating_sub(1) as u64 / 2);
+        let reported_voting = voting(&members);
+        // The nodes notice a failed peer only after several seconds. A broker that denied the request could be any
+        // member, so no member counts as missing in that case.
+        if !set.brokers.iter().any(is_unchecked) {
+            for member in members.iter_mut().filter(|member| !member.is_down()) {
+                if !set.responding().any(|(_, details)| member_id(details).as_ref() == Some(&member.id)) {
+                    member.state = "missing".into();
+                }
+            }
+        }
+        Some(Self {
+            name: set.name.clone(),
+            leader,
+            term: term(view),
+            tolerated_failures: tolerated.saturating_sub(reported_voting - voting(&members)),
+            members,
+            is_leader_unchecked: set.brokers.iter().any(|broker| broker.is_master() && is_unchecked(broker)),
+            max_lag: max_lag(view),
+        })
+    }
+
+    pub(super) fn check(&self, problems: &mut Vec<Problem>) {
+        let name = &self.name;
+        let mut report = |kind, message, remedy: &str| problems.push(Problem::degraded(kind, name, message, remedy));
+        if self.leader.is_none() && !self.is_leader_unchecked {
+            let (up, all) = (self.members.iter().filter(|member| !member.is_down()).count(), self.members.len());
+            let remedy = if up > all / 2 {
+                "wait a few seconds for the election, then read the nodes' logs"
+            } else {
+                "start a majority of its members"
+            };
+            report("no-leader", format!("Raft group {name} has no leader, with {up} of {all} members up"), remedy);
+        }
+        for member @ Member { id, address, .. } in &self.members {
+            let subject = format!("member {id} ({address}) of Raft group {name}");
+            if member.is_down() {
+                let fault = if member.state == "missing" {
+                    "has left the routes or does not respond"
+                } else {
+                    "is unreachable"
+                };
+                let mut remedy = "start it, or restore its network".to_owned();
+                // Apache's DLedger, which reports no term, cannot remove a member at runtime.
+                if self.term.is_some() && self.leader.is_some() {
+                    let _ = write!(remedy, "; if its host is lost, remove {id} with `skylark admin removeMember`");
+                }
+                report("member-down", format!("{subject} {fault}"), &remedy);
+            } else if !member.is_voting() || member.lag_bytes >= Some(self.max_lag) {
+                let lag = member.lag_bytes.map(|bytes| format!(", with a lag of {}", pluralize(bytes, "byte")));
+                report("member-lagging", format!("{subject} is catching up{}", lag.unwrap_or_default()), LAG_REMEDY);
+            }
+        }
+    }
+}
+
+const LAG_REMEDY: &str = "if the lag does not shrink, check the replica's disk and network";
+
+pub(super) fn member_id(details: &Details) -> Option<String> {
+    details.setting("dLegerSelfId").filter(|_| details.is_raft())
+}
+
+fn is_unchecked(broker: &Broker) -> bool {
+    matches!(broker.details, Err(Failure::Denied(_) | Failure::Invalid(_)))
+}
+
+/// Returns the lag in bytes at which a replica counts as out of sync.
+fn max_lag(details: &Details) -> u64 {
+    details.setting("haMaxGapNotInSync").unwrap_or(256 << 20)
+}
+
+fn reported_member(member: &Value) -> Member {
+    let text = |key: &str| member[key].as_str().unwrap_or_default().to_owned();
+    Member {
+        id: text("id"),
+        address: text("address"),
+        state: text("state"),
+        lag_bytes: member["lagBytes"].as_u64(),
+        last_contact_ms: member["lastContactMs"].as_u64(),
+    }
+}
+
+/// Returns the members in `dLegerPeers`, for Apache's DLedger, which does not report its members.
+fn configured_members(details: &Details, leader: Option<&str>) -> Vec<Member> {
+    let peers: String = details.setting("dLegerPeers").unwrap_or_default();
+    let member = |(id, address): (&str, &str)| Member {
+        id: id.to_owned(),
+        address: address.to_owned(),
+        state: if leader == Some(id) { "leader" } else { "follower" }.into(),
+        lag_bytes: None,
+        last_contact_ms: None,
+    };
+    peers.split(';').filter_map(|peer| peer.trim().split_once('-')).map(member).collect()
+}
+
+/// Returns the number of log bytes that a slave or follower lacks, compared with its master.
+pub(super) fn lag_bytes(set: &ReplicaSet, broker: &Broker) -> Option<u64> {
+    let end = |details: &Details| details.statistic::<u64>("commitLogMaxOffset");
+    let details = broker.details.as_ref().ok().filter(|_| !broker.is_master())?;
+    Some(end(set.master()?.1)?.saturating_sub(end(details)?))
+}
+
+pub(super) fn check_master_and_slaves(set: &ReplicaSet, problems: &mut Vec<Problem>) {
+    let name = &set.name;
+    let mut report = |kind, message, remedy: &str| problems.push(Problem::degraded(kind, name, message, remedy));
+    if !set.brokers.iter().any(Broker::is_master) {
+        let message = format!("broker {name} has no master, so its queues accept no messages");
+        return report("no-master", message, "start the master, or promote the slave with the longest log");
+    }
+    let Some((_, master)) = set.master() else { return };
+    let slaves: Vec<&Broker> = set.brokers.iter().filter(|broker| !broker.is_master()).collect();
+    let listed: String = master.setting("haSlaves").unwrap_or_default();
+    if slaves.len() < skylark_admin::expected_slaves(&listed) {
+        let message = format!(
+            "broker {name} has haSlaves={listed}, but the NameServers list {}",
+            pluralize(slaves.len(), "slave")
+        );
+        report("slave-missing", message, "start the missing slave, or remove it from haSlaves");
+    }
+    for slave in &slaves {
+        if let Some(lag) = lag_bytes(set, slave).filter(|lag| *lag >= max_lag(master)) {
+            let message = format!(
+                "slave {} of broker {name} lags by {} (haMaxGapNotInSync)",
+                slave.address,
+                pluralize(lag, "byte")
+            );
+            report("slave-lagging", message, LAG_REMEDY);
+        }
+    }
+    let Some(connections) = master.replication["haConnectionInfo"].as_array() else { return };
+    let running = slaves.iter().filter(|slave| slave.details.is_ok()).count();
+    if connections.len() < running {
+        let message = format!(
+            "broker {name} has {}, but replicates to {}",
+            pluralize(running, "running slave"),
+            connections.len()
+        );
+        let remedy = "check the master's haSlaves and the network path to its haListenPort, and read the slave's log";
+        report("slave-disconnected", message, remedy);
+    }
+    let in_sync = connections.iter().filter(|connection| connection["inSync"] == true).count();
+    let required = master.setting::<usize>("inSyncReplicas").unwrap_or(1).saturating_sub(1);
+    if master.settings.get("brokerRole").is_some_and(|role| role == "SYNC_MASTER") && in_sync < required {
+        let message = format!(
+            "sends to broker {name} are not confirmed: it needs {} and has {in_sync}",
+            pluralize(required, "in-sync slave")
+        );
+        report("too-few-replicas", message, "restore the slaves, or lower inSyncReplicas");
+    }
+}

@@ -1,0 +1,220 @@
+//! Collects the state of every NameServer and of every broker that any of them lists.
+//!
+//! Servers are asked concurrently, so silent servers cost one timeout per step, not one timeout each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde_json::Value;
+use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute};
+use skylark_core::wire::request::{Admin, Request};
+
+use super::probe::{Failure, Prober};
+
+/// Time for a registration that is in progress to reach every NameServer.
+const REGISTRATION_DELAY: Duration = Duration::from_millis(500);
+/// The read and write bits of a topic's or a broker's permission.
+pub(super) const READ: i32 = 4;
+pub(super) const WRITE: i32 = 2;
+
+pub(super) struct Survey {
+    pub namesrvs: Vec<Namesrv>,
+    /// Sorted by cluster and name.
+    pub sets: Vec<ReplicaSet>,
+}
+
+pub(super) struct Namesrv {
+    pub address: String,
+    pub brokers: Result<BTreeSet<Registration>, Failure>,
+    pub topics: Result<BTreeSet<String>, Failure>,
+}
+
+/// One broker, as a NameServer lists it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Registration {
+    pub cluster: String,
+    pub name: String,
+    pub id: i64,
+    pub address: String,
+}
+
+/// The brokers that share a name: a master with its slaves, or a Raft group.
+pub(super) struct ReplicaSet {
+    pub cluster: String,
+    pub name: String,
+    /// Sorted by broker ID.
+    pub brokers: Vec<Broker>,
+    /// Whether a NameServer's routes deny writes to these brokers, as they do after `wipeWritePerm`.
+    pub is_route_read_only: bool,
+}
+
+pub(super) struct Broker {
+    pub id: i64,
+    pub address: String,
+    pub details: Result<Details, Failure>,
+}
+
+/// The state that a broker reports.
+#[derive(Default)]
+pub(super) struct Details {
+    pub runtime: BTreeMap<String, String>,
+    pub settings: BTreeMap<String, String>,
+    /// The response to `GET_BROKER_HA_STATUS`, or null. RocketMQ 4 and Apache's DLedger brokers do not support it.
+    pub replication: Value,
+    pub unready_reason: Option<String>,
+}
+
+pub(super) async fn collect(prober: &Prober, namesrvs: &str) -> Survey {
+    let mut namesrvs = join_all(namesrvs.split(';').map(|address| ask_namesrv(prober, address))).await;
+    if !do_namesrvs_agree(&namesrvs) {
+        tokio::time::sleep(REGISTRATION_DELAY).await;
+        let reachable = namesrvs.iter_mut().filter(|namesrv| namesrv.brokers.is_ok());
+        join_all(reachable.map(|namesrv| async { *namesrv = ask_namesrv(prober, &namesrv.address).await })).await;
+    }
+    let mut names: BTreeMap<_, Vec<&Registration>> = BTreeMap::new();
+    for registration in all_brokers(&namesrvs) {
+        let set = names.entry((&registration.cluster, &registration.name)).or_default();
+        // During a failover, NameServers can list one address under different IDs. Keep the lowest.
+        if set.iter().all(|known| known.address != registration.address) {
+            set.push(registration);
+        }
+    }
+    let sets = names.into_iter().map(async |((cluster, name), registrations)| {
+        let brokers = registrations.into_iter().map(async |Registration { id, address, .. }| Broker {
+            id: *id,
+            address: address.clone(),
+            details: ask_broker(prober, address).await,
+        });
+        let (brokers, is_route_read_only) = tokio::join!(join_all(brokers), is_read_only(prober, &namesrvs, name));
+        ReplicaSet { cluster: cluster.clone(), name: name.clone(), brokers, is_route_read_only }
+    });
+    let sets = join_all(sets).await;
+    Survey { namesrvs, sets }
+}
+
+async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {
+    let (brokers, topics) =
+        tokio::join!(prober.request(address, Request::ClusterInfo), prober.request(address, Request::TopicList));
+    let brokers = brokers.and_then(|response| ClusterInfo::decode(&response.body).map_err(Failure::malformed));
+    let topics = topics.and_then(|response| TopicList::decode(&response.body).map_err(Failure::malformed));
+    let registrations = |info: ClusterInfo| {
+        let sets = info.brokers.into_iter().flat_map(|set| {
+            let (cluster, name) = (set.cluster, set.name);
+            let registration =
+                move |(id, address)| Registration { cluster: cluster.clone(), name: name.clone(), id, address };
+            set.addresses.into_iter().map(registration)
+        });
+        sets.collect()
+    };
+    Namesrv {
+        address: address.to_owned(),
+        brokers: brokers.map(registrations),
+        topics: topics.map(|list| list.topics.into_iter().collect()),
+    }
+}
+
+async fn ask_broker(prober: &Prober, address: &str) -> Result<Details, Failure> {
+    let (runtime, settings, replication) = tokio::join!(
+        prober.request(address, Request::BrokerInfo),
+        prober.request(address, Request::Admin(Admin::Config)),
+        prober.request(address, Request::Admin(Admin::HaStatus)),
+    );
+    let runtime = KeyValues::decode(&runtime?.body).map_err(Failure::malformed)?.entries.into_iter().collect();
+    let settings = settings?.text();
+    let settings = settings.lines().filter_map(|line| line.split_once('='));
+    let replication = match replication {
+        Ok(response) => response.json().unwrap_or_default(),
+        Err(Failure::Invalid(_)) => Value::Null,
+        Err(failure) => return Err(failure),
+    };
+    let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let mut details = Details { runtime, settings, replication, unready_reason: None };
+    if details.version().is_some_and(|version| version.starts_with("Skylark")) {
+        details.unready_reason = prober.unready_reason(address).await;
+    }
+    Ok(details)
+}
+
+/// Checks the route of the topic that every broker registers under its own name. A failed lookup counts as writable,
+/// because the user may lack permission for that topic.
+async fn is_read_only(prober: &Prober, namesrvs: &[Namesrv], name: &str) -> bool {
+    let lookups = namesrvs.iter().filter(|namesrv| namesrv.brokers.is_ok()).map(async |namesrv| {
+        let request = Request::Route { topic: name, standard_json: true, zone: None };
+        TopicRoute::decode(&prober.request(&namesrv.address, request).await.ok()?.body).ok()
+    });
+    let mut queues = join_all(lookups).await.into_iter().flatten().flat_map(|route| route.queues);
+    queues.any(|queues| queues.broker == name && queues.perm & (READ | WRITE) == READ)
+}
+
+/// Returns whether all NameServers that responded list the same brokers and topics.
+pub(super) fn do_namesrvs_agree(namesrvs: &[Namesrv]) -> bool {
+    let (brokers, topics) = (all_brokers(namesrvs).len(), all_topics(namesrvs).len());
+    namesrvs.iter().all(|namesrv| {
+        namesrv.brokers.iter().all(|own| own.len() == brokers) && namesrv.topics.iter().all(|own| own.len() == topics)
+    })
+}
+
+pub(super) fn all_brokers(namesrvs: &[Namesrv]) -> BTreeSet<&Registration> {
+    namesrvs.iter().flat_map(|namesrv| namesrv.brokers.iter().flatten()).collect()
+}
+
+pub(super) fn all_topics(namesrvs: &[Namesrv]) -> BTreeSet<&String> {
+    namesrvs.iter().flat_map(|namesrv| namesrv.topics.iter().flatten()).collect()
+}
+
+impl ReplicaSet {
+    /// Returns the brokers that reported their details.
+    pub(super) fn responding(&self) -> impl Iterator<Item = (&Broker, &Details)> {
+        self.brokers.iter().filter_map(|broker| Some((broker, broker.details.as_ref().ok()?)))
+    }
+
+    /// Returns the responding broker that is registered as the master and has not stepped down since.
+    pub(super) fn master(&self) -> Option<(&Broker, &Details)> {
+        self.responding().find(|(broker, _)| broker.is_master())
+    }
+}
+
+impl Broker {
+    pub(super) fn is_master(&self) -> bool {
+        matches!(self.role(), "master" | "leader")
+    }
+
+    pub(super) fn role(&self) -> &'static str {
+        let details = self.details.as_ref().ok();
+        let is_follower =
+            details.and_then(|details| details.runtime.get("brokerRole")).is_some_and(|role| role == "FOLLOWER");
+        match (details.is_some_and(Details::is_raft), self.id == 0 && !is_follower) {
+            (true, true) => "leader",
+            (true, false) => "follower",
+            (false, true) => "master",
+            (false, false) => "slave",
+        }
+    }
+}
+
+impl Details {
+    pub(super) fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
+        self.settings.get(key)?.trim().parse().ok()
+    }
+
+    pub(super) fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
+        self.runtime.get(key)?.parse().ok()
+    }
+
+    pub(super) fn is_raft(&self) -> bool {
+        self.setting("enableDLegerCommitLog") == Some(true)
+    }
+
+    pub(super) fn version(&self) -> Option<&str> {
+        self.runtime.get("brokerVersionDesc").map(String::as_str)
+    }
+
+    /// Returns the usage of the fuller of the CommitLog and ConsumeQueue disks. Apache's broker reports -1 for a
+    /// directory that does not exist yet.
+    pub(super) fn disk_percent(&self) -> Option<u32> {
+        let ratios = ["commitLogDiskRatio", "consumeQueueDiskRatio"].into_iter().filter_map(|key| self.statistic(key));
+        ratios.filter(|ratio: &f64| *ratio >= 0.0).map(|ratio| (ratio * 100.0).round() as u32).max()
+    }
+}

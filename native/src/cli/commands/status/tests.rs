@@ -1,0 +1,79 @@
+//! Tests the diagnosis of states that are slow or hard to produce with real servers.
+
+use serde_json::json;
+
+use super::diagnosis::{Health, diagnose};
+use super::probe::Failure;
+use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey};
+
+/// Returns a responding broker. Each `key=value` word of `values` is both a setting and a runtime statistic.
+fn broker(id: i64, values: &str, replication: serde_json::Value) -> Broker {
+    let pairs =
+        || values.split(' ').filter_map(|pair| pair.split_once('=')).map(|(k, v)| (k.into(), v.into())).collect();
+    let details = Details { runtime: pairs(), settings: pairs(), replication, unready_reason: None };
+    Broker { id, address: format!("host{id}:10911"), details: Ok(details) }
+}
+
+fn survey(brokers: Vec<Broker>) -> Survey {
+    let namesrv = Namesrv { address: "ns:9876".into(), brokers: Ok([].into()), topics: Ok([].into()) };
+    let set = ReplicaSet { cluster: "c".into(), name: "a".into(), brokers, is_route_read_only: false };
+    Survey { namesrvs: vec![namesrv], sets: vec![set] }
+}
+
+fn problems(brokers: Vec<Broker>) -> (Health, Vec<&'static str>) {
+    let diagnosis = diagnose(&survey(brokers), &[]);
+    (diagnosis.health, diagnosis.problems.iter().map(|problem| problem.kind).collect())
+}
+
+#[test]
+fn disk_usage_is_compared_with_the_brokers_thresholds() {
+    let with = |values| problems(vec![broker(0, values, json!(null))]);
+    assert_eq!(with("commitLogDiskRatio=0.85 consumeQueueDiskRatio=-1.0"), (Health::Healthy, vec![]));
+    assert_eq!(with("commitLogDiskRatio=0.86"), (Health::Degraded, vec!["disk-nearly-full"]));
+    let full = (Health::Unavailable, vec!["no-writable-broker", "disk-full"]);
+    assert_eq!(with("commitLogDiskRatio=0.1 consumeQueueDiskRatio=0.91"), full);
+    assert_eq!(with("commitLogDiskRatio=0.41 diskSpaceWarningLevelRatio=40"), full);
+}
+
+#[test]
+fn failed_store_and_corrupt_log_are_reported() {
+    let mut master = broker(0, "damagedRanges=2", json!(null));
+    master.details.as_mut().expect("responding").unready_reason = Some("the store failed".into());
+    assert_eq!(
+        problems(vec![master]),
+        (Health::Unavailable, vec!["no-writable-broker", "broker-not-ready", "corrupt-log"])
+    );
+}
+
+#[test]
+fn slave_that_does_not_replicate_is_reported() {
+    let settings = "brokerRole=SYNC_MASTER inSyncReplicas=2 haMaxGapNotInSync=1024 commitLogMaxOffset=2000";
+    let master = broker(0, settings, json!({ "haConnectionInfo": [] }));
+    let slave = broker(1, "commitLogMaxOffset=976", json!(null));
+    let expected = vec!["slave-lagging", "slave-disconnected", "too-few-replicas"];
+    assert_eq!(problems(vec![master, slave]), (Health::Degraded, expected));
+}
+
+#[test]
+fn lagging_and_recovering_members_are_reported() {
+    let members = json!([
+        { "id": "n0", "state": "leader" },
+        { "id": "n1", "state": "follower", "lagBytes": 256 << 20 },
+        { "id": "n2", "state": "recovering" },
+    ]);
+    let view = json!({ "raft": { "term": 2, "toleratedFailures": 0, "members": members } });
+    let node = |id| broker(id, &format!("enableDLegerCommitLog=true dLegerSelfId=n{id}"), view.clone());
+    assert_eq!(problems((0..3).map(node).collect()), (Health::Degraded, vec!["member-lagging"; 2]));
+}
+
+#[test]
+fn members_of_an_apache_dledger_group_come_from_its_settings() {
+    let settings = "enableDLegerCommitLog=true dLegerPeers=n0-a-0:1;n1-a-1:1;n2-a-2:1";
+    let node = |id| broker(id, &format!("{settings} dLegerSelfId=n{id}"), json!(null));
+    let tolerated = |nodes| diagnose(&survey((0..nodes).map(node).collect()), &[]).raft_groups[0].tolerated_failures;
+    assert_eq!([tolerated(3), tolerated(2)], [1, 0]);
+    assert_eq!(problems(vec![node(0), node(1)]), (Health::Degraded, vec!["member-down"]));
+
+    let denied = Broker { details: Err(Failure::Denied("no permission".into())), ..node(0) };
+    assert_eq!(problems(vec![denied, node(1), node(2)]), (Health::Unknown, vec!["unchecked"]));
+}
