@@ -5,10 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use skylark_core::broker::Role;
+use rustls::pki_types::UnixTime;
+use rustls::server::WebPkiClientVerifier;
+use skylark_client::internal::tls::{parse_chain, parse_roots, provider, read};
+use skylark_core::broker::{BrokerConfig, Role};
 use skylark_core::namesrv::NamesrvConfig;
-use skylark_core::settings::TlsMode;
+use skylark_core::settings::{ClientAuth, TlsClient, TlsMode};
 use skylark_core::wire::sign::Credentials;
+use tracing::subscriber::NoSubscriber;
 
 use crate::cli::CommandError;
 use crate::cli::serve::{
@@ -68,6 +72,7 @@ impl Up {
             return Err(CommandError::Usage(message.into()));
         }
         config.validate().map_err(|message| CommandError::Usage(message.into()))?;
+        let connector = namesrv_connector(&config)?;
         let namesrv_listener = Listener::bind(self.namesrv, "--namesrv").await?.with_tls(tls.clone());
         let broker_listener = Listener::bind_broker(broker, config.vip_port, "--broker").await?.with_tls(tls);
         let (namesrv, broker) = (namesrv_listener.address(), broker_listener.address());
@@ -98,7 +103,6 @@ impl Up {
             namesrv_router,
         )?;
         let mode = config.tls.mode;
-        let connector = if mode == TlsMode::Enforcing { Some(Connector::unverified()?) } else { None };
         let running = RunningBroker::start(config, opened, broker_listener, replication, broker_router, connector)?;
         tokio::select! {
             result = running.wait_registered() => result?,
@@ -125,4 +129,35 @@ impl Up {
         shutdown.wait().await;
         running.stop().await
     }
+}
+
+/// Returns the TLS connector with which the broker registers, or `None` if the NameServer accepts plaintext. The
+/// connector does not verify the NameServer, which runs in this process.
+fn namesrv_connector(config: &BrokerConfig) -> Result<Option<Connector>, CommandError> {
+    if config.tls.mode != TlsMode::Enforcing {
+        return Ok(None);
+    }
+    if config.tls.client_auth != ClientAuth::Require {
+        return Ok(Some(Connector::unverified()?));
+    }
+    let (TlsClient { cert, key, .. }, ca) = (&config.tls_client, &config.tls.trust);
+    let refuse = |cause: &str| {
+        CommandError::Usage(format!(
+            "the broker cannot register with its NameServer, which requires a client certificate: {cause}; set \
+             tls.client.certPath and tls.client.keyPath to a client certificate signed by a CA in {ca}, and its key"
+        ))
+    };
+    if cert.is_empty() || key.is_empty() {
+        return Err(refuse("no certificate and key are configured"));
+    }
+    // Check the certificate now, because a rejected handshake would surface only as a registration timeout.
+    let (roots, chain) = (parse_roots(ca, &read(ca)?)?, parse_chain(cert, &read(cert)?)?);
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
+    let verifier = verifier.map_err(|error| refuse(&format!("{ca}: {error}")))?;
+    verifier
+        .verify_client_cert(&chain[0], &chain[1..], UnixTime::now())
+        .map_err(|error| refuse(&format!("{cert} is not accepted ({error})")))?;
+    let settings = TlsClient { enable: true, cert: cert.clone(), key: key.clone(), ..TlsClient::default() };
+    // Discard the warning about unverified servers, which does not apply within one process.
+    Ok(tracing::subscriber::with_default(NoSubscriber::default(), || Connector::new(&settings))?)
 }
