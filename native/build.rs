@@ -1,5 +1,5 @@
 //! Build script: embeds the playground's files from the directory named by `SKYLARK_WWW`. Embeds nothing if the
-//! variable is not set.
+//! variable is not set. Also refuses to build the server for a 32-bit target.
 
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,6 +13,17 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-env-changed=SKYLARK_WWW");
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=src/server/http/mime.rs");
+    // The store maps whole log segments, which a 32-bit address space cannot hold. The simulator builds the store for
+    // wasm32, but without the `server` feature and over a simulated file system.
+    if env::var_os("CARGO_FEATURE_SERVER").is_some()
+        && env::var("CARGO_CFG_TARGET_POINTER_WIDTH").is_ok_and(|bits| bits != "64")
+    {
+        println!(
+            "cargo::error=the Skylark server needs a 64-bit target, because it maps its log into memory; on a \
+             Raspberry Pi, install the 64-bit operating system"
+        );
+        return Ok(());
+    }
     let mut files = Vec::new();
     if let Some(dir) = env::var_os("SKYLARK_WWW").filter(|v| !v.is_empty()) {
         let dir = PathBuf::from(dir);
@@ -20,7 +31,7 @@ fn main() -> io::Result<()> {
         collect(&dir, &mut files)?;
         if !files.iter().any(|file| file.ends_with("index.html")) {
             return Err(io::Error::other(format!(
-                "SKYLARK_WWW is set to {}, which has no index.html; build the playground first, or unset the variable",
+                "SKYLARK_WWW is set to {}, which has no index.html; run `cargo xtask build-page` first, or unset the variable",
                 dir.display()
             )));
         }
