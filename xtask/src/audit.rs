@@ -1,8 +1,8 @@
 //! `cargo xtask audit` and the `deny` suite: check dependencies against deny.toml.
 //!
-//! cargo-deny checks the licenses, sources and duplicate versions of crates. Its check for known vulnerabilities is not
-//! run, because the advisory database is not in a package registry. This module checks the sources of all npm packages
-//! and the licenses of those that ship.
+//! cargo-deny checks the licenses, sources and duplicate versions of crates. This module checks the sources of all npm
+//! packages and the licenses of those that ship. Only `audit` also checks RustSec's advisories: that needs the network,
+//! and its result can change without a commit.
 
 use crate::project::{Project, cache_dir, stdout_of};
 use anyhow::{Context, Result, bail};
@@ -15,10 +15,14 @@ use std::path::PathBuf;
 /// The cargo-deny version to install if none is on the `PATH`. `.ci/run` installs the same version.
 const CARGO_DENY_VERSION: &str = "0.19.0";
 
-/// Check dependency licenses, sources and duplicate versions against deny.toml.
+/// Check dependencies against deny.toml: licenses, sources, duplicate versions and RustSec advisories.
 #[derive(clap::Args)]
 #[command(after_help = "Example: cargo xtask audit")]
-pub(crate) struct Args {}
+pub(crate) struct Args {
+    /// Use the advisory database that an earlier run downloaded, instead of updating it.
+    #[arg(long)]
+    offline: bool,
+}
 
 /// The part of deny.toml that also applies to npm packages.
 #[derive(Deserialize)]
@@ -33,14 +37,15 @@ struct Licenses {
 
 /// Contents of package-lock.json.
 #[derive(Deserialize)]
-struct NpmLock {
-    packages: BTreeMap<String, NpmPackage>,
+pub(crate) struct NpmLock {
+    pub(crate) packages: BTreeMap<String, NpmPackage>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct NpmPackage {
-    license: String,
+pub(crate) struct NpmPackage {
+    pub(crate) version: String,
+    pub(crate) license: String,
     /// The package's download URL. Because of a setting in `.npmrc`, npm omits it for packages from the registry.
     resolved: Option<String>,
     /// Whether the entry is a symlink to a workspace package.
@@ -49,11 +54,31 @@ struct NpmPackage {
     dev_optional: bool,
 }
 
-pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
-    check(project)
+impl NpmPackage {
+    /// Returns whether the package may be bundled into the playground.
+    pub(crate) fn ships(&self) -> bool {
+        !self.link && !self.dev && !self.dev_optional
+    }
 }
 
+pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+    check_policy(project)?;
+    let mut deny = project.cargo_at(find_or_install(project)?);
+    deny.args(["--locked", "check", "advisories"]).args(args.offline.then_some("--disable-fetch"));
+    project.run(&mut deny).context(
+        "the advisory check failed. For an advisory, update the crate or record the reason to accept it in deny.toml; if \
+         the database could not be downloaded from github.com, retry with network access or pass --offline",
+    )
+}
+
+/// Runs the `deny` suite, which needs no advisory database.
 pub(crate) fn check(project: &Project) -> Result<()> {
+    check_policy(project)?;
+    project.print("RustSec advisories were not checked; run `cargo xtask audit`");
+    Ok(())
+}
+
+fn check_policy(project: &Project) -> Result<()> {
     let mut deny = project.cargo_at(find_or_install(project)?);
     project.run(deny.args(["--locked", "check", "licenses", "bans", "sources"]))?;
     // The fuzz targets have their own lock file, which goes stale when core's dependencies change.
@@ -97,8 +122,7 @@ fn npm_violations(lock: &NpmLock, allowed: &[String]) -> Vec<String> {
         if let Some(resolved) = &package.resolved {
             violations.push(format!("{name}: resolved from {resolved} instead of by name from the registry"));
         }
-        let ships = !package.dev && !package.dev_optional;
-        if ships && !allowed.contains(&package.license) {
+        if package.ships() && !allowed.contains(&package.license) {
             violations.push(format!("{name}: license `{}` is not listed in deny.toml", package.license));
         }
     }

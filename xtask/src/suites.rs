@@ -123,7 +123,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "deny",
-        about: "licenses, sources and duplicate versions of dependencies",
+        about: "licenses, sources and duplicate versions of dependencies (advisories: `cargo xtask audit`)",
         prerequisites: &[Prerequisite::CargoDeny],
         phase: Phase::CpuBound,
         run: |project, _| audit::check(project),
