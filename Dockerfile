@@ -1,16 +1,22 @@
-# Builds Skylark from source. The image runs as a non-root user and needs no capabilities:
+# Builds Skylark and its playground from source. The image runs as a non-root user and needs no capabilities:
 #   docker build -t skylark .
 #   docker run --cap-drop ALL --read-only -v skylark:/data -p 127.0.0.1:9876:9876 -p 127.0.0.1:10911:10911 \
 #     skylark up --dir /data --namesrv 0.0.0.0:9876 --broker 0.0.0.0:10911 --advertise 127.0.0.1 --insecure
 # For production use, see docs/operating.md#containers.
+FROM node:24-bookworm-slim AS node
+
 FROM rust:1.95-slim-bookworm AS build
+# Only the playground's build needs Node.js. Debian 12's own version is too old.
+COPY --from=node /usr/local/bin/node /usr/local/bin/node
+COPY --from=node /usr/local/lib/node_modules/npm /usr/local/lib/node_modules/npm
+RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm && rustup target add wasm32-unknown-unknown
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bin skylark
+RUN cargo xtask install --root /out
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 10001 --user-group skylark && install -d -o skylark -g skylark /data
-COPY --from=build /src/target/release/skylark /usr/local/bin/skylark
+COPY --from=build /out/bin/skylark /usr/local/bin/skylark
 USER 10001:10001
 VOLUME /data
 EXPOSE 9876 10909 10911

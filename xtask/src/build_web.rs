@@ -31,23 +31,23 @@ pub(crate) struct PackArgs {}
 /// Contents of wasm-pack.toml.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct Config {
+pub(crate) struct Config {
     #[serde(rename = "crate")]
-    package: String,
+    pub(crate) package: String,
     profile: String,
-    target: String,
+    pub(crate) target: String,
     wasm_opt: Vec<String>,
-    variants: BTreeMap<String, Variant>,
+    pub(crate) variants: BTreeMap<String, Variant>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct Variant {
+pub(crate) struct Variant {
     features: Vec<String>,
     /// LLVM inlining threshold, applied when the module is linked.
     inline_threshold: Option<u32>,
     #[serde(default)]
-    inline: bool,
+    pub(crate) inline: bool,
     /// Maximum size of the module and its JavaScript glue, in bytes after Brotli compression.
     limit: u64,
 }
@@ -80,7 +80,7 @@ fn build_modules(project: &Project, modules: &[String]) -> Result<PathBuf> {
     let toolchain = WasmToolchain::find_or_set_up(project)?;
     let node = Node::set_up(project)?;
     let bindgen = wasm::bindgen(project)?;
-    let package = project.web_target().join("npm/skylark-mq");
+    let package = package_dir(project);
     make_dir(&package.join("wasm"))?;
 
     for (name, variant) in &config.variants {
@@ -122,12 +122,17 @@ pub(crate) fn pack(project: &Project, _args: &PackArgs) -> Result<()> {
     Ok(())
 }
 
+/// Returns the directory of the built package.
+pub(crate) fn package_dir(project: &Project) -> PathBuf {
+    project.web_target().join("npm/skylark-mq")
+}
+
 /// Returns the path of the tarball that `pack` creates.
 pub(crate) fn tarball(project: &Project) -> PathBuf {
     project.web_target().join(concat!("npm/skylark-mq-", env!("CARGO_PKG_VERSION"), ".tgz"))
 }
 
-fn read_config(project: &Project) -> Result<Config> {
+pub(crate) fn read_config(project: &Project) -> Result<Config> {
     let path = project.root.join("wasm-pack.toml");
     let text = fs::read_to_string(&path).context("cannot read wasm-pack.toml")?;
     toml::from_str(&text).context("wasm-pack.toml")
@@ -193,7 +198,7 @@ fn bind(
 }
 
 /// Writes `NAME.inline.js`, a script that embeds the module in base64.
-fn write_inline_module(module: &Path) -> Result<()> {
+pub(crate) fn write_inline_module(module: &Path) -> Result<()> {
     let bytes = fs::read(module)?;
     fs::write(module.with_extension("inline.js"), format!("export const base64 = \"{}\";\n", base64(&bytes)))?;
     fs::write(
@@ -232,7 +237,7 @@ fn check(project: &Project, name: &str, variant: &Variant, module: &Path) -> Res
 }
 
 /// Compiles wasm/npm/src into the package and copies in the other files that npm publishes.
-fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<()> {
+pub(crate) fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<()> {
     let source = project.root.join("wasm/npm");
     if !source.join("tsconfig.json").exists() {
         project.print("  wasm/npm/tsconfig.json is missing: no TypeScript to compile");

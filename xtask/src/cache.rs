@@ -25,7 +25,7 @@ const RESTORED_MARKER: &str = "cache-restored";
 /// The subdirectories of a profile directory that cargo uses. The other entries are hard links to files in these.
 const PROFILE_DIRS: [&str; 3] = [".fingerprint", "build", "deps"];
 /// Entries that are not cached: logs, screenshots, test files, and symlink trees that are cheap to recreate.
-const EXCLUDED: [&str; 11] = [
+const EXCLUDED: [&str; 12] = [
     "doc",
     "incremental",
     "no-std-sysroot",
@@ -34,10 +34,14 @@ const EXCLUDED: [&str; 11] = [
     "tmp",
     "vite-5",
     "vite-7",
+    "wasm-dev",
     "www.new",
     "xtask",
     RESTORED_MARKER,
 ];
+/// Top-level entries that are not cached, because only `play` and `dist` use them.
+const EXCLUDED_AT_TOP: [&str; 6] =
+    ["aarch64-apple-darwin", "aarch64-unknown-linux-musl", "dev-page", "dist", "dist.new", "x86_64-unknown-linux-musl"];
 
 /// The inputs from which a cached target directory was built.
 #[derive(Serialize, Deserialize)]
@@ -156,7 +160,8 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
         let entry = entry?;
         let (name, source, target) = (entry.file_name(), entry.path(), to.join(entry.file_name()));
         let name = name.to_string_lossy();
-        if EXCLUDED.contains(&&*name) || is_profile_dir && !PROFILE_DIRS.contains(&&*name) {
+        let is_excluded = EXCLUDED.contains(&&*name) || from.ends_with("target") && EXCLUDED_AT_TOP.contains(&&*name);
+        if is_excluded || is_profile_dir && !PROFILE_DIRS.contains(&&*name) {
             continue;
         }
         if entry.file_type()?.is_dir() {
@@ -192,6 +197,9 @@ mod tests {
         for name in ["debug/.fingerprint/a", "debug/deps/a.rlib", "debug/a", "debug/incremental/a", "java/a"] {
             write(cached.join("target").join(name), "compiled");
         }
+        for name in ["dist/a", "java/dist/a", "dev-page/a"] {
+            write(cached.join("target").join(name), "built");
+        }
         let compiled = time(cached.join("target/debug/deps/a.rlib"));
         write(clone.join("same.rs"), "same");
         write(clone.join("other.rs"), "after");
@@ -205,6 +213,7 @@ mod tests {
         let exists = |name: &str| clone.join("target").join(name).exists();
         assert!(exists("debug/.fingerprint/a") && exists("java/a"));
         assert!(!exists("debug/a") && !exists("debug/incremental"), "cargo recreates these cheaply");
+        assert!(!exists("dist") && !exists("dev-page") && exists("java/dist/a"));
         fs::remove_dir_all(dir).expect("clean up");
     }
 }

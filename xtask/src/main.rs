@@ -2,16 +2,19 @@
 //!
 //! Each task has its own module, and this file only parses arguments. The shared modules are `project` (paths, running
 //! commands, progress output), `toolchain` (the wasm32 compiler) and `node` (npm packages). Tasks write their output
-//! under `target/`, except `play`, whose broker stores messages in `./data`.
+//! under `target/`, except `play`, whose broker stores messages in `./data`, and `install`.
 
 mod audit;
 mod bench;
 mod build_web;
 mod cache;
 mod client_exports;
+mod dev_page;
+mod dist;
 mod fuzz;
 mod guarantees;
 mod import_cycles;
+mod install;
 mod lint;
 mod node;
 mod play;
@@ -42,6 +45,8 @@ struct Args {
 #[derive(Subcommand)]
 enum Task {
     Play(play::Args),
+    Install(install::Args),
+    Dist(dist::Args),
     Test(test::Args),
     Bench(bench::Args),
     Pack(build_web::PackArgs),
@@ -59,6 +64,8 @@ fn main() {
     let task = Args::parse().task;
     let outcome = Project::find().and_then(|project| match task {
         Task::Play(args) => play::run(&project, &args),
+        Task::Install(args) => install::run(&project, &args),
+        Task::Dist(args) => dist::run(&project, &args),
         Task::Test(args) => test::run(&project, &args),
         Task::Bench(args) => bench::run(&project, &args),
         Task::Pack(args) => build_web::pack(&project, &args),

@@ -1,18 +1,20 @@
 //! `cargo xtask play`: builds and starts a single-node cluster with the playground, from a fresh clone.
 //!
-//! The server needs neither Node.js nor wasm, so it is built and started first. Meanwhile, a second process builds the
-//! playground (the npm package, then Vite) into target/www, and the server serves it once it exists. Steps with
-//! unchanged inputs are skipped.
+//! The server needs neither Node.js nor wasm, so it starts as soon as it is built. Meanwhile, a second process makes a
+//! development build of the playground (`dev_page`), and the server serves it once it exists.
+//!
+//! This module also builds the optimized playground (the npm package, then Vite) into target/www, and the release binary
+//! that embeds it. Steps with unchanged inputs are skipped.
 
 use crate::node::Node;
-use crate::project::{Project, exec, hash_files, stdout_of};
-use crate::{build_web, cache, sim};
+use crate::project::{Project, exec, hash_files, remove_dir, stdout_of};
+use crate::{build_web, cache, dev_page, sim};
 use anyhow::{Context, Result, bail};
 use std::env::consts::EXE_SUFFIX;
 use std::fs;
 use std::net::TcpListener;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 
 /// Start a single-node cluster with the playground.
 #[derive(clap::Args)]
@@ -29,18 +31,27 @@ pub(crate) struct Args {
 /// Build the playground into target/www.
 #[derive(clap::Args)]
 #[command(after_help = "Example: cargo xtask build-page")]
-pub(crate) struct PageArgs {}
+pub(crate) struct PageArgs {
+    /// Make the quick development build that `play` serves, in target/dev-page/www.
+    #[arg(long)]
+    dev: bool,
+}
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     if stdout_of("rustc", &["--version"]).is_none() {
         bail!("`rustc` not found; install Rust 1.95 or later from rustup.rs");
     }
     cache::restore(project)?;
-    project.step("build skylark (about two minutes the first time)", || {
+    let mut page = spawn_page_build(project)?;
+    let built = project.step("build skylark (about two minutes the first time)", || {
         project.run(project.cargo().args(["build", "--quiet", "--package", "skylark", "--bin", "skylark"]))
-    })?;
+    });
+    if built.is_err() {
+        drop(page.kill());
+        return built;
+    }
     let mut up = project.command(project.target.join("debug").join(format!("skylark{EXE_SUFFIX}")));
-    up.arg("up").arg("--dir").arg(&args.dir).arg("--www").arg(www(project));
+    up.arg("up").arg("--dir").arg(&args.dir).arg("--www").arg(dev_page::www(project));
     for (role, default) in [("namesrv", 9876), ("broker", 10911)] {
         if args.up.iter().any(|arg| arg.trim_start_matches('-').split('=').next() == Some(role)) {
             continue;
@@ -52,21 +63,28 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         up.arg(format!("--{role}")).arg(format!("127.0.0.1:{port}"));
     }
     up.args(&args.up);
-    // Ctrl-C stops both processes, because they are in the same process group.
-    let xtask = std::env::current_exe().context("cannot find the xtask executable")?;
-    project
-        .command(xtask)
-        .arg("build-page")
-        .stdin(Stdio::null())
-        .spawn()
-        .context("cannot start the playground build")?;
-    println!("- starting the cluster; the playground builds in the background (a few minutes the first time)");
+    if page.try_wait()?.is_none() {
+        println!("- starting the cluster; the playground is still building, and its URL opens it when it is ready");
+    }
     exec(&mut up)
 }
 
-pub(crate) fn run_page(project: &Project, _args: &PageArgs) -> Result<()> {
-    build_page(project).context("cannot build the playground; the server runs without it")?;
-    println!("- the playground is ready");
+/// Starts the development build of the playground. It runs at a lower priority if `nice` is available, so that it fills
+/// idle cores without delaying the server. Ctrl-C stops it too, because it is in the same process group.
+fn spawn_page_build(project: &Project) -> Result<Child> {
+    let xtask = std::env::current_exe().context("cannot find the xtask executable")?;
+    let spawn = |command: &mut Command| command.args(["build-page", "--dev"]).stdin(Stdio::null()).spawn();
+    spawn(project.command("nice").arg(&xtask))
+        .or_else(|_| spawn(&mut project.command(&xtask)))
+        .context("cannot start the playground build")
+}
+
+pub(crate) fn run_page(project: &Project, args: &PageArgs) -> Result<()> {
+    if args.dev {
+        return dev_page::build(project).context("cannot build the playground; the server runs without it");
+    }
+    build_page(project).context("cannot build the playground")?;
+    println!("- the playground is ready in {}", www(project).display());
     Ok(())
 }
 
@@ -76,20 +94,23 @@ pub(crate) fn build_page(project: &Project) -> Result<()> {
     Node::set_up(project)?;
     let inputs = hash_files(&[&project.root.join("www"), &package, &project.root.join("package-lock.json")])?;
     project.step_if_changed("build the playground (vite)", &www(project).join("index.html"), inputs, || {
-        // Build in a temporary directory and rename it, because a server may be serving target/www.
-        let new = project.web_target().join("www.new");
-        let mut npm = project.command("npm");
-        npm.args(["run", "--silent", "build", "--workspace", "www", "--", "--emptyOutDir", "--outDir"]);
-        project.run(npm.arg(&new))?;
-        if www(project).exists() {
-            fs::remove_dir_all(www(project))?;
-        }
-        fs::rename(&new, www(project)).context("cannot move the playground into target/www")
+        run_vite(project, &[], &www(project))
     })?;
     // The playground loads the simulator only when the Lab is opened, so that it does not delay the page load.
     fs::copy(sim::build_wasm(project)?, www(project).join("lab.wasm"))
         .context("cannot copy the simulator module into target/www")?;
     Ok(())
+}
+
+/// Bundles the playground into `out_dir`, passing `options` to Vite.
+pub(crate) fn run_vite(project: &Project, options: &[&str], out_dir: &Path) -> Result<()> {
+    // Build in a temporary directory and rename it, because a server may be serving `out_dir`.
+    let new = out_dir.with_extension("new");
+    let mut npm = project.command("npm");
+    npm.args(["run", "--silent", "build", "--workspace", "www", "--"]).args(options);
+    project.run(npm.args(["--emptyOutDir", "--outDir"]).arg(&new))?;
+    remove_dir(out_dir)?;
+    fs::rename(&new, out_dir).with_context(|| format!("cannot move the playground into {}", out_dir.display()))
 }
 
 /// Builds the release binary and returns its path. The playground is embedded if it has been built.

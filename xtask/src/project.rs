@@ -89,6 +89,17 @@ impl Project {
         Ok(())
     }
 
+    /// Runs a command to completion and returns its stdout. On failure, the error includes its stderr.
+    pub(crate) fn output(command: &mut Command) -> Result<String> {
+        let output = command.stdin(Stdio::null()).output();
+        let output = output.with_context(|| format!("cannot start {}", program_name(command)))?;
+        if !output.status.success() {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            bail!("`{}` failed ({}): {}", command_line(command), output.status, stderr.trim());
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
     /// Prints a line to the terminal or the log.
     pub(crate) fn print(&self, line: &str) {
         use std::io::Write as _;
@@ -210,6 +221,18 @@ pub(crate) fn cache_dir() -> Result<PathBuf> {
 
 pub(crate) fn make_dir(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("cannot create directory {}", dir.display()))
+}
+
+/// Removes a directory and its contents, if it exists.
+pub(crate) fn remove_dir(dir: &Path) -> Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn copy_file(from: &Path, to: &Path) -> Result<()> {
+    fs::copy(from, to).map(drop).with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
 }
 
 pub(crate) fn seconds(time: Duration) -> String {
