@@ -30,6 +30,7 @@ mod many_queues;
 mod memory;
 mod mqadmin;
 mod one_port;
+mod playground_notice;
 mod pop;
 mod power;
 mod raft;

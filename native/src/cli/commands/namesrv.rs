@@ -54,9 +54,11 @@ impl Namesrv {
         let (address, token) = (listener.address(), load_token(self.dir.as_deref(), self.server.new_token)?);
         let acl = serve::initial_acl(&config.auth, &Users::default())?;
         let router = HttpRouter::new(true, token.clone(), vec![address], &self.server.origin).with_acl(&acl);
-        let router = Arc::new(router.with_assets(self.www.map_or(Assets::Embedded, Assets::Dir)));
+        let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
+        let router = Arc::new(router.with_assets(assets.clone()));
         let url = playground_url(address, config.tls.mode, &token);
         start_namesrv(listener, config, store, router)?;
+        assets.warn_if_missing();
         if self.server.json {
             serve::print_ready_json(&[("namesrv", &connect_address(address).to_string()), ("playground", &url)]);
         } else {

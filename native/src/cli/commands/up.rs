@@ -109,6 +109,7 @@ impl Up {
             () = shutdown.wait() => return running.stop().await,
         }
         let playground = playground_url(namesrv, mode, &token);
+        assets.warn_if_missing();
         if self.server.json {
             let (namesrv, broker) = (connect_address(namesrv).to_string(), connect_address(broker).to_string());
             serve::print_ready_json(&[("namesrv", &namesrv), ("broker", &broker), ("playground", &playground)]);

@@ -24,8 +24,9 @@ pub struct Asset {
     pub bytes: Cow<'static, [u8]>,
 }
 
-/// The text served at `/` if the binary has no embedded playground.
-pub const NO_PLAYGROUND: &str = "Skylark is running, but this binary was built without the playground. Run `cargo xtask play` to build it with the playground.";
+/// The text that is served at `/`, and logged at startup, if the binary has no embedded playground.
+pub const NO_PLAYGROUND: &str = "Skylark is running, but this binary was built without the playground. To get the \
+    playground, run `cargo xtask install` in a clone of the repository, or use a release archive.";
 
 /// The page that is served while the `--www` directory has no `index.html`. The page reloads itself every two seconds.
 const PLACEHOLDER: &str = "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<meta http-equiv=\"refresh\" content=\"2\">\n\
@@ -46,6 +47,13 @@ pub enum Assets {
 }
 
 impl Assets {
+    /// Logs how to get the playground, if there is none to serve.
+    pub fn warn_if_missing(&self) {
+        if matches!(self, Self::Embedded) && FILES.is_empty() {
+            tracing::warn!("{NO_PLAYGROUND}");
+        }
+    }
+
     /// Returns the asset for the URL path `path`.
     pub fn find(&self, path: &str) -> Option<Cow<'static, Asset>> {
         match self {
