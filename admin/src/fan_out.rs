@@ -32,9 +32,9 @@ pub(crate) struct FanOut {
     /// The name of each server that the change has missed, with the reason.
     missed: Vec<(String, CommandError)>,
     /// The NameServers that responded.
-    namesrvs: Vec<String>,
+    pub namesrvs: Vec<String>,
     /// The NameServers that did not respond or refused the request.
-    failed_namesrvs: Vec<(String, CommandError)>,
+    pub failed_namesrvs: Vec<(String, CommandError)>,
 }
 
 impl FanOut {
@@ -60,7 +60,10 @@ impl FanOut {
     }
 
     /// Merges the brokers of all NameServers, because a restarted NameServer may not know every broker yet.
-    async fn registered_brokers(&mut self, cmd: &Invocation<impl Transport>) -> Result<Vec<BrokerData>, CommandError> {
+    pub(crate) async fn registered_brokers(
+        &mut self,
+        cmd: &Invocation<impl Transport>,
+    ) -> Result<Vec<BrokerData>, CommandError> {
         let mut brokers: Vec<BrokerData> = Vec::new();
         for namesrv in &cmd.namesrvs {
             let response = cmd.request(namesrv, &Request::ClusterInfo).await;

@@ -172,7 +172,7 @@ pub(super) async fn broker_stats(cmd: &Invocation<impl Transport>) -> Result<Com
 }
 
 /// Returns a consumer group's connections on one broker, or `None` if no consumer is connected to that broker.
-async fn connections(
+pub(crate) async fn connections(
     cmd: &Invocation<impl Transport>,
     address: &str,
     group: &str,
@@ -184,7 +184,7 @@ async fn connections(
     response.into_result()?.json().map(Some)
 }
 
-fn members(group_info: &Value) -> Vec<Value> {
+pub(crate) fn members(group_info: &Value) -> Vec<Value> {
     group_info["connectionSet"].as_array().cloned().unwrap_or_default()
 }
 
@@ -259,7 +259,7 @@ pub(super) async fn status(cmd: &Invocation<impl Transport>) -> Result<CommandOu
 }
 
 /// Returns a warning if the broker reports a subscription conflict in the consumer group.
-fn subscription_conflict(group_info: &Value) -> Option<String> {
+pub(crate) fn subscription_conflict(group_info: &Value) -> Option<String> {
     let text = |key: &str, index: usize| group_info["disagreement"][key][index].as_str();
     Some(format!(
         "subscription conflict: {} subscribes to {} but {} subscribes to {}, so some messages may never be consumed; use the same subscription on all consumers",

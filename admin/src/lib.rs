@@ -2,7 +2,7 @@
 //! them.
 //!
 //! [`COMMANDS`] lists every command and its flags, and [`Invocation::run`] executes one. The caller supplies the
-//! [`Transport`] that carries requests to servers.
+//! [`Transport`] that carries requests to servers. [`operator`] has the typed operations of Skylark's own commands.
 //!
 //! Invariant: every request that modifies state goes through `Invocation::send_change`, so a dry run sends none of
 //! them.
@@ -12,6 +12,7 @@ mod commands;
 mod fan_out;
 mod groups;
 mod messages;
+pub mod operator;
 mod topics;
 mod transport;
 mod users;
@@ -117,8 +118,8 @@ pub fn unreadable_queues_warning(topic: &str, counts: impl Iterator<Item = u64>)
     (!counts.is_empty()).then(|| {
         format!(
             "lowering the queue count of {topic} made {messages} in {queues} unreadable. If a consumer group still needs them, \
-             restore the queue count. To shrink a topic safely, first reduce only its write queues (skylark admin updateTopic, with -w \
-             less than -r) and wait until consumers have drained the other queues"
+             restore the queue count. To shrink a topic safely, first reduce only its write queues (skylark topic update \
+             --write-queues) and wait until consumers have drained the other queues"
         )
     })
 }
@@ -141,6 +142,12 @@ pub struct Invocation<L> {
 }
 
 impl<L: Transport> Invocation<L> {
+    /// Returns an invocation without flags.
+    pub fn new(transport: L, namesrvs: Vec<String>, credentials: Option<Credentials>) -> Self {
+        let (flags, planned, notes) = (BTreeMap::new(), RefCell::default(), RefCell::default());
+        Self { flags, namesrvs, transport, credentials, dry_run: false, planned, notes }
+    }
+
     /// Runs the command with the given name from [`COMMANDS`].
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use skylark_core::wire::sign::{self, Credentials};
 use crate::CommandError;
 
 /// Response header fields that admin commands read. A response contains at most one of them.
-const FIELDS: [&str; 5] = ["wipeTopicCount", "addTopicCount", "value", "nextBeginOffset", "offset"];
+const FIELDS: [&str; 6] = ["wipeTopicCount", "addTopicCount", "value", "nextBeginOffset", "offset", "timestamp"];
 
 /// Carries request frames to servers.
 pub trait Transport {
@@ -33,6 +33,12 @@ impl AdminResponse {
     /// Returns the response if its code is `SUCCESS`, and an error otherwise.
     pub fn into_result(self) -> Result<Self, CommandError> {
         if self.code == Code::SUCCESS { Ok(self) } else { Err(CommandError::Refused(self.code, self.error_message)) }
+    }
+
+    /// Returns the number in the result's header field.
+    pub fn number(&self) -> Result<i64, CommandError> {
+        let number = self.field.as_ref().and_then(|field| field.parse().ok());
+        number.ok_or_else(|| CommandError::Failed("the server's response lacks the expected number".into()))
     }
 
     pub fn text(&self) -> String {

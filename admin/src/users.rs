@@ -24,8 +24,18 @@ enum Outcome {
     Failed(CommandError),
 }
 
-/// Creates, updates or deletes a user or an ACL on each target server.
 pub(super) async fn change(cmd: &Invocation<impl Transport>, name: &str) -> Result<CommandOutput, CommandError> {
+    let servers = change_servers(cmd, name).await?.join(", ");
+    Ok(CommandOutput::Done(format!("{name} {}: done on {servers}", subject(cmd, name)?)))
+}
+
+/// Returns the user or ACL subject that the command `name` changes.
+fn subject<'a>(cmd: &'a Invocation<impl Transport>, name: &str) -> Result<&'a str, CommandError> {
+    cmd.require(if name.ends_with("User") { "username" } else { "subject" })
+}
+
+/// Creates, updates or deletes a user or an ACL on each target server, and returns the names of those servers.
+pub(crate) async fn change_servers(cmd: &Invocation<impl Transport>, name: &str) -> Result<Vec<String>, CommandError> {
     let mut user = serde_json::Map::new();
     for key in ["password", "userType", "userStatus"] {
         user.extend(cmd.get(key).map(|value| (key.to_owned(), json!(value))));
@@ -40,7 +50,7 @@ pub(super) async fn change(cmd: &Invocation<impl Transport>, name: &str) -> Resu
         json!({ "policies": [{ "policyType": "Custom", "entries": resources.iter().map(entry).collect::<Vec<_>>() }] });
     let (user, policies) = (Value::Object(user).to_string(), policies.to_string());
     let (user, policies) = (Body(user.as_bytes()), Body(policies.as_bytes()));
-    let target = cmd.require(if name.ends_with("User") { "username" } else { "subject" })?;
+    let target = subject(cmd, name)?;
     let requests = match name {
         "createUser" => vec![Auth::CreateUser { name: target, user }],
         "updateUser" => vec![Auth::UpdateUser { name: target, user }],
@@ -88,12 +98,16 @@ pub(super) async fn change(cmd: &Invocation<impl Transport>, name: &str) -> Resu
         }
     }
     fan_out.finish(&format!("{name} {target}"), &reached)?;
-    Ok(CommandOutput::Done(format!("{name} {target}: done on {}", reached.join(", "))))
+    Ok(reached)
 }
 
 /// Returns a cluster outside the selected one that has the user `name`, or whose users cannot be read. Clusters that
 /// share NameServers also share the NameServers' users.
-async fn cluster_with_user(cmd: &Invocation<impl Transport>, fan_out: &FanOut, name: &str) -> Option<String> {
+pub(crate) async fn cluster_with_user(
+    cmd: &Invocation<impl Transport>,
+    fan_out: &FanOut,
+    name: &str,
+) -> Option<String> {
     for (address, cluster) in &fan_out.other_masters {
         if !cmd.request(address, &Request::Auth(Auth::GetUser { name })).await.is_ok_and(|user| user.body.is_empty()) {
             return Some(cluster.clone());

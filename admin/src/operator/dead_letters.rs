@@ -1,0 +1,353 @@
+//! Reads dead-letter queues, and records which dead letters have been resent.
+//!
+//! Brokers cannot delete single messages, so a dead letter stays in its queue until retention removes it. Each broker
+//! therefore has a resend log: a topic whose messages list the offsets that were resent. An entry is later in the commit
+//! log than the dead letters that it lists, so it is replicated and retained at least as long as they are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use serde_json::json;
+use skylark_core::record::properties::{self, ORIGIN_MESSAGE_ID, RETRY_TOPIC, UNIQ_KEY};
+use skylark_core::record::{MAX_BODY, Record, inflate, sys_flag};
+use skylark_core::time::Unix;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::id::offset_id;
+use skylark_core::wire::request::{PullMessage, QueueRef, Request, SendMessage, pull_flag};
+
+use super::topic::new_topic;
+use super::{Broker, Cluster, DLQ_PREFIX, RETRY_PREFIX, Result};
+use crate::{CommandError, Transport};
+
+/// The topic of the resend log. Each message is the JSON array `[group, queue ID, [[first, end], ...]]`.
+pub const RESEND_LOG: &str = "SKYLARK_DLQ_RESENT";
+
+/// The consumer group that every broker has for admin tools.
+const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
+/// The maximum number of messages in one pull.
+const PAGE_SIZE: i64 = 256;
+
+/// One queue of a group's dead-letter topic.
+#[derive(Clone, Debug)]
+pub struct DeadLetterQueue {
+    pub broker: Broker,
+    pub group: String,
+    pub id: i32,
+    /// The offsets of all stored dead letters.
+    pub stored: Range<i64>,
+    /// The offsets of the dead letters that have not been resent, in ascending order.
+    pub pending: Vec<Range<i64>>,
+    /// The store time of the newest dead letter in Unix milliseconds, or 0 if the broker does not report it.
+    pub last_stored_at: i64,
+}
+
+/// Some of the dead letters in one queue.
+#[derive(Clone, Debug)]
+pub struct Selection<'a> {
+    pub queue: &'a DeadLetterQueue,
+    /// Ascending, nonempty ranges.
+    pub offsets: Vec<Range<i64>>,
+}
+
+/// A message in a dead-letter queue.
+#[derive(Clone, Copy, Debug)]
+pub struct DeadLetter<'a> {
+    pub queue: &'a DeadLetterQueue,
+    pub record: Record<'a>,
+}
+
+/// An entry of the resend log.
+struct LogEntry {
+    stored_at: i64,
+    group: String,
+    queue: i32,
+    offsets: Vec<(i64, i64)>,
+}
+
+impl DeadLetterQueue {
+    /// Selects the dead letters that have not been resent, or all of them if `include_resent` is set.
+    pub fn select(&self, include_resent: bool) -> Selection<'_> {
+        Selection {
+            queue: self,
+            offsets: if include_resent { vec![self.stored.clone()] } else { self.pending.clone() },
+        }
+    }
+
+    fn topic(&self) -> String {
+        format!("{DLQ_PREFIX}{}", self.group)
+    }
+}
+
+impl Selection<'_> {
+    pub fn count(&self) -> u64 {
+        self.offsets.iter().map(|range| (range.end - range.start) as u64).sum()
+    }
+
+    /// Adds an offset that is higher than all selected offsets.
+    pub(super) fn push(&mut self, offset: i64) {
+        match self.offsets.last_mut() {
+            Some(last) if last.end == offset => last.end += 1,
+            _ => self.offsets.push(offset..offset + 1),
+        }
+    }
+}
+
+impl DeadLetter<'_> {
+    pub fn property(&self, name: &str) -> Option<&str> {
+        properties::get(self.record.properties, name)
+    }
+
+    /// Returns the ID that the producer assigned, or the broker's ID if there is none.
+    pub fn id(&self) -> String {
+        self.property(UNIQ_KEY).map_or_else(|| self.offset_id(), ToOwned::to_owned)
+    }
+
+    fn offset_id(&self) -> String {
+        offset_id(&self.record.store_host, self.record.position)
+    }
+
+    /// Returns the topic that the producer sent the message to.
+    pub fn topic(&self) -> &str {
+        let topic = self.property(RETRY_TOPIC).unwrap_or(self.record.topic);
+        // Apache's broker names the pop retry topic if the message was retried in pop mode.
+        let popped = || topic.strip_prefix(RETRY_PREFIX)?.strip_prefix(&self.queue.group)?.strip_prefix(['_', '+']);
+        popped().unwrap_or(topic)
+    }
+
+    pub fn is_resent(&self) -> bool {
+        !self.queue.pending.iter().any(|range| range.contains(&self.record.queue_offset))
+    }
+
+    /// Returns the decompressed body, or `None` if it is corrupt or compressed with anything but zlib.
+    pub fn body(&self) -> Option<Vec<u8>> {
+        let is_compressed = self.record.sys_flag & sys_flag::COMPRESSED != 0;
+        if is_compressed { inflate(self.record.body, MAX_BODY) } else { Some(self.record.body.to_vec()) }
+    }
+}
+
+impl<L: Transport> Cluster<L> {
+    /// Returns the nonempty dead-letter queues of one group, or of all groups.
+    pub async fn dead_letter_queues(&self, group: Option<&str>) -> Vec<DeadLetterQueue> {
+        let queues = self.on_each(async |broker| self.broker_dead_letter_queues(broker, group).await);
+        queues.await.into_iter().flat_map(|(_, queues)| queues).collect()
+    }
+
+    async fn broker_dead_letter_queues(&self, broker: &Broker, group: Option<&str>) -> Result<Vec<DeadLetterQueue>> {
+        let topics = match group {
+            Some(group) => vec![format!("{DLQ_PREFIX}{group}")],
+            None => self.all_topic_configs(broker).await?.into_iter().map(|config| config.name).collect(),
+        };
+        let mut queues = Vec::new();
+        for topic in &topics {
+            let Some(group) = topic.strip_prefix(DLQ_PREFIX) else { continue };
+            let nonempty = self.topic_queues(broker, topic).await?.into_iter().filter(|(_, at)| at.min < at.max);
+            queues.extend(nonempty.map(|(id, stats)| DeadLetterQueue {
+                broker: broker.clone(),
+                group: group.into(),
+                id,
+                stored: stats.min..stats.max,
+                pending: Vec::new(),
+                last_stored_at: stats.last_update,
+            }));
+        }
+        let log = if queues.is_empty() { Vec::new() } else { self.read_resend_log(broker).await? };
+        for queue in &mut queues {
+            let mut entries: Vec<_> = log.iter().filter(|at| at.group == queue.group && at.queue == queue.id).collect();
+            if !entries.is_empty() {
+                // On Apache's broker, a recreated topic reuses offsets. Entries older than the queue's first message
+                // may refer to the deleted topic.
+                let request = Request::EarliestStoreTime(QueueRef { topic: &queue.topic(), queue_id: queue.id });
+                let first_stored_at = self.request(broker, &request).await?.number()?;
+                entries.retain(|entry| entry.stored_at >= first_stored_at);
+            }
+            queue.pending = subtract(&queue.stored, entries.iter().flat_map(|entry| entry.offsets.iter().copied()));
+        }
+        Ok(queues)
+    }
+
+    async fn read_resend_log(&self, broker: &Broker) -> Result<Vec<LogEntry>> {
+        let mut entries = Vec::new();
+        for (queue_id, stats) in self.topic_queues(broker, RESEND_LOG).await? {
+            let visit = async |record: Record<'_>| {
+                // Ignoring a foreign message can only leave a dead letter pending.
+                if let Ok((group, queue, offsets)) = serde_json::from_slice(record.body) {
+                    entries.push(LogEntry { stored_at: record.stored_at.0, group, queue, offsets });
+                }
+                Ok(true)
+            };
+            self.scan(
+                broker,
+                QueueRef { topic: RESEND_LOG, queue_id },
+                std::slice::from_ref(&(stats.min..stats.max)),
+                visit,
+            )
+            .await?;
+        }
+        Ok(entries)
+    }
+
+    pub(super) async fn create_resend_log(&self, broker: &Broker) -> Result<()> {
+        if self.topic_config(broker, RESEND_LOG).await?.is_none() {
+            self.change(broker, &Request::UpdateTopic { config: new_topic(RESEND_LOG, 1) }).await?;
+        }
+        Ok(())
+    }
+
+    /// Records that the selected dead letters have been resent.
+    pub(super) async fn append_to_resend_log(&self, Selection { queue, offsets }: &Selection<'_>) -> Result<()> {
+        let offsets: Vec<_> = offsets.iter().map(|range| (range.start, range.end)).collect();
+        let body = json!([queue.group, queue.id, offsets]).to_string();
+        let send = SendMessage {
+            group: TOOLS_GROUP,
+            topic: RESEND_LOG,
+            default_topic: "TBW102",
+            default_topic_queues: 1,
+            queue_id: 0,
+            sys_flag: 0,
+            born_at: Unix(queue.last_stored_at),
+            flag: 0,
+            properties: &properties::encode([(properties::WAIT, "true")]),
+            reconsume_times: 0,
+            max_reconsume_times: None,
+            batch: false,
+            body: body.as_bytes(),
+        };
+        self.store(&queue.broker, &Request::Send(send)).await
+    }
+
+    /// Sends a request that stores a message. A slow flush or slave is no error, because the master has the message.
+    pub(super) async fn store(&self, broker: &Broker, request: &Request<'_>) -> Result<()> {
+        const STORED: [Code; 3] = [Code::FLUSH_DISK_TIMEOUT, Code::FLUSH_SLAVE_TIMEOUT, Code::SLAVE_NOT_AVAILABLE];
+        match self.change(broker, request).await {
+            Err(CommandError::Refused(code, _)) if STORED.contains(&code) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Calls `visit` for each selected dead letter, oldest first, until it returns `false`.
+    pub async fn read_dead_letters(&self, selection: &Selection<'_>, mut visit: impl FnMut(DeadLetter<'_>) -> bool) {
+        let broker = &selection.queue.broker;
+        if !self.has_failed(broker) {
+            self.record(&broker.name, self.scan_dead_letters(selection, async |letter| Ok(visit(letter))).await);
+        }
+    }
+
+    /// Searches for dead letters by the producer's or the broker's message ID, and calls `on_read` for each message that
+    /// it reads. Returns the pending matches and the IDs that matched any dead letter. With `include_resent`, an ID
+    /// without a pending match selects its newest resent match.
+    pub async fn find_dead_letters<'a>(
+        &self,
+        queues: &'a [DeadLetterQueue],
+        ids: &BTreeSet<String>,
+        include_resent: bool,
+        on_read: impl Fn(),
+    ) -> (Vec<Selection<'a>>, BTreeSet<String>) {
+        let mut matches: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for (index, queue) in queues.iter().enumerate() {
+            let visit = |letter: DeadLetter<'_>| {
+                on_read();
+                let origin = letter.property(ORIGIN_MESSAGE_ID).map(ToOwned::to_owned);
+                for id in [letter.id(), letter.offset_id()].into_iter().chain(origin).filter(|id| ids.contains(id)) {
+                    let place = (index, letter.record.queue_offset);
+                    matches.entry(id).or_default().push((letter.is_resent(), letter.record.stored_at, place));
+                }
+                true
+            };
+            self.read_dead_letters(&queue.select(true), visit).await;
+        }
+        let mut places = BTreeSet::new();
+        for found in matches.values() {
+            let pending: Vec<_> = found.iter().filter(|(is_resent, ..)| !is_resent).collect();
+            let newest = found.iter().max().filter(|_| include_resent && pending.is_empty());
+            places.extend(pending.into_iter().chain(newest).map(|(.., place)| *place));
+        }
+        let mut selections: Vec<_> = queues.iter().map(|queue| Selection { queue, offsets: Vec::new() }).collect();
+        for (index, offset) in places {
+            selections[index].push(offset);
+        }
+        (selections, matches.into_keys().collect())
+    }
+
+    pub(super) async fn scan_dead_letters(
+        &self,
+        Selection { queue, offsets }: &Selection<'_>,
+        mut visit: impl AsyncFnMut(DeadLetter<'_>) -> Result<bool>,
+    ) -> Result<()> {
+        let source = QueueRef { topic: &queue.topic(), queue_id: queue.id };
+        self.scan(&queue.broker, source, offsets, async |record| visit(DeadLetter { queue, record }).await).await
+    }
+
+    /// Calls `visit` for each message in `ranges` until it returns `false`. Skips messages that have expired.
+    async fn scan(
+        &self,
+        broker: &Broker,
+        QueueRef { topic, queue_id }: QueueRef<'_>,
+        ranges: &[Range<i64>],
+        mut visit: impl AsyncFnMut(Record<'_>) -> Result<bool>,
+    ) -> Result<()> {
+        for range in ranges {
+            let mut offset = range.start;
+            while offset < range.end {
+                let pull = PullMessage {
+                    group: TOOLS_GROUP,
+                    topic,
+                    queue_id,
+                    offset,
+                    max: (range.end - offset).min(PAGE_SIZE) as i32,
+                    max_bytes: None,
+                    sys_flag: pull_flag::SUBSCRIPTION,
+                    commit_offset: 0,
+                    suspend_ms: 0,
+                    subscription: Some("*"),
+                    sub_version: 0,
+                    expression_type: None,
+                };
+                let mut response = self.cmd.request_raw(&broker.address, &Request::Pull(pull)).await?;
+                if ![Code::PULL_RETRY_IMMEDIATELY, Code::PULL_OFFSET_MOVED].contains(&response.code) {
+                    response = response.into_result()?;
+                }
+                let unreadable =
+                    |reason: &str| CommandError::Failed(format!("cannot read {topic} from offset {offset}: {reason}"));
+                let mut bytes = &response.body[..];
+                while !bytes.is_empty() {
+                    let (record, rest) = Record::parse(bytes).map_err(|error| unreadable(&format!("{error:?}")))?;
+                    bytes = rest;
+                    if range.contains(&record.queue_offset) && !visit(record).await? {
+                        return Ok(());
+                    }
+                }
+                let next = response.number()?;
+                if next <= offset {
+                    return Err(unreadable("the queue has changed; repeat the command"));
+                }
+                offset = next;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the parts of `whole` that none of the `(first, end)` ranges covers.
+fn subtract(whole: &Range<i64>, ranges: impl Iterator<Item = (i64, i64)>) -> Vec<Range<i64>> {
+    let mut ranges: Vec<_> = ranges.filter(|(first, end)| first < end).chain([(whole.end, whole.end)]).collect();
+    ranges.sort_unstable();
+    let (mut next, mut gaps) = (whole.start, Vec::new());
+    for (first, end) in ranges {
+        gaps.extend(Some(next..first.min(whole.end)).filter(|gap| !gap.is_empty()));
+        next = next.max(end);
+    }
+    gaps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pending_offsets_are_those_that_no_entry_covers() {
+        let entries = [(15, 16), (0, 11), (13, 15), (14, 15), (18, 17), (19, 30), (40, 50)];
+        assert_eq!(subtract(&(10..20), entries.into_iter()), [11..13, 16..19]);
+        assert_eq!(subtract(&(10..20), [(12, 13)].into_iter()), [10..12, 13..20]);
+        assert!(subtract(&(10..20), [(10, 20)].into_iter()).is_empty());
+    }
+}

@@ -1,0 +1,254 @@
+//! Reads consumer groups, resets their offsets and deletes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::StreamExt as _;
+use serde_json::Value;
+use skylark_core::time::Unix;
+use skylark_core::wire::body::{ConsumeOffset, ConsumeStats, GroupConfig, GroupTable, queue_offsets};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{Admin, Body, Boundary, Group, QueueRef, Request};
+
+use super::{Broker, Cluster, DLQ_PREFIX, RETRY_PREFIX, Result};
+use crate::groups::{connections, members, subscription_conflict};
+use crate::{CommandError, Transport};
+
+/// The number of groups that are read concurrently.
+const CONCURRENT_GROUPS: usize = 8;
+
+/// A consumer group, merged from all brokers.
+#[derive(Clone, Debug, Default)]
+pub struct GroupState {
+    pub name: String,
+    /// The group's settings, by broker name.
+    pub configs: BTreeMap<String, GroupConfig>,
+    /// The connected consumers, by client ID.
+    pub members: BTreeMap<String, Member>,
+    /// The filter expression of each topic that the connected consumers subscribe to.
+    pub subscriptions: BTreeMap<String, String>,
+    /// Whether each consumer receives every message. Such consumers store their offsets locally.
+    pub is_broadcasting: bool,
+    /// A warning, if consumers have different subscriptions.
+    pub conflict: Option<String>,
+    /// Sorted by topic, broker and queue ID. Retry topics come last.
+    pub queues: Vec<QueueLag>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Member {
+    pub address: String,
+    pub language: String,
+}
+
+/// A consumer group's position in one queue.
+#[derive(Clone, Debug)]
+pub struct QueueLag {
+    pub topic: String,
+    pub broker: String,
+    pub queue: i32,
+    pub offsets: ConsumeOffset,
+}
+
+/// A planned reset of a group's offsets.
+#[derive(Clone, Debug)]
+pub struct ResetPlan {
+    /// The target time in Unix milliseconds. 0 is the start of each queue, and -1 its end.
+    timestamp: i64,
+    pub queues: Vec<QueueReset>,
+}
+
+#[derive(Clone, Debug)]
+pub struct QueueReset {
+    pub topic: String,
+    pub broker: String,
+    pub queue: i32,
+    /// The current offset, or the queue's first offset if that is higher.
+    pub from: i64,
+    pub to: i64,
+}
+
+impl QueueLag {
+    pub fn lag(&self) -> u64 {
+        (self.offsets.broker - self.offsets.consumer).max(0) as u64
+    }
+
+    pub fn is_retry(&self) -> bool {
+        self.topic.starts_with(RETRY_PREFIX)
+    }
+}
+
+impl GroupState {
+    pub fn exists(&self) -> bool {
+        !(self.configs.is_empty() && self.members.is_empty() && self.queues.is_empty())
+    }
+
+    /// Returns the total lag, including retries, or `None` for a broadcasting group.
+    pub fn lag(&self) -> Option<u64> {
+        (!self.is_broadcasting).then(|| self.queues.iter().map(QueueLag::lag).sum())
+    }
+
+    /// Returns the topics that the group subscribes to or has offsets in, without retry topics.
+    pub fn topics(&self) -> BTreeSet<&str> {
+        let topics = self.queues.iter().map(|queue| &queue.topic).chain(self.subscriptions.keys());
+        topics.map(String::as_str).filter(|topic| !topic.starts_with(RETRY_PREFIX)).collect()
+    }
+
+    fn add_connections(&mut self, info: &Value) {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        for member in members(info) {
+            let (address, language) = (text(&member["clientAddr"]), text(&member["language"]));
+            self.members.entry(text(&member["clientId"])).or_insert(Member { address, language });
+        }
+        let subscriptions = info["subscriptionTable"].as_object().into_iter().flatten();
+        self.subscriptions.extend(subscriptions.map(|(topic, data)| (topic.clone(), text(&data["subString"]))));
+        self.is_broadcasting |= info["messageModel"] == "BROADCASTING";
+        self.conflict = self.conflict.take().or_else(|| subscription_conflict(info));
+    }
+}
+
+/// Returns whether brokers create the group for their own use.
+fn is_system_group(name: &str) -> bool {
+    const NAMES: [&str; 4] = ["TOOLS_CONSUMER", "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP", "CID_ONS-HTTP-PROXY"];
+    NAMES.contains(&name) || ["CID_ONSAPI_", "CID_RMQ_SYS_", "CID_SYS_RMQ_"].iter().any(|start| name.starts_with(start))
+}
+
+impl<L: Transport> Cluster<L> {
+    /// Returns all consumer groups except system groups, sorted by name.
+    pub async fn groups(&self) -> Vec<GroupState> {
+        let mut groups: BTreeMap<String, BTreeMap<String, GroupConfig>> = BTreeMap::new();
+        for (broker, configs) in self.on_each(async |broker| self.group_configs(broker).await).await {
+            for config in configs.into_iter().filter(|config| !is_system_group(&config.name)) {
+                groups.entry(config.name.clone()).or_default().insert(broker.name.clone(), config);
+            }
+        }
+        let states = futures::stream::iter(groups).map(|(name, configs)| self.group_state(name, configs));
+        states.buffered(CONCURRENT_GROUPS).collect().await
+    }
+
+    /// Returns one consumer group. The settings are omitted if the user may not list groups, because a request for the
+    /// settings of one group would create that group.
+    pub async fn group(&self, name: &str) -> GroupState {
+        let configs = self.on_each(async |broker| match self.group_configs(broker).await {
+            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => Ok(None),
+            configs => Ok(configs?.into_iter().find(|config| config.name == name)),
+        });
+        let configs = configs.await.into_iter().filter_map(|(broker, config)| Some((broker.name.clone(), config?)));
+        self.group_state(name.into(), configs.collect()).await
+    }
+
+    async fn group_state(&self, name: String, configs: BTreeMap<String, GroupConfig>) -> GroupState {
+        let mut state = GroupState { name: name.clone(), configs, ..GroupState::default() };
+        let reports = self.on_each(async |broker| {
+            Ok((connections(&self.cmd, &broker.address, &name).await?, self.queue_lags(broker, &name, None).await?))
+        });
+        for (_, (info, queues)) in reports.await {
+            info.inspect(|info| state.add_connections(info));
+            state.queues.extend(queues);
+        }
+        // A broker reports only topics in which the group has committed an offset, but its other messages are lag too.
+        let uncommitted = self.on_each(async |broker| {
+            let mut queues = Vec::new();
+            for topic in state.topics().into_iter().filter(|_| !state.is_broadcasting) {
+                if !state.queues.iter().any(|queue| queue.broker == broker.name && queue.topic == topic) {
+                    queues.extend(self.queue_lags(broker, &name, Some(topic)).await?);
+                }
+            }
+            Ok(queues)
+        });
+        let uncommitted = uncommitted.await;
+        state.queues.extend(uncommitted.into_iter().flat_map(|(_, queues)| queues));
+        state.queues.sort_by_cached_key(|at| (at.is_retry(), at.topic.clone(), at.broker.clone(), at.queue));
+        state
+    }
+
+    pub(super) async fn group_configs(&self, broker: &Broker) -> Result<Vec<GroupConfig>> {
+        Ok(GroupTable::decode(&self.request(broker, &Request::Group(Group::Configs)).await?.body)?.groups)
+    }
+
+    pub(super) async fn queue_lags(&self, broker: &Broker, group: &str, topic: Option<&str>) -> Result<Vec<QueueLag>> {
+        let request = Request::ConsumeStats { group, topic, topics: None };
+        let absent = [Code::TOPIC_NOT_EXIST, Code::SUBSCRIPTION_GROUP_NOT_EXIST];
+        let Some(response) = self.find(broker, &request, &absent).await? else { return Ok(Vec::new()) };
+        let queues = ConsumeStats::decode(&response.body)?.queues.into_iter().map(|(queue, offsets)| QueueLag {
+            topic: queue.topic,
+            broker: broker.name.clone(),
+            queue: queue.queue_id,
+            offsets,
+        });
+        Ok(queues.collect())
+    }
+
+    /// Computes the offsets that a reset to `timestamp` would give the group in `topics`. The timestamp is in Unix
+    /// milliseconds; 0 is the start of each queue, and -1 its end.
+    pub async fn plan_reset(&self, group: &str, topics: &BTreeSet<&str>, timestamp: i64) -> ResetPlan {
+        let mut queues = Vec::new();
+        for topic in topics {
+            let plans = self.on_each(async |broker| self.plan_topic_reset(broker, group, topic, timestamp).await);
+            queues.extend(plans.await.into_iter().flat_map(|(_, queues)| queues));
+        }
+        ResetPlan { timestamp, queues }
+    }
+
+    async fn plan_topic_reset(&self, broker: &Broker, group: &str, topic: &str, at: i64) -> Result<Vec<QueueReset>> {
+        let lags = self.queue_lags(broker, group, Some(topic)).await?;
+        let mut resets = Vec::new();
+        for (queue, stats) in self.topic_queues(broker, topic).await? {
+            let Some(current) = lags.iter().find(|lag| lag.queue == queue) else { continue };
+            let to = match at {
+                ..0 => stats.max,
+                0 => stats.min,
+                _ => {
+                    let queue = QueueRef { topic, queue_id: queue };
+                    let request = Request::SearchOffset { queue, timestamp: Unix(at), boundary: Boundary::Lower };
+                    self.request(broker, &request).await?.number()?
+                }
+            };
+            let from = current.offsets.consumer.max(stats.min);
+            resets.push(QueueReset { topic: topic.into(), broker: broker.name.clone(), queue, from, to });
+        }
+        Ok(resets)
+    }
+
+    /// Resets the offsets. Returns the queues that were reset, with the offsets that the brokers chose.
+    pub async fn reset(&self, group: &GroupState, plan: ResetPlan) -> Vec<QueueReset> {
+        let mut done = Vec::new();
+        for queues in plan.queues.chunk_by(|a, b| (&a.topic, &a.broker) == (&b.topic, &b.broker)) {
+            let Some(broker) = self.brokers().into_iter().find(|broker| broker.name == queues[0].broker) else {
+                continue;
+            };
+            let offsets = self.reset_topic(broker, group, &queues[0].topic, plan.timestamp).await;
+            let Some(offsets) = self.record(&broker.name, offsets) else { continue };
+            let reset = |queue: &QueueReset| Some(QueueReset { to: *offsets.get(&queue.queue)?, ..queue.clone() });
+            done.extend(queues.iter().filter_map(reset));
+        }
+        done
+    }
+
+    async fn reset_topic(
+        &self,
+        broker: &Broker,
+        state: &GroupState,
+        topic: &str,
+        at: i64,
+    ) -> Result<BTreeMap<i32, i64>> {
+        let group = &*state.name;
+        // A broker refuses to reset a group that has never connected to it.
+        if let Some(config) = state.configs.values().next().filter(|_| !state.configs.contains_key(&broker.name)) {
+            self.change(broker, &Request::Group(Group::Update { config: Body(&config.encode()) })).await?;
+        }
+        let reset =
+            Admin::ResetOffset { group, topic, queue_id: Some(-1), offset: Some(-1), timestamp: at, force: true };
+        let Some(response) = self.cmd.send_change(&broker.address, &Request::Admin(reset)).await? else {
+            return Ok(BTreeMap::new());
+        };
+        Ok(queue_offsets(&response.body)?.into_iter().map(|(queue, offset)| (queue.queue_id, offset)).collect())
+    }
+
+    /// Deletes a group with its offsets, retries and dead letters. The group itself goes last, so that an incomplete
+    /// deletion can be repeated.
+    pub async fn delete_group(&self, group: &str) {
+        self.delete_topics(&[&format!("{RETRY_PREFIX}{group}"), &format!("{DLQ_PREFIX}{group}")]).await;
+        let request = Request::Group(Group::Delete { group, clean_offset: true });
+        self.on_each(async |broker| self.change(broker, &request).await).await;
+    }
+}

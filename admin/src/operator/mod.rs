@@ -1,0 +1,178 @@
+//! Typed operations on a whole cluster, for `skylark topic`, `group`, `dlq` and `user`.
+//!
+//! Unlike the mqadmin commands, an operation continues if one broker fails, and a change is split into a plan and its
+//! execution, so that the caller can ask for confirmation. All operations are generic over the [`Transport`], so a wasm
+//! module contains only those that it calls.
+//!
+//! Invariant: every server that is missing from a result is listed in [`Cluster::failures`].
+
+mod dead_letters;
+mod group;
+mod resend;
+mod topic;
+mod user;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+pub use dead_letters::{DeadLetter, DeadLetterQueue, RESEND_LOG, Selection};
+use futures::future::join_all;
+pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
+pub use resend::{ConsumerMode, ResendProgress};
+use skylark_core::wire::body::{BrokerData, TopicRoute};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{Admin, Namesrv, Request};
+pub use topic::{TopicChange, TopicState, TopicUpdate, is_system_topic};
+pub use user::{Permission, PermissionChange, User};
+
+use crate::fan_out::FanOut;
+use crate::{AdminResponse, CommandError, Invocation, Transport, no_brokers};
+
+const RETRY_PREFIX: &str = "%RETRY%";
+const DLQ_PREFIX: &str = "%DLQ%";
+
+type Result<T> = std::result::Result<T, CommandError>;
+
+/// A master, or the leader of a Raft group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Broker {
+    pub name: String,
+    pub address: String,
+}
+
+/// A server that an operation could not read or change.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    pub server: String,
+    pub error: CommandError,
+}
+
+/// The brokers that operations apply to.
+pub struct Cluster<L> {
+    cmd: Invocation<L>,
+    brokers: Vec<Broker>,
+    failures: RefCell<Vec<Failure>>,
+}
+
+impl<L: Transport> Cluster<L> {
+    /// Asks the NameServers for the brokers. The flag `clusterName` of `cmd` selects a cluster, and `selected` selects
+    /// brokers by name or address. If `topic` has a route, brokers outside that route are left out.
+    pub async fn discover(cmd: Invocation<L>, selected: &[String], topic: Option<&str>) -> Result<Self> {
+        let mut fan_out = FanOut::default();
+        let mut registered = fan_out.registered_brokers(&cmd).await?;
+        registered.sort_by(|a, b| a.name.cmp(&b.name));
+        for (address, error) in &fan_out.failed_namesrvs {
+            cmd.note(format!("NameServer {address} is unavailable, so the other NameServers were used: {error}"));
+        }
+        registered.retain(|broker| cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster));
+        let is_named = |broker: &BrokerData, name: &String| broker.name == *name || broker.master() == Some(name);
+        let mut brokers = Vec::new();
+        for name in selected.iter().filter(|name| !registered.iter().any(|broker| is_named(broker, name))) {
+            if !name.contains(':') {
+                let known: Vec<&str> = registered.iter().map(|broker| &*broker.name).collect();
+                let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+                return Err(CommandError::Failed(format!("broker {name} not found; registered brokers: {known}")));
+            }
+            brokers.push(Broker { name: name.clone(), address: name.clone() });
+        }
+        if !selected.is_empty() {
+            registered.retain(|broker| selected.iter().any(|name| is_named(broker, name)));
+        } else if registered.is_empty() {
+            return Err(no_brokers(cmd.get("clusterName")));
+        } else if let Some(topic) = topic {
+            let hosts = route_brokers(&cmd, &fan_out.namesrvs, topic).await;
+            registered.retain(|broker| hosts.is_empty() || hosts.contains(&broker.name));
+        }
+        let mut failures = Vec::new();
+        for broker in registered {
+            if let Some(address) = broker.master().map(ToOwned::to_owned) {
+                brokers.push(Broker { name: broker.name, address });
+            } else {
+                let reason = "no master is registered; start the master, or a majority of the Raft group";
+                failures.push(Failure { server: broker.name, error: CommandError::Failed(reason.into()) });
+            }
+        }
+        Ok(Self { cmd, brokers, failures: failures.into() })
+    }
+
+    /// Returns the selected brokers that have not failed.
+    pub fn brokers(&self) -> Vec<&Broker> {
+        self.brokers.iter().filter(|broker| !self.has_failed(broker)).collect()
+    }
+
+    /// Returns the servers that have failed so far, each with its first error.
+    pub fn failures(&self) -> Vec<Failure> {
+        self.failures.borrow().clone()
+    }
+
+    /// Removes and returns the warnings collected so far.
+    pub fn take_notes(&self) -> Vec<String> {
+        self.cmd.notes.take()
+    }
+
+    fn has_failed(&self, broker: &Broker) -> bool {
+        self.failures.borrow().iter().any(|failure| failure.server == broker.name)
+    }
+
+    /// Returns the value of `result`, or records its error as a failure of `server`.
+    fn record<T>(&self, server: &str, result: Result<T>) -> Option<T> {
+        let mut failures = self.failures.borrow_mut();
+        let is_new = failures.iter().all(|failure| failure.server != server);
+        result.map_err(|error| failures.extend(is_new.then(|| Failure { server: server.into(), error }))).ok()
+    }
+
+    /// Runs `operation` concurrently on each broker that has not failed, and returns the successful results.
+    async fn on_each<T>(&self, operation: impl AsyncFn(&Broker) -> Result<T>) -> Vec<(&Broker, T)> {
+        let brokers = self.brokers();
+        let results = join_all(brokers.iter().map(|broker| operation(broker))).await;
+        let results = brokers.into_iter().zip(results);
+        results.filter_map(|(broker, result)| Some((broker, self.record(&broker.name, result)?))).collect()
+    }
+
+    async fn request(&self, broker: &Broker, request: &Request<'_>) -> Result<AdminResponse> {
+        self.cmd.request(&broker.address, request).await
+    }
+
+    /// Like [`Self::request`], but returns `None` if the response has one of the codes in `absent`.
+    async fn find(&self, broker: &Broker, request: &Request<'_>, absent: &[Code]) -> Result<Option<AdminResponse>> {
+        let response = self.cmd.request_raw(&broker.address, request).await?;
+        if absent.contains(&response.code) { Ok(None) } else { response.into_result().map(Some) }
+    }
+
+    async fn change(&self, broker: &Broker, request: &Request<'_>) -> Result<()> {
+        self.cmd.send_change(&broker.address, request).await.map(drop)
+    }
+
+    /// Deletes topics from the brokers and then from the NameServers. If a broker fails, the routes are kept, because
+    /// that broker still has the topics.
+    pub async fn delete_topics(&self, topics: &[&str]) {
+        for topic in topics {
+            self.on_each(async |broker| self.change(broker, &Request::Admin(Admin::DeleteTopic { topic })).await).await;
+        }
+        if !self.failures.borrow().is_empty() {
+            return;
+        }
+        for address in &self.cmd.namesrvs {
+            for topic in topics {
+                let request = Request::Namesrv(Namesrv::DeleteTopic { topic, cluster: self.cmd.get("clusterName") });
+                let result = self.cmd.send_change(address, &request).await;
+                if self.record(&format!("NameServer {address}"), result).is_none() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Returns whether a NameServer has a route for `topic`.
+    pub async fn has_route(&self, topic: &str) -> bool {
+        !route_brokers(&self.cmd, &self.cmd.namesrvs, topic).await.is_empty()
+    }
+}
+
+/// Returns the names of the brokers that host `topic` according to any of `namesrvs`.
+async fn route_brokers(cmd: &Invocation<impl Transport>, namesrvs: &[String], topic: &str) -> BTreeSet<String> {
+    let request = Request::Route { topic, standard_json: true, zone: None };
+    let responses = join_all(namesrvs.iter().map(|address| cmd.request(address, &request))).await;
+    let routes = responses.into_iter().filter_map(|response| TopicRoute::decode(&response.ok()?.body).ok());
+    routes.flat_map(|route| route.queues).map(|queues| queues.broker).collect()
+}

@@ -1,0 +1,175 @@
+//! Resends dead letters to the consumer group that failed to process them, and to no other group.
+//!
+//! Each dead letter is sent back (request code 36) without a retry limit, so the broker copies it to the group's retry
+//! topic like any other retry. A copy that the client sends itself would not work for an ordered group: while a group
+//! holds queue locks, brokers move every message sent to its retry topic straight to the dead-letter queue.
+//!
+//! Pop consumers read the retry topic `%RETRY%<group>_<topic>` instead. A send-back for a group named `<group>_<topic>`
+//! reaches that topic, so such a placeholder group exists for the duration of the resend.
+//!
+//! Invariant: a dead letter is recorded as resent only after the broker has stored its copy. A crash can therefore
+//! duplicate up to [`CHECKPOINT_INTERVAL`] messages, but loses none.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use skylark_core::wire::body::GroupConfig;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{Body, Group, QueueRef, Request};
+
+use super::{Broker, Cluster, DeadLetter, DeadLetterQueue, RETRY_PREFIX, Result, Selection};
+use crate::groups::connections;
+use crate::{CommandError, Transport};
+
+/// The maximum number of resent messages that are not yet in the resend log.
+const CHECKPOINT_INTERVAL: u64 = 100;
+
+/// How a consumer group receives messages, which determines its retry topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConsumerMode {
+    /// Push and ordered consumers, which pull from assigned queues.
+    Pull,
+    Pop,
+}
+
+/// The state that a running resend shares with its caller.
+#[derive(Debug, Default)]
+pub struct ResendProgress {
+    /// The number of messages resent so far, by retry topic.
+    pub resent: RefCell<BTreeMap<String, u64>>,
+    /// Set by the caller to stop after the current message.
+    pub stop: Cell<bool>,
+}
+
+impl ResendProgress {
+    pub fn total(&self) -> u64 {
+        self.resent.borrow().values().sum()
+    }
+}
+
+/// Returns the settings of a placeholder group. They identify one that a killed resend left on the broker.
+fn placeholder(name: &str) -> GroupConfig {
+    GroupConfig { consume_enable: false, notify: false, retry_max: 0, ..GroupConfig::new(name) }
+}
+
+fn is_placeholder(config: &GroupConfig) -> bool {
+    !config.consume_enable && !config.notify && config.retry_max == 0
+}
+
+impl<L: Transport> Cluster<L> {
+    /// Resends the selected dead letters in order, on all brokers concurrently. If `mode` is `None`, it is detected for
+    /// each topic.
+    pub async fn resend(&self, selections: &[Selection<'_>], mode: Option<ConsumerMode>, progress: &ResendProgress) {
+        let resend = async |broker: &Broker| {
+            for selection in selections.iter().filter(|at| at.queue.broker == *broker && at.count() > 0) {
+                self.resend_queue(selection, mode, progress).await?;
+            }
+            Ok(())
+        };
+        self.on_each(resend).await;
+    }
+
+    async fn resend_queue(
+        &self,
+        selection: &Selection<'_>,
+        mode: Option<ConsumerMode>,
+        progress: &ResendProgress,
+    ) -> Result<()> {
+        let (queue, broker) = (selection.queue, &selection.queue.broker);
+        let mut unrecorded = Selection { queue, offsets: Vec::new() };
+        // An empty entry checks that progress can be recorded, before anything is resent.
+        self.create_resend_log(broker).await?;
+        self.append_to_resend_log(&unrecorded).await?;
+        // The group to name in the send-back, by original topic.
+        let mut targets: BTreeMap<String, String> = BTreeMap::new();
+        let resend = async |letter: DeadLetter<'_>| {
+            if progress.stop.get() {
+                return Ok(false);
+            }
+            if !targets.contains_key(letter.topic()) {
+                targets.insert(letter.topic().into(), self.prepare_target(queue, letter.topic(), mode).await?);
+            }
+            let group = &targets[letter.topic()];
+            let request = Request::SendBack {
+                position: letter.record.position.0 as i64,
+                group,
+                // The shortest delay. Level 0 would derive a delay of hours from the number of earlier retries.
+                delay_level: 1,
+                origin_id: &letter.id(),
+                origin_topic: letter.topic(),
+                max_reconsume_times: Some(i32::MAX),
+            };
+            self.store(broker, &request).await?;
+            *progress.resent.borrow_mut().entry(format!("{RETRY_PREFIX}{group}")).or_default() += 1;
+            unrecorded.push(letter.record.queue_offset);
+            if unrecorded.count() >= CHECKPOINT_INTERVAL {
+                self.append_to_resend_log(&unrecorded).await?;
+                unrecorded.offsets.clear();
+            }
+            Ok(true)
+        };
+        let mut result = self.scan_dead_letters(selection, resend).await;
+        if unrecorded.count() > 0 {
+            let recorded = self.append_to_resend_log(&unrecorded).await;
+            if recorded.is_err() {
+                let (count, name) = (crate::pluralize(unrecorded.count(), "message"), &broker.name);
+                self.cmd.note(format!("{name} did not record {count} as resent, so the next resend repeats them"));
+            }
+            result = result.and(recorded);
+        }
+        for group in targets.values().filter(|group| **group != queue.group) {
+            result =
+                result.and(self.change(broker, &Request::Group(Group::Delete { group, clean_offset: false })).await);
+        }
+        result
+    }
+
+    /// Returns the group name whose retry topic the consumers of `topic` read, and creates that group if necessary.
+    async fn prepare_target(&self, queue: &DeadLetterQueue, topic: &str, mode: Option<ConsumerMode>) -> Result<String> {
+        let (broker, group) = (&queue.broker, &*queue.group);
+        let mode = match mode {
+            Some(mode) => mode,
+            None => self.detect_mode(broker, group, topic).await?,
+        };
+        if mode == ConsumerMode::Pull {
+            // Brokers acknowledge and discard a send-back for a group without retry queues.
+            let config = self.request(broker, &Request::Group(Group::Config { group })).await?;
+            if GroupConfig::decode(&config.body)?.retry_queues <= 0 {
+                return Err(CommandError::Failed(format!(
+                    "group {group} has no retry queue; set its retryQueueNums to 1 with `skylark admin updateSubGroup`"
+                )));
+            }
+            return Ok(group.into());
+        }
+        let name = format!("{group}_{topic}");
+        if self.group_configs(broker).await?.iter().any(|config| config.name == name && !is_placeholder(config)) {
+            return Err(CommandError::Failed(format!(
+                "group {name} shares the retry topic {RETRY_PREFIX}{name} with group {group} and would receive its messages; delete group {name} first"
+            )));
+        }
+        self.change(broker, &Request::Group(Group::Update { config: Body(&placeholder(&name).encode()) })).await?;
+        Ok(name)
+    }
+
+    /// Detects which retry topic a group reads. Java's pop consumers read both.
+    async fn detect_mode(&self, broker: &Broker, group: &str, topic: &str) -> Result<ConsumerMode> {
+        let retry_topic = format!("{RETRY_PREFIX}{group}");
+        let is_pop = if let Some(info) = connections(&self.cmd, &broker.address, group).await? {
+            info["subscriptionTable"].get(&retry_topic).is_none()
+        } else {
+            let queue = QueueRef { topic: &retry_topic, queue_id: 0 };
+            let query = Request::QueryOffset { group, queue, zero_if_none: false };
+            self.find(broker, &query, &[Code::QUERY_NOT_FOUND, Code::TOPIC_NOT_EXIST]).await?.is_none()
+                && self.has_topic(broker, &format!("{retry_topic}_{topic}")).await?
+        };
+        Ok(if is_pop { ConsumerMode::Pop } else { ConsumerMode::Pull })
+    }
+
+    /// Returns whether the broker has a topic that the user may read.
+    async fn has_topic(&self, broker: &Broker, topic: &str) -> Result<bool> {
+        match self.topic_config(broker, topic).await {
+            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => Ok(self.has_route(topic).await),
+            config => Ok(config?.is_some()),
+        }
+    }
+}

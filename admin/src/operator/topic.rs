@@ -1,0 +1,206 @@
+//! Reads and changes topics. Each broker has its own configuration of a topic, so a change is computed per broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skylark_core::wire::body::{
+    BrokerData, QueueStats, TopicConfigTable, TopicRoute, TopicStats, topic_configs, topic_groups,
+};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::BROKER_ONLY;
+use skylark_core::wire::request::{Admin, Request};
+use skylark_core::wire::types::TopicConfig;
+
+use super::{Broker, Cluster, DLQ_PREFIX, RESEND_LOG, RETRY_PREFIX, Result};
+use crate::{CommandError, Transport};
+
+/// The read and write bits of a topic's permission.
+const READ_WRITE: i32 = 6;
+const DEFAULT_QUEUES: i32 = 8;
+
+/// A topic on one broker.
+#[derive(Clone, Debug)]
+pub struct TopicState {
+    pub broker: Broker,
+    pub config: TopicConfig,
+    /// The queues by ID, in ascending order.
+    pub queues: Vec<(i32, QueueStats)>,
+}
+
+/// The settings to change. `None` keeps a setting, or gives a new topic the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicChange {
+    pub read_queues: Option<i32>,
+    pub write_queues: Option<i32>,
+    /// The read and write bits.
+    pub perm: Option<i32>,
+    pub order: Option<bool>,
+    /// The attributes to set. An empty value removes an attribute.
+    pub attributes: Vec<(String, String)>,
+}
+
+/// The planned change of a topic on one broker.
+#[derive(Clone, Debug)]
+pub struct TopicUpdate {
+    pub broker: Broker,
+    /// `None` if the broker does not have the topic yet.
+    pub before: Option<TopicConfig>,
+    pub after: TopicConfig,
+    /// The number of messages in each read queue that the change removes.
+    pub removed_queues: Vec<u64>,
+}
+
+impl TopicChange {
+    fn apply(&self, config: &TopicConfig) -> TopicConfig {
+        let mut attributes: BTreeMap<_, _> = config.attributes.iter().chain(&self.attributes).cloned().collect();
+        attributes.retain(|_, value| !value.is_empty());
+        TopicConfig {
+            read_queues: self.read_queues.unwrap_or(config.read_queues),
+            write_queues: self.write_queues.unwrap_or(config.write_queues),
+            perm: self.perm.map_or(config.perm, |perm| config.perm & !READ_WRITE | perm),
+            order: self.order.unwrap_or(config.order),
+            attributes: attributes.into_iter().collect(),
+            ..config.clone()
+        }
+    }
+}
+
+pub(super) fn new_topic(name: &str, queues: i32) -> TopicConfig {
+    TopicConfig {
+        name: name.into(),
+        read_queues: queues,
+        write_queues: queues,
+        perm: READ_WRITE,
+        sys_flag: 0,
+        order: false,
+        filter_type: "SINGLE_TAG".into(),
+        attributes: Vec::new(),
+    }
+}
+
+/// Returns whether brokers or tools, and not applications, own the topic. `brokers` are the registered brokers.
+pub fn is_system_topic(topic: &str, brokers: &[BrokerData]) -> bool {
+    const NAMES: [&str; 4] = ["TBW102", "BenchmarkTest", "RMQ_SYS_TRACE_TOPIC", RESEND_LOG];
+    let cluster = topic.strip_suffix("_REPLY_TOPIC").unwrap_or(topic);
+    NAMES.contains(&topic)
+        || BROKER_ONLY.contains(&topic)
+        || [RETRY_PREFIX, DLQ_PREFIX, "rmq_sys_"].iter().any(|prefix| topic.starts_with(prefix))
+        || brokers.iter().any(|broker| broker.name == topic || broker.cluster == cluster)
+}
+
+impl<L: Transport> Cluster<L> {
+    /// Returns the state of a topic on each broker that has it.
+    pub async fn topic(&self, topic: &str) -> Vec<TopicState> {
+        let states = self.on_each(async |broker| {
+            let Some(config) = self.topic_config(broker, topic).await? else { return Ok(None) };
+            let queues = self.topic_queues(broker, topic).await?;
+            Ok(Some(TopicState { broker: broker.clone(), config, queues }))
+        });
+        states.await.into_iter().filter_map(|(_, state)| state).collect()
+    }
+
+    /// Returns the lag of each consumer group in a topic.
+    pub async fn topic_lag(&self, topic: &str) -> BTreeMap<String, u64> {
+        let request = Request::Admin(Admin::TopicGroups { topic });
+        let groups = self.on_each(async |broker| Ok(topic_groups(&self.request(broker, &request).await?.body)?));
+        let groups: BTreeSet<String> = groups.await.into_iter().flat_map(|(_, groups)| groups).collect();
+        let mut lag = BTreeMap::new();
+        for group in groups {
+            // Apache's broker 5.3.3 lists a topic's own name among its groups.
+            if group == topic && !self.group(&group).await.exists() {
+                continue;
+            }
+            let queues = self.on_each(async |broker| self.queue_lags(broker, &group, Some(topic)).await).await;
+            lag.insert(group.clone(), queues.iter().flat_map(|(_, queues)| queues).map(super::QueueLag::lag).sum());
+        }
+        lag
+    }
+
+    /// Computes the effect of `change` on each broker. A broker without the topic is left out unless `create` is set.
+    pub async fn plan_topic_change(&self, topic: &str, change: &TopicChange, create: bool) -> Vec<TopicUpdate> {
+        let updates = self.on_each(async |broker| {
+            let before = match self.topic_config(broker, topic).await {
+                Err(CommandError::Refused(Code::NO_PERMISSION, _)) if create => self.routed_config(broker, topic).await,
+                result => result?,
+            };
+            if before.is_none() && !create {
+                return Ok(None);
+            }
+            let after = change.apply(&before.clone().unwrap_or_else(|| new_topic(topic, DEFAULT_QUEUES)));
+            let removed = after.read_queues..before.as_ref().map_or(0, |before| before.read_queues);
+            let mut removed_queues = Vec::new();
+            if !removed.is_empty() {
+                let queues = match self.topic_queues(broker, topic).await {
+                    Err(CommandError::Refused(Code::NO_PERMISSION, _)) if create => Vec::new(),
+                    result => result?,
+                };
+                let queues = queues.iter().filter(|(id, _)| removed.contains(id));
+                removed_queues.extend(queues.map(|(_, stats)| (stats.max - stats.min).max(0) as u64));
+            }
+            Ok(Some(TopicUpdate { broker: broker.clone(), before, after, removed_queues }))
+        });
+        updates.await.into_iter().filter_map(|(_, update)| update).collect()
+    }
+
+    /// Applies planned updates, and returns those that succeeded.
+    pub async fn update_topic(&self, mut updates: Vec<TopicUpdate>) -> Vec<TopicUpdate> {
+        let apply = async |broker: &Broker| {
+            let Some(update) = updates.iter().find(|update| update.broker == *broker) else { return Ok(()) };
+            // A request carries only the attributes that change. Apache's broker refuses to set some of them twice.
+            let (old, new) = (update.before.as_ref().map_or(&[][..], |old| &old.attributes), &update.after.attributes);
+            let removed = old.iter().filter(|(key, _)| new.iter().all(|(kept, _)| kept != key));
+            let removed = removed.map(|(key, _)| (key.clone(), String::new()));
+            let attributes = new.iter().filter(|attribute| !old.contains(attribute)).cloned().chain(removed).collect();
+            let config = TopicConfig { attributes, ..update.after.clone() };
+            self.change(broker, &Request::UpdateTopic { config }).await
+        };
+        self.on_each(apply).await;
+        updates.retain(|update| !self.has_failed(&update.broker));
+        updates
+    }
+
+    pub(super) async fn topic_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {
+        match self.find(broker, &Request::Admin(Admin::TopicConfig { topic }), &[Code::TOPIC_NOT_EXIST]).await {
+            Ok(None) => Ok(None),
+            Ok(Some(response)) => {
+                let list = format!(r#"{{"topicConfigList":[{}]}}"#, response.text());
+                Ok(topic_configs(list.as_bytes())?.pop())
+            }
+            // Apache RocketMQ 4 can only list all topics.
+            Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _)) => {
+                Ok(self.all_topic_configs(broker).await?.into_iter().find(|config| config.name == topic))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn all_topic_configs(&self, broker: &Broker) -> Result<Vec<TopicConfig>> {
+        Ok(TopicConfigTable::decode(&self.request(broker, &Request::TopicConfigs).await?.body)?.topics)
+    }
+
+    /// Returns the part of a topic's configuration that its route reveals, for a user who may create the topic but not
+    /// read its configuration.
+    async fn routed_config(&self, broker: &Broker, topic: &str) -> Option<TopicConfig> {
+        let response = self.cmd.request_namesrv(&Request::Route { topic, standard_json: true, zone: None }).await;
+        if matches!(response, Err(CommandError::Refused(Code::TOPIC_NOT_EXIST, _))) {
+            return None;
+        }
+        self.cmd.note(format!(
+            "cannot read the settings of {topic} on {} without the Get permission, so settings that were not given may be reset",
+            broker.name
+        ));
+        let route = TopicRoute::decode(&response.ok()?.body).ok()?;
+        let queues = route.queues.into_iter().find(|queues| queues.broker == broker.name)?;
+        let (write_queues, perm, sys_flag) = (queues.write_queues, queues.perm, queues.sys_flag);
+        Some(TopicConfig { write_queues, perm, sys_flag, ..new_topic(topic, queues.read_queues) })
+    }
+
+    /// Returns a topic's queues by ID, or none if the broker does not have the topic.
+    pub(super) async fn topic_queues(&self, broker: &Broker, topic: &str) -> Result<Vec<(i32, QueueStats)>> {
+        let Some(response) = self.find(broker, &Request::TopicStats { topic }, &[Code::TOPIC_NOT_EXIST]).await? else {
+            return Ok(Vec::new());
+        };
+        let queues = TopicStats::decode(&response.body)?.queues;
+        let by_id: BTreeMap<_, _> = queues.into_iter().map(|(queue, stats)| (queue.queue_id, stats)).collect();
+        Ok(by_id.into_iter().collect())
+    }
+}

@@ -1,0 +1,212 @@
+//! Reads users with their permissions, and grants and revokes single actions.
+//!
+//! A server keeps one ACL entry per resource, and a request replaces the whole entry. A grant or revocation therefore
+//! reads the entry on each server and changes only the given actions.
+
+use serde_json::{Value, json};
+use skylark_core::wire::request::{Auth, Body, Request};
+
+use super::{Cluster, Result};
+use crate::fan_out::{FanOut, Target};
+use crate::users::{change_servers, cluster_with_user};
+use crate::{AdminResponse, CommandError, Invocation, Transport};
+
+/// The actions that `All` stands for.
+const ACTIONS: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
+
+/// A user, as one or more brokers have it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    pub name: String,
+    pub is_super: bool,
+    pub is_enabled: bool,
+    pub permissions: Vec<Permission>,
+}
+
+/// An ACL entry.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Permission {
+    /// A pattern such as `Topic:orders-*`.
+    pub resource: String,
+    pub actions: Vec<String>,
+    pub is_allowed: bool,
+    /// Empty for any address.
+    pub source_ips: Vec<String>,
+    /// Whether the entry applies only if no other entry matches. Java: `policyType` `Default`.
+    pub is_fallback: bool,
+}
+
+/// A change of a user's permissions on some resources.
+#[derive(Clone, Debug)]
+pub enum PermissionChange {
+    /// Adds actions. An empty `source_ips` keeps the addresses of an existing entry.
+    Grant { actions: Vec<String>, is_allowed: bool, source_ips: Vec<String> },
+    /// Removes actions, and an entry once it has none left.
+    Revoke { actions: Vec<String> },
+}
+
+impl PermissionChange {
+    /// Returns the entry for `resource` after the change, given the entry before it.
+    fn apply(&self, resource: &str, before: Option<&Permission>) -> Result<Option<Permission>> {
+        let has = |actions: &[String], action: &str| actions.iter().any(|name| name == action || name == "All");
+        let had = |action: &str| before.is_some_and(|entry| has(&entry.actions, action));
+        let select = |keep: &dyn Fn(&str) -> bool| -> Vec<String> {
+            let actions: Vec<String> = ACTIONS.into_iter().filter(|action| keep(action)).map(Into::into).collect();
+            if actions.len() == ACTIONS.len() { vec!["All".into()] } else { actions }
+        };
+        match self {
+            Self::Grant { is_allowed, .. } if before.is_some_and(|entry| entry.is_allowed != *is_allowed) => {
+                let kind = if *is_allowed { "a Deny" } else { "an Allow" };
+                Err(CommandError::Failed(format!(
+                    "the user has {kind} entry for {resource}, and a resource can have only one entry; revoke it first"
+                )))
+            }
+            Self::Grant { actions, is_allowed, source_ips } => Ok(Some(Permission {
+                resource: resource.into(),
+                actions: select(&|action| had(action) || has(actions, action)),
+                is_allowed: *is_allowed,
+                source_ips: before.filter(|_| source_ips.is_empty()).map_or(source_ips, |old| &old.source_ips).clone(),
+                is_fallback: false,
+            })),
+            Self::Revoke { actions } => {
+                let actions = select(&|action| had(action) && !has(actions, action));
+                Ok(before.filter(|_| !actions.is_empty()).map(|entry| Permission { actions, ..entry.clone() }))
+            }
+        }
+    }
+}
+
+/// Returns the objects in a response body, which is an object, an array of objects, or empty.
+fn objects(response: &AdminResponse) -> Result<Vec<Value>> {
+    if response.body.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(match response.json()? {
+        Value::Array(all) => all,
+        one => vec![one],
+    })
+}
+
+fn permissions(acl: &Value) -> Vec<Permission> {
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let texts = |value: &Value| list(value).iter().filter_map(Value::as_str).map(Into::into).collect();
+    let mut permissions = Vec::new();
+    for policy in list(&acl["policies"]) {
+        permissions.extend(list(&policy["entries"]).iter().map(|entry| Permission {
+            resource: entry["resource"].as_str().unwrap_or_default().into(),
+            actions: texts(&entry["actions"]),
+            is_allowed: entry["decision"] == "Allow",
+            source_ips: texts(&entry["sourceIps"]),
+            is_fallback: policy["policyType"] == "Default",
+        }));
+    }
+    permissions.sort();
+    permissions
+}
+
+impl<L: Transport> Cluster<L> {
+    /// Returns one user or all users, sorted by name, each with the names of the brokers that have it. A user that
+    /// differs between brokers appears once per variant.
+    pub async fn users(&self, name: Option<&str>) -> Vec<(User, Vec<String>)> {
+        let by_broker = self.on_each(async |broker| {
+            let users = objects(&self.request(broker, &Request::Auth(Auth::ListUsers { filter: name })).await?)?;
+            let request = Request::Auth(Auth::ListAcls { subjects: name, resources: None });
+            Ok((users, objects(&self.request(broker, &request).await?)?))
+        });
+        let mut variants: Vec<(User, Vec<String>)> = Vec::new();
+        for (broker, (users, acls)) in by_broker.await {
+            for user in users.iter().filter(|user| name.is_none_or(|name| user["username"] == name)) {
+                let has = |key: &str, value: &str| user[key].as_str().is_some_and(|is| is.eq_ignore_ascii_case(value));
+                let name = user["username"].as_str().unwrap_or_default();
+                let acl = acls.iter().find(|acl| acl["subject"] == format!("User:{name}"));
+                let user = User {
+                    name: name.into(),
+                    is_super: has("userType", "Super"),
+                    is_enabled: !has("userStatus", "disable"),
+                    permissions: acl.map(permissions).unwrap_or_default(),
+                };
+                match variants.iter_mut().find(|(known, _)| *known == user) {
+                    Some((_, brokers)) => brokers.push(broker.name.clone()),
+                    None => variants.push((user, vec![broker.name.clone()])),
+                }
+            }
+        }
+        variants.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+        variants
+    }
+}
+
+impl<L: Transport> Invocation<L> {
+    /// Runs `createUser`, `updateUser` or `deleteUser`, and returns the names of the servers that have the change.
+    pub async fn change_user(&self, command: &str) -> Result<Vec<String>> {
+        change_servers(self, command).await
+    }
+
+    /// Changes a user's permissions on every server that stores users, and returns the names of those servers.
+    pub async fn change_permissions(
+        &self,
+        user: &str,
+        resources: &[String],
+        change: &PermissionChange,
+    ) -> Result<Vec<String>> {
+        let is_revocation = matches!(change, PermissionChange::Revoke { .. });
+        let mut fan_out = FanOut::to_brokers(self).await?;
+        match if is_revocation { cluster_with_user(self, &fan_out, user).await } else { None } {
+            Some(cluster) => self.note(format!(
+                "the NameServers were not changed, because cluster {cluster} may still need the permissions there"
+            )),
+            None => fan_out.add_namesrvs(self, user).await,
+        }
+        let (mut reached, mut has_changed) = (Vec::new(), false);
+        for Target { name, address } in std::mem::take(&mut fan_out.targets) {
+            match self.change_server_permissions(&address, user, resources, change).await {
+                Ok(changed) => {
+                    has_changed |= changed;
+                    reached.push(name);
+                }
+                Err(error) => fan_out.miss(name, error),
+            }
+        }
+        fan_out.finish(&format!("the change of the permissions of {user}"), &reached)?;
+        if is_revocation && !has_changed {
+            return Err(CommandError::Failed(format!(
+                "user {user} has no such permission on {}; list the permissions with `skylark user describe {user}`",
+                resources.join(", ")
+            )));
+        }
+        Ok(reached)
+    }
+
+    /// Returns whether the server's entries changed.
+    async fn change_server_permissions(
+        &self,
+        address: &str,
+        user: &str,
+        resources: &[String],
+        change: &PermissionChange,
+    ) -> Result<bool> {
+        let subject = &format!("User:{user}");
+        let acl = objects(&self.request(address, &Request::Auth(Auth::GetAcl { subject })).await?)?;
+        let current = acl.first().map(permissions).unwrap_or_default();
+        let mut changes = Vec::new();
+        for resource in resources {
+            let before = current.iter().find(|entry| entry.resource == *resource && !entry.is_fallback);
+            let after = change.apply(resource, before)?;
+            changes.extend((after.as_ref() != before).then_some((resource, after)));
+        }
+        for (resource, after) in &changes {
+            let body = after.as_ref().map(|Permission { actions, is_allowed, source_ips, .. }| {
+                let decision = if *is_allowed { "Allow" } else { "Deny" };
+                let entry =
+                    json!({ "resource": resource, "actions": actions, "sourceIps": source_ips, "decision": decision });
+                json!({ "subject": subject, "policies": [{ "policyType": "Custom", "entries": [entry] }] }).to_string()
+            });
+            let request = match &body {
+                Some(body) => Auth::CreateAcl { subject, policies: Body(body.as_bytes()) },
+                None => Auth::DeleteAcl { subject, kind: None, resource: Some(resource) },
+            };
+            self.send_change(address, &Request::Auth(request)).await?;
+        }
+        Ok(!changes.is_empty())
+    }
+}
