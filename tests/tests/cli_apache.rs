@@ -3,7 +3,9 @@
 
 use std::process::Command;
 
-use skylark_tests::{Java, TempDir, binary};
+use skylark_tests::{Java, Options, Server, TempDir, binary};
+
+use crate::cli_nouns::{Cli, check_groups, check_topics, dead_letters};
 
 #[test]
 fn commands_work_against_apache() {
@@ -16,6 +18,26 @@ fn commands_work_against_apache() {
     check_topic_list(namesrv);
     crate::cli_status::check_apache(namesrv);
     crate::cli_bench::check_apache(namesrv);
+    let cli = Cli { namesrv, brokers: 1, user: None };
+    check_topics(cli);
+    check_groups(cli);
+    // Both checks mostly wait.
+    std::thread::scope(|scope| {
+        scope.spawn(|| dead_letters::check_resend(cli));
+        dead_letters::check_java_resend(cli, &tmp, &["resendToPush", "resendToOrdered"]);
+    });
+}
+
+/// Apache's broker never dead-letters the messages of a Java pop consumer, so only this test has a pop case.
+#[test]
+fn java_consumers_receive_resent_dead_letters_from_skylark() {
+    let tmp = TempDir::new();
+    let server = Server::start(&tmp, &Options::default());
+    let cli = Cli { namesrv: &server.namesrv, brokers: 1, user: None };
+    cli.create_topic("java-resendToPop", 4);
+    cli.text("admin updateSubGroup -c DefaultCluster -g group-java-resendToPop -r 0");
+    cli.text("admin setConsumeMode -c DefaultCluster -g group-java-resendToPop -t java-resendToPop -m POP");
+    dead_letters::check_java_resend(cli, &tmp, &["resendToPush", "resendToOrdered", "resendToPop"]);
 }
 
 fn check_topic_list(namesrv: &str) {

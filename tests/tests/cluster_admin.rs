@@ -7,16 +7,16 @@ use std::time::Duration;
 use serde_json::Value;
 use skylark_tests::{RaftGroup, Server, TempDir, binary, wait_for};
 
-const AUTH: &str = r#"authenticationEnabled=true
+pub const AUTH: &str = r#"authenticationEnabled=true
 authorizationEnabled=true
 initAuthenticationUser={"username":"admin","password":"12345678"}
 innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"abcdefgh"}
 "#;
-const MASTER: &str = "brokerName=a\nhaSlaves=127.0.0.1\n";
-const SLAVE: &str = "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1\n";
+pub const MASTER: &str = "brokerName=a\nhaSlaves=127.0.0.1\n";
+pub const SLAVE: &str = "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1\n";
 
 /// Starts a NameServer or a broker with the store directory `name`.
-fn start(tmp: &TempDir, role: &str, name: &str, settings: &str) -> Server {
+pub fn start(tmp: &TempDir, role: &str, name: &str, settings: &str) -> Server {
     let (file, dir) = (tmp.join(&format!("{name}.conf")), tmp.join(name));
     std::fs::write(&file, settings).expect("write the config file");
     let (file, dir) = (file.display().to_string(), dir.display().to_string());
@@ -24,7 +24,7 @@ fn start(tmp: &TempDir, role: &str, name: &str, settings: &str) -> Server {
 }
 
 /// Starts a broker and waits until it is registered with each of `namesrvs`.
-fn start_broker(tmp: &TempDir, name: &str, namesrvs: &str, settings: &str) -> Server {
+pub fn start_broker(tmp: &TempDir, name: &str, namesrvs: &str, settings: &str) -> Server {
     let broker = start(tmp, "broker", name, &format!("{AUTH}namesrvAddr={namesrvs}\n{settings}"));
     for namesrv in namesrvs.split(';') {
         wait_for("the broker to register", Duration::from_mins(1), || {

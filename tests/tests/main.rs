@@ -13,6 +13,7 @@ mod cli_bench;
 mod cli_completions;
 mod cli_errors;
 mod cli_input;
+mod cli_nouns;
 mod cli_status;
 mod clients;
 mod cluster_admin;

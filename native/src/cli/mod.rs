@@ -13,6 +13,7 @@ macro_rules! eprint_line {
 
 mod args;
 mod commands;
+mod confirm;
 mod escape;
 mod hints;
 mod lines;
@@ -20,7 +21,6 @@ mod lines;
 mod reference;
 mod serve;
 mod settings;
-#[allow(dead_code)]
 mod table;
 mod token;
 
@@ -43,7 +43,7 @@ use crate::client::{self, Client, ClientConfig, Connector};
 #[derive(Debug, Parser)]
 #[command(name = "skylark", version, arg_required_else_help = true, max_term_width = 100)]
 #[command(
-    after_help = "Get started:         skylark up\nShow consumer lag:   skylark admin consumerProgress\nHelp for a command:  skylark up --help\nVerbose logging:     SKYLARK_LOG=info skylark up"
+    after_help = "Get started:         skylark up\nShow consumer lag:   skylark group list\nHelp for a command:  skylark up --help\nVerbose logging:     SKYLARK_LOG=info skylark up"
 )]
 struct Cli {
     /// Log format: human-readable text, or one JSON object per line.
@@ -86,8 +86,14 @@ enum Command {
     Consume(commands::consume::Consume),
     /// Find messages by key or message ID.
     Query(commands::query::Query),
-    /// List, create and inspect topics.
+    /// List, create, describe, update and delete topics.
     Topic(commands::topic::Topic),
+    /// Show consumer lag, reset offsets, and delete consumer groups.
+    Group(commands::group::Group),
+    /// List and resend dead letters.
+    Dlq(commands::dlq::Dlq),
+    /// Manage users and their permissions.
+    User(commands::user::User),
     /// Run mqadmin commands: show consumer lag, reset offsets, and manage brokers, topics, groups and users.
     #[command(
         subcommand,
@@ -280,6 +286,9 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Consume(consume) => consume.run().await,
             Command::Query(query) => query.run().await,
             Command::Topic(topic) => topic.run().await,
+            Command::Group(group) => group.run().await,
+            Command::Dlq(dlq) => dlq.run().await,
+            Command::User(user) => user.run().await,
             Command::Admin(admin) => admin.run().await,
             Command::Config(config) => config.run(),
             Command::Store(store) => store.run().await,

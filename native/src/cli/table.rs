@@ -60,8 +60,29 @@ impl Cell {
         Self { is_number: true, ..text.as_ref().into() }
     }
 
+    /// Returns a cell for a number of unprocessed messages, which is highlighted unless it is 0.
+    pub(super) fn backlog(messages: u64) -> Self {
+        Self::from(messages).tone(if messages > 0 { Tone::Warning } else { Tone::Plain })
+    }
+
+    /// Returns a cell with the time elapsed since `at`, in Unix milliseconds. An `at` of 0 means never.
+    pub(super) fn age(at: i64) -> Self {
+        format_age(super::args::time::now_ms(), at).into()
+    }
+
     pub(super) fn tone(self, tone: Tone) -> Self {
         Self { tone, ..self }
+    }
+}
+
+fn format_age(now: i64, at: i64) -> String {
+    let seconds = (now - at).max(0) / 1000;
+    match seconds {
+        _ if at <= 0 => "-".into(),
+        0..120 => format!("{seconds} s ago"),
+        120..7200 => format!("{} min ago", seconds / 60),
+        7200..172_800 => format!("{} h ago", seconds / 3600),
+        _ => format!("{} days ago", seconds / 86_400),
     }
 }
 
@@ -118,6 +139,18 @@ impl Table {
         self.rows.push(cells.into_iter().collect());
     }
 
+    /// Adds a row with a label and a value.
+    pub(super) fn field(&mut self, label: &str, value: impl Into<Cell>) {
+        self.row([Cell::from(label).tone(Tone::Heading), value.into()]);
+    }
+
+    /// Prints an empty line and the table, unless the table has only its header.
+    pub(super) fn print_section(&self) {
+        if self.rows.len() > 1 && super::print_line("") {
+            self.print();
+        }
+    }
+
     /// Prints the table to stdout. Stops if the pipe is closed.
     pub(super) fn print(&self) {
         let _ = self.lines(has_color()).iter().all(|line| super::print_line(line));
@@ -157,6 +190,14 @@ mod tests {
             table.lines(false),
             ["KEY       LAG  NOTE", "订单号      7", r"long    12345  a\nb", "x           -  y"]
         );
+    }
+
+    #[test]
+    fn ages_are_formatted_for_reading() {
+        let now = 1_700_000_000_000;
+        for (ms, text) in [(999, "0 s ago"), (7_199_999, "119 min ago"), (90_000_000, "25 h ago"), (now, "-")] {
+            assert_eq!(format_age(now, now - ms), text);
+        }
     }
 
     #[test]

@@ -4,11 +4,11 @@
 //!
 //! Invariant: a destructive command requires confirmation or `--yes`.
 
+mod send;
 pub(crate) mod transport;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{BufRead as _, IsTerminal as _};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use serde_json::Value;
@@ -16,7 +16,10 @@ use skylark_admin::{COMMANDS, CommandOutput, CommandSpec, FLAGS, Invocation};
 
 use crate::cli::args::credentials::CredentialArgs;
 use crate::cli::args::time;
-use crate::cli::{CommandError, escape};
+use crate::cli::confirm::Confirmation;
+use crate::cli::table::{Cell, Table};
+use crate::cli::{ClusterArgs, CommandError, escape};
+use crate::client::{Client, ClientConfig};
 
 /// Help heading for the options that all admin commands share.
 const COMMON_HEADING: &str = "Common options";
@@ -68,9 +71,11 @@ impl Subcommand for Admin {
                     .help_heading(COMMON_HEADING)
                     .global(true),
             )
+            .arg(shared("json", "Print the result as JSON; the same as `--output json`"))
             .arg(shared("dry-run", "Print the requests that would be sent, without changing anything"))
             .arg(shared("yes", "Skip the confirmation prompt for destructive commands"))
             .subcommands(COMMANDS.iter().map(build_command))
+            .subcommand(send::SendMessage::augment_args(Command::new(send::NAME)))
     }
 
     fn augment_subcommands_for_update(command_line: Command) -> Command {
@@ -78,15 +83,18 @@ impl Subcommand for Admin {
     }
 
     fn has_subcommand(name: &str) -> bool {
-        COMMANDS.iter().any(|spec| spec.name == name)
+        command_names().any(|known| known == name)
     }
+}
+
+fn command_names() -> impl Iterator<Item = &'static str> {
+    COMMANDS.iter().map(|spec| spec.name).chain([send::NAME])
 }
 
 impl FromArgMatches for Admin {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let parsed = matches.subcommand().and_then(|(name, matches)| {
-            let spec = COMMANDS.iter().find(|spec| spec.name == name)?;
-            Some(Self { name: spec.name, matches: matches.clone() })
+            Some(Self { name: command_names().find(|known| *known == name)?, matches: matches.clone() })
         });
         parsed.ok_or_else(|| clap::Error::new(clap::error::ErrorKind::MissingSubcommand))
     }
@@ -114,9 +122,13 @@ pub(crate) fn expand_output_flag(raw_args: impl Iterator<Item = OsString>) -> Ve
 
 impl Admin {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
+        if self.name == send::NAME {
+            return self.send_message().await;
+        }
         transport::set_tls(crate::cli::TlsArgs::from_arg_matches(&self.matches)?.connector()?);
         if let Some(subject) = COMMANDS.iter().find(|spec| spec.name == self.name).and_then(|spec| spec.destroys) {
-            self.confirm(self.get(subject).unwrap_or_default())?;
+            let confirmation = Confirmation { yes: self.flag("yes"), dry_run: self.flag("dry-run") };
+            confirmation.ask(&format!("{} cannot be undone.", self.name), self.get(subject).unwrap_or_default())?;
         }
         let invocation = Invocation {
             flags: self.flags()?,
@@ -138,6 +150,26 @@ impl Admin {
             }
         })?;
         self.print_output(output, &invocation.planned.take());
+        Ok(())
+    }
+
+    async fn send_message(&self) -> Result<(), CommandError> {
+        let message = send::SendMessage::from_arg_matches(&self.matches)?;
+        if self.flag("dry-run") {
+            let planned = format!("would send one message to topic {}", escape::line(&message.topic));
+            self.print_output(CommandOutput::Done(String::new()), &[planned]);
+            return Ok(());
+        }
+        let cluster = ClusterArgs {
+            namesrv: self.get("namesrvAddr").unwrap_or_default().into(),
+            tls: FromArgMatches::from_arg_matches(&self.matches)?,
+            auth: FromArgMatches::from_arg_matches(&self.matches)?,
+        };
+        let config = ClientConfig { trace: message.trace == Some(true), ..cluster.client_config()? };
+        let client = Client::connect_over(config, cluster.tls.connector()?).await?;
+        let output = message.send(&client.producer("skylark-admin")?).await;
+        client.close().await;
+        self.print_output(output?, &[]);
         Ok(())
     }
 
@@ -167,52 +199,28 @@ impl Admin {
         Ok(flags)
     }
 
-    /// Asks the user to confirm a destructive command by typing `subject`, the name of the command's target. Does
-    /// nothing if `--yes` or `--dry-run` was passed.
-    fn confirm(&self, subject: &str) -> Result<(), CommandError> {
-        let command = self.name;
-        if self.flag("yes") || self.flag("dry-run") {
-            return Ok(());
-        }
-        if !std::io::stdin().is_terminal() {
-            return Err(CommandError::Usage(format!(
-                "{command} cannot be undone; pass --yes to confirm, or --dry-run to preview it"
-            )));
-        }
-        eprint!("{command} cannot be undone. Type {subject} to confirm: ");
-        let mut line = String::new();
-        std::io::stdin().lock().read_line(&mut line)?;
-        if line.trim() == subject {
-            return Ok(());
-        }
-        Err(CommandError::Usage("aborted: the name you typed did not match; nothing was changed".into()))
-    }
-
     fn print_output(&self, output: CommandOutput, planned: &[String]) {
-        let json = self.get("output") == Some("json");
+        let json = self.flag("json") || self.get("output") == Some("json");
         if self.flag("dry-run") && !planned.is_empty() {
             crate::cli::print_line(&if json { escape::json(&serde_json::json!(planned)) } else { planned.join("\n") });
             return;
         }
         match output {
             output if json => drop(crate::cli::print_line(&escape::json(&output.json()))),
+            CommandOutput::Table(_, rows) if rows.is_empty() => drop(crate::cli::print_line("none")),
             CommandOutput::Table(columns, rows) => {
-                let now = crate::clock::Clock::default().now().wall.0;
-                let cell = |(column, value): (&&str, &Value)| match value.as_i64() {
-                    Some(at) if column.starts_with("last") => format_age(now, at),
-                    _ => format_cell(value),
+                let cell = |(column, value): (&&str, &Value)| match value {
+                    Value::Number(at) if column.starts_with("last") => Cell::age(at.as_i64().unwrap_or(0)),
+                    Value::Number(_) => Cell::number(format_cell(value)),
+                    Value::String(text) if text.parse::<f64>().is_ok_and(f64::is_finite) => Cell::number(text),
+                    Value::String(text) => text.into(),
+                    other => other.to_string().into(),
                 };
-                let rows: Vec<Vec<String>> =
-                    rows.iter().map(|row| columns.iter().zip(row).map(cell).collect()).collect();
-                if rows.is_empty() {
-                    crate::cli::print_line("none");
-                    return;
+                let mut table = Table::new(columns);
+                for row in &rows {
+                    table.row(columns.iter().zip(row).map(cell));
                 }
-                for line in format_table(columns, &rows) {
-                    if !crate::cli::print_line(&line) {
-                        break;
-                    }
-                }
+                table.print();
             }
             CommandOutput::Value(value) => drop(crate::cli::print_line(&format_value(&value))),
             CommandOutput::Text(text) => drop(crate::cli::print_line(&escape::lines(&text))),
@@ -227,18 +235,6 @@ fn format_cell(value: &Value) -> String {
         Value::String(text) => escape::line(text),
         Value::Number(number) if number.is_f64() => format!("{:.2}", number.as_f64().unwrap_or_default()),
         other => other.to_string(),
-    }
-}
-
-/// Formats the time elapsed from `at` to `now`, both in Unix milliseconds. An `at` of 0 means never.
-fn format_age(now: i64, at: i64) -> String {
-    let seconds = (now - at).max(0) / 1000;
-    match seconds {
-        _ if at <= 0 => "-".into(),
-        0..120 => format!("{seconds} s ago"),
-        120..7200 => format!("{} min ago", seconds / 60),
-        7200..172_800 => format!("{} h ago", seconds / 3600),
-        _ => format!("{} days ago", seconds / 86_400),
     }
 }
 
@@ -258,24 +254,6 @@ fn format_value(value: &Value) -> String {
     }
 }
 
-/// Formats a table with aligned columns. Numbers are right-aligned.
-fn format_table(columns: &[&str], rows: &[Vec<String>]) -> Vec<String> {
-    let width = |at: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(at)).map(|cell| cell.chars().count());
-        cells.chain([columns[at].len()]).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..columns.len()).map(width).collect();
-    let line = |cells: Vec<&str>| {
-        let cells = cells.iter().zip(&widths).map(|(cell, &width)| {
-            let number = cell.starts_with(|c: char| c.is_ascii_digit()) && cell.parse::<f64>().is_ok();
-            if number { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
-        });
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    let rows = rows.iter().map(|row| line(row.iter().map(String::as_str).collect()));
-    core::iter::once(line(columns.to_vec())).chain(rows).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -288,11 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_and_decimals_are_formatted_for_reading() {
-        let now = 1_700_000_000_000;
-        for (ms, text) in [(999, "0 s ago"), (7_199_999, "119 min ago"), (90_000_000, "25 h ago"), (now, "-")] {
-            assert_eq!(format_age(now, now - ms), text);
-        }
+    fn decimals_are_rounded() {
         assert_eq!(format_cell(&serde_json::json!(4.545_454)), "4.55");
     }
 
@@ -307,11 +281,5 @@ mod tests {
                 subcommand.get_arguments().find(|arg| arg.get_help().is_none_or(|help| help.to_string().is_empty()));
             assert!(undocumented.is_none(), "{}: {undocumented:?}", subcommand.get_name());
         }
-    }
-
-    #[test]
-    fn table_is_aligned_with_numbers_on_the_right() {
-        let rows = vec![vec!["a".into(), "7".into()], vec!["long".into(), "1234".into()]];
-        assert_eq!(format_table(&["name", "n"], &rows), ["name  n", "a        7", "long  1234"]);
     }
 }

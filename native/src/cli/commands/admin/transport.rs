@@ -1,7 +1,9 @@
-//! The transport for admin commands. Opens a new TCP connection for each request.
+//! The transports for admin requests: [`Tcp`] opens a connection for each request, and [`KeepAlive`] reuses them.
 
+use std::cell::RefCell;
+use std::io;
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use skylark_admin::{AdminResponse, Transport};
 use skylark_core::wire::frame::MAX_FRAME;
@@ -9,11 +11,15 @@ use skylark_core::wire::request::Request;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::cli::CommandError;
-use crate::tls::{self, Connector};
+use crate::tls::{self, Connector, Socket};
 
-/// Timeout for one admin request. It exceeds the 10 s for which a broker waits when it forwards a request to a
-/// consumer, so that the broker's response arrives first.
+/// The time for which a request may make no progress. It exceeds the 10 s for which a broker waits when it forwards a
+/// request to a consumer, so that the broker's response arrives first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The maximum idle time of a connection that is reused. A server may have closed a connection that was idle for longer,
+/// for example during a confirmation prompt.
+const MAX_IDLE: Duration = Duration::from_secs(1);
 
 /// The TLS connector for all admin requests of this process. Unset means plaintext.
 static TLS: OnceLock<Connector> = OnceLock::new();
@@ -30,30 +36,64 @@ pub(crate) struct Tcp;
 
 impl Transport for Tcp {
     async fn exchange(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
-        match tokio::time::timeout(REQUEST_TIMEOUT, exchange(address, &frame)).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-                Err("the server closed the connection (if it requires TLS, pass --tls)".into())
-            }
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("no response within {} s", REQUEST_TIMEOUT.as_secs())),
-        }
+        KeepAlive::default().exchange(address, frame).await
     }
 }
 
-async fn exchange(address: &str, frame: &[u8]) -> std::io::Result<Vec<u8>> {
-    let (mut stream, _) = tls::dial(address, TLS.get()).await?;
-    stream.write_all(frame).await?;
-    stream.flush().await?;
+/// Sends admin requests over TCP, for commands that send many requests with the same credentials.
+#[derive(Default)]
+pub(crate) struct KeepAlive {
+    /// Each idle connection, with its address and the time of its last response.
+    idle: RefCell<Vec<(String, Instant, Socket)>>,
+}
+
+impl KeepAlive {
+    fn take_idle(&self, address: &str) -> Option<Socket> {
+        let mut idle = self.idle.borrow_mut();
+        idle.retain(|(_, since, _)| since.elapsed() < MAX_IDLE);
+        let index = idle.iter().position(|(known, ..)| known == address)?;
+        Some(idle.swap_remove(index).2)
+    }
+}
+
+impl Transport for KeepAlive {
+    async fn exchange(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
+        let idle = self.take_idle(address);
+        let hint = if idle.is_none() { " (if it requires TLS, pass --tls)" } else { "" };
+        let describe = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => format!("the server closed the connection{hint}"),
+            _ => error.to_string(),
+        };
+        let mut socket = match idle {
+            Some(socket) => socket,
+            None => timed(tls::dial(address, TLS.get())).await.map_err(describe)?.0,
+        };
+        let response = exchange(&mut socket, &frame).await.map_err(describe)?;
+        self.idle.borrow_mut().push((address.into(), Instant::now(), socket));
+        Ok(response)
+    }
+}
+
+async fn exchange(socket: &mut Socket, frame: &[u8]) -> io::Result<Vec<u8>> {
+    timed(socket.write_all(frame)).await?;
+    timed(socket.flush()).await?;
     let mut response = vec![0; 4];
-    stream.read_exact(&mut response).await?;
+    timed(socket.read_exact(&mut response)).await?;
     let len = u32::from_be_bytes([response[0], response[1], response[2], response[3]]) as usize;
     if len > MAX_FRAME {
-        return Err(std::io::Error::other("the server does not speak the RocketMQ protocol"));
+        return Err(io::Error::other("the server does not speak the RocketMQ protocol"));
     }
     response.resize(4 + len, 0);
-    stream.read_exact(&mut response[4..]).await?;
+    // The timeout applies to each part, so that a large response can arrive over a slow link.
+    for part in response[4..].chunks_mut(16 << 10) {
+        timed(socket.read_exact(part)).await?;
+    }
     Ok(response)
+}
+
+async fn timed<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let timed_out = |_| io::Error::other(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()));
+    tokio::time::timeout(REQUEST_TIMEOUT, step).await.map_err(timed_out)?
 }
 
 /// Sends an unsigned request and returns the response, even if it has an error code.

@@ -17,7 +17,7 @@ import org.apache.rocketmq.client.producer.DefaultMQProducer;
 public final class Main {
     /** A class of cases is made from the NameServer and a topic, and closed behind each. Not all are there for 4.9.8. */
     private static final String[] CLASSES = {
-        "SendCases", "ConsumeCases", "FollowupCases", "Cases5", "PopCases", "RecallCases",
+        "SendCases", "ConsumeCases", "FollowupCases", "Cases5", "PopCases", "RecallCases", "ResendCases",
     };
     private static final int AT_ONCE = 8;
 

@@ -1,0 +1,358 @@
+//! `skylark group`: shows consumer groups and their lag, resets their offsets and deletes them.
+
+use std::collections::BTreeSet;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use skylark_admin::operator::{DeadLetterQueue, GroupState, QueueLag, QueueReset};
+
+use super::scope::{BrokerFilter, Cluster, Scope, broker_names, check_plan, not_found, print_notes, print_sentence};
+use crate::cli::args::time;
+use crate::cli::confirm::Confirmation;
+use crate::cli::table::{Cell, Table, Tone};
+use crate::cli::{CommandError, escape, pluralize};
+use crate::client::StartFrom;
+
+/// Options for `skylark group`.
+#[derive(Debug, Args)]
+#[command(
+    arg_required_else_help = true,
+    after_help = "Examples:\n  skylark group list\n  skylark group describe billing\n  skylark group reset billing --to 2h --dry-run"
+)]
+pub(crate) struct Group {
+    #[command(subcommand)]
+    command: GroupCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum GroupCommand {
+    /// List consumer groups with their members, lag and pending dead letters.
+    #[command(after_help = "Example:\n  skylark group list --topic orders")]
+    List(List),
+    /// Show a group's members, subscriptions, and lag in each queue.
+    #[command(visible_alias = "lag", after_help = "Example:\n  skylark group describe billing")]
+    Describe(Describe),
+    /// Move a group's offsets, to replay or skip messages. Consumers can keep running. Asks for confirmation.
+    #[command(
+        after_help = "Examples:\n  skylark group reset billing --to earliest --topic orders\n  skylark group reset billing --to 2030-01-31T08:00:00Z --dry-run"
+    )]
+    Reset(Reset),
+    /// Delete a group with its offsets, retries and dead letters. Asks for confirmation.
+    #[command(after_help = "Example:\n  skylark group delete billing --dry-run")]
+    Delete(Delete),
+}
+
+/// A consumer group's name, given as `GROUP` or `--group GROUP`.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(super) struct GroupName {
+    /// Consumer group name.
+    #[arg(value_name = "GROUP")]
+    group_argument: Option<String>,
+    /// Consumer group name, as an alternative to the argument.
+    #[arg(long = "group", short = 'g', value_name = "GROUP")]
+    group_flag: Option<String>,
+}
+
+impl GroupName {
+    pub(super) fn get(&self) -> &str {
+        self.group_argument.as_deref().or(self.group_flag.as_deref()).unwrap_or_default()
+    }
+}
+
+#[derive(Debug, Args)]
+struct List {
+    /// List only the groups that consume this topic.
+    #[arg(long, short)]
+    topic: Option<String>,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
+struct Describe {
+    #[command(flatten)]
+    group: GroupName,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
+struct Reset {
+    #[command(flatten)]
+    group: GroupName,
+    /// New position: `earliest`, `latest`, a time such as 2030-01-31T08:00:00Z, or an age such as 15m.
+    #[arg(long, visible_alias = "from", value_name = "POSITION", value_parser = time::parse_position)]
+    to: StartFrom,
+    /// Reset only this topic instead of all topics that the group consumes; can be repeated.
+    #[arg(long, short)]
+    topic: Vec<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
+struct Delete {
+    #[command(flatten)]
+    group: GroupName,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+impl Group {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
+        match self.command {
+            GroupCommand::List(list) => list.run().await,
+            GroupCommand::Describe(describe) => describe.run().await,
+            GroupCommand::Reset(reset) => reset.run().await,
+            GroupCommand::Delete(delete) => delete.run().await,
+        }
+    }
+}
+
+async fn find_group(cluster: &Cluster, name: &str) -> Result<GroupState, CommandError> {
+    Some(cluster.group(name).await).filter(GroupState::exists).ok_or_else(|| not_found(cluster, "group", name))
+}
+
+fn state(group: &GroupState) -> (&'static str, Tone) {
+    if group.configs.values().any(|config| !config.consume_enable) {
+        ("disabled", Tone::Bad)
+    } else if group.members.is_empty() {
+        ("offline", Tone::Muted)
+    } else {
+        ("online", Tone::Good)
+    }
+}
+
+fn pending_dead_letters(queues: &[DeadLetterQueue], group: &str) -> u64 {
+    queues.iter().filter(|queue| queue.group == group).map(|queue| queue.select(false).count()).sum()
+}
+
+fn summary_json(group: &GroupState, dead_letters: &[DeadLetterQueue]) -> Value {
+    json!({
+        "group": group.name,
+        "state": state(group).0,
+        "broadcasting": group.is_broadcasting,
+        "members": group.members.len(),
+        "lag": group.lag(),
+        "deadLetters": pending_dead_letters(dead_letters, &group.name),
+        "topics": group.topics(),
+    })
+}
+
+fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    Some(names.into_iter().collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+}
+
+impl List {
+    async fn run(self) -> Result<(), CommandError> {
+        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let mut groups = cluster.groups().await;
+        groups.retain(|group| self.topic.as_deref().is_none_or(|topic| group.topics().contains(topic)));
+        let dead_letters = cluster.dead_letter_queues(None).await;
+        let summaries: Value = groups.iter().map(|group| summary_json(group, &dead_letters)).collect();
+        self.scope.report(&cluster, json!({ "groups": summaries, "brokers": broker_names(&cluster) }), || {
+            let mut table = Table::new(&["GROUP", "STATE", "MEMBERS", "LAG", "DEAD-LETTERS", "TOPICS"]);
+            for group in &groups {
+                let (state, tone) = state(group);
+                table.row([
+                    (&group.name).into(),
+                    Cell::from(state).tone(tone),
+                    group.members.len().into(),
+                    group.lag().map(Cell::backlog).into(),
+                    Cell::backlog(pending_dead_letters(&dead_letters, &group.name)),
+                    join(group.topics()).into(),
+                ]);
+            }
+            table.print();
+        })
+    }
+}
+
+impl Describe {
+    async fn run(self) -> Result<(), CommandError> {
+        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let group = find_group(&cluster, self.group.get()).await?;
+        let dead_letters = cluster.dead_letter_queues(Some(&group.name)).await;
+        let mut json = summary_json(&group, &dead_letters);
+        let members = group.members.iter();
+        let settings = group.configs.iter().map(|(broker, config)| {
+            json!({ "broker": broker, "consumeEnable": config.consume_enable, "retryMaxTimes": config.retry_max })
+        });
+        json["brokers"] = json!(broker_names(&cluster));
+        json["settings"] = settings.collect();
+        json["subscriptions"] = json!(group.subscriptions);
+        json["conflict"] = json!(group.conflict);
+        json["clients"] =
+            members.map(|(id, at)| json!({ "clientId": id, "address": at.address, "language": at.language })).collect();
+        json["queues"] = group.queues.iter().map(queue_json).collect();
+        print_notes(group.conflict.iter().cloned().collect());
+        self.scope.report(&cluster, json, || print_group(&cluster, &group, &dead_letters))
+    }
+}
+
+fn in_flight(queue: &QueueLag) -> i64 {
+    (queue.offsets.pull - queue.offsets.consumer).max(0)
+}
+
+fn queue_json(queue: &QueueLag) -> Value {
+    json!({
+        "topic": queue.topic,
+        "broker": queue.broker,
+        "queue": queue.queue,
+        "offset": queue.offsets.consumer,
+        "max": queue.offsets.broker,
+        "lag": queue.lag(),
+        "inFlight": in_flight(queue),
+        "lastConsumed": Some(queue.offsets.last_timestamp).filter(|at| *at > 0),
+    })
+}
+
+fn print_group(cluster: &Cluster, group: &GroupState, dead_letters: &[DeadLetterQueue]) {
+    let (state, tone) = state(group);
+    let subscribed = group.topics().into_iter().map(|topic| match group.subscriptions.get(topic) {
+        Some(filter) if !["", "*"].contains(&&**filter) => format!("{topic} ({filter})"),
+        _ => topic.into(),
+    });
+    let subscribed: Vec<_> = subscribed.collect();
+    let lag = group
+        .lag()
+        .map_or_else(|| "unknown (broadcasting consumers keep their own offsets)".into(), |lag| lag.to_string());
+    let mut summary = Table::default();
+    summary.field("Group", &group.name);
+    summary.field("State", Cell::from(state).tone(tone));
+    summary.field("Topics", join(subscribed.iter().map(String::as_str)));
+    summary.field("Lag", lag);
+    summary.field("Dead letters", pending_dead_letters(dead_letters, &group.name).to_string());
+    summary.field("Brokers", join(broker_names(cluster)));
+    summary.print();
+    let mut members = Table::new(&["CLIENT", "ADDRESS", "LANGUAGE"]);
+    for (id, member) in &group.members {
+        members.row([id, &member.address, &member.language].map(Cell::from));
+    }
+    members.print_section();
+    let columns = ["TOPIC", "BROKER", "QUEUE", "OFFSET", "MAX-OFFSET", "LAG", "IN-FLIGHT", "LAST-CONSUMED"];
+    let mut queues = Table::new(&columns);
+    for queue in group.queues.iter().filter(|queue| !queue.is_retry() || queue.offsets.broker > 0) {
+        queues.row([
+            (&queue.topic).into(),
+            (&queue.broker).into(),
+            queue.queue.into(),
+            queue.offsets.consumer.into(),
+            queue.offsets.broker.into(),
+            Cell::backlog(queue.lag()),
+            in_flight(queue).into(),
+            Cell::age(queue.offsets.last_timestamp),
+        ]);
+    }
+    queues.print_section();
+}
+
+impl Reset {
+    async fn run(self) -> Result<(), CommandError> {
+        let name = self.group.get();
+        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let group = find_group(&cluster, name).await?;
+        let topics: BTreeSet<&str> =
+            if self.topic.is_empty() { group.topics() } else { self.topic.iter().map(String::as_str).collect() };
+        let timestamp = match self.to {
+            StartFrom::First => 0,
+            StartFrom::Time(at) => at.0.max(0),
+            StartFrom::Last => -1,
+        };
+        let plan = cluster.plan_reset(name, &topics, timestamp).await;
+        check_plan(&cluster, true)?;
+        if let Some(topic) = self.topic.iter().find(|topic| plan.queues.iter().all(|queue| queue.topic != **topic)) {
+            return Err(not_found(&cluster, "topic", topic));
+        }
+        if plan.queues.is_empty() {
+            let reason = format!("group {name} has no offsets or subscriptions; name a topic with --topic");
+            return Err(CommandError::Usage(escape::message(&reason)));
+        }
+        let effect = |queues: &[QueueReset]| {
+            let ((replayed, skipped), queues) = (count_moves(queues), pluralize(queues.len(), "queue"));
+            format!("{queues} of group {name}: {} to replay, {skipped} to skip", pluralize(replayed, "message"))
+        };
+        let Confirmation { yes, dry_run } = self.confirmation;
+        if !self.scope.json && !yes && !dry_run {
+            print_resets(&plan.queues);
+        }
+        self.confirmation.ask(&format!("This resets {}.", effect(&plan.queues)), name)?;
+        let queues = if dry_run { plan.queues } else { cluster.reset(&group, plan).await };
+        let (replayed, skipped) = count_moves(&queues);
+        let queue = |at: &QueueReset| json!({ "topic": at.topic, "broker": at.broker, "queue": at.queue, "from": at.from, "to": at.to });
+        let moves: Value = queues.iter().map(queue).collect();
+        let json =
+            json!({ "group": name, "dryRun": dry_run, "replayed": replayed, "skipped": skipped, "queues": moves });
+        self.scope.report(&cluster, json, || {
+            if yes || dry_run {
+                print_resets(&queues);
+            }
+            print_sentence(&format!("{} {}.", if dry_run { "Would reset" } else { "Reset" }, effect(&queues)));
+        })
+    }
+}
+
+/// Returns the number of messages that a reset replays, and the number that it skips.
+fn count_moves(queues: &[QueueReset]) -> (i64, i64) {
+    let sum = |sign: i64| queues.iter().map(|queue| ((queue.to - queue.from) * sign).max(0)).sum();
+    (sum(-1), sum(1))
+}
+
+fn print_resets(queues: &[QueueReset]) {
+    let mut table = Table::new(&["TOPIC", "BROKER", "QUEUE", "OFFSET", "NEW-OFFSET", "REPLAY", "SKIP"]);
+    for at in queues {
+        let (replayed, skipped) = count_moves(std::slice::from_ref(at));
+        let (topic, broker) = ((&at.topic).into(), (&at.broker).into());
+        table.row([topic, broker, at.queue.into(), at.from.into(), at.to.into(), replayed.into(), skipped.into()]);
+    }
+    table.print();
+}
+
+impl Delete {
+    async fn run(self) -> Result<(), CommandError> {
+        let name = self.group.get();
+        let cluster = self.scope.discover(&[], None).await?;
+        let group = find_group(&cluster, name).await?;
+        let dead_letters = cluster.dead_letter_queues(Some(name)).await;
+        check_plan(&cluster, false)?;
+        if !group.members.is_empty() {
+            return Err(CommandError::Failed(escape::message(&format!(
+                "group {name} has {}, which would recreate it; stop the consumers first (see `skylark group describe {name}`)",
+                pluralize(group.members.len(), "connected consumer")
+            ))));
+        }
+        let retries: u64 = group.queues.iter().filter(|queue| queue.is_retry()).map(QueueLag::lag).sum();
+        let effect = format!(
+            "group {name} on {}: its offsets in {} (lag {}), {} to retry and {}",
+            pluralize(cluster.brokers().len(), "broker"),
+            pluralize(group.topics().len(), "topic"),
+            group.lag().unwrap_or(retries) - retries,
+            pluralize(retries, "message"),
+            pluralize(pending_dead_letters(&dead_letters, name), "pending dead letter"),
+        );
+        self.confirmation.ask(&format!("This deletes {effect}."), name)?;
+        let dry_run = self.confirmation.dry_run;
+        let mut json = summary_json(&group, &dead_letters);
+        (json["dryRun"], json["retries"], json["brokers"]) =
+            (dry_run.into(), retries.into(), broker_names(&cluster).into());
+        if !dry_run {
+            cluster.delete_group(name).await;
+        }
+        self.scope.report(&cluster, json, || {
+            if cluster.failures().is_empty() {
+                print_sentence(&format!("{} {effect}.", if dry_run { "Would delete" } else { "Deleted" }));
+            }
+        })
+    }
+}

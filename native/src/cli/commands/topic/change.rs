@@ -1,0 +1,233 @@
+//! `skylark topic create`, `update` and `delete`.
+
+use clap::Args;
+use serde_json::{Value, json};
+use skylark_admin::operator::{TopicChange, TopicUpdate};
+use skylark_admin::unreadable_queues_warning;
+use skylark_core::wire::types::TopicConfig;
+
+use super::show::{config_json, format_attributes, format_perm, total_messages};
+use crate::cli::args::name::TopicName;
+use crate::cli::commands::scope::{BrokerFilter, Cluster, Scope, check_plan, not_found, print_notes, print_sentence};
+use crate::cli::confirm::{Confirmation, can_ask};
+use crate::cli::table::{Cell, Table, Tone};
+use crate::cli::{CommandError, pluralize};
+
+#[derive(Debug, Args)]
+pub(super) struct Change {
+    #[command(flatten)]
+    topic: TopicName,
+    /// Number of read and write queues on each broker.
+    #[arg(long, value_name = "N", value_parser = queue_count(), conflicts_with_all = ["read_queues", "write_queues"])]
+    queues: Option<i32>,
+    /// Number of queues that consumers read on each broker.
+    #[arg(long, value_name = "N", value_parser = queue_count())]
+    read_queues: Option<i32>,
+    /// Number of queues that producers write to on each broker.
+    #[arg(long, value_name = "N", value_parser = queue_count())]
+    write_queues: Option<i32>,
+    /// Topic permission: `rw` (read and write), `r` (read-only) or `w` (write-only).
+    #[arg(long, value_parser = parse_perm)]
+    perm: Option<i32>,
+    /// Whether the topic is marked as ordered.
+    #[arg(long, value_name = "BOOL")]
+    order: Option<bool>,
+    /// Set an attribute, such as message.type=FIFO, or remove it with `NAME=`; can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_attribute)]
+    attribute: Vec<(String, String)>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Delete {
+    #[command(flatten)]
+    topic: TopicName,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+fn queue_count() -> clap::builder::RangedI64ValueParser<i32> {
+    clap::value_parser!(i32).range(1..=65_535)
+}
+
+fn parse_perm(text: &str) -> Result<i32, String> {
+    match text {
+        "rw" => Ok(6),
+        "r" => Ok(4),
+        "w" => Ok(2),
+        _ => Err(format!("invalid permission {text:?}; expected rw, r or w")),
+    }
+}
+
+fn parse_attribute(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() && !text.contains(',') => Ok((name.into(), value.into())),
+        _ => Err(format!("invalid attribute {text:?}; expected one NAME=VALUE, or NAME= to remove the attribute")),
+    }
+}
+
+impl Change {
+    pub(super) async fn create(self) -> Result<(), CommandError> {
+        let topic = self.topic.get();
+        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let plan = cluster.plan_topic_change(topic, &self.change(), true).await;
+        // Scripts have always been able to shrink a topic with this command, so only a terminal is asked.
+        let confirmation = Confirmation { yes: self.confirmation.yes || !can_ask(), ..self.confirmation };
+        let updates = self.apply(&cluster, plan, confirmation).await?;
+        self.scope.report(&cluster, self.json(&updates), || {
+            let Some(first) = updates.first() else { return };
+            let queues = first.after.read_queues;
+            let is_uniform = updates.iter().all(|at| (at.after.read_queues, at.after.write_queues) == (queues, queues));
+            if confirmation.dry_run || !is_uniform {
+                return self.print_updates(&updates);
+            }
+            let names: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
+            let is_everywhere = self.brokers.names.is_empty() && cluster.failures().is_empty();
+            let target = if is_everywhere { "each broker".into() } else { names.join(", ") };
+            print_sentence(&format!("topic {topic} has {} on {target}", pluralize(queues, "queue")));
+        })
+    }
+
+    pub(super) async fn update(self) -> Result<(), CommandError> {
+        let (topic, change) = (self.topic.get(), self.change());
+        if change == TopicChange::default() {
+            return Err(CommandError::Usage(
+                "no setting given; pass --queues, --read-queues, --write-queues, --perm, --order or --attribute".into(),
+            ));
+        }
+        let cluster = self.scope.discover(&self.brokers.names, Some(topic)).await?;
+        let plan = cluster.plan_topic_change(topic, &change, false).await;
+        check_plan(&cluster, true)?;
+        if plan.is_empty() {
+            return Err(not_found(&cluster, "topic", topic));
+        }
+        let updates = self.apply(&cluster, plan, self.confirmation).await?;
+        self.scope.report(&cluster, self.json(&updates), || self.print_updates(&updates))
+    }
+
+    fn change(&self) -> TopicChange {
+        TopicChange {
+            read_queues: self.read_queues.or(self.queues),
+            write_queues: self.write_queues.or(self.queues),
+            perm: self.perm,
+            order: self.order,
+            attributes: self.attribute.clone(),
+        }
+    }
+
+    /// Asks for confirmation if the plan removes read queues, and applies it. Returns the updates that succeeded, or the
+    /// plan in a dry run.
+    async fn apply(
+        &self,
+        cluster: &Cluster,
+        plan: Vec<TopicUpdate>,
+        confirmation: Confirmation,
+    ) -> Result<Vec<TopicUpdate>, CommandError> {
+        let topic = self.topic.get();
+        let has_unread_queues = |update: &&TopicUpdate| update.after.write_queues > update.after.read_queues;
+        if self.read_queues.or(self.write_queues).is_some()
+            && let Some(TopicUpdate { after, .. }) = plan.iter().find(has_unread_queues)
+        {
+            return Err(CommandError::Usage(format!(
+                "the topic would have {} but only {}, so some new messages would be unreadable; pass --queues to set both",
+                pluralize(after.write_queues, "write queue"),
+                pluralize(after.read_queues, "read queue")
+            )));
+        }
+        if let Some(effect) = shrink_effect(&plan) {
+            confirmation.ask(&format!("This removes {effect} from topic {topic}."), topic)?;
+        }
+        if confirmation.dry_run {
+            return Ok(plan);
+        }
+        let updates = cluster.update_topic(plan).await;
+        let removed = updates.iter().flat_map(|update| update.removed_queues.iter().copied());
+        print_notes(unreadable_queues_warning(topic, removed).into_iter().collect());
+        Ok(updates)
+    }
+
+    fn json(&self, updates: &[TopicUpdate]) -> Value {
+        let broker = |update: &TopicUpdate| {
+            json!({
+                "broker": update.broker.name,
+                "before": update.before.as_ref().map(config_json),
+                "after": config_json(&update.after),
+                "unreadableMessages": update.removed_queues.iter().sum::<u64>(),
+            })
+        };
+        let brokers: Value = updates.iter().map(broker).collect();
+        json!({ "topic": self.topic.get(), "dryRun": self.confirmation.dry_run, "brokers": brokers })
+    }
+
+    /// Prints the settings on each broker, with the previous value of those that change.
+    fn print_updates(&self, updates: &[TopicUpdate]) {
+        let values = |config: &TopicConfig| {
+            let (read, write) = (config.read_queues.to_string(), config.write_queues.to_string());
+            [read, write, format_perm(config.perm).into(), config.order.to_string(), format_attributes(config)]
+        };
+        let mut table = Table::new(&["BROKER", "READ-QUEUES", "WRITE-QUEUES", "PERM", "ORDER", "ATTRIBUTES"]);
+        for TopicUpdate { broker, before, after, .. } in updates {
+            let cells = values(before.as_ref().unwrap_or(after)).into_iter().zip(values(after)).map(|(old, new)| {
+                if old == new { new.into() } else { Cell::from(format!("{old} -> {new}")).tone(Tone::Warning) }
+            });
+            table.row([(&broker.name).into()].into_iter().chain(cells));
+        }
+        if !updates.is_empty() {
+            table.print();
+        }
+        if self.confirmation.dry_run {
+            let effect = shrink_effect(updates).map(|effect| format!(" It would remove {effect}.")).unwrap_or_default();
+            print_sentence(&format!("Dry run: topic {} was not changed.{effect}", self.topic.get()));
+        }
+    }
+}
+
+/// Describes the read queues that a plan removes, if any.
+fn shrink_effect(plan: &[TopicUpdate]) -> Option<String> {
+    let removed = |update: &TopicUpdate| Some((update.before.as_ref()?.read_queues - update.after.read_queues).max(0));
+    let queues: i32 = plan.iter().filter_map(removed).sum();
+    let messages: u64 = plan.iter().flat_map(|update| &update.removed_queues).sum();
+    (queues > 0).then(|| format!("{} with {}", pluralize(queues, "read queue"), pluralize(messages, "message")))
+}
+
+impl Delete {
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let topic = self.topic.get();
+        let cluster = self.scope.discover(&[], Some(topic)).await?;
+        let (states, groups) = (cluster.topic(topic).await, cluster.topic_lag(topic).await);
+        check_plan(&cluster, false)?;
+        // An interrupted deletion can leave only the route.
+        if states.is_empty() && !cluster.has_route(topic).await {
+            return Err(not_found(&cluster, "topic", topic));
+        }
+        let queues: usize = states.iter().map(|state| state.queues.len()).sum();
+        let (messages, lag) = (total_messages(&states), groups.values().sum::<u64>());
+        let brokers: Vec<_> = states.iter().map(|state| &*state.broker.name).collect();
+        let effect = format!(
+            "topic {topic}: {} in {} on {}, and the offsets of {} (total lag {lag})",
+            pluralize(messages, "message"),
+            pluralize(queues, "queue"),
+            pluralize(brokers.len(), "broker"),
+            pluralize(groups.len(), "consumer group"),
+        );
+        self.confirmation.ask(&format!("This deletes {effect}."), topic)?;
+        let dry_run = self.confirmation.dry_run;
+        if !dry_run {
+            cluster.delete_topics(&[topic]).await;
+        }
+        let groups: Value = groups.iter().map(|(group, lag)| json!({ "group": group, "lag": lag })).collect();
+        let json = json!({ "topic": topic, "dryRun": dry_run, "messages": messages, "queues": queues, "brokers": brokers, "groups": groups });
+        self.scope.report(&cluster, json, || {
+            if cluster.failures().is_empty() {
+                print_sentence(&format!("{} {effect}.", if dry_run { "Would delete" } else { "Deleted" }));
+            }
+        })
+    }
+}

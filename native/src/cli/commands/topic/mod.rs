@@ -1,0 +1,56 @@
+//! `skylark topic`: lists, creates, inspects, updates and deletes topics.
+
+mod change;
+mod show;
+
+use clap::{Args, Subcommand};
+
+use crate::cli::CommandError;
+
+/// Options for `skylark topic`.
+#[derive(Debug, Args)]
+#[command(
+    arg_required_else_help = true,
+    after_help = "Examples:\n  skylark topic list\n  skylark topic create orders --queues 8\n  skylark topic describe orders"
+)]
+pub(crate) struct Topic {
+    #[command(subcommand)]
+    command: TopicCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TopicCommand {
+    /// List all topics. On a terminal, system topics come last and are marked.
+    #[command(after_help = "Example:\n  skylark topic list --namesrv 127.0.0.1:9876")]
+    List(show::List),
+    /// Create a topic, by default with 8 queues on each broker. If it exists, change only the given settings.
+    #[command(after_help = "Example:\n  skylark topic create orders --queues 8")]
+    Create(change::Change),
+    /// Show a topic's settings on each broker, its queues, and the lag of its consumer groups.
+    #[command(after_help = "Example:\n  skylark topic describe orders")]
+    Describe(show::Show),
+    /// Show the minimum offset, maximum offset and message count of each queue.
+    #[command(after_help = "Example:\n  skylark topic stats orders")]
+    Stats(show::Show),
+    /// Change the given settings of a topic and keep the others. Asks before it removes read queues.
+    #[command(
+        after_help = "Examples:\n  skylark topic update orders --queues 16\n  skylark topic update orders --perm r --broker broker-a"
+    )]
+    Update(change::Change),
+    /// Delete a topic with its messages and consumer offsets. Asks for confirmation.
+    #[command(after_help = "Example:\n  skylark topic delete orders --dry-run")]
+    Delete(change::Delete),
+}
+
+impl Topic {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
+        match self.command {
+            TopicCommand::List(list) => list.run().await,
+            TopicCommand::Create(change) => change.create().await,
+            TopicCommand::Describe(show) => show.describe().await,
+            TopicCommand::Stats(show) => show.stats().await,
+            TopicCommand::Update(change) => change.update().await,
+            TopicCommand::Delete(delete) => delete.run().await,
+        }
+    }
+}
