@@ -107,7 +107,7 @@ impl GroupState {
 }
 
 /// Returns whether brokers create the group for their own use.
-fn is_system_group(name: &str) -> bool {
+pub fn is_system_group(name: &str) -> bool {
     const NAMES: [&str; 4] = ["TOOLS_CONSUMER", "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP", "CID_ONS-HTTP-PROXY"];
     NAMES.contains(&name) || ["CID_ONSAPI_", "CID_RMQ_SYS_", "CID_SYS_RMQ_"].iter().any(|start| name.starts_with(start))
 }

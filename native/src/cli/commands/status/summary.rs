@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use skylark_core::wire::body::{ConsumeStats, OffsetTable, TopicConfigTable, TopicStats};
+use skylark_admin::operator::{is_system_group, is_system_topic};
+use skylark_core::wire::body::{BrokerData, ConsumeStats, OffsetTable, TopicConfigTable, TopicStats};
 use skylark_core::wire::json::Reader;
-use skylark_core::wire::names::BROKER_ONLY;
 use skylark_core::wire::request::{Admin, Request};
 
 use super::probe::{Failure, Prober};
@@ -58,7 +58,7 @@ async fn ask_set(prober: &Prober, set: &ReplicaSet) -> Result<Summary, Failure> 
     let (topics, lags) = tokio::try_join!(prober.request(address, Request::TopicConfigs), ask_lags(prober, address))?;
     let topics = TopicConfigTable::decode(&topics.body).map_err(Failure::malformed)?.topics;
     let mut summary = Summary::default();
-    for (group, lag) in lags.into_iter().filter(|(group, _)| !group.starts_with("CID_RMQ_SYS_")) {
+    for (group, lag) in lags.into_iter().filter(|(group, _)| !is_system_group(group)) {
         summary.groups.entry(group).or_default().lag += lag;
     }
     let dead_letter_topics = topics.iter().filter_map(|topic| Some((&topic.name, topic.name.strip_prefix("%DLQ%")?)));
@@ -70,7 +70,10 @@ async fn ask_set(prober: &Prober, set: &ReplicaSet) -> Result<Summary, Failure> 
     for (group, count) in counts.buffer_unordered(CONCURRENCY).try_collect::<Vec<(&str, u64)>>().await? {
         summary.groups.entry(group.to_owned()).or_default().dead_letters = count;
     }
-    summary.topics = topics.into_iter().map(|topic| topic.name).filter(|name| !is_internal(set, name)).collect();
+    let (cluster, name) = (set.cluster.clone(), set.name.clone());
+    let brokers = [BrokerData { cluster, name, addresses: Vec::new(), acting_master: false }];
+    summary.topics =
+        topics.into_iter().map(|topic| topic.name).filter(|name| !is_system_topic(name, &brokers)).collect();
     Ok(summary)
 }
 
@@ -115,14 +118,6 @@ fn parse_lags(body: &[u8]) -> Result<Vec<(String, u64)>, Failure> {
 
 fn lag(stats: &ConsumeStats) -> u64 {
     stats.queues.iter().map(|(_, offsets)| (offsets.broker - offsets.consumer).max(0) as u64).sum()
-}
-
-/// Returns whether the broker created a topic for its own use.
-fn is_internal(set: &ReplicaSet, topic: &str) -> bool {
-    BROKER_ONLY.contains(&topic)
-        || ["TBW102", "BenchmarkTest", &set.name].contains(&topic)
-        || ["%RETRY%", "%DLQ%", "rmq_sys_", "RMQ_SYS_"].iter().any(|prefix| topic.starts_with(prefix))
-        || topic.strip_suffix("_REPLY_TOPIC").unwrap_or(topic) == set.cluster
 }
 
 impl Summary {
