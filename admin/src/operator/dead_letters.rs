@@ -228,7 +228,7 @@ impl<L: Transport> Cluster<L> {
     pub async fn read_dead_letters(&self, selection: &Selection<'_>, mut visit: impl FnMut(DeadLetter<'_>) -> bool) {
         let broker = &selection.queue.broker;
         if !self.has_failed(broker) {
-            self.record(&broker.name, self.scan_dead_letters(selection, async |letter| Ok(visit(letter))).await);
+            self.record(&broker.name, self.scan_dead_letters(selection, async |message| Ok(visit(message))).await);
         }
     }
 
@@ -244,12 +244,12 @@ impl<L: Transport> Cluster<L> {
     ) -> (Vec<Selection<'a>>, BTreeSet<String>) {
         let mut matches: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for (index, queue) in queues.iter().enumerate() {
-            let visit = |letter: DeadLetter<'_>| {
+            let visit = |message: DeadLetter<'_>| {
                 on_read();
-                let origin = letter.property(ORIGIN_MESSAGE_ID).map(ToOwned::to_owned);
-                for id in [letter.id(), letter.offset_id()].into_iter().chain(origin).filter(|id| ids.contains(id)) {
-                    let place = (index, letter.record.queue_offset);
-                    matches.entry(id).or_default().push((letter.is_resent(), letter.record.stored_at, place));
+                let origin = message.property(ORIGIN_MESSAGE_ID).map(ToOwned::to_owned);
+                for id in [message.id(), message.offset_id()].into_iter().chain(origin).filter(|id| ids.contains(id)) {
+                    let place = (index, message.record.queue_offset);
+                    matches.entry(id).or_default().push((message.is_resent(), message.record.stored_at, place));
                 }
                 true
             };

@@ -24,7 +24,7 @@ use crate::{CommandError, Transport};
 /// The maximum number of resent messages that are not yet in the resend log.
 const CHECKPOINT_INTERVAL: u64 = 100;
 
-/// How a consumer group receives messages, which determines its retry topic.
+/// The mode in which a consumer group receives messages, which determines its retry topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsumerMode {
     /// Push and ordered consumers, which pull from assigned queues.
@@ -82,26 +82,26 @@ impl<L: Transport> Cluster<L> {
         self.append_to_resend_log(&unrecorded).await?;
         // The group to name in the send-back, by original topic.
         let mut targets: BTreeMap<String, String> = BTreeMap::new();
-        let resend = async |letter: DeadLetter<'_>| {
+        let resend = async |message: DeadLetter<'_>| {
             if progress.stop.get() {
                 return Ok(false);
             }
-            if !targets.contains_key(letter.topic()) {
-                targets.insert(letter.topic().into(), self.prepare_target(queue, letter.topic(), mode).await?);
+            if !targets.contains_key(message.topic()) {
+                targets.insert(message.topic().into(), self.prepare_target(queue, message.topic(), mode).await?);
             }
-            let group = &targets[letter.topic()];
+            let group = &targets[message.topic()];
             let request = Request::SendBack {
-                position: letter.record.position.0 as i64,
+                position: message.record.position.0 as i64,
                 group,
                 // The shortest delay. Level 0 would derive a delay of hours from the number of earlier retries.
                 delay_level: 1,
-                origin_id: &letter.id(),
-                origin_topic: letter.topic(),
+                origin_id: &message.id(),
+                origin_topic: message.topic(),
                 max_reconsume_times: Some(i32::MAX),
             };
             self.store(broker, &request).await?;
             *progress.resent.borrow_mut().entry(format!("{RETRY_PREFIX}{group}")).or_default() += 1;
-            unrecorded.push(letter.record.queue_offset);
+            unrecorded.push(message.record.queue_offset);
             if unrecorded.count() >= CHECKPOINT_INTERVAL {
                 self.append_to_resend_log(&unrecorded).await?;
                 unrecorded.offsets.clear();

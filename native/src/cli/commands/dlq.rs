@@ -79,7 +79,7 @@ struct Resend {
     /// Also resend dead letters that have been resent before.
     #[arg(long)]
     include_resent: bool,
-    /// How the group consumes: `pull` (push and ordered consumers) or `pop`. Detected by default.
+    /// Consumption mode of the group: `pull` (push and ordered consumers) or `pop`. Detected by default.
     #[arg(long)]
     mode: Option<Mode>,
     #[command(flatten)]
@@ -151,9 +151,9 @@ impl List {
         let reading = async {
             for queue in &queues {
                 let end = messages.len() + limit;
-                let visit = |letter: DeadLetter<'_>| {
+                let visit = |message: DeadLetter<'_>| {
                     read.set(read.get() + 1);
-                    messages.push(message_json(&letter));
+                    messages.push(message_json(&message));
                     messages.len() < end
                 };
                 cluster.read_dead_letters(&queue.select(self.include_resent), visit).await;
@@ -196,20 +196,20 @@ impl List {
     }
 }
 
-fn message_json(letter: &DeadLetter<'_>) -> Value {
-    let (record, body) = (&letter.record, letter.body());
+fn message_json(message: &DeadLetter<'_>) -> Value {
+    let (record, body) = (&message.record, message.body());
     let text = body.as_deref().and_then(|body| std::str::from_utf8(body).ok());
     json!({
-        "id": letter.id(),
-        "topic": letter.topic(),
-        "tag": letter.property(TAGS),
-        "keys": letter.property(KEYS),
-        "broker": letter.queue.broker.name,
+        "id": message.id(),
+        "topic": message.topic(),
+        "tag": message.property(TAGS),
+        "keys": message.property(KEYS),
+        "broker": message.queue.broker.name,
         "offset": record.queue_offset,
         "bornAt": record.born_at.0,
         "storedAt": record.stored_at.0,
         "reconsumeTimes": record.reconsume_times,
-        "resent": letter.is_resent(),
+        "resent": message.is_resent(),
         "properties": properties::iter(record.properties).collect::<Value>(),
         "bodySize": body.as_ref().map(Vec::len),
         "body": text.map(|text| &text[..text.floor_char_boundary(JSON_BODY_BYTES)]),
