@@ -50,6 +50,7 @@ mod stores;
 mod tls;
 mod transactions;
 mod tutorial;
+mod unreachable_broker;
 mod users;
 
 /// A file that is not declared above is not compiled, so its tests would silently never run.

@@ -97,6 +97,8 @@ pub(super) struct Connections {
     next_link: u32,
     connect_timeout: u64,
     request_timeout: u64,
+    /// The configured NameServer addresses. Every other address comes from a broker's registration.
+    namesrvs: Vec<String>,
     /// The credentials that sign requests, if any.
     credentials: Option<Credentials>,
     /// Whether send requests use binary headers.
@@ -112,7 +114,8 @@ impl Connections {
         let credentials = config.credentials.clone();
         let binary = config.binary_headers && credentials.is_none();
         let (connect_timeout, request_timeout) = (config.connect_timeout, config.request_timeout);
-        Self { connect_timeout, request_timeout, credentials, binary, ..Self::default() }
+        let namesrvs = config.namesrvs.clone();
+        Self { connect_timeout, request_timeout, namesrvs, credentials, binary, ..Self::default() }
     }
 
     /// Sends a request, or queues it until the connection opens.
@@ -251,8 +254,9 @@ impl Connections {
         link.failures = link.failures.saturating_add(1);
         let backoff = BACKOFF_MS.checked_shl(link.failures - 1).unwrap_or(BACKOFF_MAX_MS).min(BACKOFF_MAX_MS);
         link.backoff_until = now.plus_ms(backoff);
+        let hint = advertise_hint(&self.namesrvs, &address);
         link.last_error =
-            format!("cannot connect to {address}: {reason}; check the address and that the server is running");
+            format!("cannot connect to {address}: {reason}; check the address and that the server is running{hint}");
         let error = ClientError::new(ErrorKind::Connect, link.last_error.clone());
         let waiting: Vec<RequestId> = link.waiting.drain(..).map(|(id, _)| id).collect();
         for id in waiting {
@@ -342,7 +346,9 @@ impl Connections {
             return None;
         }
         let address = pending.address.clone();
-        let message = format!("no response from {address} within {} ms", pending.timeout.waited_ms());
+        // A request can time out before its dial does, for example if a firewall drops the packets.
+        let hint = if pending.conn.is_none() { advertise_hint(&self.namesrvs, &address) } else { "" };
+        let message = format!("no response from {address} within {} ms{hint}", pending.timeout.waited_ms());
         self.fail(id, ClientError::new(ErrorKind::Timeout, message));
         let link = self.by_address.get_mut(&address)?;
         link.waiting.retain(|(waiting, _)| *waiting != id);
@@ -412,4 +418,13 @@ impl Connections {
         let Some(pending) = self.requests.remove(&id) else { return };
         self.failures.push_back(FailedRequest { purpose: pending.purpose, error, was_sent: pending.conn.is_some() });
     }
+}
+
+/// Returns the end of the error for an unreachable `address`. Behind NAT or in a container, a running broker may
+/// advertise an address that its clients cannot reach.
+fn advertise_hint(namesrvs: &[String], address: &str) -> &'static str {
+    if namesrvs.iter().any(|namesrv| namesrv == address) {
+        return "";
+    }
+    "; the broker advertises this address, and its --advertise (brokerIP1) setting changes it"
 }

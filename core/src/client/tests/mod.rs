@@ -15,6 +15,7 @@ mod rebalance;
 mod retry;
 mod sends;
 mod slow_links;
+mod unreachable;
 
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -81,6 +82,8 @@ struct Cluster {
     refusals: BTreeMap<String, VecDeque<Code>>,
     /// Addresses that refuse connections.
     dead: BTreeSet<String>,
+    /// Addresses whose dials never complete.
+    filtered: BTreeSet<String>,
     /// Addresses that accept connections but never respond.
     silent: BTreeSet<String>,
     /// If set, routes list all brokers as slaves.
@@ -187,7 +190,7 @@ impl World {
                 self.dials += 1;
                 if self.cluster.dead.contains(&address) {
                     self.client.handle_link_failed(now, link, "connection refused");
-                } else {
+                } else if !self.cluster.filtered.contains(&address) {
                     self.next_conn += 1;
                     let conn = ConnId(self.next_conn);
                     self.conns.insert(conn, address);
