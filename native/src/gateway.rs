@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use skylark_core::auth::Cidr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::sync::Mutex;
 use tracing::{debug, warn};
 
@@ -25,7 +25,7 @@ use crate::server::conn::{CLOSE_TIMEOUT, IDLE_TIMEOUT};
 use crate::server::http::ws::{self, CloseCode, WebSocket};
 use crate::server::http::{HttpRequest, HttpResponse, HttpRouter, MAX_HEADER_BYTES, StatusEndpoint};
 use crate::server::listen::Listener;
-use crate::tls::{self, Connector, Socket};
+use crate::tls::{Connector, Socket};
 
 /// Size of the read buffer for each direction, in bytes. Each read from the server becomes one WebSocket message.
 const READ_BYTES: usize = ws::MAX_MESSAGE_BYTES;
@@ -135,34 +135,50 @@ impl Gateway {
 
     /// Connects to the broker at `to`, or to a NameServer if `to` is `None`.
     async fn connect_upstream(&self, to: Option<&str>) -> Result<Socket, String> {
-        let addresses = match to {
-            None => self.namesrvs.clone(),
-            Some(to) => vec![self.resolve_allowed(to).await?.to_string()],
-        };
+        if let Some(to) = to {
+            let allowed = self.resolve_allowed(to).await?;
+            return self.dial(to, &allowed[..]).await;
+        }
         let mut reason = String::new();
-        for address in addresses {
-            match tokio::time::timeout(DIAL_TIMEOUT, tls::dial(&address, self.tls.as_ref())).await {
-                Ok(Ok((socket, _))) => return Ok(socket),
-                Ok(Err(error)) => reason = format!("the gateway cannot connect to {address}: {error}"),
-                Err(_) => reason = format!("the gateway timed out connecting to {address}"),
+        for namesrv in &self.namesrvs {
+            match self.dial(namesrv, namesrv.as_str()).await {
+                Ok(socket) => return Ok(socket),
+                Err(error) => reason = error,
             }
         }
         Err(reason)
     }
 
-    /// Resolves a client-supplied broker address and checks that it is allowed. The caller must dial the returned
-    /// address, because a second DNS lookup could give a different result.
-    async fn resolve_allowed(&self, to: &str) -> Result<SocketAddr, String> {
+    /// Connects to `target`. With TLS, the server's certificate must be valid for the host in `address`.
+    async fn dial(&self, address: &str, target: impl ToSocketAddrs) -> Result<Socket, String> {
+        let connect = async {
+            let stream = TcpStream::connect(target).await?;
+            stream.set_nodelay(true)?;
+            match &self.tls {
+                Some(tls) => tls.connect(address, stream).await,
+                None => Ok(Socket::Plain(stream)),
+            }
+        };
+        match tokio::time::timeout(DIAL_TIMEOUT, connect).await {
+            Ok(result) => result.map_err(|error| format!("the gateway cannot connect to {address}: {error}")),
+            Err(_) => Err(format!("the gateway timed out connecting to {address}")),
+        }
+    }
+
+    /// Resolves a client-supplied broker address and returns the results that are allowed. The caller must dial these,
+    /// because a second DNS lookup could give a different result.
+    async fn resolve_allowed(&self, to: &str) -> Result<Vec<SocketAddr>, String> {
         if !self.is_broker(to).await? {
             return Err(format!(
                 "the gateway rejected {to}: no broker with that address is registered with the NameServer"
             ));
         }
-        let resolved = tokio::net::lookup_host(to).await.ok().and_then(|mut addresses| addresses.next());
-        let address = resolved.ok_or_else(|| format!("the gateway cannot resolve the broker address {to}"))?;
-        let ip = address.ip().to_canonical();
-        if self.allowed.iter().any(|network| network.contains(ip)) {
-            return Ok(address);
+        let mut addresses: Vec<_> = tokio::net::lookup_host(to).await.into_iter().flatten().collect();
+        let first = addresses.first().ok_or_else(|| format!("the gateway cannot resolve the broker address {to}"))?;
+        let ip = first.ip().to_canonical();
+        addresses.retain(|address| self.allowed.iter().any(|network| network.contains(address.ip().to_canonical())));
+        if !addresses.is_empty() {
+            return Ok(addresses);
         }
         // The remedy precedes the broker address, because a WebSocket close reason is truncated to 123 bytes.
         Err(format!("broker IP not allowed; start the gateway with --allow {ip} to reach the broker at {to}"))

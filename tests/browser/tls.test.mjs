@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { openCommands } from "../../target/npm/skylark-mq/commands.js";
 import { connect } from "../../target/npm/skylark-mq/index.js";
-import { folder, startServer } from "./support.mjs";
+import { folder, startGateway, startServer } from "./support.mjs";
 
 const home = folder();
 after(home.remove);
@@ -84,6 +84,20 @@ test("a client and a server that disagree about TLS get a remedy", async (t) => 
   const warn = t.mock.method(console, "warn", () => undefined);
   await sendOne(`ws://${plain.namesrv}`, { ca });
   assert.match(warn.mock.calls[0].arguments[0], /do not encrypt a ws:\/\/ connection/);
+});
+
+test("a gateway verifies a broker's certificate against the advertised host name", async (t) => {
+  const certificate = createCertificate("named", "DNS:localhost");
+  /** @param {string} advertised */
+  async function sendThroughGateway(advertised) {
+    const { namesrv } = await startTlsServer(certificate, "--tls", "enforcing", "--advertise", advertised);
+    const flags = ["--allow", "127.0.0.1", "--tls", "--tls-ca", caPath];
+    const gateway = await startGateway({ namesrv: namesrv.replace("127.0.0.1", "localhost") }, ...flags);
+    t.after(() => gateway.stop());
+    await sendOne(gateway.playground, {});
+  }
+  await sendThroughGateway("localhost");
+  await assert.rejects(sendThroughGateway("127.0.0.1"), { name: "ConnectionError" });
 });
 
 test("invalid TLS options are usage errors", async () => {

@@ -37,6 +37,9 @@ pub(crate) struct Gateway {
     /// Directory in which to store the playground token. Without it, a new token is generated on every start.
     #[arg(long, value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
     dir: Option<PathBuf>,
+    /// Serve the playground from this directory instead of the embedded files.
+    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
+    www: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClusterArgs,
     #[command(flatten)]
@@ -58,7 +61,7 @@ impl Gateway {
         }
         let router = HttpRouter::new(true, token.clone(), vec![address], &self.server.origin)
             .with_acl(&acl)
-            .with_assets(Assets::Embedded);
+            .with_assets(self.www.map_or(Assets::Embedded, Assets::Dir));
         let namesrvs = self.cluster.namesrv.split(';').map(ToOwned::to_owned).collect();
         let gateway = gateway::Gateway {
             router,
