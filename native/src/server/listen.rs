@@ -244,7 +244,7 @@ async fn handle_connection<M: ServerMachine>(
     bytes.truncate(n);
     let mut operator = false;
     let websocket = match bytes.first() {
-        Some(b'A'..=b'Z') if only_tls => {
+        Some(b'A'..=b'Z') if only_tls && !super::http::is_local_health_check(peer, &bytes) => {
             let _ = send(&mut stream, &HttpResponse::tls_required()).await;
             return;
         }

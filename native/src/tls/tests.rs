@@ -103,6 +103,12 @@ fn enforcing_mode_rejects_plaintext_and_explains_over_http() {
     write!(http, "GET /livez HTTP/1.1\r\n\r\n").expect("writes");
     let _ = http.read_to_string(&mut response);
     assert!(response.starts_with("HTTP/1.1 400 ") && response.contains("https://"), "{response}");
+    // Only the container health check gets a response, and it cannot be followed by another request.
+    let (mut http, mut response) = (connect(&server), String::new());
+    let requests = "GET /readyz HTTP/1.0\r\nConnection: keep-alive\r\n\r\nGET /metrics HTTP/1.1\r\n\r\n";
+    http.write_all(requests.as_bytes()).expect("writes");
+    let _ = http.read_to_string(&mut response);
+    assert!(response.starts_with("HTTP/1.1 200 ") && response.ends_with("\r\n\r\nok\n"), "{response}");
     assert!(responds(&mut connect_tls(&server, &TlsClient { enable: true, ..TlsClient::default() })));
 }
 

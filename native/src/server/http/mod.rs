@@ -28,6 +28,12 @@ pub(crate) const MAX_HEADER_BYTES: usize = 8 << 10;
 /// Maximum number of request headers.
 const MAX_HEADERS: usize = 64;
 
+/// Returns whether a connection's first bytes are the container image's health check, which a port that enforces TLS
+/// answers in plaintext because the image has no TLS client. HTTP/1.0 allows no further request on the connection.
+pub(crate) fn is_local_health_check(peer: SocketAddr, bytes: &[u8]) -> bool {
+    peer.ip().to_canonical().is_loopback() && bytes.starts_with(b"GET /readyz HTTP/1.0\r\n")
+}
+
 /// The parts of an HTTP request that the router uses.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct HttpRequest {

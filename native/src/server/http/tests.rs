@@ -120,3 +120,9 @@ fn csp_lists_only_allowed_hosts_and_registered_brokers_sec_15() {
     assert!(!policy("evil:9876").contains("evil") && !policy("[::1]; script-src *:1").contains("*:1"));
     assert!(policy("[fe80::1]:9876").contains("connect-src 'self' ws://[fe80::1]:* ws://10.0.0.7:10911;"));
 }
+
+#[test]
+fn plaintext_health_check_must_come_from_loopback() {
+    let is_allowed = |peer: &str| is_local_health_check(peer.parse().expect(peer), b"GET /readyz HTTP/1.0\r\n\r\n");
+    assert!(is_allowed("127.0.0.1:1") && is_allowed("[::ffff:127.0.0.1]:1") && !is_allowed("10.0.0.1:1"));
+}
