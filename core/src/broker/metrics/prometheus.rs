@@ -18,6 +18,7 @@ use crate::broker::log::Watermark;
 use crate::broker::tables::topics::{DLQ, RETRY};
 use crate::broker::{Broker, BrokerConfig};
 use crate::store::Store;
+use crate::store::retention::DiskSpace;
 use crate::time::Now;
 use crate::wire::codes::REQUESTS;
 
@@ -67,6 +68,13 @@ const TOPICS: MetricDesc = gauge("rocketmq_topic_number", "Number of topics");
 const GROUPS: MetricDesc = gauge("rocketmq_consumer_group_number", "Number of consumer groups");
 const LOG_SIZE: MetricDesc = gauge("rocketmq_storage_size_bytes", "Size of the commit log in bytes");
 const TOPIC_SIZE: MetricDesc = gauge("skylark_topic_size_bytes", "Commit log bytes used by a topic");
+const IS_READY: MetricDesc = gauge("skylark_ready", "1 if the broker passes its readiness check, and 0 if not");
+const IS_MASTER: MetricDesc = gauge("skylark_master", "1 for a master or Raft leader, and 0 for a slave or follower");
+const IS_REGISTERED: MetricDesc =
+    gauge("skylark_registered", "1 if a NameServer has accepted the broker's registration, and 0 if not");
+const DISK_USED: MetricDesc = gauge("skylark_disk_used_percent", "Usage of the fuller of the store's disks in percent");
+const DISK_FULL: MetricDesc =
+    gauge("skylark_disk_full", "1 if the broker rejects sends because of disk usage, and 0 if not");
 const UNFLUSHED: MetricDesc = gauge("rocketmq_storage_flush_behind_bytes", "Bytes not yet flushed to disk");
 const UNDISPATCHED: MetricDesc = gauge(
     "rocketmq_storage_dispatch_behind_bytes",
@@ -250,6 +258,13 @@ impl<S: Store> Broker<S> {
         metrics.common_labels = common_labels(&self.config);
         self.log.enable_topic_sizes();
         metrics.add(PERMISSION, "", self.config.permission as u64);
+        metrics.add(IS_READY, "", self.unhealthy_reason().is_none().into());
+        metrics.add(IS_MASTER, "", (!self.is_slave()).into());
+        metrics.add(IS_REGISTERED, "", self.is_registered().into());
+        metrics.add(DISK_FULL, "", (self.log.disk_full_state() == Some(false)).into());
+        if let Some(used) = self.log.disk_space().into_iter().flatten().map(DiskSpace::used_percent).max() {
+            metrics.add(DISK_USED, "", used.into());
+        }
         metrics.add(TOPICS, "", self.tables.topics.len() as u64);
         metrics.add(GROUPS, "", self.tables.groups.len() as u64);
         let success = label("invocation_status", "success");

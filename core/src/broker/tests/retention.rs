@@ -265,3 +265,15 @@ fn segments_are_deleted_only_after_checkpoint_covers_them() {
     world.complete_measurement(100, 80);
     assert!(matches!(world.take_deletions()[..], [(3, 3, ..)]));
 }
+
+#[test]
+fn metrics_report_disk_usage_and_rejected_sends() {
+    let (mut world, _) = World::with_segments();
+    world.broker.config.retention.clean_forcibly = false;
+    for (used, is_full) in [(50, 0), (95, 1), (60, 0)] {
+        world.advance(if used == 50 { 60_000 } else { 10_000 });
+        world.complete_measurement(0, used);
+        let lines = [format!("skylark_disk_used_percent{{@}} {used}"), format!("skylark_disk_full{{@}} {is_full}")];
+        metrics::assert_lines(&metrics::scrape(&mut world.broker, world.now), &[&lines[0], &lines[1]]);
+    }
+}
