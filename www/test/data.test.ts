@@ -100,6 +100,8 @@ test("the token moves from the address into the tab's storage (SEC-11)", () => {
 
   assert.equal(socketUrl(location("http://127.0.0.1:9876/#x"), "s+cret"), "ws://127.0.0.1:9876/ws?token=s%2Bcret");
   assert.equal(socketUrl(location("https://mq.example/"), "t"), "wss://mq.example/ws?token=t");
+  assert.equal(socketUrl(location("https://mq.example/mq/?gateway"), "t"), "wss://mq.example/mq/ws?gateway=&token=t");
+  assert.equal(socketUrl(location("https://mq.example/mq/index.html"), "t"), "wss://mq.example/mq/ws?token=t");
 });
 
 test("the address names the topic, and keeps it when the token goes (SEC-11)", () => {

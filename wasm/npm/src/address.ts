@@ -9,7 +9,7 @@ import { UsageError } from "./errors.js";
 export interface Endpoint {
   /** The NameServer, host:port. */
   readonly namesrv: string;
-  /** For people: the URL without its token. */
+  /** For people: the URL without its token and credentials. */
   readonly shown: string;
   /** Whether the URL is a gateway's, which also carries the connections to brokers. */
   readonly isGateway: boolean;
@@ -31,15 +31,19 @@ export function endpointOf(given: string, resolve?: (address: string) => string)
     throw new UsageError(`cannot connect: unsupported protocol "${url.protocol}"; ${EXAMPLE}`);
   }
   const scheme = secure ? "wss:" : "ws:";
-  const path = url.pathname === "/" ? "/ws" : url.pathname;
+  // A page's WebSocket is in the page's directory, which a reverse proxy may have put under a prefix.
+  const isPage = url.pathname === "/" || (url.protocol.startsWith("http") && /\/(index\.html)?$/.test(url.pathname));
+  const path = isPage ? new URL("ws", url).pathname : url.pathname;
+  // These credentials are for a proxy at this host, so they are not sent to other addresses.
+  const user = url.username === "" && url.password === "" ? "" : `${url.username}:${url.password}@`;
   const token = new URLSearchParams(url.hash.slice(1)).get("token");
   const query = token === null ? url.search : `?${new URLSearchParams({ token }).toString()}`;
   const namesrv = `${url.hostname}:${url.port || (secure ? "443" : "80")}`;
   // A gateway connects to the cluster's servers by itself, and is told to which.
   const derived = (address: string): string =>
     url.searchParams.has("gateway") && address !== namesrv
-      ? `${scheme}//${url.host}${path}${query}${query === "" ? "?" : "&"}to=${encodeURIComponent(address)}`
-      : `${scheme}//${address}${path}${query}`;
+      ? `${scheme}//${user}${url.host}${path}${query}${query === "" ? "?" : "&"}to=${encodeURIComponent(address)}`
+      : `${scheme}//${address === namesrv ? user : ""}${address}${path}${query}`;
   return {
     namesrv,
     shown: `${scheme}//${namesrv}${path}`,

@@ -96,8 +96,8 @@ export function failureOf({ code, codeName, message, retryable, name }: SkylarkE
 /** The error for a failure that the wasm module reported. */
 export function errorFrom(failure: Failure): SkylarkError {
   const { kind, code, codeName, retryable } = failure;
-  // Some runtimes name the URL that they could not open, and with it the token (SEC-11).
-  const message = failure.message.replace(/([?&]token=)[^\s&'"]+/g, "$1...");
+  // Some runtimes name the URL that they could not open, and with it the token and a proxy's credentials (SEC-11).
+  const message = failure.message.replace(/([?&]token=)[^\s&'"]+/g, "$1...").replace(/(wss?:\/\/)[^\s/@]+@/g, "$1");
   switch (kind) {
     case "connection": return new ConnectionError(withTlsRemedy(message), code, codeName, retryable);
     case "timeout": return new TimeoutError(message, code, codeName, retryable);

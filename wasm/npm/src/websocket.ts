@@ -42,9 +42,10 @@ export async function dialer(tls?: NodeTlsOptions): Promise<(url: string) => obj
   return (url) => {
     const key = btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(16))));
     const headers = { Connection: "Upgrade", Upgrade: "websocket", "Sec-WebSocket-Key": key, "Sec-WebSocket-Version": "13" };
-    const { protocol, host, pathname, search } = new URL(url);
+    const { protocol, username, password, host, pathname, search } = new URL(url);
     const isSecure = protocol === "wss:" || protocol === "https:";
-    const request = (isSecure ? https : http).request(`${isSecure ? "https" : "http"}://${host}${pathname}${search}`, { ...tls, headers });
+    // Node sends a URL's credentials as HTTP Basic authentication, and ignores empty ones.
+    const request = (isSecure ? https : http).request(`${isSecure ? "https" : "http"}://${username}:${password}@${host}${pathname}${search}`, { ...tls, headers });
     return new NodeWebSocket(request, createHash("sha1").update(key + GUID).digest("base64"));
   };
 }

@@ -36,7 +36,12 @@ export function socketUrl(location: Location, token: string): string {
   const scheme = location.protocol === "https:" ? "wss:" : "ws:";
   // A page that a gateway shows reaches all servers through it.
   const gateway = new URLSearchParams(location.search).has("gateway") ? "gateway=&" : "";
-  return `${scheme}//${location.host}/ws?${gateway}token=${encodeURIComponent(token)}`;
+  return `${scheme}//${location.host}${basePath(location)}ws?${gateway}token=${encodeURIComponent(token)}`;
+}
+
+/** Returns the page's directory: "/", or a reverse proxy's path prefix such as "/mq/". */
+function basePath(location: Location): string {
+  return location.pathname.replace(/[^/]*$/, "");
 }
 
 /**
@@ -45,8 +50,9 @@ export function socketUrl(location: Location, token: string): string {
  */
 export async function answers(location: Location, signal: AbortSignal): Promise<boolean> {
   try {
-    await fetch(location.pathname, { method: "HEAD", cache: "no-store", signal });
-    return true;
+    const response = await fetch(location.pathname, { method: "HEAD", cache: "no-store", signal });
+    // A reverse proxy responds with 502 or 504 while the server is down.
+    return response.status < 500;
   } catch {
     return false;
   }

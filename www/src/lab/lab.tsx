@@ -136,7 +136,7 @@ function Share(props: { readonly player: Player }): JSX.Element {
     setShared(props.player.share());
   };
   // Without what else stands in this page's address, such as a token.
-  const address = (shared: Shared): string => `${location.origin}${location.pathname}#place=lab&run=${write(shared)}`;
+  const address = (shared: Shared): string => `${location.origin}${location.pathname}${location.search}#place=lab&run=${write(shared)}`;
   const terminal = ({ run, time }: Shared): string => ["cargo xtask sim --lab", beginning(run), ...lines(run, 0, time).lines].join("\n");
   return (
     <section class="card" aria-label={l().time.share}>

@@ -47,7 +47,7 @@ export function Notice(): JSX.Element {
             <p>{status().given ? t().notice.tokenRefused : t().notice.tokenMissing}</p>
             <pre class="terminal">
               <span class="prompt">$ </span>skylark up{"\n"}
-              <span class="prompt">{`http://${location.host}/#token=…`}</span>
+              <span class="prompt">{`${location.origin}${location.pathname}${location.search}#token=…`}</span>
             </pre>
             <p class="actions">
               <button type="button" class="primary" onClick={() => session.choose("tab")}>
