@@ -22,18 +22,22 @@ const HOSTS_FILE: &str = "/run/netns/hosts";
 const HUB: &str = "hub";
 /// The last byte of the bridge's IP address. The hosts use lower values.
 const HUB_ADDRESS_BYTE: usize = 254;
+/// The space for a host's aliases in the hosts file, in bytes.
+const ALIAS_BYTES: usize = 120;
 
 /// A network of hosts, numbered from 0.
 #[derive(Debug)]
 pub struct Network {
     /// The last byte of each host's IP address.
     address_bytes: Vec<usize>,
+    /// Each host's additional names, separated by spaces.
+    aliases: Vec<String>,
 }
 
 impl Network {
     /// Creates a network. If the system does not allow that, calls [`skip()`] and returns `None`.
     pub fn new(hosts: usize) -> Option<Self> {
-        let network = Self { address_bytes: (1..=hosts).collect() };
+        let network = Self { address_bytes: (1..=hosts).collect(), aliases: vec![String::new(); hosts] };
         network.create().inspect_err(|reason| skip(&format!("cannot create a test network: {reason}"))).ok()?;
         Some(network)
     }
@@ -65,7 +69,9 @@ impl Network {
         let own_name = fs::read_to_string("/proc/sys/kernel/hostname").expect("read the host name");
         let mut lines = vec![format!("127.0.0.1 localhost {}\n", own_name.trim())];
         let hosts = 0..self.address_bytes.len();
-        lines.extend(hosts.map(|host| format!("{:<15} {}\n", self.address(host), self.host_name(host))));
+        lines.extend(hosts.map(|host| {
+            format!("{:<15} {} {:<ALIAS_BYTES$}\n", self.address(host), self.host_name(host), self.aliases[host])
+        }));
         let file = File::options().write(true).open(HOSTS_FILE);
         file.and_then(|mut file| file.write_all(lines.concat().as_bytes())).expect("write the hosts file");
     }
@@ -84,6 +90,13 @@ impl Network {
     /// Returns a name that resolves to the current IP address of `host`.
     pub fn host_name(&self, host: usize) -> String {
         format!("host{host}.test")
+    }
+
+    /// Replaces the additional names that resolve to the current IP address of `host`.
+    pub fn set_aliases(&mut self, host: usize, names: &[String]) {
+        self.aliases[host] = names.join(" ");
+        assert!(self.aliases[host].len() <= ALIAS_BYTES, "the aliases are too long: {names:?}");
+        self.write_hosts_file();
     }
 
     /// Returns every host name and IP address that the network can use, for a TLS certificate.

@@ -20,6 +20,7 @@ mod cluster_admin;
 mod clusters;
 mod crash;
 mod deferred_interop;
+mod deploy;
 mod drain;
 mod failover;
 mod full_disk;

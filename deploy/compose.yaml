@@ -1,0 +1,126 @@
+# Two NameServers and a Raft group of three brokers, with authentication and TLS. See docs/deploy.md.
+name: skylark
+
+x-server: &server
+  image: skylark
+  # Build the image from the repository's Dockerfile. An image of this name in a public registry is not Skylark's.
+  pull_policy: never
+  restart: unless-stopped
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  # A graceful shutdown takes at most 30 s.
+  stop_grace_period: 40s
+  # The image's health check requests /readyz on the port in the PORT variable.
+  healthcheck:
+    interval: 5s
+    start_period: 10m
+
+x-broker: &broker
+  <<: *server
+  # The credentials for `docker compose exec broker-0 skylark ...`.
+  env_file: [secrets/admin.env]
+
+x-broker-settings: &broker-settings
+  NAMESRV_ADDR: namesrv-0:9876;namesrv-1:9876
+  SKYLARK_BROKER_NAME: broker-a
+  SKYLARK_ENABLE_DLEGER_COMMIT_LOG: "true"
+  SKYLARK_D_LEGER_GROUP: broker-a
+  SKYLARK_D_LEGER_PEERS: n0-broker-0:40911;n1-broker-1:40911;n2-broker-2:40911
+  SKYLARK_TLS_ENABLE: "true"
+  SKYLARK_TLS_CLIENT_TRUST_CERT_PATH: /etc/skylark/ca.pem
+
+services:
+  # --origin makes a NameServer accept HTTP requests for its host name, such as Prometheus's.
+  namesrv-0:
+    <<: *server
+    command:
+      - namesrv
+      - --config=/etc/skylark/security.conf
+      - --dir=/data
+      - --listen=0.0.0.0:9876
+      - --origin=https://namesrv-0:9876
+    environment:
+      PORT: "9876"
+    ports: ["127.0.0.1:9876:9876"]
+    volumes: ["namesrv-0:/data", "./secrets/server:/etc/skylark:ro"]
+
+  namesrv-1:
+    <<: *server
+    command:
+      - namesrv
+      - --config=/etc/skylark/security.conf
+      - --dir=/data
+      - --listen=0.0.0.0:9876
+      - --origin=https://namesrv-1:9876
+    environment:
+      PORT: "9876"
+    ports: ["127.0.0.1:9877:9876"]
+    volumes: ["namesrv-1:/data", "./secrets/server:/etc/skylark:ro"]
+
+  # Each broker has its own port, so that its advertised address is also valid on the Docker host.
+  broker-0:
+    <<: *broker
+    command:
+      - broker
+      - --config=/etc/skylark/security.conf
+      - --dir=/data
+      - --listen=0.0.0.0:10911
+      - --advertise=broker-0
+      - --d-leger-self-id=n0
+    environment:
+      <<: *broker-settings
+      PORT: "10911"
+    ports: ["127.0.0.1:10911:10911"]
+    volumes: ["broker-0:/data", "./secrets/server:/etc/skylark:ro"]
+
+  broker-1:
+    <<: *broker
+    command:
+      - broker
+      - --config=/etc/skylark/security.conf
+      - --dir=/data
+      - --listen=0.0.0.0:10921
+      - --advertise=broker-1
+      - --d-leger-self-id=n1
+    environment:
+      <<: *broker-settings
+      PORT: "10921"
+    ports: ["127.0.0.1:10921:10921"]
+    volumes: ["broker-1:/data", "./secrets/server:/etc/skylark:ro"]
+
+  broker-2:
+    <<: *broker
+    command:
+      - broker
+      - --config=/etc/skylark/security.conf
+      - --dir=/data
+      - --listen=0.0.0.0:10931
+      - --advertise=broker-2
+      - --d-leger-self-id=n2
+    environment:
+      <<: *broker-settings
+      PORT: "10931"
+    ports: ["127.0.0.1:10931:10931"]
+    volumes: ["broker-2:/data", "./secrets/server:/etc/skylark:ro"]
+
+  prometheus:
+    profiles: [monitoring]
+    image: prom/prometheus:v3.5.0
+    restart: unless-stopped
+    command:
+      - --config.file=/etc/prometheus/prometheus.yml
+      - --storage.tsdb.path=/prometheus
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - prometheus:/prometheus
+      - ./monitoring:/etc/prometheus:ro
+      - ./secrets/ca.pem:/etc/skylark/ca.pem:ro
+
+volumes:
+  namesrv-0:
+  namesrv-1:
+  broker-0:
+  broker-1:
+  broker-2:
+  prometheus:

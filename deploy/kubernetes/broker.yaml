@@ -1,0 +1,130 @@
+# A Raft group of three brokers. See docs/deploy.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: broker
+spec:
+  clusterIP: None
+  # A node becomes ready only after it has reached its peers, so their names must resolve before that.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
+  ports:
+    - {name: broker, port: 10911}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: broker
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: broker
+spec:
+  serviceName: broker
+  # Changing this number does not change the group's membership. See "Changing membership" in docs/clusters.md.
+  replicas: 3
+  # The group's first start needs all nodes, so no pod may wait for another to become ready.
+  podManagementPolicy: Parallel
+  # Give clients and DNS caches 30 s to learn a pod's new role and IP address before the next pod is replaced.
+  minReadySeconds: 35
+  selector:
+    matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # A graceful shutdown takes at most 30 s.
+      terminationGracePeriodSeconds: 40
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        # The default policy would make the stored passwords group-readable on every start.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
+      containers:
+        - name: broker
+          image: skylark
+          args:
+            - broker
+            - --config=/etc/skylark/security.conf
+            - --dir=/data
+            - --listen=0.0.0.0:10911
+            - --advertise=$(POD_NAME).$(DOMAIN)
+            - --d-leger-self-id=n$(POD_INDEX)
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: POD_INDEX
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            - name: DOMAIN
+              value: broker.$(NAMESPACE).svc
+            - name: NAMESRV_ADDR
+              value: namesrv-0.namesrv.$(NAMESPACE).svc:9876;namesrv-1.namesrv.$(NAMESPACE).svc:9876
+            - name: SKYLARK_BROKER_NAME
+              value: broker-a
+            - name: SKYLARK_ENABLE_DLEGER_COMMIT_LOG
+              value: "true"
+            - name: SKYLARK_D_LEGER_GROUP
+              value: broker-a
+            - name: SKYLARK_D_LEGER_PEERS
+              value: n0-broker-0.$(DOMAIN):40911;n1-broker-1.$(DOMAIN):40911;n2-broker-2.$(DOMAIN):40911
+            - name: SKYLARK_TLS_ENABLE
+              value: "true"
+            - name: SKYLARK_TLS_CLIENT_TRUST_CERT_PATH
+              value: /etc/skylark/ca.pem
+          # The credentials for `kubectl exec broker-0 -- skylark ...`.
+          envFrom:
+            - secretRef: {name: skylark-admin}
+          ports:
+            - {name: broker, containerPort: 10911}
+            - {name: vip, containerPort: 10909}
+            - {name: raft, containerPort: 40911}
+          # A broker responds only after it has recovered its log. This allows 30 minutes.
+          startupProbe:
+            httpGet: {scheme: HTTPS, port: broker, path: /livez}
+            periodSeconds: 2
+            failureThreshold: 900
+          livenessProbe:
+            httpGet: {scheme: HTTPS, port: broker, path: /livez}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {scheme: HTTPS, port: broker, path: /readyz}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources:
+            requests: {cpu: 500m, memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: secrets, mountPath: /etc/skylark, readOnly: true}
+      volumes:
+        - name: secrets
+          secret: {secretName: skylark-server}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 50Gi}

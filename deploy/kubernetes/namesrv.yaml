@@ -1,0 +1,105 @@
+# Two NameServers. Their volumes hold the users and ACL policies. See docs/deploy.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: namesrv
+spec:
+  clusterIP: None
+  # Brokers can register as soon as a NameServer listens.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: namesrv}
+  ports:
+    - {name: namesrv, port: 9876}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: namesrv
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: namesrv}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: namesrv
+spec:
+  serviceName: namesrv
+  # NAMESRV_ADDR in broker.yaml lists the replicas.
+  replicas: 2
+  podManagementPolicy: Parallel
+  # A restarted NameServer is ready at once, but it can take 30 s until all brokers have registered with it.
+  minReadySeconds: 35
+  selector:
+    matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: namesrv}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: namesrv}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # A graceful shutdown takes at most 30 s.
+      terminationGracePeriodSeconds: 40
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        # The default policy would make the stored passwords group-readable on every start.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: namesrv}
+      containers:
+        - name: namesrv
+          image: skylark
+          args:
+            - namesrv
+            - --config=/etc/skylark/security.conf
+            - --dir=/data
+            - --listen=0.0.0.0:9876
+            # Accept HTTP requests for the pod's host name, such as Prometheus's.
+            - --origin=https://$(POD_NAME).namesrv.$(NAMESPACE).svc:9876
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          ports:
+            - {name: namesrv, containerPort: 9876}
+          startupProbe:
+            httpGet: {scheme: HTTPS, port: namesrv, path: /livez}
+            periodSeconds: 2
+            failureThreshold: 30
+          livenessProbe:
+            httpGet: {scheme: HTTPS, port: namesrv, path: /livez}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {scheme: HTTPS, port: namesrv, path: /readyz}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources:
+            requests: {cpu: 50m, memory: 64Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: secrets, mountPath: /etc/skylark, readOnly: true}
+      volumes:
+        - name: secrets
+          secret: {secretName: skylark-server}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 1Gi}

@@ -1,0 +1,201 @@
+# Unit tests of the alert rules: promtool test rules alerts.test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="skylark-broker",instance="b0"}'
+        values: 1x9 0x50
+      - series: 'up{job="other",instance="x"}'
+        values: 0x60
+    alert_rule_test:
+      - {alertname: SkylarkServerDown, eval_time: 11m, exp_alerts: []}
+      - alertname: SkylarkServerDown
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: skylark-broker, instance: b0}
+            exp_annotations:
+              summary: "Prometheus cannot scrape b0. Check the process and its certificate."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_ready{cluster="c",node_id="a",instance="b0"}'
+        values: 1x9 stale
+    alert_rule_test:
+      - {alertname: SkylarkNoBrokerUp, eval_time: 10m, exp_alerts: []}
+      - alertname: SkylarkNoBrokerUp
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "No broker reports metrics. Check the brokers and the scrape configuration."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_master{cluster="c",node_id="a",instance="b0"}'
+        values: 1x9 stale
+      - series: 'skylark_master{cluster="c",node_id="a",instance="b1"}'
+        values: 0x60
+    alert_rule_test:
+      - {alertname: SkylarkNoMaster, eval_time: 9m, exp_alerts: []}
+      - alertname: SkylarkNoMaster
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, node_id: a}
+            exp_annotations:
+              summary: "a has no master and accepts no sends. Start the missing nodes, or promote a slave."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_ready{cluster="c",node_id="a",instance="b0"}'
+        values: 1x9 0x50
+    alert_rule_test:
+      - {alertname: SkylarkBrokerNotReady, eval_time: 14m, exp_alerts: []}
+      - alertname: SkylarkBrokerNotReady
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a, instance: b0}
+            exp_annotations:
+              summary: "b0 is not ready. Its /readyz endpoint gives the reason."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_registered{cluster="c",node_id="a",instance="b0"}'
+        values: 1x9 0x50
+    alert_rule_test:
+      - {alertname: SkylarkBrokerNotRegistered, eval_time: 11m, exp_alerts: []}
+      - alertname: SkylarkBrokerNotRegistered
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, node_id: a, instance: b0}
+            exp_annotations:
+              summary: "No NameServer lists b0. Check namesrvAddr, tls.enable and the broker's log."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_master{cluster="c",node_id="a",instance="b0"}'
+        values: 1x60
+      - series: 'skylark_master{cluster="c",node_id="a",instance="b1"}'
+        values: 0x60
+      - series: 'skylark_raft_tolerated_failures{cluster="c",node_id="a",instance="b0"}'
+        values: 1x9 0x50
+      - series: 'skylark_raft_tolerated_failures{cluster="c",node_id="a",instance="b1"}'
+        values: 0x60
+    alert_rule_test:
+      - {alertname: SkylarkRaftNoRedundancy, eval_time: 14m, exp_alerts: []}
+      - alertname: SkylarkRaftNoRedundancy
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a, instance: b0}
+            exp_annotations:
+              summary: "One more failure stops a. Run `skylark admin haStatus` to find the missing node."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_raft_term{cluster="c",node_id="a",instance="b0"}'
+        values: 1 2 3 4 4x20 5+1x20
+    alert_rule_test:
+      - {alertname: SkylarkRaftFrequentElections, eval_time: 15m, exp_alerts: []}
+      - alertname: SkylarkRaftFrequentElections
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a}
+            exp_annotations:
+              summary: "a keeps electing leaders. Check the network and disks, or raise raftElectionTimeoutMs."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_slave_behind_bytes{cluster="c",node_id="a",instance="b0",slave="s"}'
+        values: 1000x9 300000000x50
+    alert_rule_test:
+      - {alertname: SkylarkReplicaLagging, eval_time: 19m, exp_alerts: []}
+      - alertname: SkylarkReplicaLagging
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a, instance: b0, slave: s}
+            exp_annotations:
+              summary: "Replica s of a lags by more than 256 MiB. Check its network and disk."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_disk_used_percent{cluster="c",node_id="a",instance="b0"}'
+        values: 80x9 81x50
+    alert_rule_test:
+      - {alertname: SkylarkDiskFilling, eval_time: 19m, exp_alerts: []}
+      - alertname: SkylarkDiskFilling
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a, instance: b0}
+            exp_annotations:
+              summary: "The disk of b0 is over 80% full. Enlarge it, or lower fileReservedTime."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_disk_full{cluster="c",node_id="a",instance="b0"}'
+        values: 0x9 1x50
+    alert_rule_test:
+      - {alertname: SkylarkDiskFull, eval_time: 10m, exp_alerts: []}
+      - alertname: SkylarkDiskFull
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, node_id: a, instance: b0}
+            exp_annotations:
+              summary: "b0 rejects sends because its disk is full. Free space on it."
+
+  - interval: 1m
+    input_series:
+      - series: 'rocketmq_rpc_latency_milliseconds_count{cluster="c",node_id="a",instance="b0",request_code="send_message_v2",response_code="system_busy"}'
+        values: 0x9 100+100x50
+      - series: 'rocketmq_rpc_latency_milliseconds_count{cluster="c",node_id="a",instance="b0",request_code="pull_message",response_code="pull_not_found"}'
+        values: 0+1000x60
+      - series: 'rocketmq_rpc_latency_milliseconds_count{cluster="c",node_id="ok",request_code="send_message",response_code="success"}'
+        values: 0+100x60
+      - series: 'rocketmq_rpc_latency_milliseconds_count{cluster="c",node_id="ok",request_code="send_message",response_code="system_busy"}'
+        values: 0+1x60
+    alert_rule_test:
+      - {alertname: SkylarkSendsFailing, eval_time: 14m, exp_alerts: []}
+      - alertname: SkylarkSendsFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a}
+            exp_annotations:
+              summary: "Over 5% of the sends to a fail. The dashboard shows the response codes."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_master{cluster="c",node_id="a",instance="b0"}'
+        values: 1x60
+      - series: 'skylark_master{cluster="c",node_id="a",instance="b1"}'
+        values: 0x60
+      - series: 'rocketmq_consumer_lag_latency_milliseconds{cluster="c",node_id="a",instance="b0",consumer_group="g",topic="t",is_system="false"}'
+        values: 0x9 400000x50
+      - series: 'rocketmq_consumer_lag_latency_milliseconds{cluster="c",node_id="a",instance="b1",consumer_group="g",topic="t",is_system="false"}'
+        values: 900000x60
+    alert_rule_test:
+      - {alertname: SkylarkConsumerLagging, eval_time: 19m, exp_alerts: []}
+      - alertname: SkylarkConsumerLagging
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, consumer_group: g, topic: t}
+            exp_annotations:
+              summary: "Group g is over 5 minutes behind on t. Check its consumers."
+
+  - interval: 1m
+    input_series:
+      - series: 'rocketmq_send_to_dlq_messages_total{cluster="c",node_id="a",instance="b0",consumer_group="g",topic="t",is_system="false"}'
+        values: _x10 1x29 2x20
+    alert_rule_test:
+      - {alertname: SkylarkDeadLetters, eval_time: 9m, exp_alerts: []}
+      - alertname: SkylarkDeadLetters
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, consumer_group: g, topic: t}
+            exp_annotations:
+              summary: "Group g gave up on messages of t. Inspect its dead-letter queue."
+      - {alertname: SkylarkDeadLetters, eval_time: 30m, exp_alerts: []}
+      - alertname: SkylarkDeadLetters
+        eval_time: 41m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, consumer_group: g, topic: t}
+            exp_annotations:
+              summary: "Group g gave up on messages of t. Inspect its dead-letter queue."

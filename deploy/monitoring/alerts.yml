@@ -1,0 +1,109 @@
+# Prometheus alert rules for Skylark. The names of the scrape jobs must start with "skylark".
+groups:
+  - name: skylark
+    rules:
+      - alert: SkylarkServerDown
+        expr: up{job=~"skylark.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}. Check the process and its certificate."
+
+      - alert: SkylarkNoBrokerUp
+        expr: absent(skylark_ready)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No broker reports metrics. Check the brokers and the scrape configuration."
+
+      - alert: SkylarkNoMaster
+        expr: max by (cluster, node_id) (skylark_master) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} has no master and accepts no sends. Start the missing nodes, or promote a slave."
+
+      - alert: SkylarkBrokerNotReady
+        expr: skylark_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. Its /readyz endpoint gives the reason."
+
+      - alert: SkylarkBrokerNotRegistered
+        expr: skylark_registered == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No NameServer lists {{ $labels.instance }}. Check namesrvAddr, tls.enable and the broker's log."
+
+      - alert: SkylarkRaftNoRedundancy
+        expr: skylark_raft_tolerated_failures == 0 and on (instance) skylark_master == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "One more failure stops {{ $labels.node_id }}. Run `skylark admin haStatus` to find the missing node."
+
+      # A rolling restart causes up to one election per node.
+      - alert: SkylarkRaftFrequentElections
+        expr: max by (cluster, node_id) (changes(skylark_raft_term[15m])) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} keeps electing leaders. Check the network and disks, or raise raftElectionTimeoutMs."
+
+      # The threshold is the default of haMaxGapNotInSync.
+      - alert: SkylarkReplicaLagging
+        expr: skylark_slave_behind_bytes > 256 * 1024 * 1024
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replica {{ $labels.slave }} of {{ $labels.node_id }} lags by more than 256 MiB. Check its network and disk."
+
+      # Above 85% (diskSpaceCleanForciblyRatio), the broker deletes messages before they expire.
+      - alert: SkylarkDiskFilling
+        expr: skylark_disk_used_percent > 80
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is over 80% full. Enlarge it, or lower fileReservedTime."
+
+      - alert: SkylarkDiskFull
+        expr: skylark_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} rejects sends because its disk is full. Free space on it."
+
+      # The `or` covers a broker on which no send has succeeded.
+      - alert: SkylarkSendsFailing
+        expr: |
+          (
+            sum by (cluster, node_id) (rate(rocketmq_rpc_latency_milliseconds_count{request_code=~"send_(batch_)?message(_v2)?",response_code="success"}[5m]))
+            or 0 * sum by (cluster, node_id) (rate(rocketmq_rpc_latency_milliseconds_count{request_code=~"send_(batch_)?message(_v2)?"}[5m]))
+          ) / sum by (cluster, node_id) (rate(rocketmq_rpc_latency_milliseconds_count{request_code=~"send_(batch_)?message(_v2)?"}[5m])) < 0.95
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Over 5% of the sends to {{ $labels.node_id }} fail. The dashboard shows the response codes."
+
+      # Only masters count, because a replica's offsets can be outdated.
+      - alert: SkylarkConsumerLagging
+        expr: |
+          max by (cluster, consumer_group, topic) (
+            rocketmq_consumer_lag_latency_milliseconds{is_system="false"} and on (instance) skylark_master == 1
+          ) > 5 * 60 * 1000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumer_group }} is over 5 minutes behind on {{ $labels.topic }}. Check its consumers."
+
+      # The counter first appears with the value 1, which `increase` alone would miss.
+      - alert: SkylarkDeadLetters
+        expr: |
+          sum by (cluster, consumer_group, topic) (
+            (rocketmq_send_to_dlq_messages_total unless rocketmq_send_to_dlq_messages_total offset 15m)
+            or increase(rocketmq_send_to_dlq_messages_total[15m])
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumer_group }} gave up on messages of {{ $labels.topic }}. Inspect its dead-letter queue."

@@ -1,0 +1,19 @@
+# Scrapes the cluster in compose.yaml. To deliver alerts, add an `alerting` section with your Alertmanager.
+global:
+  scrape_interval: 5s
+  evaluation_interval: 15s
+
+rule_files: [alerts.yml]
+
+scrape_configs:
+  - job_name: skylark-namesrv
+    scheme: https
+    tls_config: {ca_file: /etc/skylark/ca.pem}
+    static_configs:
+      - targets: ["namesrv-0:9876", "namesrv-1:9876"]
+
+  - job_name: skylark-broker
+    scheme: https
+    tls_config: {ca_file: /etc/skylark/ca.pem}
+    static_configs:
+      - targets: ["broker-0:10911", "broker-1:10921", "broker-2:10931"]

@@ -1,0 +1,182 @@
+//! Runs the clusters that `deploy/` describes, with the files' own commands, settings, volumes and probes.
+//!
+//! No container engine is involved. Each container is a process with its own network namespace, a read-only root
+//! directory and the image's user. docs/deploy.md lists what this does not cover.
+
+mod cluster;
+mod manifests;
+mod monitoring;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use skylark::client::{
+    Client, Connector, Credentials, OutgoingMessage, Producer, SendStatus, StartFrom, TlsClient, config,
+};
+use tokio::runtime::Runtime;
+
+use cluster::{Cluster, curl, poll};
+use manifests::Role;
+
+const TOPIC: &str = "orders";
+const SECRET: &str = "not-a-secret";
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+#[test]
+fn compose_cluster_survives_a_leader_kill_and_feeds_the_dashboard() {
+    if !monitoring::is_prometheus_installed() {
+        return;
+    }
+    let Some(mut cluster) = Cluster::new(manifests::compose) else { return };
+    let prometheus = cluster.with_role(Role::Prometheus)[0];
+    cluster.start(prometheus);
+    let mut application = bootstrap(&mut cluster);
+    application.create_dead_letter();
+    let prometheus = monitoring::Prometheus(format!("{}:9090", cluster.network.address(prometheus)));
+    prometheus.wait_for_all_queries(|| application.send());
+    prometheus.assert_alerts_are_loaded();
+    for alert in ["SkylarkServerDown", "SkylarkRaftNoRedundancy", "SkylarkNoMaster", "SkylarkBrokerNotRegistered"] {
+        poll(&format!("{alert} to be inactive"), || (!prometheus.is_condition_met(alert)).then_some(()));
+    }
+
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    application.send();
+    for alert in ["SkylarkServerDown", "SkylarkDeadLetters", "SkylarkRaftNoRedundancy"] {
+        poll(&format!("the condition of {alert}"), || prometheus.is_condition_met(alert).then_some(()));
+    }
+    cluster.start(leader);
+    cluster.wait_until_ready(leader);
+    application.assert_all_messages_arrive();
+}
+
+#[test]
+fn kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() {
+    let Some(mut cluster) = Cluster::new(manifests::kubernetes) else { return };
+    let mut application = bootstrap(&mut cluster);
+
+    // The leader's node fails, so its peers and clients see no connection close.
+    let leader = cluster.leader();
+    cluster.network.set_link_up(leader, false);
+    cluster.kill(leader);
+    application.send();
+    cluster.network.set_link_up(leader, true);
+    cluster.start(leader);
+    cluster.wait_until_ready(leader);
+
+    // A StatefulSet replaces its pods from the highest ordinal down. The real one also waits for `minReadySeconds`.
+    for role in [Role::Broker, Role::NameServer] {
+        for pod in cluster.with_role(role).into_iter().rev() {
+            cluster.stop(pod);
+            application.send();
+            cluster.start(pod);
+            cluster.wait_until_ready(pod);
+            if role == Role::NameServer {
+                cluster.wait_for_registrations(pod);
+            }
+        }
+    }
+    // A new client depends on the users and routes of the restarted servers.
+    let sent = application.sent;
+    let mut application = Application { sent, ..Application::connect(&cluster) };
+    application.send();
+    application.assert_all_messages_arrive();
+}
+
+/// Starts the servers in the least convenient order, checks their endpoints, and sets up an application as
+/// docs/deploy.md does.
+fn bootstrap(cluster: &mut Cluster) -> Application {
+    let (namesrvs, brokers) = (cluster.with_role(Role::NameServer), cluster.with_role(Role::Broker));
+    assert_eq!((namesrvs.len(), brokers.len()), (2, 3));
+    // The names of the other containers do not resolve yet.
+    for &broker in &brokers[..2] {
+        cluster.start(broker);
+        cluster.wait_until_live(broker);
+        assert!(!cluster.is_ready(broker), "a broker is ready before its Raft group has formed");
+    }
+    for &server in brokers[2..].iter().chain(&namesrvs) {
+        cluster.start(server);
+    }
+    let ca = cluster.ca_path();
+    for &server in namesrvs.iter().chain(&brokers) {
+        cluster.wait_until_ready(server);
+        let url = format!("https://{}/metrics", cluster.address(server));
+        let scrape = |host: &str| curl(&["--cacert", &ca, "--header", &format!("Host: {host}"), &url]);
+        assert!(scrape(&cluster.address(server)).is_some(), "{url} rejects its own host name");
+        assert!(scrape(&cluster.network.address(server)).is_some(), "{url} rejects its IP address");
+        assert_eq!(scrape("other.test"), None, "{url} accepts any host name");
+        assert_eq!(curl(&["--http1.0", &format!("http://{}/readyz", cluster.address(server))]), None);
+    }
+    for &namesrv in &namesrvs {
+        cluster.wait_for_registrations(namesrv);
+    }
+    for line in [
+        format!("skylark topic create {TOPIC}"),
+        format!("skylark admin createUser -u app -p {SECRET}"),
+        format!("skylark admin createAcl -s User:app -r Topic:{TOPIC},Group:billing* -a Pub,Sub"),
+    ] {
+        cluster.exec(brokers[0], &line).unwrap_or_else(|error| panic!("{line}: {error}"));
+    }
+    let anonymous = "env -u ROCKETMQ_ACCESS_KEY -u ROCKETMQ_SECRET_KEY skylark topic list";
+    let error = cluster.exec(brokers[0], anonymous).expect_err("authentication is required");
+    assert!(error.contains("ROCKETMQ_ACCESS_KEY"), "{error}");
+    let mut application = Application::connect(cluster);
+    application.send();
+    application
+}
+
+/// A client with an ordinary user's permissions, which verifies the servers' certificates.
+struct Application {
+    producer: Producer,
+    client: Client,
+    runtime: Runtime,
+    /// The number of acknowledged messages. Their bodies are the numbers from 0.
+    sent: usize,
+}
+
+impl Application {
+    fn connect(cluster: &Cluster) -> Self {
+        let namesrvs: Vec<_> = cluster.with_role(Role::NameServer).into_iter().map(|at| cluster.address(at)).collect();
+        let mut settings = config(&namesrvs.join(";"));
+        settings.credentials = Some(Credentials::new("app", SECRET));
+        let tls = TlsClient { enable: true, verify: true, trust: cluster.ca_path(), ..TlsClient::default() };
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = runtime.expect("a runtime");
+        let connect = Client::connect_over(settings, Connector::new(&tls).expect("read the CA"));
+        let client = runtime.block_on(connect).expect("connect to a NameServer");
+        Self { producer: client.producer("sender").expect("a producer"), client, runtime, sent: 0 }
+    }
+
+    /// Sends one message, and retries until it is acknowledged.
+    fn send(&mut self) {
+        poll("a send to be acknowledged", || {
+            let result = self.runtime.block_on(self.producer.send(OutgoingMessage::new(TOPIC, self.sent.to_string())));
+            result.inspect_err(|error| eprintln!("{error}")).ok().filter(|sent| sent.status == SendStatus::SendOk)
+        });
+        self.sent += 1;
+    }
+
+    fn create_dead_letter(&self) {
+        self.run(async {
+            let consumer = self.client.consumer("billing-failing", TOPIC).from(StartFrom::First).retries(0);
+            let mut consumer = consumer.start().expect("a consumer");
+            consumer.next().await.expect("a message").nack();
+            consumer.close().await;
+        });
+    }
+
+    fn assert_all_messages_arrive(&self) {
+        let mut missing: BTreeSet<_> = (0..self.sent).map(|number| number.to_string()).collect();
+        self.run(async {
+            let consumer = self.client.consumer("billing", TOPIC).from(StartFrom::First);
+            let mut consumer = consumer.start().expect("a consumer");
+            while !missing.is_empty() {
+                missing.remove(consumer.next().await.expect("a message").text().expect("a text body"));
+            }
+        });
+    }
+
+    fn run(&self, work: impl Future<Output = ()>) {
+        self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, work).await }).expect("messages arrive");
+    }
+}
