@@ -27,6 +27,7 @@ x-broker-settings: &broker-settings
   SKYLARK_ENABLE_DLEGER_COMMIT_LOG: "true"
   SKYLARK_D_LEGER_GROUP: broker-a
   SKYLARK_D_LEGER_PEERS: n0-broker-0:40911;n1-broker-1:40911;n2-broker-2:40911
+  SKYLARK_ENABLE_VIP_PORT: "true"
   SKYLARK_TLS_ENABLE: "true"
   SKYLARK_TLS_CLIENT_TRUST_CERT_PATH: /etc/skylark/ca.pem
 
@@ -58,7 +59,7 @@ services:
     ports: ["127.0.0.1:9877:9876"]
     volumes: ["namesrv-1:/data", "./secrets/server:/etc/skylark:ro"]
 
-  # Each broker has its own port, so that its advertised address is also valid on the Docker host.
+  # Each broker has its own ports, so that its advertised address is also valid on the Docker host.
   broker-0:
     <<: *broker
     command:
@@ -71,7 +72,7 @@ services:
     environment:
       <<: *broker-settings
       PORT: "10911"
-    ports: ["127.0.0.1:10911:10911"]
+    ports: ["127.0.0.1:10911:10911", "127.0.0.1:10909:10909"]
     volumes: ["broker-0:/data", "./secrets/server:/etc/skylark:ro"]
 
   broker-1:
@@ -86,7 +87,7 @@ services:
     environment:
       <<: *broker-settings
       PORT: "10921"
-    ports: ["127.0.0.1:10921:10921"]
+    ports: ["127.0.0.1:10921:10921", "127.0.0.1:10919:10919"]
     volumes: ["broker-1:/data", "./secrets/server:/etc/skylark:ro"]
 
   broker-2:
@@ -101,7 +102,7 @@ services:
     environment:
       <<: *broker-settings
       PORT: "10931"
-    ports: ["127.0.0.1:10931:10931"]
+    ports: ["127.0.0.1:10931:10931", "127.0.0.1:10929:10929"]
     volumes: ["broker-2:/data", "./secrets/server:/etc/skylark:ro"]
 
   prometheus:

@@ -107,6 +107,12 @@ fn bootstrap(cluster: &mut Cluster) -> Application {
         assert_eq!(scrape("other.test"), None, "{url} accepts any host name");
         assert_eq!(curl(&["--http1.0", &format!("http://{}/readyz", cluster.address(server))]), None);
     }
+    for &broker in &brokers {
+        let address = cluster.address(broker);
+        let (host, port) = address.rsplit_once(':').expect("HOST:PORT");
+        let vip = format!("https://{host}:{}/livez", port.parse::<u16>().expect("a port") - 2);
+        assert!(curl(&["--cacert", &ca, &vip]).is_some(), "{address} has no VIP port");
+    }
     for &namesrv in &namesrvs {
         cluster.wait_for_registrations(namesrv);
     }
