@@ -39,7 +39,9 @@ impl Schema for BrokerSchema {
     fn defaults() -> BrokerConfig {
         // Apache RocketMQ's broker also takes its default from `NAMESRV_ADDR`.
         let namesrv = std::env::var("NAMESRV_ADDR").unwrap_or_else(|_| DEFAULT_NAMESRV.into());
-        BrokerConfig { namesrvs: vec![namesrv], ..BrokerConfig::default() }
+        // An invalid value stays as it is, because a setting may override it. Otherwise, the broker's log names it.
+        let namesrvs = crate::cli::parse_namesrvs(&namesrv).unwrap_or_else(|_| vec![namesrv]);
+        BrokerConfig { namesrvs, ..BrokerConfig::default() }
     }
 
     fn auth(config: &BrokerConfig) -> &AuthConfig {
