@@ -137,7 +137,8 @@ impl Gateway {
     async fn connect_upstream(&self, to: Option<&str>) -> Result<Socket, String> {
         if let Some(to) = to {
             let allowed = self.resolve_allowed(to).await?;
-            return self.dial(to, &allowed[..]).await;
+            let dialed = self.dial(to, &allowed[..]).await;
+            return dialed.map_err(|reason| format!("{reason}; check the broker's --advertise (brokerIP1)"));
         }
         let mut reason = String::new();
         for namesrv in &self.namesrvs {
