@@ -18,6 +18,8 @@ x-server: &server
 
 x-broker: &broker
   <<: *server
+  # Any order works, but this one lets the brokers register without retrying.
+  depends_on: [namesrv-0, namesrv-1]
   # The credentials for `docker compose exec broker-0 skylark ...`.
   env_file: [secrets/admin.env]
 

@@ -35,6 +35,7 @@ fn compose_cluster_survives_a_leader_kill_and_feeds_the_dashboard() {
     let prometheus = monitoring::Prometheus(format!("{}:9090", cluster.network.address(prometheus)));
     prometheus.wait_for_all_queries(|| application.send());
     prometheus.assert_alerts_are_loaded();
+    assert!(prometheus.is_condition_met("SkylarkDeadLetters"));
     for alert in ["SkylarkServerDown", "SkylarkRaftNoRedundancy", "SkylarkNoMaster", "SkylarkBrokerNotRegistered"] {
         poll(&format!("{alert} to be inactive"), || (!prometheus.is_condition_met(alert)).then_some(()));
     }
@@ -42,7 +43,7 @@ fn compose_cluster_survives_a_leader_kill_and_feeds_the_dashboard() {
     let leader = cluster.leader();
     cluster.kill(leader);
     application.send();
-    for alert in ["SkylarkServerDown", "SkylarkDeadLetters", "SkylarkRaftNoRedundancy"] {
+    for alert in ["SkylarkServerDown", "SkylarkRaftNoRedundancy"] {
         poll(&format!("the condition of {alert}"), || prometheus.is_condition_met(alert).then_some(()));
     }
     cluster.start(leader);
