@@ -59,9 +59,10 @@ impl Gateway {
             // gateway checks no credentials itself; the cluster's servers do.
             acl.set(&Arc::new(AccessControl::new(AuthConfig::default(), "", Users::default())));
         }
+        let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
         let router = HttpRouter::new(true, token.clone(), vec![address], &self.server.origin)
             .with_acl(&acl)
-            .with_assets(self.www.map_or(Assets::Embedded, Assets::Dir));
+            .with_assets(assets.clone());
         let namesrvs = self.cluster.namesrv.split(';').map(ToOwned::to_owned).collect();
         let gateway = gateway::Gateway {
             router,
@@ -72,6 +73,7 @@ impl Gateway {
             brokers: tokio::sync::Mutex::default(),
         };
         tokio::spawn(gateway.serve(listener));
+        assets.warn_if_missing();
         let url = playground_url(address, TlsMode::Disabled, &token).replace("/#", "/?gateway#");
         if self.server.json {
             serve::print_ready_json(&[("gateway", &connect_address(address).to_string()), ("playground", &url)]);
