@@ -203,7 +203,8 @@ impl Resources {
         let is_skylark = |(key, value): &(String, String)| key == "brokerVersionDesc" && value.starts_with("Skylark");
         let may_hold_pulls = infos.iter().any(|info| match info {
             Ok(entries) => !entries.iter().any(is_skylark),
-            Err(error) => matches!(error.kind, ErrorKind::Refused(_)),
+            // A broker that refuses the request or responds too late may be Apache's.
+            Err(error) => error.kind != ErrorKind::Connect,
         });
         if may_hold_pulls {
             eprint_line!("waiting for the brokers to release the consumers' pulls before cleaning up");
