@@ -8,7 +8,7 @@
 //! replaces nor invalidates anything that `pack`, `install`, `dist` or the tests use.
 
 use crate::node::Node;
-use crate::project::{Project, copy_file, hash_files, make_dir};
+use crate::project::{Project, hash_files, make_dir};
 use crate::toolchain::{TARGET, WasmToolchain};
 use crate::{build_web, play, wasm};
 use anyhow::{Context, Result};
@@ -47,7 +47,7 @@ pub(crate) fn build(project: &Project) -> Result<()> {
 
         // Rename the module into place, because the server may be serving it.
         let new = output_dir(project).join("lab.wasm.new");
-        copy_file(&join(lab)?, &new)?;
+        copy_without_names(&join(lab)?, &new)?;
         fs::rename(&new, www(project).join("lab.wasm")).context("cannot add the Lab's module to the playground")?;
         project.print("- the playground's Lab is ready");
         Ok(())
@@ -80,7 +80,7 @@ fn bind(project: &Project, bindgen: &Path, config: &build_web::Config, module: &
         // Each variant gets its own copy of the glue, which holds the state of one instance of the module.
         for (name, variant) in &config.variants {
             let file = format!("{name}.wasm");
-            copy_file(&bound.join(format!("{MODULE}_bg.wasm")), &dir.join(&file))?;
+            copy_without_names(&bound.join(format!("{MODULE}_bg.wasm")), &dir.join(&file))?;
             fs::write(dir.join(format!("{name}.js")), glue.replace(&format!("{MODULE}_bg.wasm"), &file))?;
             if variant.inline {
                 build_web::write_inline_module(&dir.join(file))?;
@@ -88,6 +88,32 @@ fn bind(project: &Project, bindgen: &Path, config: &build_web::Config, module: &
         }
         Ok(())
     })
+}
+
+/// Copies a wasm module without its function names, which are a third of its size. The server limits the bytes that it holds
+/// for one client, and the playground downloads several modules at once.
+fn copy_without_names(from: &Path, to: &Path) -> Result<()> {
+    let module = fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
+    let module = without_names(&module).with_context(|| format!("{} is not a wasm module", from.display()))?;
+    fs::write(to, module).with_context(|| format!("cannot write {}", to.display()))
+}
+
+/// Returns `module` without its `name` section, or `None` if it is truncated.
+fn without_names(module: &[u8]) -> Option<Vec<u8>> {
+    const CUSTOM_SECTION: u8 = 0;
+    let (preamble, mut rest) = module.split_at_checked(8)?;
+    let mut output = preamble.to_vec();
+    // Each section has an ID, a length in LEB128, and its contents.
+    while let Some((&id, after_id)) = rest.split_first() {
+        let digits = after_id.iter().position(|byte| byte & 0x80 == 0)? + 1;
+        let len = after_id[..digits].iter().rev().fold(0, |len, byte| len << 7 | usize::from(byte & 0x7f));
+        let (section, remaining) = rest.split_at_checked(1 + digits + len)?;
+        if id != CUSTOM_SECTION || !section[1 + digits..].starts_with(b"\x04name") {
+            output.extend_from_slice(section);
+        }
+        rest = remaining;
+    }
+    Some(output)
 }
 
 fn bundle(project: &Project, package: &Path) -> Result<()> {
@@ -99,4 +125,17 @@ fn bundle(project: &Project, package: &Path) -> Result<()> {
         inputs,
         || play::run_vite(project, &["--config", VITE_CONFIG, "--logLevel", "error"], &www(project)),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_name_section_is_removed() {
+        let code = [&b"\0asm\x01\0\0\0\x0a\x82\x01"[..], &[7; 130]].concat();
+        let (names, other) = (&b"\0\x06\x04name\x01"[..], &b"\0\x02\x01a"[..]);
+        assert_eq!(without_names(&[&code, names, other].concat()), Some([&code, other].concat()));
+        assert_eq!(without_names(&code[..100]), None);
+    }
 }
