@@ -7,7 +7,7 @@
 //! that embeds it. Steps with unchanged inputs are skipped.
 
 use crate::node::Node;
-use crate::project::{Project, exec, hash_files, remove_dir, stdout_of};
+use crate::project::{Project, copy_file, exec, hash_files, remove_dir, stdout_of};
 use crate::{build_web, cache, dev_page, sim};
 use anyhow::{Context, Result, bail};
 use std::env::consts::EXE_SUFFIX;
@@ -97,8 +97,11 @@ pub(crate) fn build_page(project: &Project) -> Result<()> {
         run_vite(project, &[], &www(project))
     })?;
     // The playground loads the simulator only when the Lab is opened, so that it does not delay the page load.
-    fs::copy(sim::build_wasm(project)?, www(project).join("lab.wasm"))
-        .context("cannot copy the simulator module into target/www")?;
+    let (built, served) = (sim::build_wasm(project)?, www(project).join("lab.wasm"));
+    // Keep an identical file, because a new modification time makes cargo recompile the server that embeds it.
+    if hash_files(&[&built])? != hash_files(&[&served])? {
+        copy_file(&built, &served)?;
+    }
     Ok(())
 }
 
