@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike as _;
 
 /// Renders the process metrics and the connection count in Prometheus text format. Omits metrics that the OS does not
 /// provide.
@@ -14,8 +15,7 @@ pub(crate) fn metrics(connections: usize) -> String {
     };
     add("skylark_connections", "gauge", "Number of open connections", connections.to_string());
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
-        let (user, system) = (usage.user_time(), usage.system_time());
-        let micros = (user.tv_sec() + system.tv_sec()) * 1_000_000 + user.tv_usec() + system.tv_usec();
+        let micros = (usage.user_time() + usage.system_time()).num_microseconds();
         let seconds = format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000);
         add("process_cpu_seconds_total", "counter", "Total user and system CPU time in seconds", seconds);
     }
