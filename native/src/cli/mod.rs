@@ -1,8 +1,9 @@
 //! The command line: argument parsing, logging setup, and helpers shared by the subcommands. Helpers for the server
 //! commands are in `serve`.
 //!
-//! Errors are printed to stderr with a remedy. The exit code is 2 for a usage error and 1 for any other failure. Logs
-//! go to stderr; only warnings and errors are logged unless `SKYLARK_LOG` sets another level.
+//! Errors are printed to stderr with a remedy. The exit code is 2 for a usage error and 1 for any other failure;
+//! `status` also uses 3 and 4. Logs go to stderr; only warnings and errors are logged unless `SKYLARK_LOG` sets another
+//! level.
 
 /// Writes a line to stderr. Unlike `eprintln!`, does not panic if the pipe is closed, as with `2>&1 | head`.
 macro_rules! eprint_line {

@@ -157,6 +157,10 @@ impl LocalCluster {
 
     async fn print(&self, mut state: Value) {
         find_leaders(&mut state).await;
+        // The NameServers inherit SKYLARK_WWW, and write their own warning only to their log files.
+        if !self.status && std::env::var_os("SKYLARK_WWW").is_none() {
+            crate::server::http::assets::Assets::Embedded.warn_if_missing();
+        }
         if self.json {
             print_line(&state.to_string());
             let _ = std::io::stdout().flush();
