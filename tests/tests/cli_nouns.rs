@@ -311,7 +311,9 @@ fn check_dead_broker_is_named(cli: Cli<'_>, tmp: &TempDir) {
             (&json!(false), vec![json!("broker-b")])
         );
     }
-    assert!(cli.fails("topic stats invoices", 1, "incomplete. broker-b: ").contains("broker-a"));
+    for line in ["topic stats invoices", "topic create partial"] {
+        assert!(cli.fails(line, 0, "skipped broker-b: no master").contains("broker-a"));
+    }
     for line in
         ["topic delete invoices", "topic update invoices --perm r", "group delete late", "group reset late --to 0"]
     {

@@ -105,6 +105,15 @@ impl<L: Transport> Cluster<L> {
         self.failures.borrow().clone()
     }
 
+    /// Turns the failures of [`Self::discover`], which are the brokers without a master, into warnings, unless no broker
+    /// is left. Returns whether there were any.
+    pub fn skip_brokers_without_master(&self) -> bool {
+        let skipped = if self.brokers.is_empty() { Vec::new() } else { self.failures.take() };
+        let notes = skipped.iter().map(|Failure { server, error }| format!("warning: skipped {server}: {error}"));
+        self.cmd.notes.borrow_mut().extend(notes);
+        !skipped.is_empty()
+    }
+
     /// Removes and returns the warnings collected so far.
     pub fn take_notes(&self) -> Vec<String> {
         self.cmd.notes.take()

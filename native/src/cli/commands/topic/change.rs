@@ -77,6 +77,8 @@ impl Change {
     pub(super) async fn create(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        // Scripts rely on this command to succeed while a master is down.
+        let has_skipped = !self.scope.json && cluster.skip_brokers_without_master();
         let plan = cluster.plan_topic_change(topic, &self.change(), true).await;
         // Scripts have always been able to shrink a topic with this command, so only a terminal is asked.
         let confirmation = Confirmation { yes: self.confirmation.yes || !can_ask(), ..self.confirmation };
@@ -89,7 +91,7 @@ impl Change {
                 return self.print_updates(&updates);
             }
             let names: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
-            let is_everywhere = self.brokers.names.is_empty() && cluster.failures().is_empty();
+            let is_everywhere = self.brokers.names.is_empty() && !has_skipped && cluster.failures().is_empty();
             let target = if is_everywhere { "each broker".into() } else { names.join(", ") };
             print_sentence(&format!("topic {topic} has {} on {target}", pluralize(queues, "queue")));
         })

@@ -119,6 +119,8 @@ impl Show {
     pub(super) async fn stats(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
         let cluster = self.scope.discover(&self.brokers.names, Some(topic)).await?;
+        // Scripts rely on this command to succeed while a master is down.
+        cluster.skip_brokers_without_master();
         let states = cluster.topic(topic).await;
         if states.is_empty() {
             return Err(not_found(&cluster, "topic", topic));
