@@ -256,7 +256,15 @@ impl<L: Transport> Invocation<L> {
 
     /// Sends a request and returns the response, even if it has an error code.
     async fn request_raw(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
-        transport::send_request(&self.transport, address, request, self.credentials.as_ref()).await
+        let result = transport::send_request(&self.transport, address, request, self.credentials.as_ref()).await;
+        // An address that the user did not give comes from a broker's registration.
+        let is_given = self.namesrvs.iter().chain(self.flags.values()).any(|given| given == address);
+        result.map_err(|error| match error {
+            CommandError::Failed(message) if !is_given => CommandError::Failed(format!(
+                "{message}; the broker advertises this address, and its --advertise (brokerIP1) setting changes it"
+            )),
+            other => other,
+        })
     }
 
     async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {

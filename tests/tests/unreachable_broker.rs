@@ -48,4 +48,7 @@ fn check_errors(advertised: &str) {
         check(&tokio::time::timeout(Duration::from_secs(30), trouble).await.expect("a consumer error").message);
     });
     check(&String::from_utf8_lossy(&produce.wait_with_output().expect("wait for skylark").stderr));
+    let mut admin = Command::new(binary());
+    admin.args(["admin", "topicStatus", "-t", "orders", "-n", &server.namesrv]);
+    check(&String::from_utf8_lossy(&admin.output().expect("run skylark").stderr));
 }
