@@ -26,7 +26,7 @@ impl Confirmation {
         if self.yes || self.dry_run {
             return Ok(());
         }
-        let effect = escape::message(effect);
+        let effect = escape::line(effect);
         if !can_ask() {
             return Err(CommandError::Usage(format!(
                 "{effect} Nothing was changed; pass --yes to confirm, or --dry-run to preview it"

@@ -1,9 +1,8 @@
 //! Escapes untrusted text for terminal output. Names, tags, keys, bodies and error remarks come from the network and
 //! can contain anything.
 //!
-//! Invariant: untrusted text cannot end a line, send terminal control sequences or change the text direction. Values in
-//! a line or table cell go through [`line()`], server error messages through [`message`], JSON through [`json()`], and
-//! log output through [`log_fields`].
+//! Invariant: untrusted text cannot end a line, send terminal control sequences or change the text direction. Text in a
+//! line or a table cell goes through [`line()`], JSON through [`json()`], and log output through [`log_fields`].
 
 use std::fmt::Write as _;
 
@@ -12,7 +11,8 @@ use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::debug_fn;
 
-/// Escapes the control characters in `text`, for use within one line. All other characters stay as they are.
+/// Escapes the control characters in `text`, for use within one line. All other characters stay as they are, so
+/// escaping twice is harmless.
 pub(super) fn line(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -25,11 +25,6 @@ pub(super) fn line(text: &str) -> String {
     out
 }
 
-/// Escapes an error or log message. Escaping is idempotent, so parts of the message may already be escaped.
-pub(super) fn message(text: &str) -> String {
-    line(text)
-}
-
 /// Returns whether `c` is a Unicode character that ends a line or changes the text direction.
 fn is_layout_control(c: char) -> bool {
     matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -37,13 +32,13 @@ fn is_layout_control(c: char) -> bool {
 
 /// Escapes multi-line text, such as a consumer's stack traces, preserving its line breaks.
 pub(super) fn lines(text: &str) -> String {
-    text.lines().map(|line| message(&line.replace('\t', "    "))).collect::<Vec<_>>().join("\n")
+    text.lines().map(|part| line(&part.replace('\t', "    "))).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns a log formatter that escapes every field. The default `tracing` formatter escapes only the message.
 pub(super) fn log_fields() -> impl for<'a> FormatFields<'a> + 'static {
     debug_fn(|out, field, value| {
-        let text = message(&format!("{value:?}"));
+        let text = line(&format!("{value:?}"));
         if field.name() == "message" { write!(out, "{text}") } else { write!(out, "{field}={text}") }
     })
     .delimited(" ")
@@ -85,7 +80,7 @@ mod tests {
 
     #[test]
     fn output_contains_no_control_characters() {
-        assert!(is_harmless(&line(HOSTILE)) && is_harmless(&message(HOSTILE)), "{:?}", line(HOSTILE));
+        assert!(is_harmless(&line(HOSTILE)), "{:?}", line(HOSTILE));
         assert_eq!(lines("at\n\tb\u{1b}"), "at\n    b\\u{1b}");
         let value = serde_json::json!({ HOSTILE: [HOSTILE] });
         let text = json(&value);
@@ -114,7 +109,7 @@ mod tests {
         assert_eq!(line("two\nlines, \u{1b}[2J, \\\""), r#"two\nlines, \u{1b}[2J, \""#);
         let ordinary = "{\"a\":\"x\\\"y\"} \u{4f60}\u{3000}\u{597d}\u{a0}\u{1f469}\u{200d}\u{1f4bb} e\u{301}";
         assert_eq!(line(ordinary), ordinary);
-        assert_eq!(message(r"[a\u{1b}] in C:\x"), r"[a\u{1b}] in C:\x");
+        assert_eq!(line(r"[a\u{1b}] in C:\x"), r"[a\u{1b}] in C:\x");
         assert_eq!(json(&serde_json::json!("\u{fc}\u{1f426}")), "\"\u{fc}\u{1f426}\"");
     }
 }

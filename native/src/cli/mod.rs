@@ -214,7 +214,7 @@ impl fmt::Display for CommandError {
 
 impl<E: std::error::Error> From<E> for CommandError {
     fn from(error: E) -> Self {
-        Self::Failed(escape::message(&error.to_string()))
+        Self::Failed(escape::line(&error.to_string()))
     }
 }
 

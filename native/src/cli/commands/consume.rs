@@ -106,7 +106,7 @@ impl Consume {
                     break;
                 }
                 Some(ConsumerEvent::Trouble(error)) => {
-                    eprint_line!("retrying: {}", hints::for_cli(&escape::message(&error.to_string())));
+                    eprint_line!("retrying: {}", hints::for_cli(&escape::line(&error.to_string())));
                 }
                 None => break,
             }

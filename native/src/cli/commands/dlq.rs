@@ -278,7 +278,7 @@ impl Resend {
             return Ok(selections);
         }
         let (group, missing) = (self.group.get(), missing.join(", "));
-        Err(CommandError::Failed(escape::message(&format!(
+        Err(CommandError::Failed(escape::line(&format!(
             "group {group} has no dead letter with ID {missing}, so nothing was resent; see `skylark dlq list {group}`"
         ))))
     }

@@ -277,7 +277,7 @@ impl Reset {
         }
         if plan.queues.is_empty() {
             let reason = format!("group {name} has no offsets or subscriptions; name a topic with --topic");
-            return Err(CommandError::Usage(escape::message(&reason)));
+            return Err(CommandError::Usage(escape::line(&reason)));
         }
         let effect = |queues: &[QueueReset]| {
             let ((replayed, skipped), queues) = (count_moves(queues), pluralize(queues.len(), "queue"));
@@ -327,7 +327,7 @@ impl Delete {
         let dead_letters = cluster.dead_letter_queues(Some(name)).await;
         check_plan(&cluster, false)?;
         if !group.members.is_empty() {
-            return Err(CommandError::Failed(escape::message(&format!(
+            return Err(CommandError::Failed(escape::line(&format!(
                 "group {name} has {}, which would recreate it; stop the consumers first (see `skylark group describe {name}`)",
                 pluralize(group.members.len(), "connected consumer")
             ))));

@@ -101,12 +101,12 @@ fn check(cluster: &Cluster, consequence: &str, remedy: &str) -> Result<(), Comma
     if failures.is_empty() {
         return Ok(());
     }
-    Err(CommandError::Failed(escape::message(&format!("{consequence}{}{remedy}", failures.join(". ")))))
+    Err(CommandError::Failed(escape::line(&format!("{consequence}{}{remedy}", failures.join(". ")))))
 }
 
 pub(super) fn print_notes(notes: Vec<String>) {
     for note in notes {
-        eprint_line!("{}", escape::message(&note));
+        eprint_line!("{}", escape::line(&note));
     }
 }
 
@@ -114,9 +114,7 @@ pub(super) fn print_notes(notes: Vec<String>) {
 pub(super) fn not_found(cluster: &Cluster, noun: &str, name: &str) -> CommandError {
     check(cluster, &format!("cannot find {noun} {name}. "), "").err().unwrap_or_else(|| {
         let brokers = broker_names(cluster).join(", ");
-        CommandError::Failed(escape::message(&format!(
-            "{noun} {name} not found on {brokers}; see `skylark {noun} list`"
-        )))
+        CommandError::Failed(escape::line(&format!("{noun} {name} not found on {brokers}; see `skylark {noun} list`")))
     })
 }
 
@@ -127,5 +125,5 @@ pub(super) fn broker_names(cluster: &Cluster) -> Vec<&str> {
 
 /// Prints a sentence that contains names from the user or from a server.
 pub(super) fn print_sentence(text: &str) {
-    print_line(&escape::message(text));
+    print_line(&escape::line(text));
 }

@@ -144,7 +144,7 @@ fn export_to(dir: &Path, delay: DelayLevelArg, online: bool, path: &Path) -> Res
         return Ok(());
     }
     for line in warnings {
-        eprint_line!("{}", escape::message(&line));
+        eprint_line!("{}", escape::line(&line));
     }
     Err(CommandError::Failed(
         "the store has corrupt data, which was left out of the archive; everything else was exported".into(),
@@ -165,7 +165,7 @@ fn open_for_export(
     }
     let store = opened?;
     for line in store::recovery_warnings(&store.recovered) {
-        eprint_line!("{}", escape::message(&line));
+        eprint_line!("{}", escape::line(&line));
     }
     Ok(store)
 }
@@ -182,7 +182,7 @@ fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path) -> Result<(), Comm
             other => other.into(),
         })?;
     for line in warnings {
-        eprint_line!("{}", escape::message(&line));
+        eprint_line!("{}", escape::line(&line));
     }
     crate::cli::print_line(&format!(
         "imported {} ({log} bytes of commit log) into {}",
@@ -198,7 +198,7 @@ fn verify_in(dir: &Path) -> Result<(), CommandError> {
     let VerifyReport { messages, queues, log, notes, problems } =
         verify(OsFileSystem { read_only: true }, dir, |p| report("verifying", p.scanned, p.total))?;
     for line in notes.iter().chain(&problems) {
-        writeln!(io::stdout(), "{}", escape::message(line))?;
+        writeln!(io::stdout(), "{}", escape::line(line))?;
     }
     crate::cli::print_line(&format!(
         "checked {} in {} ({log} bytes of commit log)",

@@ -141,12 +141,12 @@ impl Admin {
         };
         let result = invocation.run(self.name).await;
         for note in invocation.notes.take() {
-            eprint_line!("{}", escape::message(&note));
+            eprint_line!("{}", escape::line(&note));
         }
         let output = result.map_err(|error| match error {
             skylark_admin::CommandError::Usage(message) => CommandError::Usage(message),
             skylark_admin::CommandError::Failed(message) | skylark_admin::CommandError::Refused(_, message) => {
-                CommandError::Failed(escape::message(&message))
+                CommandError::Failed(escape::line(&message))
             }
         })?;
         self.print_output(output, &invocation.planned.take());

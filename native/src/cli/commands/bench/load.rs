@@ -162,7 +162,7 @@ async fn wait_for_assignment(consumer: &Consumer, deadline: Instant) -> Result<(
             _ => continue,
         };
         let message = format!("cannot start a consumer (to measure only sends, pass --consumers 0): {reason}");
-        return Err(CommandError::Failed(escape::message(&message)));
+        return Err(CommandError::Failed(escape::line(&message)));
     }
 }
 

@@ -217,7 +217,7 @@ impl Report {
     /// Returns an error if the run was aborted, a request failed, or a stored message was not received.
     pub(super) fn verdict(&self) -> Result<(), CommandError> {
         Err(CommandError::Failed(match &self.ending {
-            Ending::Aborted(reason) => format!("the benchmark stopped early: {}", escape::message(reason)),
+            Ending::Aborted(reason) => format!("the benchmark stopped early: {}", escape::line(reason)),
             _ if self.missing > 0 => {
                 format!(
                     "the consumers did not receive {} in time; raise --timeout, or run `skylark status`",

@@ -130,7 +130,7 @@ impl Resources {
             let results = join_all(self.masters.values().map(|address| self.send(address, &request))).await;
             self.is_untouched = results.iter().all(is_denied);
             results.into_iter().collect::<Result<(), _>>().map_err(|error| {
-                CommandError::Failed(escape::message(&format!(
+                CommandError::Failed(escape::line(&format!(
                     "cannot create a temporary topic (to use an existing one, pass --topic): {error}"
                 )))
             })?;
@@ -188,7 +188,7 @@ impl Resources {
         let name = &self.run_name;
         let kinds = self.temporary_topic().map(|_| "topic").into_iter().chain(group.map(|_| "group"));
         let commands: Vec<String> = kinds.map(|kind| format!("`skylark {kind} delete {name}`")).collect();
-        Err(CommandError::Failed(escape::message(&format!(
+        Err(CommandError::Failed(escape::line(&format!(
             "cannot clean up on {}; finish the cleanup with {}",
             failures.join(", and on "),
             commands.join(" and ")

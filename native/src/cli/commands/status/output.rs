@@ -29,7 +29,7 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
     // A broker that could not be checked at all is already in the list of problems.
     let is_checked = |name: &str| survey.sets.iter().any(|set| set.name == name && set.responding().next().is_some());
     for (name, reason) in summary.omitted.iter().filter(|(name, _)| is_checked(name)) {
-        print_line(&escape::message(&format!("Cannot read the topics and groups of broker {name}: {reason}")));
+        print_line(&escape::line(&format!("Cannot read the topics and groups of broker {name}: {reason}")));
         print_line("");
     }
     let health = tone(diagnosis.health).paint(diagnosis.health.name());
@@ -38,8 +38,8 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
         count => print_line(&format!("Status: {health}, {}", pluralize(count, "problem"))),
     };
     for problem in &diagnosis.problems {
-        print_line(&format!("  - {}", tone(problem.health).paint(&escape::message(&problem.message))));
-        print_line(&format!("    Remedy: {}", escape::message(&problem.remedy)));
+        print_line(&format!("  - {}", tone(problem.health).paint(&escape::line(&problem.message))));
+        print_line(&format!("    Remedy: {}", escape::line(&problem.remedy)));
     }
 }
 
