@@ -26,7 +26,7 @@ pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
 pub use fan_out::expected_slaves;
 use serde_json::{Map, Value, json};
 use skylark_core::wire::WireError;
-use skylark_core::wire::body::{ClusterInfo, TopicRoute};
+use skylark_core::wire::body::{BrokerData, ClusterInfo, TopicRoute};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::Credentials;
@@ -307,13 +307,18 @@ impl<L: Transport> Invocation<L> {
 
     /// Returns the name and address of each master that hosts the topic.
     async fn topic_masters(&self, topic: &str) -> Result<Vec<(String, String)>, CommandError> {
+        self.topic_brokers(topic, BrokerData::master).await
+    }
+
+    /// Returns the name of each broker that hosts `topic`, with the address that `pick` selects.
+    async fn topic_brokers(
+        &self,
+        topic: &str,
+        pick: fn(&BrokerData) -> Option<&str>,
+    ) -> Result<Vec<(String, String)>, CommandError> {
         let response = self.request_namesrv(&Request::Route { topic, standard_json: true, zone: None }).await?;
         let route = TopicRoute::decode(&response.body)?;
-        Ok(route
-            .brokers
-            .iter()
-            .filter_map(|broker| broker.master().map(|address| (broker.name.clone(), address.to_owned())))
-            .collect())
+        Ok(route.brokers.iter().filter_map(|broker| Some((broker.name.clone(), pick(broker)?.to_owned()))).collect())
     }
 
     fn note(&self, message: impl Into<String>) {

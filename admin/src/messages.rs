@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Unix;
+use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::id::{offset_id, parse_offset_id};
 use skylark_core::wire::request::{PullMessage, QueryMessage, Request, pull_flag};
 
@@ -75,7 +76,7 @@ async fn query(
     let topic = cmd.require("topic")?;
     let request = QueryMessage { topic, key, max, start: Unix(start), end: Unix(end), unique };
     let mut messages = Vec::new();
-    for (_, address) in cmd.topic_masters(topic).await? {
+    for (_, address) in cmd.topic_brokers(topic, BrokerData::master_or_slave).await? {
         let response = cmd.request_raw(&address, &Request::QueryMessage(request)).await?;
         if response.code != skylark_core::wire::codes::Code::QUERY_NOT_FOUND {
             messages.extend(decode_records(&response.into_result()?.body)?);
@@ -97,7 +98,7 @@ pub(super) async fn by_key(cmd: &Invocation<impl Transport>) -> Result<CommandOu
 pub(super) async fn by_offset(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
     let (topic, broker) = (cmd.require("topic")?, cmd.require("brokerName")?);
     let (queue_id, offset) = (cmd.parsed("queueId", 0)?, cmd.parsed("offset", 0)?);
-    let brokers = cmd.topic_masters(topic).await?;
+    let brokers = cmd.topic_brokers(topic, BrokerData::master_or_slave).await?;
     let Some((_, address)) = brokers.iter().find(|(name, _)| name == broker) else {
         return Err(CommandError::Failed(format!(
             "broker {broker} does not host topic {topic}; list its brokers with topicRoute"

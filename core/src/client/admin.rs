@@ -355,7 +355,7 @@ fn first_step(broker: &str) -> AdminStep {
 }
 
 /// Returns the name and address of each master that `request` must be sent to. `body` is the NameServer's response: a
-/// topic route or the cluster info.
+/// topic route or the cluster info. For a message query, a slave stands in for a missing master.
 fn masters(request: &AdminRequest, body: &[u8]) -> Result<Result<Vec<(String, String)>, ClientError>, WireError> {
     let by_topic = matches!(
         request,
@@ -377,7 +377,11 @@ fn masters(request: &AdminRequest, body: &[u8]) -> Result<Result<Vec<(String, St
     let targets: Vec<(String, String)> = brokers
         .iter()
         .filter(|broker| broker_name.is_none_or(|broker_name| broker.name == *broker_name))
-        .filter_map(|broker| Some((broker.name.clone(), broker.master()?.to_string())))
+        .filter_map(|broker| {
+            let is_query = matches!(request, AdminRequest::QueryMessages { .. });
+            let address = if is_query { broker.master_or_slave() } else { broker.master() };
+            Some((broker.name.clone(), address?.to_string()))
+        })
         .collect();
     if targets.is_empty() {
         let description = match broker_name {

@@ -84,6 +84,11 @@ impl BrokerData {
     pub fn master(&self) -> Option<&str> {
         self.addresses.iter().find(|(id, _)| *id == 0).map(|(_, address)| &**address)
     }
+
+    /// Returns the address of the master, or of a slave if there is no master.
+    pub fn master_or_slave(&self) -> Option<&str> {
+        self.master().or_else(|| self.addresses.first().map(|(_, address)| address.as_str()))
+    }
 }
 
 /// A topic's queues under one broker name.
