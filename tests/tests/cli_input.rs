@@ -104,6 +104,36 @@ fn ordinary_text_is_printed_unchanged() {
 }
 
 #[test]
+fn commands_fail_if_their_output_is_lost() {
+    let tmp = TempDir::new();
+    let server = Server::start(&tmp, &Options::default());
+    for line in ["produce T x --key k", "consume T --from earliest --count 1", "query T --key k", "topic list"] {
+        let mut command = Command::new(binary());
+        command.args(line.split(' ')).args(["-n", &server.namesrv]);
+        let full = std::fs::File::options().write(true).open("/dev/full").expect("open /dev/full");
+        let output = command.stdout(full).output().expect("run skylark");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(1) && stderr.contains("cannot write to standard output"),
+            "{line}: {stderr}"
+        );
+    }
+    assert!(!stdout_of(&["group", "list", "-n", &server.namesrv], b"").contains("skylark-consume"));
+}
+
+#[test]
+fn consume_asks_for_a_group_if_the_broker_creates_none() {
+    let tmp = TempDir::new();
+    let server = Server::start(&tmp, &Options::default().with(&["--auto-create-subscription-group", "false"]));
+    stdout_of(&["produce", "T", "x", "-n", &server.namesrv], b"");
+    let output = run(&["consume", "T", "--from", "earliest", "--idle", "1m", "-n", &server.namesrv], b"");
+    assert!(
+        output.status.code() == Some(1) && String::from_utf8_lossy(&output.stderr).contains("pass --group"),
+        "{output:?}"
+    );
+}
+
+#[test]
 fn all_commands_parse_times_alike() {
     let tmp = TempDir::new();
     let server = Server::start(&tmp, &Options::default());

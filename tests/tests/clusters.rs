@@ -324,6 +324,33 @@ fn check_sync_master_reports_slave_failure(all: &[Value]) {
 }
 
 #[test]
+fn commands_report_and_search_a_broker_with_one_replica_left() {
+    let tmp = TempDir::new();
+    let cluster = start(&tmp, &["--preset", "sync"]);
+    let all = brokers(&tmp);
+    let run = |line: &str| {
+        let output = Command::new(binary()).args(line.split(' ')).args(["-n", &cluster.namesrv]).output().expect("run");
+        let text = |bytes| String::from_utf8(bytes).expect("text");
+        (text(output.stdout), text(output.stderr))
+    };
+    run("topic create t --queues 1");
+    wait_for("a replicated message on broker-a", TIMEOUT, || {
+        let (sent, _) = run("produce t 1 2 --key k");
+        sent.lines().any(|line| line.starts_with("SEND_OK") && line.contains("/broker-a/")).then_some(())
+    });
+    wait_for("the slave to have the topic", TIMEOUT, || {
+        connect(find(&all, "broker-a", "slave")).topics()["topicConfigTable"].get("t").map(drop)
+    });
+    send_signal(&find(&all, "broker-a", "master")["pid"], "-KILL");
+    send_signal(&find(&all, "broker-b", "slave")["pid"], "-KILL");
+    wait_for("the slave's messages", TIMEOUT, || run("query t --key k").0.contains("t/broker-a/").then_some(()));
+    wait_for("a warning about the missing replica", TIMEOUT, || {
+        let (_, stderr) = run("produce t 3 4 --quiet --timeout 10s");
+        stderr.contains("stored 2 messages with status SLAVE_NOT_AVAILABLE").then_some(())
+    });
+}
+
+#[test]
 fn every_broker_serves_the_vip_channel() {
     let tmp = TempDir::new();
     let _cluster = start(&tmp, &[]);

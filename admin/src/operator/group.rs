@@ -106,10 +106,16 @@ impl GroupState {
     }
 }
 
-/// Returns whether brokers create the group for their own use.
+/// The prefix of the one-off group that `skylark consume` uses if it is not given a group.
+pub const ONE_OFF_GROUP_PREFIX: &str = "skylark-consume-";
+
+/// Returns whether brokers or Skylark's tools create the group for their own use.
 pub fn is_system_group(name: &str) -> bool {
     const NAMES: [&str; 4] = ["TOOLS_CONSUMER", "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP", "CID_ONS-HTTP-PROXY"];
-    NAMES.contains(&name) || ["CID_ONSAPI_", "CID_RMQ_SYS_", "CID_SYS_RMQ_"].iter().any(|start| name.starts_with(start))
+    NAMES.contains(&name)
+        || ["CID_ONSAPI_", "CID_RMQ_SYS_", "CID_SYS_RMQ_", ONE_OFF_GROUP_PREFIX]
+            .iter()
+            .any(|start| name.starts_with(start))
 }
 
 impl<L: Transport> Cluster<L> {

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 pub use dead_letters::{DeadLetter, DeadLetterQueue, RESEND_LOG, Selection};
 use futures::future::join_all;
-pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan, is_system_group};
+pub use group::{GroupState, Member, ONE_OFF_GROUP_PREFIX, QueueLag, QueueReset, ResetPlan, is_system_group};
 pub use resend::{ConsumerMode, ResendProgress};
 use skylark_core::wire::body::{BrokerData, TopicRoute};
 use skylark_core::wire::codes::Code;

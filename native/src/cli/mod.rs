@@ -31,6 +31,7 @@ use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::process::ExitCode;
 use std::str::FromStr;
+use std::sync::OnceLock;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -181,9 +182,22 @@ fn pluralize(number: impl TryInto<u64>, noun: &str) -> String {
     }
 }
 
-/// Prints a line to stdout. Returns `false` instead of panicking if the pipe is closed, as with `| head`.
+/// The first error in writing to stdout, other than a closed pipe. It makes the command fail when it ends.
+static STDOUT_ERROR: OnceLock<std::io::Error> = OnceLock::new();
+
+/// Prints a line to stdout. Returns `false` instead of panicking if that fails, as with `| head` or a full disk.
 fn print_line(line: &str) -> bool {
-    writeln!(std::io::stdout(), "{line}").is_ok()
+    let Err(error) = writeln!(std::io::stdout(), "{line}") else { return true };
+    if error.kind() != std::io::ErrorKind::BrokenPipe {
+        STDOUT_ERROR.get_or_init(|| error);
+    }
+    false
+}
+
+fn check_stdout() -> Result<(), CommandError> {
+    let failure =
+        |error| CommandError::Failed(format!("cannot write to standard output: {error}; the output is incomplete"));
+    STDOUT_ERROR.get().map(failure).map_or(Ok(()), Err)
 }
 
 /// Validates a non-empty list of NameServer addresses and returns it joined with `;`.
@@ -221,7 +235,7 @@ impl<E: std::error::Error> From<E> for CommandError {
 /// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
     let cli = parse_args(commands::admin::expand_output_flag(std::env::args_os()));
-    match run(cli.command, cli.log_format) {
+    match run(cli.command, cli.log_format).and_then(|()| check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let style = clap::builder::styling::AnsiColor::Red.on_default().bold();

@@ -58,6 +58,14 @@ pub(crate) fn parse_duration(text: &str) -> Result<i64, String> {
     })
 }
 
+/// Parses a duration, or a plain number that counts units of `UNIT_MS`. Returns the duration in milliseconds.
+pub(crate) fn parse_duration_or<const UNIT_MS: u64>(text: &str) -> Result<u64, String> {
+    match text.parse::<u64>() {
+        Ok(number) => Ok(number.saturating_mul(UNIT_MS)),
+        Err(_) => parse_duration(text).map(|ms| ms as u64),
+    }
+}
+
 /// Parses a timestamp and returns it in Unix milliseconds. Accepts Unix milliseconds (including 0), `now`, RFC 3339,
 /// and mqadmin's format `2030-01-31#08:00:00:000`, which is in the local time zone.
 pub(crate) fn parse_timestamp(text: &str) -> Result<i64, String> {

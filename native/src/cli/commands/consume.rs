@@ -6,6 +6,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
+use skylark_admin::operator::ONE_OFF_GROUP_PREFIX;
 use skylark_core::wire::codes::Code;
 
 use crate::cli::args::name::TopicName;
@@ -40,8 +41,8 @@ pub(crate) struct Consume {
     /// Exit after N messages.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Exit if no message arrives for this number of seconds.
-    #[arg(long, value_name = "SECONDS")]
+    /// Exit if no message arrives for this long, such as 500ms or 2m. A plain number means seconds.
+    #[arg(long, value_name = "DURATION", value_parser = time::parse_duration_or::<1000>)]
     idle: Option<u64>,
     /// Print each message as one line of JSON.
     #[arg(long)]
@@ -51,8 +52,10 @@ pub(crate) struct Consume {
 impl Consume {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         let client = self.cluster.connect().await?;
-        let group =
-            self.group.clone().unwrap_or_else(|| format!("skylark-consume-{:x}", crate::client::internal::seed()));
+        let group = self
+            .group
+            .clone()
+            .unwrap_or_else(|| format!("{ONE_OFF_GROUP_PREFIX}{:x}", crate::client::internal::seed()));
         let builder = client.consumer(&group, self.topic.get()).tags(&self.tags).from(self.from).prefetch(256);
         // Without --group, use broadcast mode, which reads every queue and commits no offsets.
         let mut consumer = if self.group.is_none() { builder.broadcast() } else { builder }.start()?;
@@ -64,7 +67,7 @@ impl Consume {
         while self.count.is_none_or(|max| count < max) {
             let idle = async {
                 match self.idle {
-                    Some(seconds) => tokio::time::sleep(Duration::from_secs(seconds)).await,
+                    Some(ms) => tokio::time::sleep(Duration::from_millis(ms)).await,
                     None => std::future::pending().await,
                 }
             };
@@ -103,6 +106,14 @@ impl Consume {
                 // Retrying cannot fix a permission error, so exit.
                 Some(ConsumerEvent::Trouble(error)) if error.kind == ErrorKind::Refused(Code::NO_PERMISSION) => {
                     result = Err(error.into());
+                    break;
+                }
+                Some(ConsumerEvent::Trouble(error))
+                    if self.group.is_none() && error.kind == ErrorKind::Refused(Code::SUBSCRIPTION_GROUP_NOT_EXIST) =>
+                {
+                    let message = "cannot consume without a group, because the broker has autoCreateSubscriptionGroup=false; \
+                        pass --group with an existing consumer group";
+                    result = Err(CommandError::Failed(message.into()));
                     break;
                 }
                 Some(ConsumerEvent::Trouble(error)) => {

@@ -1,5 +1,7 @@
 //! `skylark produce`: sends the messages given as arguments, or one message per line of standard input.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -11,7 +13,7 @@ use tokio::io::BufReader;
 use crate::cli::args::time;
 use crate::cli::lines::Lines;
 use crate::cli::{ClusterArgs, CommandError, escape, pluralize};
-use crate::client::{OutgoingMessage, Producer, SendOptions, SendResult};
+use crate::client::{OutgoingMessage, Producer, SendOptions, SendResult, SendStatus};
 
 /// Maximum number of messages from standard input that are in flight at once. Messages are stored in input order unless
 /// a send is retried.
@@ -62,8 +64,9 @@ pub(crate) struct Produce {
     /// Producer group name.
     #[arg(long, default_value = "skylark-produce")]
     group: String,
-    /// Send timeout per message in milliseconds, including retries.
-    #[arg(long, value_name = "MS", default_value_t = 3_000)]
+    /// Send timeout per message, including retries. A plain number means milliseconds. A retry on another broker
+    /// starts only after a broker has been silent for 3 s.
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = time::parse_duration_or::<1>)]
     timeout: u64,
     /// Print only the summary.
     #[arg(long, short)]
@@ -71,6 +74,9 @@ pub(crate) struct Produce {
     /// Print each result as one line of JSON.
     #[arg(long, conflicts_with = "quiet")]
     json: bool,
+    /// The number of messages that were stored with a status other than `SEND_OK`, by status.
+    #[arg(skip)]
+    unconfirmed: RefCell<BTreeMap<&'static str, u64>>,
 }
 
 fn parse_property(text: &str) -> Result<(String, String), String> {
@@ -95,6 +101,9 @@ impl Produce {
     }
 
     fn print_result(&self, result: &SendResult) {
+        if result.status != SendStatus::SendOk {
+            *self.unconfirmed.borrow_mut().entry(result.status.name()).or_default() += 1;
+        }
         if self.json {
             crate::cli::print_line(&escape::json(&serde_json::json!({
                 "status": result.status.name(),
@@ -148,6 +157,12 @@ impl Produce {
         let redundant = sent == 1 || (sent == 0 && result.is_err());
         if self.quiet || !redundant {
             eprint_line!("{} sent in {seconds:.2} s", pluralize(sent, "message"));
+        }
+        for (status, count) in self.unconfirmed.take() {
+            eprint_line!(
+                "warning: the broker stored {} with status {status}, without the configured flush or replication; see `skylark status`",
+                pluralize(count, "message")
+            );
         }
         result
     }

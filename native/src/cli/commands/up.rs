@@ -102,7 +102,7 @@ impl Up {
             Some(NamesrvStore::shared(Path::new(&config.store_dir))),
             namesrv_router,
         )?;
-        let mode = config.tls.mode;
+        let (mode, security_flags) = (config.tls.mode, client_flags(&config));
         let running = RunningBroker::start(config, opened, broker_listener, replication, broker_router, connector)?;
         tokio::select! {
             result = running.wait_registered() => result?,
@@ -124,12 +124,24 @@ impl Up {
             let namesrv = connect_address(namesrv).to_string();
             let namesrv_flag =
                 if namesrv == crate::cli::DEFAULT_NAMESRV { String::new() } else { format!(" --namesrv {namesrv}") };
-            println!("  {program} produce{namesrv_flag} hello 'one apple'");
-            println!("  {program} consume{namesrv_flag} hello --from first --count 1");
+            let flags = namesrv_flag + &security_flags;
+            println!("  {program} produce{flags} hello 'one apple'");
+            println!("  {program} consume{flags} hello --from first --count 1");
         }
         shutdown.wait().await;
         running.stop().await
     }
+}
+
+/// Returns the flags that a client command needs for this server's TLS and authentication settings.
+fn client_flags(config: &BrokerConfig) -> String {
+    let is_enforcing = config.tls.mode == TlsMode::Enforcing;
+    let flags = [
+        (is_enforcing, " --tls"),
+        (is_enforcing && config.tls.client_auth == ClientAuth::Require, " --tls-cert FILE --tls-key FILE"),
+        (config.auth.authentication, " --access-key USER --secret-key PASSWORD"),
+    ];
+    flags.iter().filter(|(is_needed, _)| *is_needed).map(|(_, flags)| *flags).collect()
 }
 
 /// Returns the TLS connector with which the broker registers, or `None` if the NameServer accepts plaintext. The
