@@ -160,6 +160,7 @@ fn masters_slaves_and_namesrvs() {
     assert_eq!(summary["lag"]["highest"][0], json!({ "group": "billing", "messages": 5 }));
     assert_eq!(summary["deadLetters"], json!({ "total": 7, "highest": [{ "group": "billing", "messages": 7 }] }));
     let text = run_ok(namesrvs, "status --timeout 10s").stdout;
+    assert!(text.contains("Stored dead letters"), "{text}");
     assert!(text.contains("Skylark 0.") && text.ends_with("Status: healthy\n") && text.lines().count() <= 24, "{text}");
 
     let status = wait_for_status(&format!("{namesrvs};{}", empty.namesrv), "", 3, &["namesrvs-disagree"]);

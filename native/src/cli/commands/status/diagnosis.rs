@@ -67,13 +67,18 @@ pub(super) fn diagnose(survey: &Survey, expected_names: &[String]) -> Diagnosis 
         check_clusters(survey, expected_names, &mut problems);
     }
     for set in &survey.sets {
+        let mut down_members = 0;
         if let Some(group) = RaftGroup::from_set(set) {
             group.check(&mut problems);
+            down_members = group.members.iter().filter(|member| member.is_down()).count();
             raft_groups.push(group);
         } else {
             replication::check_master_and_slaves(set, &mut problems);
         }
-        for broker in &set.brokers {
+        // An unreachable Raft node is already listed as a member that is down.
+        let is_unreachable = |broker: &&Broker| matches!(broker.details, Err(Failure::Unreachable(_)));
+        let are_listed = set.brokers.iter().filter(is_unreachable).count() <= down_members;
+        for broker in set.brokers.iter().filter(|broker| !(are_listed && is_unreachable(broker))) {
             check_broker(set, broker, &mut problems);
         }
     }
@@ -177,6 +182,7 @@ fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec
 pub(super) fn accepts_writes(set: &ReplicaSet, broker: &Broker) -> Option<bool> {
     match &broker.details {
         _ if !broker.is_master() || set.is_route_read_only => Some(false),
+        _ if RaftGroup::from_set(set).is_some_and(|group| !group.has_quorum) => Some(false),
         Ok(details) => Some(details.unready_reason.is_none() && !is_disk_full(details) && !is_read_only(details)),
         Err(Failure::Unreachable(_)) => Some(false),
         Err(_) => None,

@@ -76,8 +76,8 @@ fn broker_table(survey: &Survey) -> Table {
     let mut table = Table::new(&["CLUSTER", "BROKER", "ROLE", "ADDRESS", "STATE", "VERSION", "DISK", "WRITES", "LAG"]);
     for (set, broker) in brokers(survey) {
         let details = broker.details.as_ref().ok();
-        let role =
-            details.and_then(member_id).map_or_else(|| broker.role().into(), |id| format!("{} {id}", broker.role()));
+        let role = set.role(broker);
+        let role = details.and_then(member_id).map_or_else(|| role.into(), |id| format!("{role} {id}"));
         let disk = details.and_then(|details| {
             let tone = match () {
                 () if is_disk_full(details) => Tone::Bad,
@@ -135,7 +135,7 @@ fn summary_table(summary: &Summary) -> Table {
         table.row([label(name), total.into(), top.into()]);
     };
     ranked_row("Consumer lag", |group| group.lag);
-    ranked_row("Dead letters", |group| group.dead_letters);
+    ranked_row("Stored dead letters", |group| group.dead_letters);
     table
 }
 
@@ -152,7 +152,7 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
             "id": broker.id,
             "address": broker.address,
             "state": state(&broker.details),
-            "role": broker.role(),
+            "role": set.role(broker),
             "member": details.and_then(member_id),
             "version": details.and_then(Details::version),
             "diskUsedPercent": details.and_then(Details::disk_percent),

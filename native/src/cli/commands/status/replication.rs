@@ -21,6 +21,10 @@ pub(super) struct RaftGroup {
     pub term: Option<u64>,
     pub tolerated_failures: u64,
     pub members: Vec<Member>,
+    /// Whether a majority of the members is up. A leader keeps its role for a few seconds after it loses the majority.
+    pub has_quorum: bool,
+    /// The number of members that are up, and of all members, without the known learners.
+    attendance: (usize, usize),
     /// Whether the registered master denied the request, so that the absence of `leader` proves nothing.
     is_leader_unchecked: bool,
     max_lag: u64,
@@ -61,6 +65,7 @@ impl RaftGroup {
         let voting = |members: &[Member]| members.iter().filter(|member| member.is_voting()).count() as u64;
         let tolerated = raft["toleratedFailures"].as_u64().unwrap_or(members.len().saturating_sub(1) as u64 / 2);
         let reported_voting = voting(&members);
+        let may_vote: Vec<bool> = members.iter().map(|member| member.state != "learner").collect();
         // The nodes notice a failed peer only after several seconds. A broker that denied the request could be any
         // member, so no member counts as missing in that case.
         if !set.brokers.iter().any(is_unchecked) {
@@ -70,8 +75,14 @@ impl RaftGroup {
                 }
             }
         }
+        let voters = || members.iter().zip(&may_vote).filter_map(|(member, may_vote)| may_vote.then_some(member));
+        let (up, all) = (voters().filter(|member| !member.is_down()).count(), voters().count());
+        // An unreachable member may be a learner. In a tie, a leader that knows of every failure is therefore trusted.
+        let is_leader_informed = leader.is_some() && voters().all(|member| member.state != "missing");
         Some(Self {
             name: set.name.clone(),
+            has_quorum: 2 * up > all || (2 * up == all && is_leader_informed),
+            attendance: (up, all),
             leader,
             term: term(view),
             tolerated_failures: tolerated.saturating_sub(reported_voting - voting(&members)),
@@ -84,14 +95,17 @@ impl RaftGroup {
     pub(super) fn check(&self, problems: &mut Vec<Problem>) {
         let name = &self.name;
         let mut report = |kind, message, remedy: &str| problems.push(Problem::degraded(kind, name, message, remedy));
+        let (up, all) = self.attendance;
         if self.leader.is_none() && !self.is_leader_unchecked {
-            let (up, all) = (self.members.iter().filter(|member| !member.is_down()).count(), self.members.len());
-            let remedy = if up > all / 2 {
+            let remedy = if self.has_quorum {
                 "wait a few seconds for the election, then read the nodes' logs"
             } else {
-                "start a majority of its members"
+                QUORUM_REMEDY
             };
             report("no-leader", format!("Raft group {name} has no leader, with {up} of {all} members up"), remedy);
+        } else if !self.has_quorum {
+            let message = format!("Raft group {name} has lost its quorum, with {up} of {all} members up");
+            report("no-quorum", message, QUORUM_REMEDY);
         }
         for member @ Member { id, address, .. } in &self.members {
             let subject = format!("member {id} ({address}) of Raft group {name}");
@@ -103,7 +117,7 @@ impl RaftGroup {
                 };
                 let mut remedy = "start it, or restore its network".to_owned();
                 // Apache's DLedger, which reports no term, cannot remove a member at runtime.
-                if self.term.is_some() && self.leader.is_some() {
+                if self.term.is_some() && self.leader.is_some() && self.has_quorum {
                     let _ = write!(remedy, "; if its host is lost, remove {id} with `skylark admin removeMember`");
                 }
                 report("member-down", format!("{subject} {fault}"), &remedy);
@@ -115,6 +129,7 @@ impl RaftGroup {
     }
 }
 
+const QUORUM_REMEDY: &str = "start a majority of its members";
 const LAG_REMEDY: &str = "if the lag does not shrink, check the replica's disk and network";
 
 pub(super) fn member_id(details: &Details) -> Option<String> {

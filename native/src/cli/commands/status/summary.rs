@@ -28,6 +28,7 @@ pub(super) struct Summary {
 #[derive(Clone, Copy, Default)]
 pub(super) struct GroupTotals {
     pub lag: u64,
+    /// The stored dead letters, including those that were resent.
     pub dead_letters: u64,
 }
 

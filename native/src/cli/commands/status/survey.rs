@@ -174,23 +174,26 @@ impl ReplicaSet {
     pub(super) fn master(&self) -> Option<(&Broker, &Details)> {
         self.responding().find(|(broker, _)| broker.is_master())
     }
-}
 
-impl Broker {
-    pub(super) fn is_master(&self) -> bool {
-        matches!(self.role(), "master" | "leader")
-    }
-
-    pub(super) fn role(&self) -> &'static str {
-        let details = self.details.as_ref().ok();
-        let is_follower =
-            details.and_then(|details| details.runtime.get("brokerRole")).is_some_and(|role| role == "FOLLOWER");
-        match (details.is_some_and(Details::is_raft), self.id == 0 && !is_follower) {
+    /// Returns the role of one of these brokers. The others reveal whether a silent broker is a Raft node.
+    pub(super) fn role(&self, broker: &Broker) -> &'static str {
+        let is_raft = match &broker.details {
+            Ok(details) => details.is_raft(),
+            Err(_) => self.responding().any(|(_, details)| details.is_raft()),
+        };
+        match (is_raft, broker.is_master()) {
             (true, true) => "leader",
             (true, false) => "follower",
             (false, true) => "master",
             (false, false) => "slave",
         }
+    }
+}
+
+impl Broker {
+    pub(super) fn is_master(&self) -> bool {
+        let role = self.details.as_ref().ok().and_then(|details| details.runtime.get("brokerRole"));
+        self.id == 0 && role.is_none_or(|role| role != "FOLLOWER")
     }
 }
 

@@ -67,6 +67,31 @@ fn lagging_and_recovering_members_are_reported() {
 }
 
 #[test]
+fn leader_without_a_majority_accepts_no_writes() {
+    let node = |id, states: &[&str]| {
+        let members = states.iter().enumerate().map(|(id, state)| json!({ "id": format!("n{id}"), "state": state }));
+        let view = json!({ "raft": { "term": 2, "members": members.collect::<Vec<_>>() } });
+        broker(id, &format!("enableDLegerCommitLog=true dLegerSelfId=n{id}"), view)
+    };
+    let silent = |id| Broker { details: Err(Failure::Unreachable("no response".into())), ..node(id, &[]) };
+    let states = ["leader", "unreachable", "follower"];
+    assert_eq!(problems(vec![node(0, &states), silent(1), node(2, &states)]), (Health::Degraded, vec!["member-down"]));
+
+    let brokers = || vec![node(0, &states), silent(1), silent(2)];
+    let expected = vec!["no-writable-broker", "no-quorum", "member-down", "member-down"];
+    assert_eq!(problems(brokers()), (Health::Unavailable, expected));
+    let survey = survey(brokers());
+    assert!(diagnose(&survey, &[]).problems.iter().all(|problem| !problem.remedy.contains("removeMember")));
+    assert_eq!(survey.sets[0].role(&survey.sets[0].brokers[1]), "follower");
+
+    // A learner does not count, whether or not the leader can still identify it.
+    for learner in ["learner", "unreachable"] {
+        let states = ["leader", "unreachable", "follower", learner];
+        assert_eq!(problems(vec![node(0, &states), node(2, &states)]), (Health::Degraded, vec!["member-down"; 2]));
+    }
+}
+
+#[test]
 fn members_of_an_apache_dledger_group_come_from_its_settings() {
     let settings = "enableDLegerCommitLog=true dLegerPeers=n0-a-0:1;n1-a-1:1;n2-a-2:1";
     let node = |id| broker(id, &format!("{settings} dLegerSelfId=n{id}"), json!(null));
