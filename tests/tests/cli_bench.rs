@@ -73,6 +73,9 @@ fn two_masters() {
 
     let mut bench = Running::start(namesrv, "bench --rate 50 --duration 1m");
     bench.wait_for_progress("p99");
+    // A signal that is delivered twice, as by `timeout`, does not skip the cleanup.
+    bench.signal();
+    bench.wait_for_progress("stopping");
     let interrupted = bench.interrupt();
     assert!(interrupted.code == 0 && interrupted.stdout.contains("End to end"), "{interrupted:?}");
     assert!(interrupted.stdout.contains("Interrupted after"), "{interrupted:?}");
@@ -136,6 +139,17 @@ fn two_masters() {
     bench.wait_for_progress("Ctrl-C again");
     let skipped = bench.interrupt();
     assert!(skipped.code == 1 && skipped.stderr.contains("skipped the cleanup"), "{skipped:?}");
+
+    // The reported time includes failed sends, and the warning names them as the cause.
+    a.set_paused(false);
+    let mut bench =
+        Running::start(namesrv, "bench --topic orders --rate 20 --duration 1m --consumers 0 --timeout 200ms --json");
+    bench.wait_for_progress("sending");
+    a.set_paused(true);
+    (0..2).for_each(|_| bench.wait_for_progress("so far"));
+    let failed = bench.interrupt();
+    assert!(failed.json()["send"]["seconds"].as_f64() >= Some(2.0), "{failed:?}");
+    assert!(failed.stderr.contains("some sends failed") && !failed.stderr.contains("lower --rate"), "{failed:?}");
 }
 
 #[test]

@@ -111,6 +111,7 @@ impl Load {
             reason = run.supervise(options) => Ending::Aborted(reason),
             () = stop.wait() => Ending::Interrupted,
         };
+        run.report().stop_sending(run.measure_from.elapsed());
         run.permits.close();
         tokio::join!(senders.shutdown(), receivers.shutdown());
         let mut report = std::mem::take(&mut *run.report());
@@ -279,6 +280,7 @@ impl Run {
 
     fn finish_sending(&self) {
         let taken = self.taken.load(Ordering::Relaxed);
+        self.report().stop_sending(self.measure_from.elapsed());
         self.report().unsent = self.scheduled_total().map_or(0, |total| total - taken);
     }
 

@@ -24,6 +24,8 @@ use crate::cli::{ClusterArgs, CommandError};
 use crate::client::{Client, ClientConfig};
 
 const DEFAULT_DURATION: Duration = Duration::from_secs(10);
+/// Signals within this time count as one, because `timeout` signals both the process and its process group.
+const REPEATED_SIGNAL_WINDOW: Duration = Duration::from_millis(500);
 /// Maximum total size of the bodies in flight.
 const MAX_IN_FLIGHT_BYTES: usize = 1 << 30;
 
@@ -181,8 +183,10 @@ impl Bench {
 
 async fn wait_for_second_signal() -> Result<(), CommandError> {
     ShutdownSignal::install()?.wait().await;
+    eprint_line!("stopping");
+    tokio::time::sleep(REPEATED_SIGNAL_WINDOW).await;
     let mut second = ShutdownSignal::install()?;
-    eprint_line!("stopping; press Ctrl-C again to skip the cleanup");
+    eprint_line!("press Ctrl-C again to skip the cleanup");
     second.wait().await;
     Ok(())
 }

@@ -21,6 +21,7 @@ const PERCENTILES: [(&str, f64); 5] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.
 pub(super) struct Report {
     /// The sends that returned `SEND_OK`.
     sent: Series,
+    has_stopped_sending: bool,
     pub received: Series,
     /// The number of measured messages that a broker stored, with any status.
     stored: u64,
@@ -51,7 +52,7 @@ pub(super) struct Series {
     latencies: Latencies,
     /// The latencies since the last progress line.
     recent: Latencies,
-    /// The time from the end of the warm-up to the last message.
+    /// The time from the end of the warm-up to the last delivery, or to the end of sending.
     elapsed: Duration,
 }
 
@@ -122,6 +123,13 @@ impl Report {
         }
     }
 
+    /// Records the end of sending, so that the time spent on failed sends counts. Only the first call has an effect.
+    pub(super) fn stop_sending(&mut self, elapsed: Duration) {
+        if !std::mem::replace(&mut self.has_stopped_sending, true) {
+            self.sent.elapsed = elapsed;
+        }
+    }
+
     pub(super) fn record_error(&mut self, operation: &'static str, error: &ClientError, is_permanent: bool) {
         let kind = match error.kind {
             ErrorKind::Refused(code) => code.name().to_string(),
@@ -160,10 +168,16 @@ impl Report {
             self.unsent > 0 || (self.sent.elapsed.as_secs() > 0 && self.sent.rate() < 0.95 * f64::from(*rate))
         };
         if let Some(rate) = options.rate.map(u32::from).filter(is_behind) {
-            let unsent = pluralize(self.unsent, "scheduled message");
-            eprint_line!(
-                "warning: the run fell behind --rate {rate} and left {unsent} unsent; lower --rate, or raise --in-flight"
-            );
+            let unsent = match self.unsent {
+                0 => String::new(),
+                count => format!(" and left {} unsent", pluralize(count, "scheduled message")),
+            };
+            let advice = if self.errors.keys().any(|(operation, _)| *operation == "send") {
+                "some sends failed, so resolve their errors first"
+            } else {
+                "lower --rate, or raise --in-flight"
+            };
+            eprint_line!("warning: the run fell behind --rate {rate}{unsent}; {advice}");
         }
     }
 
