@@ -131,6 +131,8 @@ fn commands_work_with_users() {
     dead_letters::check_resend(cli);
     check_users(cli);
     check_documented_permissions(cli);
+    check_partial_deletion_is_explained(cli);
+    check_last_super_user_is_kept(cli);
 }
 
 pub fn check_topics(cli: Cli<'_>) {
@@ -225,6 +227,8 @@ fn check_brokers_can_differ(cli: Cli<'_>) {
     assert_eq!(column(brokers, "writeQueues"), [3, 8]);
     assert_eq!(column(brokers, "order"), [true, false]);
     assert_eq!(column(brokers, "perm"), ["w", "w"]);
+    assert_eq!(cli.text("topic list -c DefaultCluster"), cli.text("topic list"));
+    cli.fails("topic list -c typo", 1, "typo");
     cli.fails("topic create bad/name", 1, "skylark: broker-a, broker-b: refused");
     cli.fails("topic describe uneven --broker typo", 1, "registered brokers: broker-a, broker-b");
 
@@ -232,6 +236,13 @@ fn check_brokers_can_differ(cli: Cli<'_>) {
     cli.text(&format!("admin updateSubGroup -g late -r 3 -b {}", brokers[0]["address"].as_str().expect("an address")));
     assert_eq!(cli.json("group reset late --topic invoices --to latest --yes")["skipped"], 11);
     assert_eq!(column(&cli.json("group describe late")["settings"], "retryMaxTimes"), [3, 3]);
+
+    assert_eq!(cli.json("group create fresh")["createdOn"], json!(["broker-a", "broker-b"]));
+    assert_eq!(cli.text("group create late"), "Group late already exists on broker-a, broker-b.\n");
+    cli.text(&format!("admin updateSubGroup -g half -r 5 -b {}", brokers[1]["address"].as_str().expect("an address")));
+    assert_eq!(cli.text("group create half"), "Created group half on broker-a.\n");
+    assert_eq!(column(&cli.json("group describe half")["settings"], "retryMaxTimes"), [5, 5]);
+    cli.fails("group create bad/name", 1, "refused");
 }
 
 fn check_users(cli: Cli<'_>) {
@@ -294,6 +305,24 @@ fn check_documented_permissions(cli: Cli<'_>) {
     cli.text("user grant ops --resource Cluster:DefaultCluster --actions get");
     cli.text("user grant ops -g pop_orders --actions all");
     assert_eq!(ops.json(&format!("dlq resend pop {resend}"))["retryTopics"], json!({ "%RETRY%pop_orders": 4 }));
+}
+
+/// Uses the user of `check_documented_permissions`, who lacks `update` on the cluster.
+fn check_partial_deletion_is_explained(cli: Cli<'_>) {
+    cli.text("user grant ops -t own --actions get,delete");
+    let output = Cli { user: Some(("ops", "s3cret")), ..cli }.fails("topic delete own --yes", 1, "NameServer");
+    assert!(output.starts_with("Deleted topic own with its messages on a, b.\n"), "{output}");
+    assert!(output.contains(&format!("route remains on NameServer {}", cli.namesrv)), "{output}");
+}
+
+fn check_last_super_user_is_kept(cli: Cli<'_>) {
+    cli.text("user create root --type super --password s3cret");
+    cli.text("user update root --status disable");
+    for line in ["user update admin --status disable", "user update admin --type normal", "user delete admin --yes"] {
+        cli.fails(line, 1, "admin is the only enabled super user on a, b");
+    }
+    cli.text("user update root --status enable");
+    Cli { user: Some(("root", "s3cret")), ..cli }.text("user delete admin --yes");
 }
 
 fn check_dead_broker_is_named(cli: Cli<'_>, tmp: &TempDir) {

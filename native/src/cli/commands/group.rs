@@ -1,10 +1,12 @@
-//! `skylark group`: shows consumer groups and their lag, resets their offsets and deletes them.
+//! `skylark group`: creates consumer groups, shows their lag, resets their offsets and deletes them.
 
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use skylark_admin::operator::{DeadLetterQueue, GroupState, QueueLag, QueueReset};
+use skylark_core::wire::body::{GroupConfig, GroupTable};
+use skylark_core::wire::request::{self, Body, Request};
 
 use super::scope::{BrokerFilter, Cluster, Scope, broker_names, check_plan, not_found, print_notes, print_sentence};
 use crate::cli::args::time;
@@ -29,6 +31,9 @@ enum GroupCommand {
     /// List consumer groups with their members, lag and pending dead letters.
     #[command(after_help = "Example:\n  skylark group list --topic orders")]
     List(List),
+    /// Create a group on each broker that lacks it. An existing group keeps its settings.
+    #[command(after_help = "Example:\n  skylark group create billing")]
+    Create(Create),
     /// Show a group's members, subscriptions, and lag in each queue.
     #[command(visible_alias = "lag", after_help = "Example:\n  skylark group describe billing")]
     Describe(Describe),
@@ -65,6 +70,16 @@ struct List {
     /// List only the groups that consume this topic.
     #[arg(long, short)]
     topic: Option<String>,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
+struct Create {
+    #[command(flatten)]
+    group: GroupName,
     #[command(flatten)]
     brokers: BrokerFilter,
     #[command(flatten)]
@@ -113,6 +128,7 @@ impl Group {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         match self.command {
             GroupCommand::List(list) => list.run().await,
+            GroupCommand::Create(create) => create.run().await,
             GroupCommand::Describe(describe) => describe.run().await,
             GroupCommand::Reset(reset) => reset.run().await,
             GroupCommand::Delete(delete) => delete.run().await,
@@ -175,6 +191,39 @@ impl List {
                 ]);
             }
             table.print();
+        })
+    }
+}
+
+impl Create {
+    async fn run(self) -> Result<(), CommandError> {
+        let name = self.group.get();
+        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        check_plan(&cluster, true)?;
+        // `Cluster::group` hides a refusal to list the groups, which would let this command overwrite a group.
+        let (mut existing, mut lacking) = (None, Vec::new());
+        for broker in cluster.brokers() {
+            let response = self.scope.request(&broker.address, &Request::Group(request::Group::Configs)).await?;
+            let groups = GroupTable::decode(&response.body).map_err(skylark_admin::CommandError::from)?.groups;
+            match groups.into_iter().find(|config| config.name == name) {
+                Some(config) => existing = existing.or(Some(config)),
+                None => lacking.push(broker),
+            }
+        }
+        let config = existing.unwrap_or_else(|| GroupConfig::new(name)).encode();
+        for broker in &lacking {
+            let request = Request::Group(request::Group::Update { config: Body(&config) });
+            self.scope.request(&broker.address, &request).await?;
+            if !self.scope.json {
+                print_sentence(&format!("Created group {name} on {}.", broker.name));
+            }
+        }
+        let created: Vec<_> = lacking.iter().map(|broker| &*broker.name).collect();
+        let json = json!({ "group": name, "createdOn": created, "brokers": broker_names(&cluster) });
+        self.scope.report(&cluster, json, || {
+            if created.is_empty() {
+                print_sentence(&format!("Group {name} already exists on {}.", broker_names(&cluster).join(", ")));
+            }
         })
     }
 }
@@ -352,6 +401,11 @@ impl Delete {
         self.scope.report(&cluster, json, || {
             if cluster.failures().is_empty() {
                 print_sentence(&format!("{} {effect}.", if dry_run { "Would delete" } else { "Deleted" }));
+            } else if let Some(brokers) = join(broker_names(&cluster)) {
+                print_sentence(&format!(
+                    "Deleted group {name} on {brokers}. The routes of %RETRY%{name} and %DLQ%{name} may remain; \
+                     remove them with `skylark topic delete`."
+                ));
             }
         })
     }

@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::CommandError::Refused;
-use skylark_admin::Invocation;
 use skylark_admin::operator::Failure;
+use skylark_admin::{AdminResponse, Invocation};
+use skylark_core::wire::request::Request;
 
-use super::admin::transport::{self, KeepAlive};
+use super::admin::transport::{self, KeepAlive, Tcp};
 use crate::cli::{ClusterArgs, CommandError, escape, print_line};
 
 pub(super) type Cluster = skylark_admin::operator::Cluster<KeepAlive>;
@@ -20,7 +21,7 @@ pub(super) type Cluster = skylark_admin::operator::Cluster<KeepAlive>;
 pub(super) struct Scope {
     /// Apply only to this cluster, if several clusters share the NameServers.
     #[arg(long, short, value_name = "NAME")]
-    cluster: Option<String>,
+    pub cluster: Option<String>,
     /// Print the result as one line of JSON.
     #[arg(long)]
     pub json: bool,
@@ -48,6 +49,12 @@ impl Scope {
     /// Finds the `selected` brokers. If none is selected, finds the brokers that host `topic`, or else all brokers.
     pub(super) async fn discover(&self, selected: &[String], topic: Option<&str>) -> Result<Cluster, CommandError> {
         Ok(Cluster::discover(self.invocation(KeepAlive::default())?, selected, topic).await?)
+    }
+
+    /// Sends one request and returns its successful response.
+    pub(super) async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
+        let Invocation { transport, credentials, .. } = self.invocation(Tcp)?;
+        Ok(skylark_admin::send_request(&transport, address, request, credentials.as_ref()).await?.into_result()?)
     }
 
     /// Prints the object `json` or calls `print_text`, depending on `--json`. Fails if the result is incomplete.

@@ -6,7 +6,7 @@ use skylark_admin::operator::{self, Permission, PermissionChange};
 use tokio::io::BufReader;
 
 use super::admin::transport::Tcp;
-use super::scope::{Scope, broker_names, not_found, print_notes, print_sentence};
+use super::scope::{Cluster, Scope, broker_names, not_found, print_notes, print_sentence};
 use crate::cli::confirm::{Confirmation, can_ask};
 use crate::cli::lines::Lines;
 use crate::cli::table::{Cell, Table, Tone};
@@ -170,6 +170,9 @@ impl User {
                 Ok(())
             }
             UserCommand::Update(Update { password, kind, status, target }) => {
+                if kind.as_deref() == Some("normal") || status.as_deref() == Some("disable") {
+                    target.refuse_lockout(&target.scope.discover(&[], None).await?).await?;
+                }
                 let flags =
                     [("password", password.read().await?), ("userType", kind.map(user_type)), ("userStatus", status)];
                 if flags.iter().all(|(_, value)| value.is_none()) {
@@ -274,6 +277,24 @@ impl Target {
         })
     }
 
+    /// Fails if this user is the only enabled super user of a broker, because only a super user can manage users.
+    async fn refuse_lockout(&self, cluster: &Cluster) -> Result<(), CommandError> {
+        let users = cluster.users(None).await;
+        let supers = users.iter().filter(|(user, _)| user.is_super && user.is_enabled);
+        let (own, others): (Vec<_>, Vec<_>) = supers.partition(|(user, _)| user.name == self.name);
+        let has_no_other = |broker: &&String| others.iter().all(|(_, brokers)| !brokers.contains(broker));
+        let brokers: Vec<_> = own.iter().flat_map(|(_, brokers)| brokers).filter(has_no_other).cloned().collect();
+        if brokers.is_empty() {
+            return Ok(());
+        }
+        Err(CommandError::Failed(escape::line(&format!(
+            "nothing was changed: {} is the only enabled super user on {}, and only a super user can manage users; \
+             first create another one with `skylark user create NAME --type super`",
+            self.name,
+            brokers.join(", ")
+        ))))
+    }
+
     /// Runs an admin command for this user, and returns the servers that have the change.
     async fn run_command(
         &self,
@@ -348,6 +369,7 @@ impl Delete {
         if users.is_empty() {
             return Err(not_found(&cluster, "user", name));
         }
+        self.target.refuse_lockout(&cluster).await?;
         let permissions = users.iter().map(|(user, _)| user.permissions.len()).max().unwrap_or(0);
         let brokers: usize = users.iter().map(|(_, brokers)| brokers.len()).sum();
         let effect =

@@ -8,7 +8,9 @@ use skylark_core::wire::types::TopicConfig;
 
 use super::show::{config_json, format_attributes, format_perm, total_messages};
 use crate::cli::args::name::TopicName;
-use crate::cli::commands::scope::{BrokerFilter, Cluster, Scope, check_plan, not_found, print_notes, print_sentence};
+use crate::cli::commands::scope::{
+    BrokerFilter, Cluster, Scope, broker_names, check_plan, not_found, print_notes, print_sentence,
+};
 use crate::cli::confirm::{Confirmation, can_ask};
 use crate::cli::table::{Cell, Table, Tone};
 use crate::cli::{CommandError, pluralize};
@@ -225,11 +227,32 @@ impl Delete {
             cluster.delete_topics(&[topic]).await;
         }
         let groups: Value = groups.iter().map(|(group, lag)| json!({ "group": group, "lag": lag })).collect();
-        let json = json!({ "topic": topic, "dryRun": dry_run, "messages": messages, "queues": queues, "brokers": brokers, "groups": groups });
+        let (deleted, remaining): (Vec<&str>, Vec<&str>) =
+            brokers.iter().partition(|name| !dry_run && broker_names(&cluster).contains(name));
+        let json = json!({
+            "topic": topic,
+            "dryRun": dry_run,
+            "messages": messages,
+            "queues": queues,
+            "brokers": brokers,
+            "deletedOn": deleted,
+            "groups": groups,
+        });
         self.scope.report(&cluster, json, || {
             if cluster.failures().is_empty() {
                 print_sentence(&format!("{} {effect}.", if dry_run { "Would delete" } else { "Deleted" }));
+                return;
             }
+            if !deleted.is_empty() {
+                print_sentence(&format!("Deleted topic {topic} with its messages on {}.", deleted.join(", ")));
+            }
+            let rest = if remaining.is_empty() {
+                let namesrvs: Vec<_> = cluster.failures().into_iter().map(|failure| failure.server).collect();
+                format!("The topic's route remains on {}", namesrvs.join(", "))
+            } else {
+                format!("The topic remains on {}, and its route on the NameServers", remaining.join(", "))
+            };
+            print_sentence(&format!("{rest}. Resolve the error, then repeat the command."));
         })
     }
 }

@@ -5,21 +5,19 @@ use std::io::IsTerminal as _;
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::operator::TopicState;
-use skylark_core::wire::body::QueueStats;
+use skylark_core::wire::body::{QueueStats, TopicList};
+use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use crate::cli::args::name::TopicName;
 use crate::cli::commands::scope::{BrokerFilter, Scope, check_complete, not_found};
 use crate::cli::table::{Cell, Table, Tone};
-use crate::cli::{ClusterArgs, CommandError, escape, print_line};
+use crate::cli::{CommandError, escape, print_line};
 
 #[derive(Debug, Args)]
 pub(super) struct List {
-    /// Print the result as one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    cluster: ClusterArgs,
+    scope: Scope,
 }
 
 #[derive(Debug, Args)]
@@ -34,13 +32,16 @@ pub(super) struct Show {
 
 impl List {
     pub(super) async fn run(self) -> Result<(), CommandError> {
-        let client = self.cluster.connect().await?;
-        let topics = client.admin().topics().await;
-        let is_for_human = !self.json && std::io::stdout().is_terminal();
+        let client = self.scope.connection.connect().await?;
+        let topics = match &self.scope.cluster {
+            Some(cluster) => self.topics_of(cluster).await,
+            None => client.admin().topics().await.map_err(Into::into),
+        };
+        let is_for_human = !self.scope.json && std::io::stdout().is_terminal();
         let clusters = if is_for_human { client.admin().clusters().await.ok() } else { None };
         client.close().await;
         let topics = topics?;
-        if self.json {
+        if self.scope.json {
             print_line(&escape::json(&json!(topics)));
             return Ok(());
         }
@@ -57,6 +58,18 @@ impl List {
         }
         table.print();
         Ok(())
+    }
+
+    /// Returns the sorted topics of one cluster, from the first NameServer that lists them.
+    async fn topics_of(&self, cluster: &str) -> Result<Vec<String>, CommandError> {
+        // A NameServer returns an empty list for an unknown cluster, but this call fails.
+        self.scope.discover(&[], None).await?;
+        let request = Request::Namesrv(Namesrv::ClusterTopics { cluster });
+        let requests = self.scope.connection.namesrv.split(';').map(|at| Box::pin(self.scope.request(at, &request)));
+        let (response, _) = futures::future::select_ok(requests).await?;
+        let mut topics = TopicList::decode(&response.body).map_err(skylark_admin::CommandError::from)?.topics;
+        topics.sort();
+        Ok(topics)
     }
 }
 
