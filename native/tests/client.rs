@@ -513,8 +513,8 @@ fn cli_errors_name_the_cause() {
     let server = Server::start();
     for (args, code, part) in [
         (&["topic", "stats", "nope"][..], 1, "nope"),
-        (&["topic", "create", "a b"], 1, "' '"),
-        (&["topic", "create", "t", "--broker", "zz"], 1, "'zz'"),
+        (&["topic", "create", "a b"], 1, "invalid topic name [a b]"),
+        (&["topic", "create", "t", "--broker", "zz"], 1, "zz"),
         (&["produce", "t", ""], 1, "empty"),
         (&["produce", "t", "x", "--namesrv", "here:x"], 2, "HOST:PORT"),
         (&["consume", "t", "--from", "noon"], 2, "milliseconds"),
