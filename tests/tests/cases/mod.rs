@@ -205,7 +205,7 @@ fn bad_send(random: &mut Random, _: &str) -> (Vec<u8>, Expect) {
         0 => fields.retain(|(name, _)| *name != "b"),
         1 => fields[1].1 = random.pick(&topics),
         2 => fields[1].1 = &long,
-        3 => fields[4].1 = random.pick(&["x", "99999999999", "2147483647", "8", "-5", "1.5"]),
+        3 => fields[4].1 = random.pick(&["x", "99999999999", "2147483647", "8", "-99999999999", "1.5"]),
         4 => fields[5 + random.below(3)].1 = random.pick(&["x", "99999999999999999999", "1.5", "0x1"]),
         5 => fields[8].1 = &properties,
         _ => {
