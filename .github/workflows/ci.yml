@@ -1,5 +1,5 @@
-# Tests every push to main and every pull request. A tag such as v0.1.0 also builds a release and uploads its files to
-# a draft on the Releases page.
+# Runs the default test tier for every push to main and every pull request, and the release tier nightly and for a tag.
+# A tag such as v0.1.0 also builds a release and uploads its files to a draft on the Releases page.
 name: CI
 
 on:
@@ -7,12 +7,14 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.ref }}
+  group: ${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 defaults:
@@ -23,7 +25,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    # .ci/run installs Debian packages, and its tests need root, loop devices and network namespaces.
+    # The test command installs Debian packages, and its tests need root, loop devices and network namespaces.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init --shm-size 2g --volume /dev:/dev
@@ -34,10 +36,9 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
-      - run: rustup component add clippy rustfmt
       # The checkout belongs to the runner's user, and git refuses to read it as root otherwise.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: .ci/run ${{ (github.event_name == 'schedule' || github.ref_type == 'tag') && '--release' || '' }}
       - run: cargo xtask audit
       - if: failure()
         uses: actions/upload-artifact@v4

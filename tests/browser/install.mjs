@@ -19,10 +19,10 @@ const RUNTIMES = {
  * @returns {{ path: string, remove: () => void }}
  */
 export function installPackage() {
-  const packed = join(root, "target/npm");
+  const packed = join(root, "target/test-package");
   const tarballs = existsSync(packed) ? readdirSync(packed).filter((name) => name.endsWith(".tgz")) : [];
   const tarball = tarballs.sort().at(-1);
-  assert.ok(tarball, `there is no tarball in ${packed}: run \`cargo xtask pack\``);
+  assert.ok(tarball, `there is no tarball in ${packed}: run \`cargo xtask test npm\``);
   const project = folder();
   writeFileSync(join(project.path, "package.json"), '{"name": "elsewhere", "private": true, "type": "module"}');
   npmInstall(project.path, "--offline", join(packed, tarball));

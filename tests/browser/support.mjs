@@ -60,14 +60,14 @@ export function folder() {
 /** The program under test: SKYLARK_BIN, or the one that was built last. */
 export function binary() {
   if (process.env.SKYLARK_BIN) return process.env.SKYLARK_BIN;
-  const built = ["release", "debug"].map((profile) => join(target, profile, "skylark")).filter(existsSync);
+  const built = ["release", "checked", "debug"].map((profile) => join(target, profile, "skylark")).filter(existsSync);
   assert.ok(built.length > 0, "there is no program skylark: run `cargo build --bin skylark`, or name it in SKYLARK_BIN");
   return built.sort((a, b) => statSync(b).mtimeMs - statSync(a).mtimeMs)[0];
 }
 
 /** The simulator as a program: SKYLARK_SIM, or the one that `cargo xtask sim` built. */
 export function simulator() {
-  const path = process.env.SKYLARK_SIM ?? join(target, "sim/skylark-sim");
+  const path = process.env.SKYLARK_SIM ?? join(target, "checked/skylark-sim");
   assert.ok(existsSync(path), "there is no simulator: run `cargo xtask sim --help`");
   return path;
 }

@@ -4,16 +4,12 @@
 //! packages and the licenses of those that ship. Only `audit` also checks RustSec's advisories: that needs the network,
 //! and its result can change without a commit.
 
-use crate::project::{Project, cache_dir, stdout_of};
+use crate::project::Project;
+use crate::tools::{self, Tool};
 use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::env::consts::EXE_SUFFIX;
 use std::fs;
-use std::path::PathBuf;
-
-/// The cargo-deny version to install if none is on the `PATH`. `.ci/run` installs the same version.
-const CARGO_DENY_VERSION: &str = "0.19.0";
 
 /// Check dependencies against deny.toml: licenses, sources, duplicate versions and RustSec advisories.
 #[derive(clap::Args)]
@@ -62,8 +58,9 @@ impl NpmPackage {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+    tools::ensure(project, &[Tool::Deny])?;
     check_policy(project)?;
-    let mut deny = project.cargo_at(find_or_install(project)?);
+    let mut deny = project.cargo_at("cargo-deny");
     deny.args(["--locked", "check", "advisories"]).args(args.offline.then_some("--disable-fetch"));
     project.run(&mut deny).context(
         "the advisory check failed. For an advisory, update the crate or record the reason to accept it in deny.toml; if \
@@ -79,7 +76,7 @@ pub(crate) fn check(project: &Project) -> Result<()> {
 }
 
 fn check_policy(project: &Project) -> Result<()> {
-    let mut deny = project.cargo_at(find_or_install(project)?);
+    let mut deny = project.cargo_at("cargo-deny");
     project.run(deny.args(["--locked", "check", "licenses", "bans", "sources"]))?;
     // The fuzz targets have their own lock file, which goes stale when core's dependencies change.
     let tree = ["tree", "--locked", "--depth=0", "--manifest-path", "tests/fuzz/Cargo.toml"];
@@ -94,24 +91,6 @@ fn check_policy(project: &Project) -> Result<()> {
     }
     project.print("npm packages ok");
     Ok(())
-}
-
-/// Returns the cargo-deny on the `PATH`, or else the one in the cache directory, which is installed on first use.
-pub(crate) fn find_or_install(project: &Project) -> Result<PathBuf> {
-    if stdout_of("cargo-deny", &["--version"]).is_some() {
-        return Ok("cargo-deny".into());
-    }
-    let root = cache_dir()?.join(format!("cargo-deny-{CARGO_DENY_VERSION}"));
-    let binary = root.join(format!("bin/cargo-deny{EXE_SUFFIX}"));
-    if !binary.exists() {
-        project.step("install cargo-deny (cargo install, several minutes the first time)", || {
-            let mut cargo = project.cargo();
-            cargo.args(["install", "--quiet", "--locked", "cargo-deny", "--version", CARGO_DENY_VERSION, "--root"]);
-            // Build in a temporary directory, so that the build cache does not include cargo-deny's artifacts.
-            project.run(cargo.arg(&root).env_remove("CARGO_TARGET_DIR"))
-        })?;
-    }
-    Ok(binary)
 }
 
 /// Describes each package that is not from the registry, or that ships under a license that is not in `allowed`. The
@@ -146,10 +125,5 @@ mod tests {
         let violations = npm_violations(&serde_json::from_str(lock).expect("valid lock file"), &["MIT".into()]);
         let names: Vec<_> = violations.iter().filter_map(|violation| violation.split(':').next()).collect();
         assert_eq!(names, ["copyleft", "from-git", "unlicensed"]);
-    }
-
-    #[test]
-    fn ci_installs_the_same_cargo_deny_version() {
-        assert!(include_str!("../../.ci/run").contains(&format!("\ndeny_version={CARGO_DENY_VERSION}\n")));
     }
 }

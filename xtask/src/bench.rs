@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 
+use crate::build_web::Quality;
 use crate::project::Project;
 use crate::{play, sim};
 use anyhow::Result;
@@ -51,8 +52,12 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
-    let binary = play::build_release(project)?;
-    let mut cargo = play::cargo(project);
+    let needs_page = args.names.is_empty() || args.names.iter().any(|name| name == "browser");
+    if needs_page {
+        play::build_page(project, Quality::Release)?;
+    }
+    let binary = play::build_release(project, needs_page)?;
+    let mut cargo = if needs_page { play::cargo_with_page(project) } else { project.cargo() };
     cargo.args(["run", "--quiet", "--release", "--package", "skylark-tests", "--bin", "bench", "--"]);
     cargo.env("SKYLARK_BIN", binary).current_dir(project.root.join("tests"));
     for (flag, value) in [

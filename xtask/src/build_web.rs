@@ -1,15 +1,16 @@
 //! `cargo xtask build-web` and `pack`: build the npm package that wasm-pack.toml describes, and pack it into a tarball.
 //!
-//! Each variant goes through cargo, wasm-bindgen and wasm-opt into `target/npm/skylark-mq/wasm/NAME.{js,d.ts,wasm}`.
-//! Then `tsc` compiles the TypeScript in wasm/npm/src into the same package. wasm/npm defines the package's exports.
+//! The modules go to `target/npm/skylark-mq/wasm/NAME.{js,d.ts,wasm}`, and `tsc` compiles wasm/npm/src into the same
+//! package. That directory holds the [`Quality`] that was built last, so every task builds it before it uses it.
 //!
-//! Invariants: no module imports from `env` (an unresolved C symbol), and every module is within its size limit.
+//! Invariants: no release module imports from `env` (an unresolved C symbol) or exceeds its size limit.
 
 use crate::node::Node;
-use crate::project::{Project, hash_files, hash_text, make_dir, stdout_of};
+use crate::project::{Project, copy_file, hash_files, hash_text, make_dir, stdout_of};
 use crate::toolchain::{TARGET, WasmToolchain};
 use crate::wasm;
 use anyhow::{Context, Result, bail};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,14 +29,29 @@ pub(crate) struct Args {
 #[command(after_help = "Example: cargo xtask pack && npm install ./target/npm/skylark-mq-0.1.0.tgz")]
 pub(crate) struct PackArgs {}
 
+/// The kind of build of the wasm modules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Quality {
+    /// One module with all features, without LTO or wasm-opt, stands in for every variant.
+    Development,
+    /// Each variant is compiled, optimized and measured, as it ships.
+    Release,
+}
+
+impl Quality {
+    /// Returns the name of the Cargo profile.
+    pub(crate) fn profile(self) -> &'static str {
+        if self == Self::Release { "wasm" } else { "wasm-dev" }
+    }
+}
+
 /// Contents of wasm-pack.toml.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Config {
     #[serde(rename = "crate")]
     pub(crate) package: String,
-    profile: String,
-    pub(crate) target: String,
+    target: String,
     wasm_opt: Vec<String>,
     pub(crate) variants: BTreeMap<String, Variant>,
 }
@@ -43,11 +59,11 @@ pub(crate) struct Config {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Variant {
-    features: Vec<String>,
+    pub(crate) features: Vec<String>,
     /// LLVM inlining threshold, applied when the module is linked.
     inline_threshold: Option<u32>,
     #[serde(default)]
-    pub(crate) inline: bool,
+    inline: bool,
     /// Maximum size of the module and its JavaScript glue, in bytes after Brotli compression.
     limit: u64,
 }
@@ -62,16 +78,11 @@ struct ModuleSizes {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
-    build_modules(project, &args.modules)?;
-    Ok(())
+    build(project, Quality::Release, &args.modules)
 }
 
-/// Builds the npm package and returns its directory.
-pub(crate) fn build(project: &Project) -> Result<PathBuf> {
-    build_modules(project, &[])
-}
-
-fn build_modules(project: &Project, modules: &[String]) -> Result<PathBuf> {
+/// Builds the npm package with the named `modules`, or with all if none is named.
+pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> Result<()> {
     let mut config = read_config(project)?;
     if let Some(unknown) = modules.iter().find(|name| !config.variants.contains_key(*name)) {
         bail!("wasm-pack.toml has no module `{unknown}`");
@@ -79,64 +90,93 @@ fn build_modules(project: &Project, modules: &[String]) -> Result<PathBuf> {
     config.variants.retain(|name, _| modules.is_empty() || modules.contains(name));
     let toolchain = WasmToolchain::find_or_set_up(project)?;
     let node = Node::set_up(project)?;
-    let bindgen = wasm::bindgen(project)?;
+    let bound = project.target.join("wasm-build/bound").join(quality.profile());
+    make_dir(&bound)?;
+    match quality {
+        Quality::Development => build_development(project, &toolchain, &config, &bound)?,
+        Quality::Release => build_release(project, &toolchain, &node, &config, &bound)?,
+    }
     let package = package_dir(project);
     make_dir(&package.join("wasm"))?;
-
-    for (name, variant) in &config.variants {
-        let compiled = compile(project, &toolchain, &config, name, variant)?;
-        let optimized = package.join("wasm").join(format!("{name}.wasm"));
-        let [options, lock, minify] =
-            ["wasm-pack.toml", "Cargo.lock", "xtask/src/minify.mjs"].map(|path| project.root.join(path));
-        let inputs = hash_files(&[&compiled, &options, &lock, &minify])?;
-        project.step_if_changed(&format!("bind and optimize {name}.wasm"), &optimized, inputs, || {
-            bind(project, &node, &bindgen, &config, name, &compiled, &package.join("wasm"))
-        })?;
-        if variant.inline {
-            write_inline_module(&optimized)?;
-        }
-        check(project, name, variant, &optimized)?;
+    for entry in fs::read_dir(&bound)? {
+        let name = entry?.file_name();
+        copy_file(&bound.join(&name), &package.join("wasm").join(name))?;
     }
-    compile_typescript(project, &node, &package)?;
-    Ok(package)
+    compile_typescript(project, &node, &package)
+}
+
+fn build_development(project: &Project, toolchain: &WasmToolchain, config: &Config, dir: &Path) -> Result<()> {
+    let bindgen = wasm::bindgen(project)?;
+    let options = ["--all-features"];
+    let module = compile(project, toolchain, Quality::Development, &config.package, "all variants", &options)?;
+    let inputs = hash_files(&[&module, &project.root.join("wasm-pack.toml")])?;
+    project.step_if_changed("bind all variants", &dir.join("client.wasm"), inputs, || {
+        let all = dir.with_extension("all");
+        // Function names are a third of the module, and the server limits the bytes that it holds for one client.
+        project.run(project.command(bindgen).args([&config.target, "all"]).arg(&module).arg(&all).arg("--strip"))?;
+        let glue = fs::read_to_string(all.join("all.js")).context("cannot read the bindings")?;
+        // Each variant gets its own copy of the glue, which holds the state of one instance of the module.
+        for (name, variant) in &config.variants {
+            let file = format!("{name}.wasm");
+            copy_file(&all.join("all_bg.wasm"), &dir.join(&file))?;
+            copy_file(&all.join("all.d.ts"), &dir.join(format!("{name}.d.ts")))?;
+            fs::write(dir.join(format!("{name}.js")), glue.replace("all_bg.wasm", &file))?;
+            write_inline_module(variant, &dir.join(file))?;
+        }
+        Ok(())
+    })
+}
+
+fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, config: &Config, dir: &Path) -> Result<()> {
+    let bindgen = wasm::bindgen(project)?;
+    for (name, variant) in &config.variants {
+        // Cargo writes every variant to the same file, so it cannot tell which variants are up to date.
+        let sources = ["admin", "core", "wasm/src", "wasm/Cargo.toml", "Cargo.toml", "Cargo.lock", "wasm-pack.toml"];
+        let sources: Vec<_> = sources.iter().chain(&["xtask/src/minify.mjs"]).map(|it| project.root.join(it)).collect();
+        let mut inputs = hash_files(&sources.iter().map(PathBuf::as_path).collect::<Vec<_>>())?;
+        inputs ^= hash_text(&stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default());
+        let module = dir.join(format!("{name}.wasm"));
+        project.step_if_changed(&format!("build {name}.wasm"), &module, inputs, || {
+            let features = variant.features.join(",");
+            let inlining = variant.inline_threshold.map(|limit| format!("-Cllvm-args=-inline-threshold={limit}"));
+            let mut options = vec!["--no-default-features", "--features", &features];
+            options.extend(inlining.iter().flat_map(|option| ["--", option]));
+            let compiled = compile(project, toolchain, Quality::Release, &config.package, name, &options)?;
+            bind(project, node, &bindgen, config, name, &compiled, dir)?;
+            write_inline_module(variant, &module)
+        })?;
+        check(project, name, variant, &module)?;
+    }
+    Ok(())
 }
 
 pub(crate) fn pack(project: &Project, _args: &PackArgs) -> Result<()> {
-    build(project)?;
-    write_tarball(project)
+    build(project, Quality::Release, &[])?;
+    let dir = project.web_target().join("npm");
+    project.print(&format!("  {}", write_tarball(project, &dir)?.display()));
+    Ok(())
 }
 
-/// Packs the package that is already built. Unlike a build, this leaves the package's files untouched, so other tests
-/// can read them meanwhile.
-pub(crate) fn write_tarball(project: &Project) -> Result<()> {
-    let package = package_dir(project);
-    if !package.join("package.json").exists() {
-        bail!("cannot pack the npm package: wasm/npm/package.json is missing");
-    }
-    project.step("npm pack", || {
-        let mut npm = project.command("npm");
-        npm.current_dir(&package).args(["pack", "--ignore-scripts", "--silent", "--pack-destination", ".."]);
-        project.run(&mut npm)
-    })?;
-    let tarball = tarball(project);
+/// Packs the package that is already built into `dir`, and returns the path of the tarball.
+pub(crate) fn write_tarball(project: &Project, dir: &Path) -> Result<PathBuf> {
+    let (package, tarball) =
+        (package_dir(project), dir.join(concat!("skylark-mq-", env!("CARGO_PKG_VERSION"), ".tgz")));
+    make_dir(dir)?;
+    let mut npm = project.command("npm");
+    npm.current_dir(&package).args(["pack", "--ignore-scripts", "--silent", "--pack-destination"]).arg(dir);
+    Project::output(&mut npm)?;
     if !tarball.exists() {
         bail!(
             "{} was not created: the version in wasm/npm/package.json differs from the one in Cargo.toml",
             tarball.display()
         );
     }
-    project.print(&format!("  {}", tarball.display()));
-    Ok(())
+    Ok(tarball)
 }
 
 /// Returns the directory of the built package.
 pub(crate) fn package_dir(project: &Project) -> PathBuf {
     project.web_target().join("npm/skylark-mq")
-}
-
-/// Returns the path of the tarball that `pack` creates.
-pub(crate) fn tarball(project: &Project) -> PathBuf {
-    project.web_target().join(concat!("npm/skylark-mq-", env!("CARGO_PKG_VERSION"), ".tgz"))
 }
 
 pub(crate) fn read_config(project: &Project) -> Result<Config> {
@@ -145,36 +185,23 @@ pub(crate) fn read_config(project: &Project) -> Result<Config> {
     toml::from_str(&text).context("wasm-pack.toml")
 }
 
-/// Compiles one variant of the wasm module and returns its path. Cargo writes every variant to the same file, so the
-/// result is copied to a path of its own. A variant is recompiled only when its inputs change.
-fn compile(
+/// Compiles `package` as a wasm module, passing `options` to `cargo rustc`, and returns the module's path.
+pub(crate) fn compile(
     project: &Project,
     toolchain: &WasmToolchain,
-    config: &Config,
-    name: &str,
-    variant: &Variant,
+    quality: Quality,
+    package: &str,
+    purpose: &str,
+    options: &[&str],
 ) -> Result<PathBuf> {
-    let build = project.target.join("wasm-build");
-    let output = build.join(format!("{name}.wasm"));
-    let sources = ["admin", "core", "wasm/src", "wasm/Cargo.toml", "Cargo.toml", "Cargo.lock", "wasm-pack.toml"];
-    let sources = sources.map(|path| project.root.join(path));
-    let mut inputs = hash_files(&sources.each_ref().map(PathBuf::as_path))?;
-    inputs ^= hash_text(&stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default());
-    project.step_if_changed(&format!("compile {} for {name}", config.package), &output, inputs, || {
+    project.step(&format!("compile {package} for {purpose}"), || {
         let mut cargo = toolchain.cargo(project, "rustc");
-        cargo.args(["--quiet", "--package", &config.package, "--profile", &config.profile, "--lib"]);
-        cargo.args(["--no-default-features", "--features", &variant.features.join(",")]);
-        if let Some(threshold) = variant.inline_threshold {
-            // LLVM's `-inline-threshold` has almost no effect if cargo also builds an rlib, so build only the cdylib.
-            cargo.args(["--crate-type", "cdylib", "--", &format!("-Cllvm-args=-inline-threshold={threshold}")]);
-        }
-        project.run(&mut cargo)?;
-        let file = format!("{}.wasm", config.package.replace('-', "_"));
-        let built = build.join(TARGET).join(&config.profile).join(file);
-        fs::copy(&built, &output).with_context(|| format!("cannot copy {}", built.display()))?;
-        Ok(())
+        // LTO and LLVM's `-inline-threshold` need a build without an rlib.
+        cargo.args(["--quiet", "--profile", quality.profile(), "--package", package, "--lib", "--crate-type=cdylib"]);
+        project.run(cargo.args(options))
     })?;
-    Ok(output)
+    let file = format!("{}.wasm", package.replace('-', "_"));
+    Ok(project.target.join("wasm-build").join(TARGET).join(quality.profile()).join(file))
 }
 
 /// Generates bindings for a compiled module and optimizes it. Writes `NAME.js`, `NAME.d.ts` and `NAME.wasm` to `dir`.
@@ -204,10 +231,13 @@ fn bind(
     Ok(())
 }
 
-/// Writes `NAME.inline.js`, a script that embeds the module in base64.
-pub(crate) fn write_inline_module(module: &Path) -> Result<()> {
-    let bytes = fs::read(module)?;
-    fs::write(module.with_extension("inline.js"), format!("export const base64 = \"{}\";\n", base64(&bytes)))?;
+/// Writes `NAME.inline.js`, a script that embeds the module in base64, if the variant has one.
+fn write_inline_module(variant: &Variant, module: &Path) -> Result<()> {
+    if !variant.inline {
+        return Ok(());
+    }
+    let base64 = BASE64_STANDARD.encode(fs::read(module)?);
+    fs::write(module.with_extension("inline.js"), format!("export const base64 = \"{base64}\";\n"))?;
     fs::write(
         module.with_extension("inline.d.ts"),
         "/** The wasm module of the same name, in base64. */\nexport declare const base64: string;\n",
@@ -218,11 +248,8 @@ pub(crate) fn write_inline_module(module: &Path) -> Result<()> {
 /// Prints the size of one wasm build variant. Fails if it exceeds its size limit, or if it imports from `env`, which
 /// indicates an unresolved C symbol.
 fn check(project: &Project, name: &str, variant: &Variant, module: &Path) -> Result<()> {
-    let script = project.root.join("xtask/src/measure.mjs");
-    let paths = [script, module.to_path_buf(), module.with_extension("js")];
-    let args: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-    let json = stdout_of("node", &args.iter().map(String::as_str).collect::<Vec<_>>())
-        .with_context(|| format!("cannot measure {}: not a valid wasm module", module.display()))?;
+    let mut measure = project.command("node");
+    let json = Project::output(measure.arg("xtask/src/measure.mjs").arg(module).arg(module.with_extension("js")))?;
     let sizes: ModuleSizes = serde_json::from_str(&json).context("measure.mjs")?;
     let limit = variant.limit;
     project.print(&format!(
@@ -244,46 +271,20 @@ fn check(project: &Project, name: &str, variant: &Variant, module: &Path) -> Res
 }
 
 /// Compiles wasm/npm/src into the package and copies in the other files that npm publishes.
-pub(crate) fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<()> {
+fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<()> {
     let source = project.root.join("wasm/npm");
-    if !source.join("tsconfig.json").exists() {
-        project.print("  wasm/npm/tsconfig.json is missing: no TypeScript to compile");
-        return Ok(());
-    }
     project.step("compile wasm/npm (tsc)", || {
         project.run(node.tool(project, "tsc").arg("--project").arg(&source).arg("--outDir").arg(package))
     })?;
     for (from, name) in [(&source, "package.json"), (&source, "README.md"), (&project.root, "LICENSE")] {
-        if from.join(name).exists() {
-            fs::copy(from.join(name), package.join(name)).with_context(|| format!("cannot copy {name}"))?;
-        }
+        copy_file(&from.join(name), &package.join(name))?;
     }
     Ok(())
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let bits = chunk.iter().enumerate().fold(0_u32, |bits, (i, byte)| bits | u32::from(*byte) << (16 - 8 * i));
-        for digit in 0..4 {
-            let index = (bits >> (18 - 6 * digit) & 63) as usize;
-            text.push(if digit <= chunk.len() { DIGITS[index] as char } else { '=' });
-        }
-    }
-    text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn base64_pads_to_multiple_of_four() {
-        for (bytes, text) in [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foobar", "Zm9vYmFy")] {
-            assert_eq!(base64(bytes.as_bytes()), text);
-        }
-    }
 
     #[test]
     fn committed_config_parses() {

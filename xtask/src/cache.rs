@@ -34,22 +34,15 @@ const EXCLUDED: [&str; 12] = [
     "tmp",
     "vite-5",
     "vite-7",
-    "wasm-dev",
+    "wasm-dev.all",
     "www.new",
     "xtask",
     RESTORED_MARKER,
 ];
-/// Top-level entries that are not cached. `grpc` has a Python environment, which cannot be moved, and only `play` and
-/// `dist` use the others.
-const EXCLUDED_AT_TOP: [&str; 7] = [
-    "aarch64-apple-darwin",
-    "aarch64-unknown-linux-musl",
-    "dev-page",
-    "dist",
-    "dist.new",
-    "grpc",
-    "x86_64-unknown-linux-musl",
-];
+/// Top-level entries that are not cached. `grpc` has a Python environment, which cannot be moved, and only `dist` uses
+/// the others.
+const EXCLUDED_AT_TOP: [&str; 6] =
+    ["aarch64-apple-darwin", "aarch64-unknown-linux-musl", "dist", "dist.new", "grpc", "x86_64-unknown-linux-musl"];
 
 /// The inputs from which a cached target directory was built.
 #[derive(Serialize, Deserialize)]
@@ -205,7 +198,7 @@ mod tests {
         for name in ["debug/.fingerprint/a", "debug/deps/a.rlib", "debug/a", "debug/incremental/a", "java/a"] {
             write(cached.join("target").join(name), "compiled");
         }
-        for name in ["dist/a", "java/dist/a", "dev-page/a", "grpc/python/a"] {
+        for name in ["dist/a", "java/dist/a", "grpc/python/a"] {
             write(cached.join("target").join(name), "built");
         }
         let compiled = time(cached.join("target/debug/deps/a.rlib"));
@@ -221,7 +214,7 @@ mod tests {
         let exists = |name: &str| clone.join("target").join(name).exists();
         assert!(exists("debug/.fingerprint/a") && exists("java/a"));
         assert!(!exists("debug/a") && !exists("debug/incremental"), "cargo recreates these cheaply");
-        assert!(!exists("dist") && !exists("dev-page") && !exists("grpc") && exists("java/dist/a"));
+        assert!(!exists("dist") && !exists("grpc") && exists("java/dist/a"));
         fs::remove_dir_all(dir).expect("clean up");
     }
 }

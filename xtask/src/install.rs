@@ -1,5 +1,6 @@
 //! `cargo xtask install`: builds the optimized playground, then runs `cargo install` with the playground embedded.
 
+use crate::build_web::Quality;
 use crate::play;
 use crate::project::Project;
 use anyhow::{Context, Result};
@@ -19,14 +20,14 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
-    play::build_page(project).context(
+    play::build_page(project, Quality::Release).context(
         "cannot build the playground (to install the server without it, run `cargo install --path native --locked`)",
     )?;
     project.step("build and install skylark (cargo install)", || project.run(&mut cargo_install(project, args)?))
 }
 
 fn cargo_install(project: &Project, args: &Args) -> Result<Command> {
-    let mut cargo = play::cargo(project);
+    let mut cargo = play::cargo_with_page(project);
     cargo.args(["install", "--locked", "--path", "native"]).args(args.force.then_some("--force"));
     if let Some(root) = &args.root {
         // The command runs in the work tree, but a relative path refers to the user's directory.

@@ -1,15 +1,14 @@
 //! Development commands: `cargo xtask play`, `test`, `pack` and others.
 //!
 //! Each task has its own module, and this file only parses arguments. The shared modules are `project` (paths, running
-//! commands, progress output), `toolchain` (the wasm32 compiler) and `node` (npm packages). Tasks write their output
-//! under `target/`, except `play`, whose broker stores messages in `./data`, and `install`.
+//! commands, progress output), `tools` (other programs), `toolchain` (the wasm32 compiler) and `node` (npm packages).
+//! Tasks write their output under `target/`, except `play`, whose broker stores messages in `./data`, and `install`.
 
 mod audit;
 mod bench;
 mod build_web;
 mod cache;
 mod client_exports;
-mod dev_page;
 mod dist;
 mod fuzz;
 mod guarantees;
@@ -20,14 +19,12 @@ mod node;
 mod play;
 mod project;
 mod sim;
-mod skips;
 mod soak;
-mod suites;
 mod terminology;
 mod test;
-mod test_binaries;
 mod tidy;
 mod toolchain;
+mod tools;
 mod wasm;
 mod wasm_std;
 

@@ -3,13 +3,12 @@
 //! Packages are installed only from the lock file, without running their install scripts. They provide `wasm-opt`,
 //! `tsc`, `vite` and the browser test driver.
 
-use crate::project::{Project, hash_files, stdout_of};
-use anyhow::{Context, Result, bail};
+use crate::project::{Project, hash_files};
+use crate::tools::{self, Tool};
+use anyhow::{Context, Result};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-const MINIMUM_MAJOR: u32 = 20;
 
 pub(crate) struct Node {
     root: PathBuf,
@@ -18,16 +17,7 @@ pub(crate) struct Node {
 impl Node {
     /// Finds Node.js and installs the packages in the lock file, unless they are up to date.
     pub(crate) fn set_up(project: &Project) -> Result<Self> {
-        let hint =
-            "install Node 20 or later with npm (on Debian: apt-get install nodejs npm; elsewhere see nodejs.org)";
-        let version = stdout_of("node", &["--version"]).with_context(|| format!("`node` not found; {hint}"))?;
-        let major = version.trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok());
-        if major < Some(MINIMUM_MAJOR) {
-            bail!("`node` {version} is too old; {hint}");
-        }
-        if stdout_of("npm", &["--version"]).is_none() {
-            bail!("`npm` not found; {hint}");
-        }
+        tools::ensure(project, &[Tool::Node])?;
         let root = &project.root;
         let manifests = [
             "package.json",

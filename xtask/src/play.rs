@@ -1,19 +1,19 @@
 //! `cargo xtask play`: builds and starts a single-node cluster with the playground, from a fresh clone.
 //!
 //! The server needs neither Node.js nor wasm, so it starts as soon as it is built. Meanwhile, a second process makes a
-//! development build of the playground (`dev_page`), and the server serves it once it exists.
+//! development build of the playground, and the server serves it once it exists.
 //!
-//! This module also builds the optimized playground (the npm package, then Vite) into target/www, and the release binary
-//! that embeds it. Steps with unchanged inputs are skipped.
+//! This module also builds the optimized playground (the npm package, then Vite), and the release binary that embeds
+//! it. Like the npm package, target/www holds the [`Quality`] that was built last.
 
-use crate::node::Node;
+use crate::build_web::{self, Quality};
 use crate::project::{Project, copy_file, exec, hash_files, remove_dir, stdout_of};
-use crate::{build_web, cache, dev_page, sim};
+use crate::{cache, sim};
 use anyhow::{Context, Result, bail};
 use std::env::consts::EXE_SUFFIX;
 use std::fs;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 /// Start a single-node cluster with the playground.
@@ -32,7 +32,7 @@ pub(crate) struct Args {
 #[derive(clap::Args)]
 #[command(after_help = "Example: cargo xtask build-page")]
 pub(crate) struct PageArgs {
-    /// Make the quick development build that `play` serves, in target/dev-page/www.
+    /// Make the quick development build that `play` serves.
     #[arg(long)]
     dev: bool,
 }
@@ -43,7 +43,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     }
     cache::restore(project)?;
     let mut page = spawn_page_build(project)?;
-    let built = project.step("build skylark (about two minutes the first time)", || {
+    let built = project.step("build skylark", || {
         project.run(project.cargo().args(["build", "--quiet", "--package", "skylark", "--bin", "skylark"]))
     });
     if built.is_err() {
@@ -51,14 +51,14 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         return built;
     }
     let mut up = project.command(project.target.join("debug").join(format!("skylark{EXE_SUFFIX}")));
-    up.arg("up").arg("--dir").arg(&args.dir).arg("--www").arg(dev_page::www(project));
+    up.arg("up").arg("--dir").arg(&args.dir).arg("--www").arg(www(project));
     for (role, default) in [("namesrv", 9876), ("broker", 10911)] {
         if args.up.iter().any(|arg| arg.trim_start_matches('-').split('=').next() == Some(role)) {
             continue;
         }
-        let port = free_port(default)?;
+        let port = if TcpListener::bind(("127.0.0.1", default)).is_ok() { default } else { 0 };
         if port != default {
-            println!("- port {default} is in use; the {role} will listen on port {port}");
+            println!("- port {default} is in use; the {role} will listen on another port");
         }
         up.arg(format!("--{role}")).arg(format!("127.0.0.1:{port}"));
     }
@@ -69,92 +69,76 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     exec(&mut up)
 }
 
-/// Starts the development build of the playground. It runs at a lower priority if `nice` is available, so that it fills
-/// idle cores without delaying the server. Ctrl-C stops it too, because it is in the same process group.
+/// Starts the development build of the playground at the lowest priority, so that it fills idle cores without delaying
+/// the server. Ctrl-C stops it too, because it is in the same process group.
 fn spawn_page_build(project: &Project) -> Result<Child> {
     let xtask = std::env::current_exe().context("cannot find the xtask executable")?;
-    let spawn = |command: &mut Command| command.args(["build-page", "--dev"]).stdin(Stdio::null()).spawn();
-    spawn(project.command("nice").arg(&xtask))
-        .or_else(|_| spawn(&mut project.command(&xtask)))
-        .context("cannot start the playground build")
+    let mut command = project.with_niceness(19).command(xtask);
+    command.args(["build-page", "--dev"]).stdin(Stdio::null()).spawn().context("cannot start the playground build")
 }
 
 pub(crate) fn run_page(project: &Project, args: &PageArgs) -> Result<()> {
-    if args.dev {
-        return dev_page::build(project).context("cannot build the playground; the server runs without it");
-    }
-    build_page(project).context("cannot build the playground")?;
-    println!("- the playground is ready in {}", www(project).display());
+    build_page(project, if args.dev { Quality::Development } else { Quality::Release })
+        .context("cannot build the playground")
+}
+
+/// Builds the playground into target/www. The Lab's module comes last, because the page loads it only on demand.
+pub(crate) fn build_page(project: &Project, quality: Quality) -> Result<()> {
+    build_web::build(project, quality, &[])?;
+    bundle(project)?;
+    project.print(&format!("- the playground is ready in {}", www(project).display()));
+    sim::build_wasm(project, quality)?;
+    add_lab(project, quality)?;
+    project.print("- the playground's Lab is ready");
     Ok(())
 }
 
-/// Builds the playground into target/www.
-pub(crate) fn build_page(project: &Project) -> Result<()> {
-    let package = build_web::build(project)?;
-    Node::set_up(project)?;
+/// Bundles the playground with the npm package that is already built.
+pub(crate) fn bundle(project: &Project) -> Result<()> {
+    let (www, package) = (www(project), build_web::package_dir(project));
     let inputs = hash_files(&[&project.root.join("www"), &package, &project.root.join("package-lock.json")])?;
-    project.step_if_changed("build the playground (vite)", &www(project).join("index.html"), inputs, || {
-        run_vite(project, &[], &www(project))
-    })?;
-    // The playground loads the simulator only when the Lab is opened, so that it does not delay the page load.
-    let (built, served) = (sim::build_wasm(project)?, www(project).join("lab.wasm"));
+    project.step_if_changed("bundle the playground (vite)", &www.join("index.html"), inputs, || {
+        // Build in a temporary directory and rename it, because a server may be serving the playground.
+        let new = www.with_extension("new");
+        let mut npm = project.command("npm");
+        npm.args(["run", "--silent", "build", "--workspace", "www", "--", "--logLevel", "error", "--emptyOutDir"]);
+        project.run(npm.arg("--outDir").arg(&new))?;
+        remove_dir(&www)?;
+        fs::rename(&new, &www).with_context(|| format!("cannot move the playground into {}", www.display()))
+    })
+}
+
+/// Adds the simulator's module, which is already built, to the playground.
+pub(crate) fn add_lab(project: &Project, quality: Quality) -> Result<()> {
+    let (built, served) = (sim::wasm_module(project, quality), www(project).join("lab.wasm"));
     // Keep an identical file, because a new modification time makes cargo recompile the server that embeds it.
-    if hash_files(&[&built])? != hash_files(&[&served])? {
-        copy_file(&built, &served)?;
+    if fs::read(&built).ok() != fs::read(&served).ok() {
+        let new = project.web_target().join("lab.wasm.new");
+        copy_file(&built, &new)?;
+        fs::rename(new, served).context("cannot add the Lab's module to the playground")?;
     }
     Ok(())
 }
 
-/// Bundles the playground into `out_dir`, passing `options` to Vite.
-pub(crate) fn run_vite(project: &Project, options: &[&str], out_dir: &Path) -> Result<()> {
-    // Build in a temporary directory and rename it, because a server may be serving `out_dir`.
-    let new = out_dir.with_extension("new");
-    let mut npm = project.command("npm");
-    npm.args(["run", "--silent", "build", "--workspace", "www", "--"]).args(options);
-    project.run(npm.args(["--emptyOutDir", "--outDir"]).arg(&new))?;
-    remove_dir(out_dir)?;
-    fs::rename(&new, out_dir).with_context(|| format!("cannot move the playground into {}", out_dir.display()))
-}
-
-/// Builds the release binary and returns its path. The playground is embedded if it has been built.
-pub(crate) fn build_release(project: &Project) -> Result<PathBuf> {
+/// Builds the release binary and returns its path. To embed the playground, build it first.
+pub(crate) fn build_release(project: &Project, embed_page: bool) -> Result<PathBuf> {
     project.step("build skylark (cargo build --release)", || {
-        project.run(cargo(project).args(["build", "--quiet", "--release", "--package", "skylark", "--bin", "skylark"]))
+        let mut cargo = if embed_page { cargo_with_page(project) } else { project.cargo() };
+        project.run(cargo.args(["build", "--quiet", "--release", "--package", "skylark", "--bin", "skylark"]))
     })?;
     Ok(project.target.join("release").join(format!("skylark{EXE_SUFFIX}")))
 }
 
-/// Returns a cargo command for release builds that embeds the playground if it has been built. Alternating between this
-/// command and plain cargo recompiles the server each time.
-pub(crate) fn cargo(project: &Project) -> Command {
+/// Returns a cargo command that embeds target/www in the server. Alternating between this command and plain cargo
+/// recompiles the server each time.
+pub(crate) fn cargo_with_page(project: &Project) -> Command {
     let mut cargo = project.cargo();
-    if www(project).join("index.html").exists() {
-        // Use a relative path, so that the value is the same in every clone of the repository. `native/build.rs`
-        // resolves it from its package directory.
-        cargo.env("SKYLARK_WWW", "../target/www");
-    }
+    // The path is relative, so that it is the same in every clone. `native/build.rs` resolves it from its directory.
+    cargo.env("SKYLARK_WWW", "../target/www");
     cargo
 }
 
 /// Returns the output directory of the playground build.
 pub(crate) fn www(project: &Project) -> PathBuf {
     project.web_target().join("www")
-}
-
-/// Returns `preferred` if that port is free on loopback, or else another free port.
-fn free_port(preferred: u16) -> Result<u16> {
-    let listener = TcpListener::bind(("127.0.0.1", preferred)).or_else(|_| TcpListener::bind(("127.0.0.1", 0)))?;
-    Ok(listener.local_addr()?.port())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn used_port_is_replaced_by_free_port() {
-        let used = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let used = used.local_addr().map(|address| (address.port(), used)).expect("local address");
-        assert_ne!(free_port(used.0).expect("another port"), used.0);
-    }
 }

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+#[derive(Clone)]
 pub(crate) struct Project {
     /// Root of the work tree.
     pub(crate) root: PathBuf,
@@ -22,6 +23,8 @@ pub(crate) struct Project {
     pub(crate) target: PathBuf,
     /// The file that receives command output, or `None` for the terminal.
     log: Option<PathBuf>,
+    /// The niceness that commands add to their priority.
+    niceness: u8,
 }
 
 impl Project {
@@ -36,14 +39,24 @@ impl Project {
 
     /// Creates a project for the work tree at `root`, with the default target directory.
     pub(crate) fn at(root: &Path) -> Self {
-        Self { root: root.to_path_buf(), target: root.join("target"), log: None }
+        Self { root: root.to_path_buf(), target: root.join("target"), log: None, niceness: 0 }
     }
 
     /// Returns a copy of the project that writes command output to `log`.
     pub(crate) fn logging_to(&self, log: PathBuf) -> Result<Self> {
         make_dir(log.parent().context("log path has no parent directory")?)?;
         File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
-        Ok(Self { root: self.root.clone(), target: self.target.clone(), log: Some(log) })
+        Ok(Self { log: Some(log), ..self.clone() })
+    }
+
+    /// Returns a copy of the project whose commands run under `nice -n niceness`.
+    pub(crate) fn with_niceness(&self, niceness: u8) -> Self {
+        Self { niceness, ..self.clone() }
+    }
+
+    /// Returns the directory for the logs of test suites.
+    pub(crate) fn logs(&self) -> PathBuf {
+        self.web_target().join("xtask")
     }
 
     /// Returns the directory for generated web files: `target/` in the work tree.
@@ -68,9 +81,18 @@ impl Project {
         command
     }
 
+    /// Returns a command that runs in the work tree, with the programs that `tools` installed on its `PATH`.
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new(program);
-        command.current_dir(&self.root);
+        let mut command = Command::new(&program);
+        if self.niceness > 0 {
+            command = Command::new("nice");
+            command.arg(format!("-n{}", self.niceness)).arg(program);
+        }
+        let inherited = env::var_os("PATH").unwrap_or_default();
+        let dirs = cache_dir().map(|dir| dir.join("bin")).into_iter().chain(env::split_paths(&inherited));
+        // Some shells omit the directories that contain ip, mkfs.ext4 and nginx.
+        let path = env::join_paths(dirs.chain(["/usr/sbin".into(), "/sbin".into()]));
+        command.current_dir(&self.root).env("PATH", path.unwrap_or_else(|_| inherited.clone()));
         command
     }
 
@@ -135,9 +157,10 @@ impl Project {
         let stamp = stamps.join(description.replace(|c: char| !c.is_ascii_alphanumeric(), "-"));
         let inputs = format!("{inputs:016x}");
         if output.exists() && fs::read_to_string(&stamp).is_ok_and(|last| last == inputs) {
-            self.print(&format!("  {description}: unchanged"));
             return Ok(());
         }
+        // An interrupted step may leave its output incomplete.
+        drop(fs::remove_file(&stamp));
         self.step(description, work)?;
         make_dir(&stamps)?;
         fs::write(&stamp, inputs).with_context(|| format!("cannot write {}", stamp.display()))
@@ -163,14 +186,14 @@ pub(crate) fn stdout_of(program: impl AsRef<OsStr>, args: &[&str]) -> Option<Str
 }
 
 /// Hashes the names and contents of all files under `paths`, in a fixed order. Directory paths are not hashed, so two
-/// identical checkouts have the same hash. Skips `node_modules` and `target` directories.
+/// identical checkouts have the same hash. Within a directory, skips what no build reads: tests, docs and output.
 pub(crate) fn hash_files(paths: &[&Path]) -> Result<u64> {
     fn add(path: &Path, hasher: &mut DefaultHasher) -> Result<()> {
         if path.is_dir() {
             let mut entries: Vec<PathBuf> =
                 fs::read_dir(path)?.map(|entry| entry.map(|e| e.path())).collect::<Result<_, _>>()?;
             entries.sort();
-            for entry in entries.iter().filter(|entry| !entry.ends_with("node_modules") && !entry.ends_with("target")) {
+            for entry in entries.iter().filter(|entry| is_build_input(entry)) {
                 add(entry, hasher)?;
             }
         } else if path.is_file() {
@@ -184,6 +207,12 @@ pub(crate) fn hash_files(paths: &[&Path]) -> Result<u64> {
         add(path, &mut hasher).with_context(|| format!("cannot read {}", path.display()))?;
     }
     Ok(hasher.finish())
+}
+
+fn is_build_input(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    !["node_modules", "target", "test", "tests", "proptest-regressions"].contains(&&*name)
+        && !["tests.rs", "testing.rs", ".md"].iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// Returns all files in the work tree, except those that git, cargo, npm and `cargo xtask play` generate.
@@ -246,4 +275,23 @@ fn program_name(command: &Command) -> String {
 fn command_line(command: &Command) -> String {
     let args = command.get_args().map(|arg| arg.to_string_lossy());
     std::iter::once(command.get_program().to_string_lossy()).chain(args).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tests_and_docs_are_not_build_inputs() {
+        let dir = env::temp_dir().join(format!("xtask-inputs-{}", std::process::id()));
+        make_dir(&dir.join("tests")).expect("create directory");
+        let hash_after_writing = |name: &str| {
+            fs::write(dir.join(name), name).expect("write file");
+            hash_files(&[&dir]).expect("hash")
+        };
+        let first = hash_after_writing("lib.rs");
+        assert_eq!(["tests/a.rs", "tests.rs", "lab_tests.rs", "README.md"].map(hash_after_writing), [first; 4]);
+        assert_ne!(hash_after_writing("log.rs"), first);
+        remove_dir(&dir).expect("clean up");
+    }
 }

@@ -4,11 +4,13 @@
 //! The simulator defines its own options. Its wasm build runs in Node.js without imports and must produce the same
 //! trace hashes as the native build (SIM-1).
 
+use crate::build_web::{self, Quality};
 use crate::node::Node;
-use crate::project::{Project, hash_files, hash_text, make_dir, stdout_of};
-use crate::toolchain::{TARGET, WasmToolchain};
+use crate::project::{Project, copy_file, hash_files, make_dir};
+use crate::toolchain::WasmToolchain;
 use anyhow::{Result, bail};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Number of seeds, and simulated minutes per seed, for comparing the wasm and native builds.
 const WASM_COMPARISON: (u64, u64) = (10, 5);
@@ -47,90 +49,86 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     simulate(project, &args.args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// Cargo arguments that select the simulator binary.
-const CARGO_ARGS: [&str; 7] = ["--quiet", "--profile", "sim", "--package", "skylark-sim", "--features", "planted"];
+/// The Cargo profile of the simulator, and of the server in all tests but the release tier's.
+pub(crate) const PROFILE: &str = "checked";
+
+/// Returns a cargo command for [`PROFILE`]. All builds enable the same features, so that they share core.
+fn cargo(project: &Project, subcommand: &str) -> Command {
+    let mut cargo = project.cargo();
+    cargo.args([subcommand, "--quiet", "--profile", PROFILE, "--package=skylark-sim"]);
+    cargo.arg("--features=skylark-sim/planted,skylark/default").env_remove("SKYLARK_WWW");
+    cargo
+}
+
+/// Builds the binary `skylark` or `skylark-sim` and returns its path.
+pub(crate) fn build_checked(project: &Project, name: &str) -> Result<PathBuf> {
+    // The simulator's users parse its output, so this step prints nothing.
+    project.run(cargo(project, "build").args(["--package=skylark", "--bin", name]))?;
+    Ok(project.target.join(PROFILE).join(name))
+}
 
 /// Runs the simulator with `args`.
 pub(crate) fn simulate(project: &Project, args: &[&str]) -> Result<()> {
-    project.run(project.cargo().arg("run").args(CARGO_ARGS).arg("--").args(args))
+    project.run(project.command(build_checked(project, "skylark-sim")?).args(args))
 }
 
-/// Builds the native simulator binary and returns its path.
-pub(crate) fn build_native(project: &Project) -> Result<PathBuf> {
-    project.run(project.cargo().arg("build").args(CARGO_ARGS))?;
-    Ok(project.target.join("sim/skylark-sim"))
+/// Runs the simulator's own tests, which include the detection of every planted bug.
+pub(crate) fn run_tests(project: &Project) -> Result<()> {
+    project.run(&mut cargo(project, "test"))
 }
 
-/// Runs the `sim` test suite, which consists of:
-///
-/// - the simulator's own tests, which check that it detects deliberately planted bugs
-/// - 200 random scenarios, which together must hit all required coverage points. Like the next two kinds, one in four
-///   also uses light queues
-/// - scenarios that force many Raft elections (`--storms`)
-/// - scenarios that repeat one rare combination of faults (`--drills`)
-/// - 100 scenarios with edges and bridges (`--edge`), which have their own required coverage points
-/// - a check that the native and wasm builds of the simulator give the same results
-pub(crate) fn suite(project: &Project) -> Result<()> {
-    // The unit tests compile the library a second time and run for only seconds, so they get little optimization.
-    let unit_tests = ["--lib", "--config", "profile.sim.package.skylark-sim.opt-level=1"];
-    for targets in [&unit_tests[..], &["--test", "*"], &["--doc"]] {
-        project.run(project.cargo().arg("test").args(CARGO_ARGS).args(targets))?;
-    }
-    simulate(project, &["--seeds", "200", "--minutes", "10", "--marks"])?;
-    simulate(project, &["--storms", "--seeds", "20", "--minutes", "5"])?;
-    simulate(project, &["--drills", "--seeds", "30", "--minutes", "5"])?;
-    simulate(project, &["--edge", "--seeds", "100", "--marks"])?;
-    compare_hashes(project)
+/// Runs the seeds of the `sim` suite. With `--marks`, they must together reach every required coverage point.
+pub(crate) fn run_seeds(project: &Project, few: bool) -> Result<()> {
+    let runs: &[&str] = if few {
+        &["--seeds 30 --minutes 5", "--edge --seeds 10"]
+    } else {
+        &[
+            "--seeds 200 --minutes 10 --marks",
+            "--storms --seeds 20 --minutes 5",
+            "--drills --seeds 30 --minutes 5",
+            "--edge --seeds 100 --marks",
+        ]
+    };
+    runs.iter().try_for_each(|args| project.step(args, || simulate(project, &args.split(' ').collect::<Vec<_>>())))
 }
 
-/// Builds the simulator as a wasm module, for the playground and for the comparison with the native build. Returns its
-/// path.
-pub(crate) fn build_wasm(project: &Project) -> Result<PathBuf> {
+/// Builds the simulator as a wasm module, for the playground and for the comparison with the native build.
+pub(crate) fn build_wasm(project: &Project, quality: Quality) -> Result<()> {
     let toolchain = WasmToolchain::find_or_set_up(project)?;
-    let node = Node::set_up(project)?;
-    let module = project.web_target().join("lab/lab.wasm");
-    let sources = [
-        "core",
-        "native/src",
-        "native/Cargo.toml",
-        "tests/sim/src",
-        "tests/sim/Cargo.toml",
-        "Cargo.toml",
-        "Cargo.lock",
-    ];
-    let sources = sources.map(|path| project.root.join(path));
-    let mut inputs = hash_files(&sources.each_ref().map(PathBuf::as_path))?;
-    inputs ^= hash_text(&stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default());
-    project.step_if_changed("compile the simulator as wasm", &module, inputs, || {
-        let mut cargo = toolchain.cargo(project, "rustc");
-        cargo.args(["--quiet", "--profile", "wasm", "--package", "skylark-sim", "--lib", "--crate-type", "cdylib"]);
-        project.run(&mut cargo)?;
-        make_dir(&project.web_target().join("lab"))?;
-        let compiled = project.target.join("wasm-build").join(TARGET).join("wasm/skylark_sim.wasm");
+    let options: &[&str] = if quality == Quality::Release { &[] } else { &["--", "-Cstrip=symbols"] };
+    let compiled = build_web::compile(project, &toolchain, quality, "skylark-sim", "the Lab", options)?;
+    let module = wasm_module(project, quality);
+    make_dir(&project.web_target().join("lab"))?;
+    if quality == Quality::Development {
+        return copy_file(&compiled, &module);
+    }
+    project.step_if_changed("optimize the Lab", &module, hash_files(&[&compiled])?, || {
         let options = ["-O2", "--strip-debug", "--strip-producers", "--strip-target-features"];
-        node.optimize(project, &options, &compiled, &module)
-    })?;
-    Ok(module)
+        Node::set_up(project)?.optimize(project, &options, &compiled, &module)
+    })
+}
+
+/// Returns the path of the module that [`build_wasm`] makes.
+pub(crate) fn wasm_module(project: &Project, quality: Quality) -> PathBuf {
+    project.web_target().join(format!("lab/{}.wasm", quality.profile()))
 }
 
 /// Runs the same seeds in the wasm and native builds and compares their trace hashes. The wasm build has no light queue
 /// workload.
-fn compare_hashes(project: &Project) -> Result<()> {
+pub(crate) fn compare_hashes(project: &Project, quality: Quality) -> Result<()> {
     let (seeds, minutes) = WASM_COMPARISON;
-    let module = build_wasm(project)?;
+    let module = wasm_module(project, quality);
     let script = "const m = new WebAssembly.Module(require('fs').readFileSync(process.argv[1])); \
         if (WebAssembly.Module.imports(m).length) throw new Error('the module has imports'); \
         const { hash_of } = new WebAssembly.Instance(m, {}).exports; \
         for (let s = 0n; s < BigInt(process.argv[2]); s++) \
         console.log(s + ' ' + BigInt.asUintN(64, hash_of(s, BigInt(process.argv[3]))).toString(16).padStart(16, '0'));";
-    let (count, seconds) = (number(seeds), number(minutes * 60));
+    let (count, seconds) = (seeds.to_string(), (minutes * 60).to_string());
     let args = ["-e", script, &module.to_string_lossy(), &count, &seconds];
-    let Some(wasm_output) = stdout_of("node", &args) else { bail!("the wasm simulator failed in Node.js") };
-    let native = build_native(project)?;
-    let args = ["--hashes", "--light", "0", "--seeds", &count, "--minutes", &number(minutes)];
-    let Some(native_output) = stdout_of(&native, &args) else {
-        bail!("at least one of the {seeds} seeds failed in the native simulator")
-    };
+    let wasm_output = Project::output(project.command("node").args(args))?;
+    let native = build_checked(project, "skylark-sim")?;
+    let args = ["--hashes", "--light", "0", "--seeds", &count, "--minutes", &minutes.to_string()];
+    let native_output = Project::output(project.command(&native).args(args))?;
     if wasm_output.trim() != native_output.trim() {
         bail!("SIM-1: wasm and native trace hashes differ\nwasm:\n{wasm_output}\nnative:\n{native_output}");
     }
@@ -148,21 +146,12 @@ fn compare_lab_output(project: &Project, module: &Path, native: &Path) -> Result
         console.log(length < 0 ? text.replace(/^/gm, '! ') : text); }";
     let lines = project.target.join("lab.txt");
     std::fs::write(&lines, LAB_SCRIPT)?;
-    let wasm_output = stdout_of("node", &["-e", script, &module.to_string_lossy(), &lines.to_string_lossy()]);
+    let wasm_output = Project::output(project.command("node").args(["-e", script]).arg(module).arg(&lines))?;
     let mut command = project.command(native);
     let output = command.arg("--lab").stdin(std::fs::File::open(&lines)?).output()?;
     let native_output = String::from_utf8_lossy(&output.stdout);
-    if native_output.lines().count() < LAB_SCRIPT.lines().count()
-        || wasm_output.as_deref().map(str::trim) != Some(native_output.trim())
-    {
-        bail!(
-            "SIM-1: wasm and native Lab output differs\nwasm:\n{}\nnative:\n{native_output}",
-            wasm_output.unwrap_or_default()
-        );
+    if native_output.lines().count() < LAB_SCRIPT.lines().count() || wasm_output.trim() != native_output.trim() {
+        bail!("SIM-1: wasm and native Lab output differs\nwasm:\n{wasm_output}\nnative:\n{native_output}");
     }
     Ok(())
-}
-
-fn number(number: u64) -> String {
-    number.to_string()
 }

@@ -4,11 +4,12 @@
 //! occur.
 
 use crate::project::{Project, seconds};
-use crate::skips::SkipLog;
-use crate::suites::{Fixtures, Prerequisite};
-use crate::test_binaries::TestBinaries;
-use crate::{build_web, play, sim, suites};
-use anyhow::{Result, anyhow, bail};
+use crate::test::skips::SkipLog;
+use crate::test::suites::{self, Run, SERVER_TESTS};
+use crate::test::{Build, Builds, Tier, nextest};
+use crate::tools::{self, Tool};
+use crate::{play, sim};
+use anyhow::{Result, bail};
 use std::fs;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -125,17 +126,25 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     if let Some(soak) = NODE_SOAKS.iter().find(|soak| soak.name == name) {
         return run_node_soak(project, soak, args.repeat);
     }
-    let filters = test_filters(project, name)?;
-    let binaries = TestBinaries::build(project)?;
-    let skylark = play::build_release(project)?;
+    let filter = IGNORED_SOAKS.iter().find(|(ignored, ..)| ignored == name).map(|(.., filter)| *filter);
+    let module = project.root.join("tests/tests").join(name);
+    if filter.is_none() && !module.is_dir() && !module.with_extension("rs").exists() {
+        bail!("unknown soak test `{name}`; run `cargo xtask soak` to list the names");
+    }
+    let tests = format!("{SERVER_TESTS} & test(/^{}/)", filter.map_or_else(|| format!("{name}::"), str::to_owned));
+    tools::ensure(project, &[Tool::Nextest])?;
+    nextest::build(project)?;
+    let skylark = play::build_release(project, false)?;
     let started = Instant::now();
-    let skip_log = SkipLog::create(&project.web_target().join("xtask"))?;
+    let skip_log = SkipLog::create(&project.logs())?;
     let outcome = (1..=args.repeat).try_for_each(|round| {
         project.step(&format!("soak {name} ({round} of {})", args.repeat), || {
-            let mut tests = binaries.server_tests(&skylark, &skip_log)?;
+            let mut tests = nextest::run(project, &tests);
+            skip_log.attach(&mut tests);
+            tests.env("SKYLARK_BIN", &skylark).args(filter.map(|_| "--run-ignored=only"));
             tests.envs(args.minutes.map(|minutes| ("SKYLARK_SOAK_MINUTES", minutes.to_string())));
             tests.envs(args.seed.map(|seed| ("SKYLARK_SOAK_SEED", seed.to_string())));
-            project.run(tests.env("SKYLARK_SOAK", "1").args(&filters).arg("--nocapture"))
+            project.run(tests.env("SKYLARK_SOAK", "1").args(["--profile=soak", "--no-capture"]))
         })
     });
     let skipped = skip_log.report()?;
@@ -144,33 +153,20 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Returns the test runner's arguments that select the server tests of the soak test `name`.
-fn test_filters(project: &Project, name: &str) -> Result<Vec<String>> {
-    if let Some((.., filter)) = IGNORED_SOAKS.iter().find(|(ignored, ..)| *ignored == name) {
-        return Ok(vec![(*filter).to_owned(), "--ignored".to_owned()]);
-    }
-    let names = suites::server_tests(project)?;
-    if !names.iter().any(|known| known == name) {
-        bail!("unknown test `{name}`; available tests: {}", names.join(", "));
-    }
-    Ok(vec![format!("{name}::")])
-}
-
 fn run_node_soak(project: &Project, soak: &NodeSoak, repeat: u32) -> Result<()> {
     let files = marked_test_files(project, soak.markers)?;
-    let skip_log = SkipLog::create(&project.web_target().join("xtask"))?;
-    let fixtures = Fixtures::new(None, &skip_log);
-    for prerequisite in [Prerequisite::Chromium, Prerequisite::Java, Prerequisite::Page, Prerequisite::Binary] {
-        fixtures.set_up(project, prerequisite).map_err(|reason| anyhow!("setup failed: {reason}"))?;
-    }
-    build_web::pack(project, &build_web::PackArgs {})?;
+    let skip_log = SkipLog::create(&project.logs())?;
+    tools::ensure(project, &[Tool::Node, Tool::Wasm, Tool::Chromium, Tool::OtherBrowsers, Tool::Java])?;
+    let builds = Builds::new(project, Tier::Release);
+    builds.wait_for(Build::Server)?;
+    let run = Run { builds: &builds, only: &[], skip_log: &skip_log };
     let started = Instant::now();
     for round in 1..=repeat {
         // Finish the round after a failure, so that a failure in one browser does not hide the results of the other.
         let mut outcome = Ok(());
         for (variable, value) in soak.runs {
             let step = format!("soak {} with {variable}={value} ({round} of {repeat})", soak.name);
-            let run = || project.run(fixtures.node_test_runner(project)?.env(variable, value).args(&files));
+            let run = || project.run(run.node(project, files.clone())?.env(variable, value));
             outcome = outcome.and(project.step(&step, run));
         }
         outcome?;
@@ -183,16 +179,12 @@ fn run_node_soak(project: &Project, soak: &NodeSoak, repeat: u32) -> Result<()> 
 fn marked_test_files(project: &Project, markers: &[&str]) -> Result<Vec<PathBuf>> {
     let mut marked = Vec::new();
     for dir in ["wasm/npm/test", "tests/browser"] {
-        for path in suites::node_test_files(&project.root.join(dir))? {
+        for path in suites::node_test_files(project, dir)? {
             let text = fs::read_to_string(&path)?;
             if markers.iter().any(|marker| text.contains(marker)) {
                 marked.push(path);
             }
         }
-    }
-    // Without file arguments, Node.js would run every test that it finds.
-    if marked.is_empty() {
-        bail!("no test file contains {}", markers.join(" or "));
     }
     Ok(marked)
 }

@@ -1,17 +1,13 @@
 //! Finds or sets up a compiler for wasm32-unknown-unknown.
 //!
-//! The module tries these options in order:
-//!
-//! 1. Use the active compiler, if it has the target.
-//! 2. Use the system compiler. If it lacks the target, `wasm_std` builds std once from the sources in Debian's
-//!    `rustc-web`.
-//! 3. Run `rustup target add`.
-//! 4. Install Debian's packages, which requires root.
+//! The active compiler is used if it has the target. Otherwise the system's compiler is, for which `wasm_std` builds std
+//! once from the sources in Debian's `rustc-web`. `tools` provides one of the two.
 //!
 //! The module never modifies a usable toolchain. Wasm builds use a separate target directory, because two compilers
 //! that share one invalidate each other's output.
 
 use crate::project::{Project, stdout_of};
+use crate::tools::{self, Tool};
 use crate::wasm_std;
 use anyhow::{Context, Result, bail};
 use std::env;
@@ -22,7 +18,6 @@ use std::process::Command;
 pub(crate) const TARGET: &str = "wasm32-unknown-unknown";
 const SYSTEM_RUSTC: &str = "/usr/bin/rustc";
 const SYSTEM_CARGO: &str = "/usr/bin/cargo";
-const DEBIAN_PACKAGES: [&str; 5] = ["rustc-web", "cargo-web", "rust-web-src", "rust-web-llvm", "lld-22"];
 
 /// A cargo and rustc pair that can build for wasm32.
 pub(crate) struct WasmToolchain {
@@ -34,35 +29,9 @@ pub(crate) struct WasmToolchain {
 
 impl WasmToolchain {
     pub(crate) fn find_or_set_up(project: &Project) -> Result<Self> {
-        if let Some(active) = Self::active_with_target() {
-            return Ok(active);
-        }
-        let mut tried = vec!["the active rustc has no std for wasm32".to_owned()];
-        match Self::system(project) {
-            Ok(system) => return Ok(system),
-            Err(error) => tried.push(format!("{error:#}")),
-        }
-        match project.step("add wasm32 to the active toolchain (rustup target add)", || {
-            project.run(project.command("rustup").args(["target", "add", TARGET]))
-        }) {
-            Ok(()) => {
-                if let Some(active) = Self::active_with_target() {
-                    return Ok(active);
-                }
-                tried.push("`rustup target add` succeeded, but the active rustc still has no wasm32 target".to_owned());
-            }
-            Err(error) => tried.push(format!("{error:#}")),
-        }
-        match Self::debian(project) {
-            Ok(system) => return Ok(system),
-            Err(error) => tried.push(format!("{error:#}")),
-        }
-        bail!(
-            "no compiler for {TARGET}. Run one of these commands and try again:\n  rustup target add {TARGET}\n  \
-             apt-get install {}   (Debian, as root)\nFailed attempts:\n  - {}",
-            DEBIAN_PACKAGES.join(" "),
-            tried.join("\n  - ")
-        )
+        tools::ensure(project, &[Tool::Wasm])?;
+        let system = || Self::system(project).with_context(|| format!("no compiler; run `rustup target add {TARGET}`"));
+        Self::active_with_target().map_or_else(system, Ok)
     }
 
     /// Returns a command that runs `cargo subcommand` with the wasm32 compiler, target and target directory.
@@ -115,22 +84,6 @@ impl WasmToolchain {
             system.sysroot = Some(wasm_std::find_or_build(project, &system, Path::new(&sysroot))?);
         }
         Ok(system)
-    }
-
-    fn debian(project: &Project) -> Result<Self> {
-        if stdout_of("id", &["-u"]).as_deref() != Some("0") || stdout_of("apt-get", &["--version"]).is_none() {
-            bail!("installing packages requires root on Debian");
-        }
-        project.step("install a compiler for wasm32 (apt-get)", || {
-            let apt = || {
-                let mut apt = project.command("apt-get");
-                apt.env("DEBIAN_FRONTEND", "noninteractive").arg("-q");
-                apt
-            };
-            project.run(apt().arg("update"))?;
-            project.run(apt().args(["install", "-y", "--no-install-recommends"]).args(DEBIAN_PACKAGES))
-        })?;
-        Self::system(project)
     }
 }
 

@@ -5,6 +5,7 @@ use crate::toolchain::WasmToolchain;
 use anyhow::{Context, Result};
 use std::env::consts::EXE_SUFFIX;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// Run a cargo command for wasm32. Tests run in headless Chromium.
 #[derive(clap::Args)]
@@ -27,19 +28,26 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     project.run(cargo.args(rest))
 }
 
+/// Returns a command that runs the tests of `skylark-wasm` in Chromium.
+pub(crate) fn tests(project: &Project) -> Result<Command> {
+    let mut cargo = WasmToolchain::find_or_set_up(project)?.cargo(project, "test");
+    cargo
+        .args(["--package", "skylark-wasm", "--all-features", "--tests"])
+        .env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUNNER", runner(project)?)
+        // Timeouts in seconds, long enough for a loaded host.
+        .env("WASM_BINDGEN_TEST_TIMEOUT", "120")
+        .env("WASM_BINDGEN_TEST_DRIVER_TIMEOUT", "60");
+    Ok(cargo)
+}
+
 /// Builds the wasm-bindgen tool at the version in Cargo.lock and returns its path.
 pub(crate) fn bindgen(project: &Project) -> Result<PathBuf> {
-    build_tool(project, "build wasm-bindgen (about a minute the first time)", "skylark-bindgen", &[])
+    build_tool(project, "build wasm-bindgen", "skylark-bindgen", &[])
 }
 
 /// Builds the wasm-bindgen test runner at the version in Cargo.lock and returns its path.
-pub(crate) fn runner(project: &Project) -> Result<PathBuf> {
-    build_tool(
-        project,
-        "build the wasm-bindgen test runner (about a minute the first time)",
-        "skylark-wasm-runner",
-        &["--features", "runner"],
-    )
+fn runner(project: &Project) -> Result<PathBuf> {
+    build_tool(project, "build the wasm-bindgen test runner", "skylark-wasm-runner", &["--features", "runner"])
 }
 
 fn build_tool(project: &Project, description: &str, name: &str, features: &[&str]) -> Result<PathBuf> {

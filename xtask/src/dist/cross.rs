@@ -74,7 +74,7 @@ fn install_commands(has_target: impl Fn(&str) -> bool, has_program: impl Fn(&str
 
 /// Builds the binaries of all architectures, with the playground that is in target/www.
 pub(super) fn build_linux(project: &Project) -> Result<()> {
-    let mut cargo = play::cargo(project);
+    let mut cargo = play::cargo_with_page(project);
     cargo.args(["build", "--locked", "--release", "--package", "skylark", "--bin", "skylark"]);
     for arch in ARCHITECTURES {
         let target = linux_target(arch);

@@ -33,7 +33,7 @@ pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
     let release = Release { project, staging: work.join("staging"), files: work.join("files") };
     make_dir(&release.files)?;
 
-    play::build_page(project)?;
+    play::build_page(project, build_web::Quality::Release)?;
     let notices = project.step("collect the license notices", || Notices::collect(project))?;
     project.step("pack the npm package", || release.pack_npm(&notices))?;
     project.step("pack the playground", || release.pack_site(&notices))?;
