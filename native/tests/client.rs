@@ -30,6 +30,18 @@ fn skylark_binary() -> PathBuf {
     test.ancestors().nth(2).unwrap().join(format!("skylark{}", std::env::consts::EXE_SUFFIX))
 }
 
+/// Returns a loopback address that refuses connections until a server binds it. Linux gives its port to no other socket.
+fn reserve_address() -> String {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    }
+    address
+}
+
 /// A `skylark up` process with its own directory. Dropping it kills the process and deletes the directory.
 struct Server {
     child: Child,
@@ -44,7 +56,7 @@ impl Server {
         let n = NEXT.fetch_add(1, Ordering::Relaxed);
         let dir = std::env::temp_dir().join(format!("skylark-client-{}-{n}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
-        Self::start_in(dir, "127.0.0.1:0", "127.0.0.1:0")
+        Self::start_in(dir, &reserve_address(), &reserve_address())
     }
 
     fn start_in(dir: PathBuf, namesrv: &str, broker: &str) -> Self {
@@ -464,9 +476,7 @@ async fn bad_addresses_give_clear_errors() {
     let error = Client::connect("nowhere").await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Usage);
     assert!(error.to_string().contains("host:port"), "{error}");
-    // Connect to a port that was free a moment ago, so that the connection is refused.
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let error = timed(Client::connect(&free.to_string())).await.unwrap_err();
+    let error = timed(Client::connect(&reserve_address())).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::NoNameServer);
     assert!(error.to_string().contains("connection refused"), "{error}");
 }

@@ -25,10 +25,16 @@ impl TempDir {
     /// Creates an empty directory in the system's temporary directory.
     #[expect(clippy::new_without_default, reason = "creates a directory on disk")]
     pub fn new() -> Self {
-        let name = format!("skylark-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir(&path).unwrap_or_else(|error| panic!("cannot create {}: {error}", path.display()));
-        Self { path, is_kept: AtomicBool::new(false) }
+        loop {
+            let name = format!("skylark-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+            let path = std::env::temp_dir().join(name);
+            match std::fs::create_dir(&path) {
+                Ok(()) => return Self { path, is_kept: AtomicBool::new(false) },
+                // An earlier process with the same id left this directory.
+                Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+                Err(error) => panic!("cannot create {}: {error}", path.display()),
+            }
+        }
     }
 
     pub fn path(&self) -> &Path {

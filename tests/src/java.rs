@@ -72,11 +72,14 @@ impl Java {
         let (name, profile, source_dir) = self.build_params();
         let build = target.join(name);
         fs::create_dir_all(&build).expect("create the Java build directory");
+        let (sources, stamp) = (sources(&project, source_dir), build.join("built-from"));
+        let is_stale = || fs::read_to_string(&stamp).ok().as_deref() != Some(&sources);
+        // Only one Maven runs at a time, but a test whose program is up to date does not wait for it.
         let lock = File::create(target.join("lock")).expect("create the lock file");
-        lock.lock().expect("lock the Java build directory");
-        let sources = sources(&project, source_dir);
-        let stamp = build.join("built-from");
-        if fs::read_to_string(&stamp).ok().as_deref() != Some(&sources) {
+        if is_stale() {
+            lock.lock().expect("lock the Java build directory");
+        }
+        if is_stale() {
             let output = Command::new("mvn")
                 .args(["--quiet", "--batch-mode", profile, "compile"])
                 .arg(format!("-Dskylark.build={}", build.display()))

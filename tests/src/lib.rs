@@ -37,16 +37,31 @@ pub use log::{Record, parse_records, read_segments, scan_log};
 pub use manifest::Manifest;
 pub use network::Network;
 pub use official_client::{GrpcClient, GrpcProgram};
-pub use raft_group::{RaftGroup, unused_port};
+pub use raft_group::RaftGroup;
 pub use random::Random;
 pub use server::{Flush, Options, Server, binary};
 pub use skip::skip;
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Returns whether soak mode is on (`SKYLARK_SOAK`).
 pub fn soak() -> bool {
     std::env::var_os("SKYLARK_SOAK").is_some_and(|value| value != "0")
+}
+
+/// Returns `IP:PORT` with a port that stays reserved until this process exits, for a server that needs its address before
+/// it starts or that restarts on it. Connections are refused while no server listens there.
+///
+/// The reservation is a socket that is bound but does not listen. Linux does not assign its port to a socket that binds
+/// port 0 or that connects, but a listener that sets `SO_REUSEADDR` can bind it.
+pub fn reserve_address(ip: &str) -> String {
+    let socket = tokio::net::TcpSocket::new_v4().expect("create a socket");
+    socket.bind(SocketAddr::new(ip.parse().expect("an IP address"), 0)).expect("a free port");
+    socket.set_reuseaddr(true).expect("set SO_REUSEADDR");
+    let address = socket.local_addr().expect("local address").to_string();
+    std::mem::forget(socket);
+    address
 }
 
 /// Polls `ready` every 10 ms and returns its first value. Panics with `description` after `timeout`.

@@ -1,10 +1,8 @@
 //! A Raft group of broker processes and its NameServer, all in one temporary directory.
 
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::{Connection, Network, Server, TempDir, binary, code, wait_for};
+use crate::{Connection, Network, Server, TempDir, binary, code, reserve_address, wait_for};
 
 /// Long enough for any election, and for a restart on a busy host.
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -36,7 +34,7 @@ impl RaftGroup {
 
     /// Like [`Self::new`], with one node on each of the loopback addresses `ips`.
     pub fn on_loopback(ips: &[&str], start: usize) -> Self {
-        let peers = ips.iter().map(|ip| format!("{ip}:{}", unused_port(ip))).collect();
+        let peers = ips.iter().map(|ip| reserve_address(ip)).collect();
         Self::with_peers(peers, None, "127.0.0.1", start)
     }
 
@@ -113,16 +111,6 @@ impl RaftGroup {
             (leader_count == 1 && max - min < 1 << 16).then_some(())
         });
     }
-}
-
-/// Returns a free port that the kernel never assigns by itself. Another socket could take an ephemeral port before the
-/// node starts, or while it is stopped.
-pub fn unused_port(ip: &str) -> u16 {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Each test process starts at its own position in the range from 10000 to 29999.
-    let candidate = || 10_000 + ((std::process::id() * 200 + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000) as u16;
-    let mut ports = std::iter::repeat_with(candidate).take(20_000);
-    ports.find(|port| TcpListener::bind((ip, *port)).is_ok()).expect("a free port")
 }
 
 fn role(node: &Server) -> Option<String> {

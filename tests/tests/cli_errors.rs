@@ -1,7 +1,7 @@
 //! Tests CLI errors for common mistakes. Each must print one line to stderr that names what to change, exit with a
 //! non-zero status, and lose no data (STO-7, SEC-6).
 
-use skylark_tests::{Options, Server, TempDir, binary, wait_for};
+use skylark_tests::{Options, Server, TempDir, binary, reserve_address, wait_for};
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -181,9 +181,7 @@ fn consumer_without_sub_permission() {
 
 #[test]
 fn no_server_at_address() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("local address").to_string();
-    drop(listener);
+    let address = reserve_address("127.0.0.1");
     let text = expect_failure(Command::new(binary()).args(["produce", "--namesrv", &address, "t", "x"]));
     assert_contains(&text, &[&address, "check the address and that the server is running"]);
 }

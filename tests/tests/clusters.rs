@@ -231,6 +231,30 @@ fn raft_group_starts_from_standalone_store() {
 }
 
 #[test]
+fn raft_ports_are_reserved_before_their_nodes_start() {
+    let tmp = TempDir::new();
+    let (config, log) = (tmp.join("cluster/broker-a-n0.conf"), tmp.join("cluster/broker-a-n0.log"));
+    std::fs::create_dir(tmp.join("cluster")).expect("create the directory");
+    // The command opens the first node's log after it has picked the ports, and blocks until this FIFO has a reader.
+    nix::unistd::mkfifo(&log, nix::sys::stat::Mode::S_IRWXU).expect("create the FIFO");
+    std::thread::scope(|scope| {
+        let cluster = scope.spawn(|| start(&tmp, &["--preset", "raft"]));
+        let peers = wait_for("the Raft ports", TIMEOUT, || {
+            let text = std::fs::read_to_string(&config).ok()?;
+            Some(text.split_once("dLegerPeers=")?.1.split_once('\n')?.0.to_owned())
+        });
+        let is_free = |peer: &str| {
+            let socket = tokio::net::TcpSocket::new_v4().expect("create a socket");
+            socket.bind(peer["n0-".len()..].parse().expect("an address")).is_ok()
+        };
+        let free: Vec<bool> = peers.split(';').map(is_free).collect();
+        let _reader = std::fs::File::open(&log).expect("open the FIFO");
+        assert!(cluster.join().expect("the cluster starts").stop().success());
+        assert_eq!(free, [false; 3], "{peers}");
+    });
+}
+
+#[test]
 fn master_slave_presets_replicate_as_documented() {
     for (preset, slaves) in [("masters", 0), ("async", 2), ("sync", 2)] {
         let tmp = TempDir::new();

@@ -25,6 +25,7 @@ use crate::server::http::topics::Topics;
 use crate::server::http::ws::WebSocket;
 use crate::server::http::{HttpRouter, is_local_health_check};
 use crate::server::relay::namesrv::NamesrvRelay;
+use crate::server::reserved_port::{self, ReservedPort};
 use crate::server::traits::ServerMachine;
 use crate::tls::{self, Acceptor, Socket};
 
@@ -47,6 +48,8 @@ pub struct Listener {
     vip: Option<TcpListener>,
     /// The socket of another port that serves the same clients, such as the default port of gRPC clients.
     alias: Option<TcpListener>,
+    /// The reservations of a broker port that the kernel picked, and of its VIP channel port.
+    reserved: Vec<ReservedPort>,
     address: SocketAddr,
     tls: Option<Arc<Acceptor>>,
     relay: Option<Arc<NamesrvRelay>>,
@@ -98,6 +101,7 @@ impl Listener {
             socket,
             vip: None,
             alias: None,
+            reserved: Vec::new(),
             address,
             tls: None,
             relay: None,
@@ -109,15 +113,34 @@ impl Listener {
     /// Binds a broker's port, and its VIP channel port (the broker port minus 2) if `needs_vip` is set. Otherwise the VIP
     /// port is tried only for the default broker port: with any other port, it may belong to another broker.
     pub async fn bind_broker(address: SocketAddr, needs_vip: bool, option: &str) -> Result<Self, BindError> {
-        if needs_vip {
-            return Self::bind_pair(address, option).await;
-        }
-        let listener = Self::bind(address, option).await?;
-        Ok(if address.port() == DEFAULT_BROKER_PORT {
-            listener.with_vip(SocketAddr::new(address.ip(), VIP_PORT)).await
+        let reserved = Self::reserve_pair(address).unwrap_or_default();
+        let address = reserved.first().map_or(address, |port| port.address);
+        let listener = if needs_vip {
+            Self::bind_pair(address, option).await?
+        } else if address.port() == DEFAULT_BROKER_PORT {
+            Self::bind(address, option).await?.with_vip(SocketAddr::new(address.ip(), VIP_PORT)).await
         } else {
-            listener
+            Self::bind(address, option).await?
+        };
+        Ok(Self { reserved, ..listener })
+    }
+
+    /// For port 0, reserves a free port and its VIP channel port. Binding the latter directly could take a port that is
+    /// reserved for another server.
+    fn reserve_pair(address: SocketAddr) -> Option<Vec<ReservedPort>> {
+        if address.port() != 0 || !reserved_port::IS_SUPPORTED {
+            return None;
+        }
+        (0..FREE_PAIR_ATTEMPTS).find_map(|_| {
+            let port = ReservedPort::new(address).ok()?;
+            let vip = ReservedPort::new(SocketAddr::new(address.ip(), port.address.port().checked_sub(2)?)).ok()?;
+            Some(vec![port, vip])
         })
+    }
+
+    /// Returns the reservations of this listener's ports, which keep the ports available after it closes.
+    pub(crate) fn take_reserved(&mut self) -> Vec<ReservedPort> {
+        std::mem::take(&mut self.reserved)
     }
 
     /// Binds `address` and its VIP channel port. For port 0, looks for a free pair of ports.
@@ -393,13 +416,8 @@ mod tests {
 
     #[tokio::test]
     async fn non_default_port_does_not_bind_vip_port() {
-        // Retry, because another process may take the port between the two binds.
-        let listener = loop {
-            let free = Listener::bind(ANY_PORT.into(), "").await.expect("a free port").address;
-            if let Ok(listener) = Listener::bind_broker(free, false, "").await {
-                break listener;
-            }
-        };
+        let port = ReservedPort::new(ANY_PORT.into()).expect("a free port");
+        let listener = Listener::bind_broker(port.address, false, "").await.expect("the reserved port");
         assert!(listener.vip.is_none());
     }
 
@@ -424,6 +442,18 @@ mod tests {
         // second request then exceeds the memory budget for this client address.
         let (first, second) = (request(), request());
         assert_eq!([first.1, second.1], ["HTTP/1.1 200", "HTTP/1.1 503"]);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn picked_broker_ports_stay_reserved_for_a_restart() {
+        let mut listener = Listener::bind_broker(ANY_PORT.into(), true, "").await.expect("a free pair");
+        let (address, _reserved) = (listener.address, listener.take_reserved());
+        drop(listener);
+        for port in [address.port(), address.port() - 2] {
+            ReservedPort::new(SocketAddr::new(address.ip(), port)).expect_err("the port is reserved");
+        }
+        Listener::bind_broker(address, true, "").await.expect("the reserved pair");
     }
 
     #[tokio::test]

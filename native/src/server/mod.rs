@@ -12,5 +12,6 @@ pub mod peer_handshake;
 pub(crate) mod process_metrics;
 pub mod relay;
 pub(super) mod replication_port;
+pub(crate) mod reserved_port;
 pub mod traits;
 pub(super) mod write_buffer;

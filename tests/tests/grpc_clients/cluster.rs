@@ -5,7 +5,7 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
-use skylark_tests::{Connection, RaftGroup, Record, Server, TempDir, binary, code, unused_port, wait_for};
+use skylark_tests::{Connection, RaftGroup, Record, Server, TempDir, binary, code, reserve_address, wait_for};
 
 use super::driver::{Client, Driver, TIMEOUT};
 
@@ -49,7 +49,7 @@ impl Servers {
         let dir = TempDir::new();
         let mut arguments = node_arguments(&dir, "up", "store", settings);
         for flag in ["--namesrv", "--broker"] {
-            arguments.extend([flag.to_owned(), format!("127.0.0.1:{}", unused_port("127.0.0.1"))]);
+            arguments.extend([flag.to_owned(), reserve_address("127.0.0.1")]);
         }
         Self::OneBroker { server: Some(start(&dir, &arguments)), arguments, dir }
     }

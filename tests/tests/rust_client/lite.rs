@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skylark::client::{Client, Consumer, ErrorKind, OutgoingMessage, RunOptions, StartFrom, TokenProvider, lite_name};
-use skylark_tests::{Server, TempDir, binary};
+use skylark_tests::{Server, TempDir, binary, reserve_address};
 
 use super::{Fixture, number, patient_config, run_until, timed, until};
 
@@ -29,7 +29,7 @@ impl TokenServer {
     fn start() -> Self {
         let dir = TempDir::new();
         std::fs::write(dir.join("broker.conf"), SETTINGS).expect("write the settings");
-        let this = Self { server: start_server(&dir, "127.0.0.1:0"), dir };
+        let this = Self { server: start_server(&dir, &reserve_address("127.0.0.1")), dir };
         for line in [
             "topic create inbox",
             "admin createUser -u visitor -p unused-password",

@@ -19,6 +19,7 @@ use crate::cli::token::load_token;
 use crate::server::http::HttpRouter;
 use crate::server::listen::Listener;
 use crate::server::replication_port;
+use crate::server::reserved_port::ReservedPort;
 use crate::store::{OsFileSystem, resync};
 use crate::tls::{Acceptor, Connector};
 
@@ -48,6 +49,8 @@ pub(crate) struct Broker {
 struct RestartState {
     /// The bound listen address and replication port, which a restart reuses. `None` before the first start.
     ports: Option<(SocketAddr, u16)>,
+    /// Keeps the kernel from giving a listen port that it picked to another socket during a restart.
+    reserved: Vec<ReservedPort>,
     /// The log truncation or reset to apply before the broker restarts.
     resync: Option<Resync>,
 }
@@ -78,8 +81,9 @@ impl Broker {
         }
         let listen = SocketAddr::new(config.listen_ip, config.listen_port);
         self.server.check_exposure(&[listen], &config.auth, &config.tls)?;
-        let listener =
+        let mut listener =
             Listener::bind_broker(listen, config.vip_port, "--listen").await?.with_tls(Acceptor::start(&config.tls)?);
+        restart.reserved.extend(listener.take_reserved());
         let (listener, replication) = replication_port::bind(&mut config, listener).await?;
         let connector = Connector::new(&config.tls_client)?;
         let (address, summary) = (listener.address(), serve::summary(&config));

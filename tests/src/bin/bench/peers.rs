@@ -1,12 +1,12 @@
 //! Starts the servers to compare: Skylark builds, Redis streams, NATS JetStream and Apache RocketMQ.
 
 use std::any::Any;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use skylark_tests::{Java, JavaClient, Options, Server, TempDir, wait_for};
+use skylark_tests::{Java, JavaClient, Options, Server, TempDir, reserve_address, wait_for};
 
 use crate::ChildGuard;
 use crate::nats::Nats;
@@ -98,8 +98,7 @@ pub(crate) fn is_java_installed() -> bool {
     ["mvn", "java"].iter().all(is_installed)
 }
 
-/// Returns `count` distinct loopback addresses that are currently free, for servers that cannot pick a port themselves.
+/// Reserves `count` loopback addresses, for servers that cannot pick a port themselves.
 pub(crate) fn free_addresses(count: usize) -> Vec<String> {
-    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-    listeners.iter().map(|listener| listener.local_addr().expect("local address").to_string()).collect()
+    (0..count).map(|_| reserve_address("127.0.0.1")).collect()
 }

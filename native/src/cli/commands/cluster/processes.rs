@@ -22,6 +22,7 @@ use super::security;
 use super::topology::Topology;
 use crate::cli::token::load_token;
 use crate::cli::{CommandError, settings};
+use crate::server::reserved_port::ReservedPort;
 
 /// Name of the file that lists the running processes.
 pub(crate) const STATE_FILE: &str = "cluster.json";
@@ -59,8 +60,8 @@ pub(crate) struct Processes {
     origins: Vec<String>,
     playground: String,
     running: Vec<Process>,
-    /// The `dLegerPeers` value of each Raft group.
-    peers: Vec<String>,
+    /// The Raft ports of each Raft group. They stay reserved, so that a node finds its port free at every start.
+    raft_ports: Vec<Vec<ReservedPort>>,
 }
 
 /// Returns the broker name shared by a master and its slaves, or by the nodes of a Raft group.
@@ -71,7 +72,7 @@ pub(crate) fn broker_name(master: usize) -> String {
 impl Processes {
     pub(crate) fn new(dir: PathBuf, origins: Vec<String>) -> Result<Self, CommandError> {
         let token = load_token(Some(&dir), false)?;
-        Ok(Self { dir, token, origins, playground: String::new(), running: Vec::new(), peers: Vec::new() })
+        Ok(Self { dir, token, origins, playground: String::new(), running: Vec::new(), raft_ports: Vec::new() })
     }
 
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
@@ -130,16 +131,14 @@ impl Processes {
         let store = self.dir.join(if reuse_store { &shared_name } else { &name }).display().to_string();
         let namesrvs = self.namesrvs().join(";");
         let broker_id = id.to_string();
-        if self.peers.len() == master && topology.raft_nodes > 0 {
-            self.peers.push(allocate_raft_peers(topology.raft_nodes)?);
-        }
+        let peers = self.raft_peers(master, topology.raft_nodes)?;
         let node_id = format!("n{id}");
         let (master_settings, slave_settings) =
             ([("haSlaves", "127.0.0.1")], [("brokerRole", "SLAVE"), ("brokerId", &*broker_id)]);
         let raft_settings = [
             ("enableDLegerCommitLog", "true"),
             ("dLegerGroup", &*shared_name),
-            ("dLegerPeers", self.peers.get(master).map_or("", |peers| peers)),
+            ("dLegerPeers", &*peers),
             ("dLegerSelfId", &*node_id),
         ];
         let role_settings: &[(&str, &str)] = if topology.raft_nodes > 0 {
@@ -167,6 +166,16 @@ impl Processes {
         let (file, origin) =
             (file.display().to_string(), self.playground.split("/#").next().unwrap_or_default().to_owned());
         self.start(name, Some(id), &["broker", "--config", &file, "--origin", &origin]).await.map(drop)
+    }
+
+    /// Returns the `dLegerPeers` value of Raft group number `group`. The first call for a group reserves its ports.
+    fn raft_peers(&mut self, group: usize, nodes: usize) -> std::io::Result<String> {
+        if self.raft_ports.len() == group {
+            let ports = (0..nodes).map(|_| ReservedPort::new(([127, 0, 0, 1], 0).into()));
+            self.raft_ports.push(ports.collect::<Result<_, _>>()?);
+        }
+        let peers = self.raft_ports[group].iter().enumerate().map(|(id, port)| format!("n{id}-{}", port.address));
+        Ok(peers.collect::<Vec<_>>().join(";"))
     }
 
     /// Spawns a server and waits for the JSON line that it prints when it is ready. Returns that JSON.
@@ -279,13 +288,6 @@ impl Processes {
         }
         let _ = self.remove_state();
     }
-}
-
-/// Picks `count` free loopback ports and formats them as a `dLegerPeers` value.
-fn allocate_raft_peers(count: usize) -> std::io::Result<String> {
-    let ports = (0..count).map(|_| std::net::TcpListener::bind(("127.0.0.1", 0))).collect::<Result<Vec<_>, _>>()?;
-    let format_peer = |(id, port): (usize, &std::net::TcpListener)| Ok(format!("n{id}-{}", port.local_addr()?));
-    ports.iter().enumerate().map(format_peer).collect::<std::io::Result<Vec<_>>>().map(|peers| peers.join(";"))
 }
 
 fn string_field(object: &Value, key: &str) -> String {
