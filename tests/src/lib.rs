@@ -50,6 +50,11 @@ pub fn soak() -> bool {
     std::env::var_os("SKYLARK_SOAK").is_some_and(|value| value != "0")
 }
 
+/// Returns whether the release tier is running (`SKYLARK_RELEASE`), in which tests run their complete matrices.
+pub fn release_tier() -> bool {
+    std::env::var_os("SKYLARK_RELEASE").is_some_and(|value| value != "0")
+}
+
 /// Returns `IP:PORT` with a port that stays reserved until this process exits, for a server that needs its address before
 /// it starts or that restarts on it. Connections are refused while no server listens there.
 ///

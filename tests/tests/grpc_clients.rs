@@ -1,8 +1,8 @@
 //! Tests the official Java, Go, Node.js and Python gRPC clients, unmodified and with their default settings.
 //!
-//! Every scenario in [`SCENARIOS`] runs for each client against each kind of cluster. Scenarios run concurrently, each
-//! with its own topic and consumer group. Set `SKYLARK_SCENARIO` to run only those whose `scenario-client` name
-//! contains its value.
+//! Every scenario in [`SCENARIOS`] runs for each client against one broker. Those in [`ROUTING`] also run against two
+//! brokers and a Raft group, as all do in the release tier. Scenarios run concurrently, each with its own topic and
+//! consumer group. Set `SKYLARK_SCENARIO` to run only those whose `scenario-client` name contains its value.
 
 mod apache;
 mod cluster;
@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use skylark_tests::GrpcClient::{self, Go, Node};
+use skylark_tests::release_tier;
 
 use cluster::{Cluster, Context, Servers};
 use driver::Driver;
@@ -24,6 +25,7 @@ use faults::Workload;
 /// than their 3 s deadline allows.
 const MAX_CONCURRENT: usize = 12;
 
+#[derive(Clone, Copy)]
 struct Scenario {
     name: &'static str,
     run: fn(&Context<'_>),
@@ -62,14 +64,24 @@ const SCENARIOS: &[Scenario] = &[
     Scenario { runs_alone: true, ..scenario("large", producing::largest_message_is_delivered) },
 ];
 
+/// The scenarios whose calls must reach a particular broker: a recall, the end of a transaction, a change of the invisible
+/// time, and a lite subscription.
+const ROUTING: [&str; 4] = ["delay", "transaction", "invisible", "lite-push"];
+
+/// Returns the scenarios to run against several brokers.
+fn cluster_scenarios() -> Vec<Scenario> {
+    let all = release_tier() || std::env::var_os("SKYLARK_SCENARIO").is_some();
+    SCENARIOS.iter().filter(|scenario| all || ROUTING.contains(&scenario.name)).copied().collect()
+}
+
 #[test]
 fn scenarios_pass_on_one_broker() {
-    run_scenarios(Servers::one_broker(""));
+    run_scenarios(Servers::one_broker(""), SCENARIOS);
 }
 
 #[test]
 fn scenarios_pass_on_two_brokers() {
-    run_scenarios(Servers::two_brokers());
+    run_scenarios(Servers::two_brokers(), &cluster_scenarios());
 }
 
 #[test]
@@ -83,7 +95,7 @@ fn clients_follow_failovers_and_scenarios_pass_on_a_raft_group_that_lost_its_lea
     servers.crash_master();
     thread::scope(|scope| {
         scope.spawn(|| Workload::assert_all_recover(&mut workloads, &GrpcClient::ALL));
-        run_for_each_client(&servers.cluster(), SCENARIOS);
+        run_for_each_client(&servers.cluster(), &cluster_scenarios());
     });
     servers.assert_healthy();
 }
@@ -107,8 +119,8 @@ fn signatures_and_acls_are_enforced() {
     servers.assert_healthy();
 }
 
-fn run_scenarios(mut servers: Servers) {
-    run_for_each_client(&servers.cluster(), SCENARIOS);
+fn run_scenarios(mut servers: Servers, scenarios: &[Scenario]) {
+    run_for_each_client(&servers.cluster(), scenarios);
     servers.assert_healthy();
 }
 

@@ -205,8 +205,19 @@ fn browser_needs_own_origin_and_token() {
 
 #[test]
 fn playground_has_strict_content_security_policy() {
+    let www = TempDir::new();
+    std::fs::write(www.join("index.html"), "<!doctype html>").expect("write the page");
+    check_content_security_policy(&Options::default().with(&["--www", &www.path().display().to_string()]));
+}
+
+#[test]
+fn release_tier_embedded_playground_has_strict_content_security_policy() {
+    check_content_security_policy(&Options::default());
+}
+
+fn check_content_security_policy(options: &Options) {
     let tmp = TempDir::new();
-    let server = Server::start(&tmp, &Options::default());
+    let server = Server::start(&tmp, options);
     let host = format!("Host: {}", server.namesrv);
     let (mut stream, status, head) = request(&server.namesrv, "/", &[&host, "Connection: close"]);
     let head = head.to_ascii_lowercase();
