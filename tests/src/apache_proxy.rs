@@ -45,9 +45,7 @@ impl ApacheProxy {
         let (store, settings) = (dir.join("store").display().to_string(), options.broker.join("\n"));
         let mut broker_run =
             broker_program.start(dir.path(), &["--dir", &store, "--serve", "true", "--settings", &settings]);
-        let ready = broker_run.wait_for_report("serves");
-        let (namesrv, broker) =
-            ready["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
+        let (namesrv, broker) = broker_run.wait_for_addresses();
 
         let mut config = json!({ "namesrvAddr": namesrv, "localServeAddr": "127.0.0.1" });
         for (name, value) in options.proxy {
@@ -56,7 +54,7 @@ impl ApacheProxy {
         std::fs::write(dir.join("rmq-proxy.json"), config.to_string()).expect("write the proxy's configuration");
         let mut proxy_run = proxy_program.start(dir.path(), &["rmq-proxy.json"]);
         let endpoint = proxy_run.wait_for_report("ready")["endpoint"].as_str().expect("an endpoint").to_owned();
-        Self { endpoint, namesrv: namesrv.into(), broker: broker.into(), processes: [proxy_run, broker_run], _dir: dir }
+        Self { endpoint, namesrv, broker, processes: [proxy_run, broker_run], _dir: dir }
     }
 
     /// Returns the process ids of the proxy and of the broker.

@@ -213,6 +213,15 @@ impl JavaRun {
         panic!("the Java program exited without a \"{kind}\" report: {seen:?}");
     }
 
+    /// Waits until Apache's broker, started with `--serve true`, is ready. Returns the addresses of its NameServer and
+    /// of the broker.
+    pub fn wait_for_addresses(&mut self) -> (String, String) {
+        let ready = self.wait_for_report("serves");
+        let (namesrv, broker) =
+            ready["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
+        (namesrv.into(), broker.into())
+    }
+
     /// Returns the JVM's standard input. Panics if called twice.
     pub fn take_stdin(&mut self) -> ChildStdin {
         self.child.stdin.take().expect("stdin is piped")

@@ -4,13 +4,14 @@
 //! This library does not use `skylark-core`, because an oracle that shares code with the system under test also shares
 //! its bugs. Frames, records and checksums are reimplemented from the protocol description, as briefly as possible.
 //!
-//! The main types are [`Server`] (a `skylark up` process on free ports, in its own directory) and [`Connection`]. The
-//! tests are in `tests/*.rs`, and each names the guarantees that it verifies. Set `SKYLARK_SOAK=1` to run the long
-//! versions.
+//! The main types are [`Server`] (a `skylark up` process on free ports, in its own directory), [`Cluster`] (a
+//! NameServer and its brokers) and [`Connection`]. The tests are in `tests/*.rs`, and each names the guarantees that it
+//! verifies. Set `SKYLARK_SOAK=1` to run the long versions.
 #![allow(clippy::missing_panics_doc, reason = "the harness reports failures by panicking")]
 
 mod apache_proxy;
 mod certificates;
+mod cluster;
 mod content;
 mod dir;
 mod disk;
@@ -21,13 +22,13 @@ mod log;
 mod manifest;
 mod network;
 mod official_client;
-mod raft_group;
 mod random;
 mod server;
 mod skip;
 
 pub use apache_proxy::{ApacheProxy, ApacheProxyOptions};
 pub use certificates::write_certificates;
+pub use cluster::{Cluster, ClusterBuilder};
 pub use content::{TAGS, body_of, key_of, tag_of};
 pub use dir::TempDir;
 pub use disk::Disk;
@@ -37,7 +38,6 @@ pub use log::{Record, parse_records, read_segments, scan_log};
 pub use manifest::Manifest;
 pub use network::Network;
 pub use official_client::{GrpcClient, GrpcProgram};
-pub use raft_group::RaftGroup;
 pub use random::Random;
 pub use server::{Flush, Options, Server, binary};
 pub use skip::skip;

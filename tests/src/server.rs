@@ -109,9 +109,28 @@ impl Server {
         Self::run(root, Command::new(binary()).args(arguments).arg("--json"))
     }
 
+    /// Starts a NameServer or a broker on a free port, with `settings` and the store directory `name`.
+    pub fn start_role(root: &TempDir, role: &str, name: &str, settings: &str) -> Self {
+        Self::run(
+            root,
+            Self::configured(Command::new(binary()), root, role, name, settings).arg("--listen=127.0.0.1:0"),
+        )
+    }
+
+    /// Writes `settings` to `name`.conf, and makes `command` run `role` with that file and the store directory `name`.
+    pub(crate) fn configured(mut command: Command, root: &TempDir, role: &str, name: &str, settings: &str) -> Command {
+        let file = root.join(&format!("{name}.conf"));
+        std::fs::write(&file, settings).expect("write the config file");
+        command.args([role, "--json", "--config"]).arg(file).arg("--dir").arg(root.join(name));
+        command
+    }
+
     /// Runs `command`, which must start a server with `--json`, and waits until the server is ready.
     pub fn run(root: &TempDir, command: &mut Command) -> Self {
-        let stderr_path = root.join("stderr.txt");
+        Self::run_with_log(root.join("stderr.txt"), command)
+    }
+
+    pub(crate) fn run_with_log(stderr_path: PathBuf, command: &mut Command) -> Self {
         let log = File::options().create(true).append(true).open(&stderr_path).expect("open the server's stderr file");
         let mut child =
             command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().expect("start the server");
@@ -223,6 +242,10 @@ impl Server {
 
     /// Kills the server with SIGKILL.
     pub fn kill(mut self) {
+        self.kill_in_place();
+    }
+
+    pub(crate) fn kill_in_place(&mut self) {
         self.child.kill().expect("kill the server");
         self.child.wait().expect("wait for the server");
     }

@@ -6,13 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use skylark_tests::{Connection, RaftGroup, Server, binary, wait_for};
+use skylark_tests::{Cluster, Connection, Server, binary, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
-
-fn node(group: &RaftGroup, id: usize) -> &Server {
-    group.nodes[id].as_ref().expect("node is running")
-}
 
 fn skylark(args: &[&str], paths: &[&Path]) -> String {
     let output = Command::new(binary()).args(args).args(paths).output().expect("run skylark");
@@ -27,7 +23,7 @@ fn send(conn: &mut Connection, n: i64) {
 }
 
 /// Waits until every running node has at least `count` messages, checks them, and returns their number.
-fn wait_for_messages(group: &RaftGroup, count: i64) -> i64 {
+fn wait_for_messages(group: &Cluster, count: i64) -> i64 {
     let counts = group.nodes.iter().flatten().map(|node| {
         let mut conn = node.connect();
         wait_for("the node to have all messages", TIMEOUT, || {
@@ -42,7 +38,7 @@ fn wait_for_messages(group: &RaftGroup, count: i64) -> i64 {
 }
 
 /// Waits until every running node has saved exactly `count` members as voters, and could become the leader.
-fn wait_for_voters(group: &RaftGroup, count: usize) {
+fn wait_for_voters(group: &Cluster, count: usize) {
     for id in (0..group.nodes.len()).filter(|id| group.nodes[*id].is_some()) {
         wait_for("all nodes to be voters", TIMEOUT, || {
             let file = fs::read(group.dir.join(&format!("n{id}/config/replica.json"))).ok()?;
@@ -55,12 +51,12 @@ fn wait_for_voters(group: &RaftGroup, count: usize) {
 }
 
 /// Kills all nodes, restarts two that do not include the old leader, and sends message `count`.
-fn assert_survives_failure(group: &mut RaftGroup, count: i64) {
+fn assert_survives_failure(group: &mut Cluster, count: i64) {
     wait_for_voters(group, 3);
     let leader = group.leader();
     group.nodes.iter_mut().filter_map(Option::take).for_each(Server::kill);
-    (0..3).filter(|id| *id != leader).for_each(|id| group.start(id, 0..3));
-    send(&mut node(group, group.leader()).connect(), count);
+    (0..3).filter(|id| *id != leader).for_each(|id| group.start(id));
+    send(&mut group.node(group.leader()).connect(), count);
     assert_eq!(wait_for_messages(group, count + 1), count + 1);
     wait_for_voters(group, 3);
 }
@@ -68,13 +64,14 @@ fn assert_survives_failure(group: &mut RaftGroup, count: i64) {
 #[test]
 fn backup_of_running_group_restores_a_group_at_other_addresses() {
     // The log of the old group adds a fourth member, which the new group must ignore.
-    let mut old = RaftGroup::new(4, 3);
+    let mut old = Cluster::raft(3);
+    old.add_peer();
     let leader = old.leader();
-    let address = node(&old, leader).broker.clone();
+    let address = old.node(leader).broker.clone();
     skylark(&["admin", "addMember", "-b", &address, "-m", &old.peers[3]], &[]);
-    old.start(3, 0..4);
+    old.start(3);
     wait_for_voters(&old, 4);
-    let mut conn = node(&old, leader).connect();
+    let mut conn = old.node(leader).connect();
     conn.create_topic("T", 1);
     conn.create_topic("unused", 3);
     skylark(&["admin", "updateSubGroup", "-b", &address, "-g", "G", "-r", "3"], &[]);
@@ -88,18 +85,18 @@ fn backup_of_running_group_restores_a_group_at_other_addresses() {
         (50..10_000).take_while(|_| !export.is_finished()).for_each(|n| send(&mut conn, n));
     });
 
-    let mut new = RaftGroup::new(3, 0);
+    let mut new = Cluster::builder().raft(3).start_namesrv();
     skylark(&["store", "import", "--dir"], &[&new.dir.join("n1"), &file]);
     drop(old);
     skylark(&["store", "verify", "--dir"], &[&new.dir.join("n1")]);
     // A restart while the node waits for its peers must not matter.
-    new.start(1, 0..3);
+    new.start(1);
     new.stop(1);
-    (0..3).for_each(|id| new.start(id, 0..3));
-    let restored = node(&new, new.leader()).connect().max_offset("T", 0);
+    new.start_all();
+    let restored = new.node(new.leader()).connect().max_offset("T", 0);
     assert!(restored >= 50, "{restored}");
     assert_survives_failure(&mut new, restored);
-    let mut conn = node(&new, new.leader()).connect();
+    let mut conn = new.node(new.leader()).connect();
     assert_eq!(conn.group_offset("G", "T", 0), Some(42));
     assert_eq!(conn.topics()["topicConfigTable"]["unused"]["writeQueueNums"], 3);
     // The request code of `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.
@@ -109,29 +106,29 @@ fn backup_of_running_group_restores_a_group_at_other_addresses() {
 
 #[test]
 fn export_of_stopped_node_restores_a_group_at_the_same_addresses() {
-    let mut group = RaftGroup::new(3, 3);
-    let mut conn = node(&group, group.leader()).connect();
+    let mut group = Cluster::raft(3);
+    let mut conn = group.node(group.leader()).connect();
     conn.create_topic("T", 1);
     (0..20).for_each(|n| send(&mut conn, n));
     wait_for_messages(&group, 20);
     (0..3).for_each(|id| group.stop(id));
     let (store, file) = (group.dir.join("n0"), group.dir.join("backup.skylark"));
     skylark(&["store", "export", "--dir"], &[&store, &file]);
-    (0..3).for_each(|id| fs::remove_dir_all(group.dir.join(&format!("n{id}"))).expect("delete the store"));
+    (0..3).for_each(|id| fs::remove_dir_all(group.store(id)).expect("delete the store"));
     skylark(&["store", "import", "--dir"], &[&store, &file]);
-    (0..3).for_each(|id| group.start(id, 0..3));
+    group.start_all();
     assert_survives_failure(&mut group, 20);
 }
 
 #[test]
 fn former_member_bootstraps_a_group_after_running_standalone() {
-    let mut group = RaftGroup::new(3, 3);
-    let mut conn = node(&group, group.leader()).connect();
+    let mut group = Cluster::raft(3);
+    let mut conn = group.node(group.leader()).connect();
     conn.create_topic("T", 1);
     (0..10).for_each(|n| send(&mut conn, n));
     wait_for_messages(&group, 10);
     (0..3).for_each(|id| group.stop(id));
-    (1..3).for_each(|id| fs::remove_dir_all(group.dir.join(&format!("n{id}"))).expect("delete the store"));
+    (1..3).for_each(|id| fs::remove_dir_all(group.store(id)).expect("delete the store"));
     fs::remove_file(group.dir.join("n0/config/replica.json")).expect("delete the Raft state");
     let dir = group.dir.join("n0").display().to_string();
     let arguments = ["broker", "--listen", "127.0.0.1:0", "--dir", &dir, "--namesrv", &group.namesrv.namesrv];
@@ -139,14 +136,14 @@ fn former_member_bootstraps_a_group_after_running_standalone() {
     let mut conn = standalone.connect();
     (10..20).for_each(|n| send(&mut conn, n));
     standalone.kill();
-    (0..3).for_each(|id| group.start(id, 0..3));
+    group.start_all();
     assert_survives_failure(&mut group, 20);
 }
 
 #[test]
 fn member_that_lost_its_raft_state_does_not_vote() {
-    let mut group = RaftGroup::new(3, 3);
-    let mut conn = node(&group, group.leader()).connect();
+    let mut group = Cluster::raft(3);
+    let mut conn = group.node(group.leader()).connect();
     conn.create_topic("T", 1);
     send(&mut conn, 0);
     wait_for_messages(&group, 1);
@@ -154,11 +151,11 @@ fn member_that_lost_its_raft_state_does_not_vote() {
     for name in ["replica.json", "replica.json.bak"] {
         fs::remove_file(group.dir.join(&format!("n0/config/{name}"))).expect("delete the Raft state");
     }
-    (0..2).for_each(|id| group.start(id, 0..3));
+    (0..2).for_each(|id| group.start(id));
     wait_for("the node to report its missing state", TIMEOUT, || {
-        node(&group, 0).stderr().contains("config/replica.json is missing").then_some(())
+        group.node(0).stderr().contains("config/replica.json is missing").then_some(())
     });
     assert!(!group.dir.join("n0/config/replica.json").exists());
-    group.start(2, 0..3);
+    group.start(2);
     assert_ne!(group.leader(), 0);
 }

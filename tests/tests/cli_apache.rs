@@ -12,9 +12,8 @@ fn commands_work_against_apache() {
     let tmp = TempDir::new();
     let dir = tmp.join("store").display().to_string();
     let mut java = Java::Broker.prepare().start(tmp.path(), &["--dir", &dir, "--serve", "true"]);
-    let ready = java.wait_for_report("serves");
     // The broker is named `broker-a`.
-    let (namesrv, broker) = ready["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
+    let (namesrv, broker) = &java.wait_for_addresses();
     check_topic_list(namesrv);
     check_history_is_refused(namesrv, broker);
     crate::cli_status::check_apache(namesrv);

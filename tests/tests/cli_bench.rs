@@ -6,9 +6,9 @@ use std::process::{Child, ChildStderr, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
-use skylark_tests::{RaftGroup, TempDir};
+use skylark_tests::Cluster;
 
-use crate::cli_status::{Outcome, SecureServer, command, run, run_ok, start, topics_and_groups, wait_for_status};
+use crate::cli_status::{Outcome, SecureServer, command, run, run_ok, topics_and_groups, wait_for_status};
 
 /// A benchmark that runs in the background.
 struct Running {
@@ -59,11 +59,9 @@ fn assert_cleaned_up(namesrv: &str, brokers: &[&str]) {
 
 #[test]
 fn two_masters() {
-    let tmp = TempDir::new();
-    let namesrv = start(&tmp, "namesrv", "ns", "");
-    let namesrv = &*namesrv.namesrv;
-    let settings = format!("namesrvAddr={namesrv}\nautoCreateSubscriptionGroup=false\nmaxMessageSize=65536");
-    let [a, b] = ["a", "b"].map(|name| start(&tmp, "broker", name, &format!("{settings}\nbrokerName={name}")));
+    let cluster = Cluster::builder().settings("autoCreateSubscriptionGroup=false\nmaxMessageSize=65536").start();
+    let namesrv = &*cluster.namesrv.namesrv;
+    let [a, b] = ["a", "b"].map(|name| cluster.start_broker(name, ""));
     wait_for_status(namesrv, "--expect a,b", 0, &[]);
     check_limits(namesrv);
 
@@ -154,18 +152,18 @@ fn two_masters() {
 
 #[test]
 fn cleanup_follows_a_raft_failover() {
-    let mut group = RaftGroup::new(3, 3);
+    let mut group = Cluster::raft(3);
     let namesrv = &group.namesrv.namesrv.clone();
     wait_for_status(namesrv, "", 0, &[]);
     let mut bench = Running::start(namesrv, "bench --rate 50 --duration 1m --json");
     bench.wait_for_progress("p99");
     let killed = group.leader();
-    group.nodes[killed].take().expect("node is running").kill();
+    group.kill(killed);
     wait_for_status(namesrv, "", 3, &["member-down"]);
     let outcome = bench.interrupt();
     assert_eq!(outcome.json()["ending"], "interrupted");
     assert!(!outcome.stderr.contains("clean up"), "{outcome:?}");
-    assert_cleaned_up(namesrv, &[&group.nodes[group.leader()].as_ref().expect("node is running").broker]);
+    assert_cleaned_up(namesrv, &[&group.node(group.leader()).broker]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skylark_tests::{Server, TempDir, binary, wait_for};
 
-use crate::cluster_admin::{AUTH, MASTER, SLAVE, start, start_broker};
+use crate::cluster_admin::{AUTH, MASTER, SLAVE, start_broker};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -126,7 +126,7 @@ fn commands_work_with_a_raft_group() {
 #[test]
 fn commands_work_with_users() {
     let tmp = TempDir::new();
-    let server = start(&tmp, "namesrv", "ns", AUTH);
+    let server = Server::start_role(&tmp, "namesrv", "ns", AUTH);
     let namesrv = &*server.namesrv;
     let _brokers = [("master", MASTER), ("slave", SLAVE), ("b", "brokerName=b\n")]
         .map(|(dir, settings)| start_broker(&tmp, dir, namesrv, settings));

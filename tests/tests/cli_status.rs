@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use skylark_tests::{Connection, Options, RaftGroup, Server, TempDir, binary, wait_for, write_certificates};
+use skylark_tests::{Cluster, Connection, Options, Server, TempDir, binary, wait_for, write_certificates};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const GET_ALL_SUBSCRIPTIONGROUP_CONFIG: i32 = 201;
@@ -48,14 +48,6 @@ pub fn run_ok(namesrvs: &str, line: &str) -> Outcome {
     let outcome = run(namesrvs, line);
     assert_eq!(outcome.code, 0, "{line}: {outcome:?}");
     outcome
-}
-
-/// Starts a NameServer or a broker with the store directory `name`.
-pub fn start(tmp: &TempDir, role: &str, name: &str, settings: &str) -> Server {
-    let (file, dir) = (tmp.join(&format!("{name}.conf")), tmp.join(name));
-    std::fs::write(&file, settings).expect("write the config file");
-    let (file, dir) = (file.display().to_string(), dir.display().to_string());
-    Server::start_node(tmp, &[role, "--listen", "127.0.0.1:0", "-c", &file, "--dir", &dir])
 }
 
 /// Returns the names of a broker's topics and consumer groups.
@@ -128,10 +120,11 @@ pub fn wait_for_status(namesrvs: &str, flags: &str, code: i32, kinds: &[&str]) -
 #[test]
 fn masters_slaves_and_namesrvs() {
     let tmp = TempDir::new();
-    let [first, second, empty] = ["ns1", "ns2", "ns3"].map(|name| start(&tmp, "namesrv", name, ""));
+    let [first, second, empty] = ["ns1", "ns2", "ns3"].map(|name| Server::start_role(&tmp, "namesrv", name, ""));
     let namesrvs = &format!("{};{}", first.namesrv, second.namesrv);
     wait_for_status(namesrvs, "", 4, &["no-brokers"]);
-    let broker = |name, settings| start(&tmp, "broker", name, &format!("namesrvAddr={namesrvs}\n{settings}"));
+    let broker =
+        |name, settings| Server::start_role(&tmp, "broker", name, &format!("namesrvAddr={namesrvs}\n{settings}"));
     let (a, b) = (broker("a", "brokerName=a\nhaSlaves=127.0.0.1"), broker("b", "brokerName=b"));
     wait_for_status(namesrvs, "", 3, &["slave-missing"]);
     let slave = broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
@@ -192,20 +185,20 @@ fn masters_slaves_and_namesrvs() {
 
 #[test]
 fn raft_group_loses_a_member_and_then_its_quorum() {
-    let mut group = RaftGroup::new(3, 0);
+    let mut group = Cluster::builder().raft(3).start_namesrv();
     let namesrv = &group.namesrv.namesrv.clone();
-    group.start(0, 0..3);
+    group.start(0);
     let kinds = ["no-writable-broker", "no-leader", "member-lagging", "member-down", "member-down", "broker-not-ready"];
     let status = wait_for_status(namesrv, "", 4, &kinds);
     assert!(status["problems"][5]["message"].to_string().contains("waiting for its peers"), "{status}");
-    (1..3).for_each(|id| group.start(id, 0..3));
+    (1..3).for_each(|id| group.start(id));
     let status = wait_for_status(namesrv, "", 0, &[]);
     assert_eq!(status["raftGroups"][0]["toleratedFailures"], 1);
     assert_eq!(column(&status["brokers"], "role"), json!(["leader", "follower", "follower"]));
     assert!(status["raftGroups"][0]["term"].as_u64() > Some(0), "{status}");
 
     let killed = group.leader();
-    group.nodes[killed].take().expect("node is running").kill();
+    group.kill(killed);
     let status = wait_for_status(namesrv, "", 3, &["member-down"]);
     let (raft, leader) = (&status["raftGroups"][0], group.leader());
     assert_eq!((&raft["leader"], &raft["toleratedFailures"]), (&json!(format!("n{leader}")), &json!(0)));
@@ -217,7 +210,7 @@ fn raft_group_loses_a_member_and_then_its_quorum() {
     let text = run(namesrv, "status").stdout;
     assert!(text.contains(&format!("member n{killed} (127.0.0.1:")), "{text}");
 
-    group.nodes[3 - killed - leader].take().expect("node is running").kill();
+    group.kill(3 - killed - leader);
     let status = wait_for_status(namesrv, "", 4, &["no-writable-broker", "no-leader", "member-down", "member-down"]);
     assert_eq!(status["problems"][1]["remedy"], "start a majority of its members");
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use skylark_tests::{RaftGroup, Server, TempDir, binary, wait_for};
+use skylark_tests::{Cluster, Server, TempDir, binary, wait_for};
 
 pub const AUTH: &str = r#"authenticationEnabled=true
 authorizationEnabled=true
@@ -15,17 +15,9 @@ innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"abcdefgh"
 pub const MASTER: &str = "brokerName=a\nhaSlaves=127.0.0.1\n";
 pub const SLAVE: &str = "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1\n";
 
-/// Starts a NameServer or a broker with the store directory `name`.
-pub fn start(tmp: &TempDir, role: &str, name: &str, settings: &str) -> Server {
-    let (file, dir) = (tmp.join(&format!("{name}.conf")), tmp.join(name));
-    std::fs::write(&file, settings).expect("write the config file");
-    let (file, dir) = (file.display().to_string(), dir.display().to_string());
-    Server::start_node(tmp, &[role, "--listen", "127.0.0.1:0", "-c", &file, "--dir", &dir])
-}
-
 /// Starts a broker and waits until it is registered with each of `namesrvs`.
 pub fn start_broker(tmp: &TempDir, name: &str, namesrvs: &str, settings: &str) -> Server {
-    let broker = start(tmp, "broker", name, &format!("{AUTH}namesrvAddr={namesrvs}\n{settings}"));
+    let broker = Server::start_role(tmp, "broker", name, &format!("{AUTH}namesrvAddr={namesrvs}\n{settings}"));
     for namesrv in namesrvs.split(';') {
         wait_for("the broker to register", Duration::from_mins(1), || {
             admin(namesrv, "clusterList").ok().filter(|list| list.contains(&broker.broker))
@@ -52,7 +44,8 @@ fn shows<const N: usize>(addresses: [&str; N], line: &str, text: &str) -> [bool;
 #[test]
 fn changes_reach_masters_slaves_and_namesrvs_and_can_be_repeated() {
     let tmp = TempDir::new();
-    let (first, second) = (start(&tmp, "namesrv", "ns1", AUTH), start(&tmp, "namesrv", "ns2", AUTH));
+    let (first, second) =
+        (Server::start_role(&tmp, "namesrv", "ns1", AUTH), Server::start_role(&tmp, "namesrv", "ns2", AUTH));
     let namesrvs = format!("{};{}", first.namesrv, second.namesrv);
     let master = start_broker(&tmp, "master", &namesrvs, MASTER);
 
@@ -95,7 +88,8 @@ fn changes_reach_masters_slaves_and_namesrvs_and_can_be_repeated() {
 #[test]
 fn namesrvs_without_authentication_are_skipped() {
     let tmp = TempDir::new();
-    let (first, second) = (start(&tmp, "namesrv", "ns1", ""), start(&tmp, "namesrv", "ns2", ""));
+    let (first, second) =
+        (Server::start_role(&tmp, "namesrv", "ns1", ""), Server::start_role(&tmp, "namesrv", "ns2", ""));
     let namesrvs = format!("{};{}", first.namesrv, second.namesrv);
     let _master = start_broker(&tmp, "master", &namesrvs, "brokerName=a\n");
     first.kill();
@@ -105,7 +99,7 @@ fn namesrvs_without_authentication_are_skipped() {
 #[test]
 fn shared_namesrv_keeps_a_user_until_the_last_cluster_deletes_it() {
     let tmp = TempDir::new();
-    let namesrv = start(&tmp, "namesrv", "ns", AUTH);
+    let namesrv = Server::start_role(&tmp, "namesrv", "ns", AUTH);
     let namesrv = &*namesrv.namesrv;
     let [a, b] = ["a", "b"]
         .map(|name| start_broker(&tmp, name, namesrv, &format!("brokerName={name}\nbrokerClusterName=c{name}\n")));
@@ -118,9 +112,9 @@ fn shared_namesrv_keeps_a_user_until_the_last_cluster_deletes_it() {
 
 #[test]
 fn raft_group_needs_only_its_leader() {
-    let mut group = RaftGroup::new(3, 3);
+    let mut group = Cluster::raft(3);
     let leader = group.leader();
-    group.nodes[(leader + 1) % 3].take().expect("node is running").kill();
+    group.kill((leader + 1) % 3);
     // The command fails until the leader has registered.
     let output = wait_for("the command to succeed", Duration::from_mins(1), || {
         admin(&group.namesrv.namesrv, "updateBrokerConfig -c DefaultCluster -k maxMessageSize -v 1234567").ok()

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use skylark::client::{Client, OutgoingMessage, SendStatus};
-use skylark_tests::{Network, RaftGroup, soak, wait_for};
+use skylark_tests::{Cluster, Network, soak, wait_for};
 
 const TOPIC: &str = "orders";
 const QUEUES: i32 = 4;
@@ -37,7 +37,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(group: &RaftGroup) -> Self {
+    fn start(group: &Cluster) -> Self {
         wait_for("the topic to be created", TIMEOUT, || {
             let mut conn = group.nodes[group.leader()].as_ref()?.connect();
             conn.start_create_topic(TOPIC, QUEUES as u32).ok()?;
@@ -81,7 +81,7 @@ impl Load {
     }
 
     /// Stops the producer thread and checks that every running node has every acknowledged message.
-    fn verify(mut self, group: &RaftGroup) {
+    fn verify(mut self, group: &Cluster) {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.take().expect("load is running").join().expect("producer thread");
         let history = self.history();
@@ -146,7 +146,7 @@ fn median_and_p95(mut pauses: Vec<Duration>) -> (Duration, Duration) {
 
 #[test]
 fn acked_messages_survive_leader_kills() {
-    let mut group = RaftGroup::new(3, 3);
+    let mut group = Cluster::raft(3);
     let load = Load::start(&group);
     let kills = if soak() { 100 } else { 5 };
     let mut pauses = Vec::new();
@@ -154,10 +154,10 @@ fn acked_messages_survive_leader_kills() {
         group.wait_for_replication();
         let leader = group.leader();
         let killed = Instant::now();
-        group.nodes[leader].take().expect("node is running").kill();
+        group.kill(leader);
         load.wait_for_more();
         pauses.push(load.longest_gap_since(killed));
-        group.start(leader, 0..3);
+        group.start(leader);
         if kill % 10 == 0 {
             println!("{kill} of {kills} leaders killed, {} sends acknowledged", load.history().acked.len());
         }
@@ -169,7 +169,7 @@ fn acked_messages_survive_leader_kills() {
 
 #[test]
 fn rolling_restart_fails_no_sends() {
-    let mut group = RaftGroup::new(3, 3);
+    let mut group = Cluster::raft(3);
     let load = Load::start(&group);
     let started = Instant::now();
     for _ in 0..if soak() { 10 } else { 1 } {
@@ -177,7 +177,7 @@ fn rolling_restart_fails_no_sends() {
             group.wait_for_replication();
             group.stop(id);
             load.wait_for_more();
-            group.start(id, 0..3);
+            group.start(id);
         }
     }
     println!("longest gap between acknowledgments: {:?}", load.longest_gap_since(started));
@@ -188,8 +188,8 @@ fn rolling_restart_fails_no_sends() {
 #[test]
 fn acked_messages_survive_network_partitions() {
     let Some(network) = Network::new(3) else { return };
-    let group = RaftGroup::on_network(network);
-    let network = group.network.as_ref().expect("simulated network");
+    let group = Cluster::builder().raft(3).network(network).start();
+    let network = group.network();
     let load = Load::start(&group);
     for round in 0..if soak() { 10 } else { 1 } {
         for (kind, partition) in [

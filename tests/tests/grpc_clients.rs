@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use skylark_tests::GrpcClient::{self, Go, Node};
-use skylark_tests::release_tier;
+use skylark_tests::{Cluster, release_tier};
 
-use cluster::{Cluster, Context, Servers};
+use cluster::{Addresses, Context, builder, wait_for_members};
 use driver::Driver;
 use faults::Workload;
 
@@ -76,56 +76,63 @@ fn cluster_scenarios() -> Vec<Scenario> {
 
 #[test]
 fn scenarios_pass_on_one_broker() {
-    run_scenarios(Servers::one_broker(""), SCENARIOS);
+    run_scenarios(builder().combined().start(), SCENARIOS);
 }
 
 #[test]
 fn scenarios_pass_on_two_brokers() {
-    run_scenarios(Servers::two_brokers(), &cluster_scenarios());
+    run_scenarios(builder().masters(2).start(), &cluster_scenarios());
 }
 
 #[test]
 fn clients_follow_failovers_and_scenarios_pass_on_a_raft_group_that_lost_its_leader() {
-    let (mut servers, drivers) = (Servers::raft_group(), Driver::all());
-    let cluster = servers.cluster();
+    // The long election timeout keeps a busy host from causing an election in the middle of a scenario.
+    let (mut servers, drivers) = (builder().raft(3).settings("raftElectionTimeoutMs=3000\n").start(), Driver::all());
+    let cluster = Addresses::of(&servers);
     let mut workloads = Workload::start_all(&cluster, &drivers);
-    servers.restart_leader();
+    // The leader gets a new client port, so clients cannot recover by reconnecting to it.
+    let leader = servers.leader();
+    servers.stop(leader);
+    servers.start(leader);
+    wait_for_members(&servers);
+    servers.wait_for_replication();
     // The other clients need a route refresh, so they are checked once, after both failovers.
     Workload::assert_all_recover(&mut workloads, &[Go, Node]);
-    servers.crash_master();
+    servers.kill(servers.leader());
+    let after_failover = Addresses::of(&servers);
     thread::scope(|scope| {
         scope.spawn(|| Workload::assert_all_recover(&mut workloads, &GrpcClient::ALL));
-        run_for_each_client(&servers.cluster(), &cluster_scenarios());
+        run_for_each_client(&after_failover, &cluster_scenarios());
     });
     servers.assert_healthy();
 }
 
 #[test]
 fn clients_recover_from_a_server_crash() {
-    let (mut servers, drivers) = (Servers::one_broker(""), Driver::all());
-    let cluster = servers.cluster();
+    let (mut servers, drivers) = (builder().combined().start(), Driver::all());
+    let cluster = Addresses::of(&servers);
     let mut workloads = Workload::start_all(&cluster, &drivers);
-    servers.crash_master();
+    servers.kill_and_restart_namesrv();
     Workload::assert_all_recover(&mut workloads, &GrpcClient::ALL);
     servers.assert_healthy();
 }
 
 #[test]
 fn signatures_and_acls_are_enforced() {
-    let mut servers = Servers::one_broker(faults::AUTH_SETTINGS);
-    let cluster = servers.cluster();
+    let mut servers = builder().combined().settings(faults::AUTH_SETTINGS).start();
+    let cluster = Addresses::of(&servers);
     faults::create_user(&cluster);
     run_for_each_client(&cluster, &[scenario("signed", faults::only_signed_and_permitted_requests_succeed)]);
     servers.assert_healthy();
 }
 
-fn run_scenarios(mut servers: Servers, scenarios: &[Scenario]) {
-    run_for_each_client(&servers.cluster(), scenarios);
+fn run_scenarios(mut servers: Cluster, scenarios: &[Scenario]) {
+    run_for_each_client(&Addresses::of(&servers), scenarios);
     servers.assert_healthy();
 }
 
 /// Runs each scenario for each client that supports it, and reports all failures together.
-fn run_for_each_client(cluster: &Cluster, scenarios: &[Scenario]) {
+fn run_for_each_client(cluster: &Addresses, scenarios: &[Scenario]) {
     let drivers = Driver::all();
     let results = run_concurrently(cluster, &drivers, scenarios);
     assert!(!results.is_empty(), "no scenario matches SKYLARK_SCENARIO");
@@ -134,7 +141,7 @@ fn run_for_each_client(cluster: &Cluster, scenarios: &[Scenario]) {
 }
 
 /// Returns the `scenario-client` name of each run, and whether it passed.
-fn run_concurrently(cluster: &Cluster, drivers: &[Arc<Driver>; 4], scenarios: &[Scenario]) -> Vec<(String, bool)> {
+fn run_concurrently(cluster: &Addresses, drivers: &[Arc<Driver>; 4], scenarios: &[Scenario]) -> Vec<(String, bool)> {
     let filter = std::env::var("SKYLARK_SCENARIO").unwrap_or_default();
     let results = Mutex::new(Vec::new());
     for batch in scenarios.chunk_by(|a, b| !a.runs_alone && !b.runs_alone) {

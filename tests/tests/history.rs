@@ -4,20 +4,16 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use skylark_tests::{RaftGroup, Server, binary, wait_for};
+use skylark_tests::{Cluster, binary, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-fn node(group: &RaftGroup, id: usize) -> &Server {
-    group.nodes[id].as_ref().expect("node is running")
-}
-
-fn admin_text(group: &RaftGroup, args: &[&str]) -> String {
+fn admin_text(group: &Cluster, args: &[&str]) -> String {
     let output = Command::new(binary()).arg("admin").args(args).args(["-n", &group.namesrv.namesrv]).output();
     String::from_utf8_lossy(&output.expect("run skylark").stdout).into_owned()
 }
 
-fn admin(group: &RaftGroup, args: &[&str]) -> Value {
+fn admin(group: &Cluster, args: &[&str]) -> Value {
     serde_json::from_str(&admin_text(group, &[args, &["-o", "json"]].concat())).unwrap_or_default()
 }
 
@@ -27,17 +23,17 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 
 #[test]
 fn history_survives_the_loss_of_the_raft_leader() {
-    let mut group = RaftGroup::new(3, 3);
+    let mut group = Cluster::raft(3);
     let old = group.leader();
-    let (old_id, old_address) = (format!("n{old}"), node(&group, old).broker.clone());
-    node(&group, old).connect().create_topic("orders", 1);
-    let history_of = |group: &RaftGroup, id| admin(group, &["brokerHistory", "-b", &node(group, id).broker]);
+    let (old_id, old_address) = (format!("n{old}"), group.node(old).broker.clone());
+    group.node(old).connect().create_topic("orders", 1);
+    let history_of = |group: &Cluster, id| admin(group, &["brokerHistory", "-b", &group.node(id).broker]);
     wait_for("each node to count a message", TIMEOUT, || {
-        node(&group, old).connect().send("orders", 0, "", b"order").ok()?.ok()?;
+        group.node(old).connect().send("orders", 0, "", b"order").ok()?.ok()?;
         (0..3).all(|id| history_of(&group, id)["totals"]["in"].as_u64() > Some(0)).then_some(())
     });
     assert_eq!(admin(&group, &["departedBrokers"]), serde_json::json!([]));
-    group.nodes[old].take().expect("node is running").kill();
+    group.kill(old);
 
     let new = group.leader();
     let history = wait_for("a sample and the failure of the old leader", TIMEOUT, || {
@@ -59,11 +55,11 @@ fn history_survives_the_loss_of_the_raft_leader() {
     let departed = admin(&group, &["departedBrokers"]);
     assert_eq!(items(&departed).map(|broker| &broker["address"]).collect::<Vec<_>>(), [&*old_address]);
     assert_eq!(departed[0]["reason"], "disconnected");
-    let tables = admin_text(&group, &["brokerHistory", "-b", &node(&group, new).broker]);
+    let tables = admin_text(&group, &["brokerHistory", "-b", &group.node(new).broker]);
     assert!(tables.lines().any(|line| line.contains(" ago") && line.contains("replicaDown")), "{tables}");
     println!("{tables}{}", admin_text(&group, &["departedBrokers"]));
 
-    group.start(old, 0..3);
+    group.start(old);
     wait_for("the returned node to leave the list", TIMEOUT, || {
         (admin(&group, &["departedBrokers"]) == serde_json::json!([])).then_some(())
     });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skylark_tests::pull_code::NO_NEW_MESSAGE;
-use skylark_tests::{Connection, Options, RaftGroup, Server, TempDir, code, parse_records, wait_for};
+use skylark_tests::{Cluster, Connection, Options, Server, TempDir, code, parse_records, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const USERS: usize = 20;
@@ -133,8 +133,8 @@ fn a_wildcard_group_finds_its_backlog_after_a_restart() {
 
 #[test]
 fn lite_topics_continue_after_a_raft_failover() {
-    let mut group = RaftGroup::new(3, 3);
-    let connect_to_leader = |group: &RaftGroup| {
+    let mut group = Cluster::raft(3);
+    let connect_to_leader = |group: &Cluster| {
         wait_for("a leader that accepts writes", TIMEOUT, || {
             let mut conn = group.nodes[group.leader()].as_ref()?.connect();
             conn.start_create_topic("inbox", 4).ok()?;
@@ -144,25 +144,25 @@ fn lite_topics_continue_after_a_raft_failover() {
     let mut conn = connect_to_leader(&group);
     send_round(&mut conn, 0);
     let leader = group.leader();
-    let mut reader = group.nodes[(leader + 1) % 3].as_ref().expect("a follower").connect();
+    let mut reader = group.node((leader + 1) % 3).connect();
     assert_inboxes(&mut reader, 1);
     start_pull(&mut reader, 1, 120_000);
     send_round(&mut conn, 1);
     let woken = reader.read_response().expect("the follower's response");
     assert_eq!((woken.code, woken.number("nextBeginOffset")), (0, 2), "{}", woken.remark);
 
-    group.nodes[leader].take().expect("the leader").kill();
+    group.kill(leader);
     send_round(&mut connect_to_leader(&group), 2);
-    group.start(leader, 0..3);
+    group.start(leader);
     for node in group.nodes.iter().flatten() {
         assert_inboxes(&mut node.connect(), 3);
     }
 
     // A node that is cut off must send its readers elsewhere.
     for id in 1..3 {
-        group.nodes[id].take().expect("a running node").kill();
+        group.kill(id);
     }
-    let mut reader = group.nodes[0].as_ref().expect("the last node").connect();
+    let mut reader = group.node(0).connect();
     let refused = wait_for("the node to refuse readers", TIMEOUT, || {
         start_pull(&mut reader, 3, 0);
         Some(reader.read_response().expect("pull response")).filter(|response| response.code != NO_NEW_MESSAGE)

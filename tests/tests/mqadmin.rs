@@ -182,29 +182,21 @@ const FILES: [(&str, &str); 2] = [
     ("groups.json", r#"[{"groupName":"admin-listed"}]"#),
 ];
 
-/// A cluster that mqadmin runs against.
-struct Cluster {
-    tmp: TempDir,
-    namesrv: String,
-    broker: String,
-}
-
 #[test]
 fn mqadmin_output_matches_apache_broker() {
-    let tmp = TempDir::new();
-    let mut server = Server::start(&tmp, &Options::default());
-    let ours = Cluster { tmp, namesrv: server.namesrv.clone(), broker: server.broker.clone() };
-    let tmp = TempDir::new();
-    let dir = tmp.join("store").display().to_string();
+    let (ours, theirs) = (TempDir::new(), TempDir::new());
+    let mut server = Server::start(&ours, &Options::default());
+    let dir = theirs.join("store").display().to_string();
     let mut apache =
-        Java::Broker.prepare().start(tmp.path(), &["--dir", &dir, "--serve", "true", "--segment", "67108864"]);
-    let ready = apache.wait_for_report("serves");
-    let (namesrv, broker) = ready["addresses"].as_str().and_then(|text| text.split_once(' ')).expect("addresses");
-    let theirs = Cluster { tmp, namesrv: namesrv.to_owned(), broker: broker.to_owned() };
+        Java::Broker.prepare().start(theirs.path(), &["--dir", &dir, "--serve", "true", "--segment", "67108864"]);
+    let (namesrv, broker) = apache.wait_for_addresses();
     let tools = Java::Tools.prepare();
     let (ours, theirs) = std::thread::scope(|scope| {
-        let theirs = scope.spawn(|| run_commands(&tools, &theirs));
-        (run_commands(&tools, &ours), theirs.join().expect("run the commands against Apache's broker"))
+        let theirs = scope.spawn(|| run_commands(&tools, &theirs, &namesrv, &broker));
+        (
+            run_commands(&tools, &ours, &server.namesrv, &server.broker),
+            theirs.join().expect("run the commands against Apache's broker"),
+        )
     });
     apache.kill();
     server.assert_healthy();
@@ -292,8 +284,7 @@ fn normalize(command: &str, out: &str) -> BTreeSet<String> {
 }
 
 /// Runs all commands and returns their normalized output, with cluster-specific values replaced by placeholders.
-fn run_commands(tools: &JavaClient, cluster: &Cluster) -> Vec<BTreeSet<String>> {
-    let Cluster { tmp, namesrv, broker } = cluster;
+fn run_commands(tools: &JavaClient, tmp: &TempDir, namesrv: &str, broker: &str) -> Vec<BTreeSet<String>> {
     Connection::connect(broker).expect("connect to the broker").create_topic(TOPIC, 4);
     let mut routes = Connection::connect(namesrv).expect("connect to the NameServer");
     wait_for("the topic's route", Duration::from_mins(1), || routes.has_route(TOPIC).then_some(()));
@@ -302,7 +293,7 @@ fn run_commands(tools: &JavaClient, cluster: &Cluster) -> Vec<BTreeSet<String>> 
     }
     let dir = tmp.path().display().to_string();
     let mut placeholders: Vec<(String, String)> =
-        [("@namesrv", &**namesrv), ("@broker", &**broker), ("@topic", TOPIC), ("@group", GROUP), ("@dir", &*dir)]
+        [("@namesrv", namesrv), ("@broker", broker), ("@topic", TOPIC), ("@group", GROUP), ("@dir", &*dir)]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into();
     let lines = COMMANDS.iter().map(|line| {

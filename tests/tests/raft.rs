@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 use skylark_tests::{Java, Network, Random, soak};
 
 use checks::Violations;
-use cluster::{Cluster, NODES};
+use cluster::{Deployment, NODES};
 use faults::Fault;
 use load::Load;
 
@@ -31,7 +31,7 @@ fn every_kind_of_message_survives_faults() {
     let seed = if soak() { number_from_env("SKYLARK_SOAK_SEED").unwrap_or_else(new_seed) } else { SEED };
     println!("seed {seed}");
     let mut random = Random::new(seed);
-    let mut cluster = Cluster::start(network);
+    let mut cluster = Deployment::new(network);
     cluster.create_resources();
     let mut load = Load::start(java, &cluster, seed);
 

@@ -4,12 +4,12 @@
 use std::process::Command;
 use std::time::Duration;
 
-use skylark_tests::{Connection, RaftGroup, Server, binary, wait_for};
+use skylark_tests::{Cluster, Connection, Server, binary, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Sends to the current leader, and returns the leader's index and the message's offset.
-fn send(group: &RaftGroup, body: &[u8]) -> (usize, i64) {
+fn send(group: &Cluster, body: &[u8]) -> (usize, i64) {
     wait_for("a leader", TIMEOUT, || {
         group.nodes.iter().enumerate().find_map(|(at, node)| {
             let mut conn = Connection::connect(&node.as_ref()?.broker).ok()?;
@@ -21,7 +21,8 @@ fn send(group: &RaftGroup, body: &[u8]) -> (usize, i64) {
 
 #[test]
 fn standalone_store_seeds_raft_group_and_membership_changes() {
-    let mut group = RaftGroup::new(4, 0);
+    let mut group = Cluster::builder().raft(3).start_namesrv();
+    group.add_peer();
     let dir = group.dir.join("n0").display().to_string();
     let arguments = ["broker", "--listen", "127.0.0.1:0", "--dir", &dir, "--namesrv", &group.namesrv.namesrv];
     let standalone = Server::start_node(&group.dir, &arguments);
@@ -35,7 +36,7 @@ fn standalone_store_seeds_raft_group_and_membership_changes() {
     }
     assert!(standalone.stop().success());
 
-    (0..3).for_each(|id| group.start(id, 0..3));
+    group.start_all();
     assert_eq!(send(&group, b"first").1, 50, "the Raft group has all messages of the standalone broker");
     let admin = |command: &str, leader: &str, node: &str| {
         let output = Command::new(binary()).args(["admin", command, "-b", leader, "-m", node]).output();
@@ -43,7 +44,7 @@ fn standalone_store_seeds_raft_group_and_membership_changes() {
         (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     };
     // Add a fourth node to the running group.
-    let leader = group.nodes[group.leader()].as_ref().expect("node is running").broker.clone();
+    let leader = group.node(group.leader()).broker.clone();
     let (succeeded, output) = admin("addMember", &leader, "n3");
     assert!(!succeeded && output.contains("ID-HOST:PORT"), "{output}");
     wait_for("the fourth node to be added", TIMEOUT, || {
@@ -53,9 +54,9 @@ fn standalone_store_seeds_raft_group_and_membership_changes() {
     });
     let (succeeded, output) = admin("addMember", &leader, &group.peers[3]);
     assert!(!succeeded && output.contains("already has member n3"), "{output}");
-    group.start(3, 0..4);
+    group.start(3);
     let (_, last) = send(&group, b"to four");
-    let mut fourth = group.nodes[3].as_ref().expect("node is running").connect();
+    let mut fourth = group.node(3).connect();
     wait_for("the fourth node to have the topic", TIMEOUT, || {
         fourth.topics()["topicConfigTable"].get("orders").map(drop)
     });
@@ -72,21 +73,21 @@ fn standalone_store_seeds_raft_group_and_membership_changes() {
     });
     // With four voters, the quorum is three. Remove the first killed node from the group before killing a second node,
     // so that the remaining two are a quorum.
-    group.nodes[0].take().expect("node is running").kill();
+    group.kill(0);
     let (leader, _) = send(&group, b"three of four");
-    let leader = group.nodes[leader].as_ref().expect("node is running").broker.clone();
+    let leader = group.node(leader).broker.clone();
     let (succeeded, output) = admin("removeMember", &leader, "n0");
     assert!(succeeded, "{output}");
     let (succeeded, output) = admin("removeMember", &leader, "n0");
     assert!(!succeeded && output.contains("its members are n1, n2, n3"), "{output}");
     let other = group.nodes.iter().position(|node| node.as_ref().is_some_and(|node| node.broker != leader));
-    group.nodes[other.expect("two other nodes are running")].take().expect("node is running").kill();
+    group.kill(other.expect("two other nodes are running"));
     let (leader, offset) = send(&group, b"two of three");
     assert!(offset > last);
     // Three voters remain, and one is down. The leader must refuse to remove a running one, because the other two would
     // have no quorum.
     let third = (1..4).find(|at| *at != leader && group.nodes[*at].is_some()).expect("node is running");
-    let leader = group.nodes[leader].as_ref().expect("node is running").broker.clone();
+    let leader = group.node(leader).broker.clone();
     let (succeeded, output) = admin("removeMember", &leader, &format!("n{third}"));
     assert!(
         !succeeded

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use skylark_tests::{Connection, Options, RaftGroup, Server, TempDir, wait_for};
+use skylark_tests::{Cluster, Connection, Options, Server, TempDir, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const UPDATE_BROKER_CONFIG: i32 = 25;
@@ -12,12 +12,8 @@ const CREATE_USER: i32 = 3001;
 const DELETE_USER: i32 = 3003;
 const LIST_USERS: i32 = 3005;
 
-fn connect(group: &RaftGroup, id: usize) -> Connection {
-    group.nodes[id].as_ref().expect("node is running").connect()
-}
-
-fn kill(group: &mut RaftGroup, id: usize) {
-    group.nodes[id].take().expect("node is running").kill();
+fn connect(group: &Cluster, id: usize) -> Connection {
+    group.node(id).connect()
 }
 
 /// Sends a request that must succeed, and returns the response body.
@@ -27,12 +23,12 @@ fn call(conn: &mut Connection, code: i32, fields: &[(&str, &str)], body: &str) -
     String::from_utf8(response.body).expect("text")
 }
 
-fn has_setting(group: &RaftGroup, id: usize, line: &str) -> bool {
+fn has_setting(group: &Cluster, id: usize, line: &str) -> bool {
     call(&mut connect(group, id), GET_BROKER_CONFIG, &[], "").lines().any(|setting| setting == line)
 }
 
 /// Waits until node `id` has the user `bob` but not `eve`, and the changed setting.
-fn wait_for_changes(group: &RaftGroup, id: usize) {
+fn wait_for_changes(group: &Cluster, id: usize) {
     wait_for("the node to have the changes", TIMEOUT, || {
         let users = call(&mut connect(group, id), LIST_USERS, &[], "");
         (users.contains("bob") && !users.contains("eve") && has_setting(group, id, "maxTopics=77")).then_some(())
@@ -42,36 +38,34 @@ fn wait_for_changes(group: &RaftGroup, id: usize) {
 #[test]
 fn users_and_settings_survive_a_crash_of_all_nodes_and_reach_a_replaced_disk() {
     // This test covers guarantees DEL-6 and SEC-13 in docs/guarantees.md.
-    let mut group = RaftGroup::new(3, 0);
-    group.settings = "mappedFileSizeCommitLog=262144\n";
-    (0..3).for_each(|id| group.start(id, 0..3));
+    let mut group = Cluster::builder().raft(3).settings("mappedFileSizeCommitLog=262144\n").start();
     let mut conn = connect(&group, group.leader());
     for name in ["bob", "eve"] {
         call(&mut conn, CREATE_USER, &[("username", name)], r#"{"password":"correct horse"}"#);
     }
     call(&mut conn, DELETE_USER, &[("username", "eve")], "");
     call(&mut conn, UPDATE_BROKER_CONFIG, &[], "maxTopics=77");
-    (0..3).for_each(|id| kill(&mut group, id));
-    (0..3).for_each(|id| group.start(id, 0..3));
+    (0..3).for_each(|id| group.kill(id));
+    group.start_all();
     (0..3).for_each(|id| wait_for_changes(&group, id));
     let log = fs::read(group.dir.join("n0/commitlog/00000000000000000000")).expect("the first segment");
     assert!(log.windows(3).any(|bytes| bytes == b"bob") && !log.windows(13).any(|bytes| bytes == b"correct horse"));
 
     (0..3).for_each(|id| group.stop(id));
     fs::remove_dir_all(group.dir.join("n2")).expect("replace the disk");
-    (0..3).for_each(|id| group.start(id, 0..3));
+    group.start_all();
     (0..3).for_each(|id| wait_for_changes(&group, id));
 
     group.stop(1);
     for name in ["users.json", "users.json.bak"] {
         fs::write(group.dir.join("n1/config").join(name), "corrupt").expect("overwrite the table");
     }
-    group.start(1, 0..3);
+    group.start(1);
     wait_for_changes(&group, 1);
 
     group.stop(0);
-    group.settings = "mappedFileSizeCommitLog=262144\nmaxTopics=88\n";
-    group.start(0, 0..3);
+    group.settings = "mappedFileSizeCommitLog=262144\nmaxTopics=88\n".into();
+    group.start(0);
     assert!(has_setting(&group, 0, "maxTopics=88"), "an edit of the configuration file ends the override");
 }
 
@@ -113,13 +107,16 @@ fn killed_broker_repeats_no_delivery() {
 
 #[test]
 fn failover_without_inner_credentials_repeats_no_delivery() {
-    let mut group = RaftGroup::new(3, 0);
     // The whitelist admits this test's unsigned requests, but no request for a table.
-    group.settings = "authenticationEnabled=true\nauthenticationWhitelist=11,17,28,30,310\n\
-                      initAuthenticationUser={\"username\":\"admin\",\"password\":\"12345678\"}\n";
-    (0..3).for_each(|id| group.start(id, 0..3));
+    let mut group = Cluster::builder()
+        .raft(3)
+        .settings(
+            "authenticationEnabled=true\nauthenticationWhitelist=11,17,28,30,310\n\
+                      initAuthenticationUser={\"username\":\"admin\",\"password\":\"12345678\"}\n",
+        )
+        .start();
     let leader = group.leader();
     deliver_deferred(&mut connect(&group, leader));
-    kill(&mut group, leader);
+    group.kill(leader);
     assert_no_repetition(&mut connect(&group, group.leader()));
 }

@@ -3,7 +3,7 @@
 
 use crate::store_interop::{SMALL_SEGMENT, send_mixed};
 use skylark_tests::{
-    Connection, Java, Manifest, Options, RaftGroup, Server, TempDir, pull_code, read_segments, wait_for,
+    Cluster, Connection, Java, Manifest, Options, Server, TempDir, pull_code, read_segments, wait_for,
 };
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -24,6 +24,12 @@ pub fn start_slave(tmp: &TempDir, namesrv: &str, segment: &str) -> Server {
     let base_args = ["broker", "--namesrv", namesrv, "--listen", "127.0.0.1:0", "--dir", &store, "--name", "broker-a"];
     let role = ["--broker-role", "SLAVE", "--broker-id", "1", "--segment-size", segment];
     Server::start_node(tmp, &[&base_args[..], &role].concat())
+}
+
+/// Starts a master that registers with `namesrv` and accepts local slaves.
+fn start_master(tmp: &TempDir, namesrv: &str, name: &str, role: &str) -> Server {
+    let settings = format!("namesrvAddr={namesrv}\nbrokerName={name}\nbrokerRole={role}\nhaSlaves=127.0.0.1\n");
+    Server::start_role(tmp, "broker", "store", &format!("{settings}mappedFileSizeCommitLog={SMALL_SEGMENT}"))
 }
 
 #[test]
@@ -80,8 +86,7 @@ fn run_java_master(version: Java) {
     let dir = theirs.join("store").display().to_string();
     let arguments = ["--dir", &dir, "--serve", "true", "--count", "20000", "--segment", SMALL_SEGMENT];
     let mut java = version.prepare().start(theirs.path(), &arguments);
-    let ready = java.wait_for_report("serves");
-    let (namesrv, master) = ready["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
+    let (namesrv, master) = &java.wait_for_addresses();
     let mut slave = start_slave(&ours, namesrv, SMALL_SEGMENT);
     java.wait_for_report("put");
     wait_until_equal(&theirs, &ours);
@@ -109,17 +114,9 @@ fn run_java_master(version: Java) {
 /// A slave whose log has diverged quarantines the diverged segments and resumes replication.
 #[test]
 fn diverged_slave_resyncs_with_master() {
-    let (namesrv_dir, ours, other) = (TempDir::new(), TempDir::new(), TempDir::new());
-    let namesrv = Server::start_node(&namesrv_dir, &["namesrv", "--listen", "127.0.0.1:0"]);
-    let master = |tmp: &TempDir, name: &str| {
-        let store = tmp.join("store").display().to_string();
-        let base_args =
-            ["broker", "--namesrv", &namesrv.namesrv, "--listen", "127.0.0.1:0", "--dir", &store, "--name", name];
-        Server::start_node(
-            tmp,
-            &[&base_args[..], &["--segment-size", SMALL_SEGMENT, "--ha-slaves", "127.0.0.1"]].concat(),
-        )
-    };
+    let (cluster, ours, other) = (Cluster::builder().start(), TempDir::new(), TempDir::new());
+    let namesrv = &cluster.namesrv.namesrv;
+    let master = |tmp, name| start_master(tmp, namesrv, name, "ASYNC_MASTER");
     let send_many = |server: &Server, topic: &str, count: usize| {
         let mut conn = server.connect();
         conn.create_topic(topic, 1);
@@ -132,7 +129,7 @@ fn diverged_slave_resyncs_with_master() {
     send_many(&first, "both", 250);
     assert!(first.stop().success());
     let first = master(&ours, "broker-a");
-    let replica = start_slave(&other, &namesrv.namesrv, SMALL_SEGMENT);
+    let replica = start_slave(&other, namesrv, SMALL_SEGMENT);
     wait_until_equal(&ours, &other);
     assert!(replica.stop().success());
     let standalone = master(&other, "broker-b");
@@ -140,7 +137,7 @@ fn diverged_slave_resyncs_with_master() {
     assert!(standalone.stop().success());
     send_many(&first, "mine", 150);
 
-    let mut replica = start_slave(&other, &namesrv.namesrv, SMALL_SEGMENT);
+    let mut replica = start_slave(&other, namesrv, SMALL_SEGMENT);
     wait_until_equal(&ours, &other);
     let quarantined = read_segments(&other.join("store/parted-1"));
     assert!(!quarantined.is_empty(), "{}", replica.stderr());
@@ -161,9 +158,9 @@ fn diverged_slave_resyncs_with_master() {
 #[test]
 fn java_client_survives_raft_leader_failure() {
     // DEL-6: the client finds the new leader when it refreshes its routes, which this test makes it do every second.
-    let (mut group, logs) = (RaftGroup::new(3, 3), TempDir::new());
+    let (mut group, logs) = (Cluster::raft(3), TempDir::new());
     let leader = group.leader();
-    let mut conn = group.nodes[leader].as_ref().expect("node is running").connect();
+    let mut conn = group.node(leader).connect();
     conn.create_topic("lives-sync", 4);
     let workload_args =
         ["both", "--prefix", "lives", "--modes", "sync", "--group", "lives", "--count", "400", "--expect", "400"];
@@ -172,7 +169,7 @@ fn java_client_survives_raft_leader_failure() {
     let mut java = Java::Latest.prepare().start(logs.path(), &arguments);
     java.wait_for_report("ready");
     wait_for("some messages", TIMEOUT, || (conn.max_offset("lives-sync", 0) >= 20).then_some(()));
-    group.nodes[leader].take().expect("node is running").kill();
+    group.kill(leader);
     // Duplicates are possible: unacknowledged sends are retried, and the latest consumer offsets may be lost.
     let (_, reports) = java.finish();
     let report =
@@ -185,17 +182,11 @@ fn java_client_survives_raft_leader_failure() {
 #[test]
 fn promoted_slave_delivers_deferred_messages() {
     // This test covers guarantee DEL-9 in docs/guarantees.md.
-    let (namesrv_dir, ours, other) = (TempDir::new(), TempDir::new(), TempDir::new());
-    let namesrv = Server::start_node(&namesrv_dir, &["namesrv", "--listen", "127.0.0.1:0"]);
-    let master = |tmp: &TempDir, role: &str| {
-        let store = tmp.join("store").display().to_string();
-        let base_args = ["broker", "--namesrv", &namesrv.namesrv, "--listen", "127.0.0.1:0", "--dir", &store];
-        let extra_args =
-            ["--name", "broker-a", "--segment-size", SMALL_SEGMENT, "--ha-slaves", "127.0.0.1", "--broker-role", role];
-        Server::start_node(tmp, &[&base_args[..], &extra_args].concat())
-    };
+    let (cluster, ours, other) = (Cluster::builder().start(), TempDir::new(), TempDir::new());
+    let namesrv = &cluster.namesrv.namesrv;
+    let master = |tmp: &TempDir, role| start_master(tmp, namesrv, "broker-a", role);
     let now = || SystemTime::UNIX_EPOCH.elapsed().expect("clock is after 1970").as_millis() as i64;
-    let (first, replica) = (master(&ours, "SYNC_MASTER"), start_slave(&other, &namesrv.namesrv, SMALL_SEGMENT));
+    let (first, replica) = (master(&ours, "SYNC_MASTER"), start_slave(&other, namesrv, SMALL_SEGMENT));
     let mut conn = first.connect();
     conn.create_topic("waits", 1);
     let mut send = |properties: &str, body: &str| {

@@ -51,8 +51,7 @@ fn scenarios_pass_on_apache_broker() {
     let dir = tmp.join("store").display().to_string();
     let broker = Java::BrokerLatest.prepare();
     let mut apache = broker.start(tmp.path(), &["--dir", &dir, "--serve", "true", "--segment", "67108864"]);
-    let ready = apache.wait_for_report("serves");
-    let (namesrv, _) = ready["addresses"].as_str().and_then(|text| text.split_once(' ')).expect("addresses");
+    let (namesrv, _) = &apache.wait_for_addresses();
     run_scenarios(tmp.path(), namesrv);
     apache.kill();
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skylark_tests::{RaftGroup, Server, TempDir, wait_for};
+use skylark_tests::{Cluster, Server, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -14,8 +14,8 @@ fn wait_for_message(replica: &Server) {
 
 #[test]
 fn raft_nodes_connect_from_their_own_addresses() {
-    let group = RaftGroup::on_loopback(&["127.0.0.2", "127.0.0.3", "127.0.0.4"], 3);
-    let mut conn = group.nodes[group.leader()].as_ref().expect("node is running").connect();
+    let group = Cluster::builder().raft_on(&["127.0.0.2", "127.0.0.3", "127.0.0.4"]).start();
+    let mut conn = group.node(group.leader()).connect();
     conn.create_topic("orders", 1);
     conn.send("orders", 0, "", b"one apple").expect("response").expect("the message is replicated");
     group.nodes.iter().flatten().for_each(wait_for_message);
@@ -24,17 +24,11 @@ fn raft_nodes_connect_from_their_own_addresses() {
 
 #[test]
 fn slave_connects_from_its_bind_address() {
-    let tmp = TempDir::new();
-    let dir = |name: &str| tmp.join(name).display().to_string();
-    let namesrv = Server::start_node(&tmp, &["namesrv", "--listen", "127.0.0.1:0", "--dir", &dir("namesrv")]);
-    let start = |name: &str, listen: &str, settings: &str| {
-        let file = dir(&format!("{name}.conf"));
-        std::fs::write(&file, format!("brokerName=a\nnamesrvAddr={}\n{settings}", namesrv.namesrv))
-            .expect("write the config file");
-        Server::start_node(&tmp, &["broker", "--listen", listen, "--dir", &dir(name), "--config", &file])
-    };
-    let master = start("master", "127.0.0.2:0", "haSlaves=127.0.0.3\n");
+    let cluster = Cluster::builder().settings("listenPort=0").start();
+    let master = cluster.start_broker("a", "bindAddress=127.0.0.2\nhaSlaves=127.0.0.3");
     master.connect().create_topic("orders", 1);
     master.connect().send("orders", 0, "", b"one apple").expect("response").expect("send succeeds");
-    wait_for_message(&start("slave", "127.0.0.3:0", "brokerRole=SLAVE\nbrokerId=1\n"));
+    wait_for_message(
+        &cluster.start_broker("slave", "bindAddress=127.0.0.3\nbrokerName=a\nbrokerRole=SLAVE\nbrokerId=1"),
+    );
 }

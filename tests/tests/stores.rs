@@ -11,7 +11,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, SystemTime};
 
 use crate::replication;
-use skylark_tests::{Options, RaftGroup, Server, TempDir, binary, wait_for};
+use skylark_tests::{Cluster, Options, Server, TempDir, binary, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -46,14 +46,14 @@ fn old_store_of_killed_server_opens_intact() {
 
 #[test]
 fn old_store_seeds_raft_group() {
-    let mut group = RaftGroup::new(3, 0);
-    group.settings = "mappedFileSizeCommitLog=262144\n";
+    let mut group = Cluster::builder().raft(3).start_namesrv();
+    group.settings = "mappedFileSizeCommitLog=262144\n".into();
     unpack(STORE, &group.dir);
     fs::rename(group.dir.join("store"), group.dir.join("n0")).expect("move the store");
-    (0..3).for_each(|id| group.start(id, 0..3));
+    group.start_all();
     let leader = group.leader();
     group.wait_for_replication();
-    assert_golden_data(group.nodes[leader].as_ref().expect("node is running"));
+    assert_golden_data(group.node(leader));
     let ends = |node: &Option<Server>| {
         let mut conn = node.as_ref().expect("node is running").connect();
         conn.topics()["topicConfigTable"].get("orders")?;
@@ -70,10 +70,10 @@ fn old_store_seeds_raft_group() {
 
 #[test]
 fn old_raft_group_opens_intact() {
-    let mut group = RaftGroup::new(3, 0);
-    (group.name, group.settings) = ("orders-a", "mappedFileSizeCommitLog=262144\n");
+    let mut group = Cluster::builder().raft(3).start_namesrv();
+    (group.name, group.settings) = ("orders-a", "mappedFileSizeCommitLog=262144\n".into());
     unpack("group-7783ff3.tgz", &group.dir);
-    (0..3).for_each(|id| group.start(id, 0..3));
+    group.start_all();
     group.leader();
     for node in group.nodes.iter().flatten() {
         wait_for("the node to serve all messages", TIMEOUT, || {

@@ -29,10 +29,7 @@ impl Center for Apache {
         self.process.take().into_iter().for_each(JavaRun::kill);
         let store = self.dir.join("store").display().to_string();
         let process = self.process.insert(self.java.start(self.dir.path(), &["--dir", &store, "--serve", "true"]));
-        let ready = process.wait_for_report("serves");
-        let (namesrv, broker) =
-            ready["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
-        (self.namesrv, self.broker) = (namesrv.into(), broker.into());
+        (self.namesrv, self.broker) = process.wait_for_addresses();
     }
 }
 

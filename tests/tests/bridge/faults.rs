@@ -5,7 +5,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use skylark_tests::{Connection, RaftGroup, Random, Server, TempDir, soak, wait_for};
+use skylark_tests::{Cluster, Connection, Random, Server, TempDir, soak, wait_for};
 
 use super::link::{CENTER, Link};
 use super::load::{Audit, BODY_BYTES, Load, QUEUES};
@@ -40,19 +40,19 @@ pub trait Center {
     fn kill_and_restart(&mut self);
 }
 
-impl Center for RaftGroup {
+impl Center for Cluster {
     fn namesrv(&self) -> String {
         self.namesrv.namesrv.clone()
     }
 
     fn master(&self) -> String {
-        self.nodes[self.leader()].as_ref().expect("the leader is running").broker.clone()
+        self.node(self.leader()).broker.clone()
     }
 
     fn kill_and_restart(&mut self) {
         let leader = self.leader();
-        self.nodes[leader].take().expect("the leader is running").kill();
-        self.start(leader, 0..3);
+        self.kill(leader);
+        self.start(leader);
     }
 }
 
@@ -178,9 +178,7 @@ pub fn run(name: &str, center: &mut dyn Center, size: Size, victims: &[Fault]) -
 }
 
 fn check_exactly_once(name: &str, victims: &[Fault]) {
-    let mut center = RaftGroup::new(3, 0);
-    center.settings = "raftElectionTimeoutMs=1000\n";
-    (0..3).for_each(|id| center.start(id, 0..3));
+    let mut center = Cluster::builder().raft(3).settings("raftElectionTimeoutMs=1000\n").start();
     for audit in run(name, &mut center, Size::new(victims.len()), victims) {
         assert_eq!(audit, Audit { lost: 0, duplicates: 0, reordered_queues: 0, ..audit });
     }

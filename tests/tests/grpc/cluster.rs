@@ -2,7 +2,7 @@
 
 use skylark_tests::grpc::requests::{ack, endpoints, producer_settings, receive, resource, route, send};
 use skylark_tests::grpc::{Call, Client, Proto};
-use skylark_tests::{RaftGroup, Server, TempDir, wait_for, write_certificates};
+use skylark_tests::{Cluster, Server, TempDir, wait_for, write_certificates};
 
 use super::support::{
     ADMIN, OK, TIMEOUT, USERS, address_of, brokers_of, call_ok, cli, commit, delayed, ids, now_ms, recall, receive_ids,
@@ -12,36 +12,15 @@ use super::support::{
 const HA_NOT_AVAILABLE: i64 = 50002;
 const UNAUTHORIZED: i64 = 40100;
 
-/// A NameServer and the brokers `a` and `b`, each in its own process.
-struct Cluster {
-    a: Server,
-    b: Server,
-    namesrv: Server,
-    dir: TempDir,
-}
-
-impl Cluster {
-    fn start(settings: &str) -> Self {
-        let dir = TempDir::new();
-        let namesrv = start_node(&dir, "namesrv", settings, &["namesrv"]);
-        let [a, b] = ["a", "b"].map(|name| start_broker(&dir, name, settings, &namesrv));
-        let client = admin(&namesrv.namesrv);
-        wait_for("both brokers", TIMEOUT, || {
-            brokers_of(&client, "DefaultCluster", &namesrv.namesrv).ok().filter(|brokers| brokers.len() == 2)
-        });
-        Self { a, b, namesrv, dir }
-    }
-}
-
-/// Starts a server whose configuration file and store directory are called `name`.
-fn start_node(dir: &TempDir, name: &str, settings: &str, arguments: &[&str]) -> Server {
-    let [file, store] = [format!("{name}.conf"), name.into()].map(|name| dir.join(&name).display().to_string());
-    std::fs::write(&file, settings).expect("write the config file");
-    Server::start_node(dir, &[arguments, &["--listen", "127.0.0.1:0", "-c", &file, "--dir", &store]].concat())
-}
-
-fn start_broker(dir: &TempDir, name: &str, settings: &str, namesrv: &Server) -> Server {
-    start_node(dir, name, settings, &["broker", "--name", name, "--namesrv", &namesrv.namesrv])
+/// Starts a NameServer and the brokers `a` and `b`, each in its own process.
+fn two_brokers(settings: &str) -> (Server, Server, Cluster) {
+    let cluster = Cluster::builder().shared_settings(settings).start();
+    let [a, b] = ["a", "b"].map(|name| cluster.start_broker(name, ""));
+    let (client, namesrv) = (admin(&cluster.namesrv.namesrv), &cluster.namesrv.namesrv);
+    wait_for("both brokers", TIMEOUT, || {
+        brokers_of(&client, "DefaultCluster", namesrv).ok().filter(|brokers| brokers.len() == 2)
+    });
+    (a, b, cluster)
 }
 
 /// Waits until the route of `topic` names exactly the broker at `address`.
@@ -74,7 +53,7 @@ fn admin(address: &str) -> Client {
 
 #[test]
 fn every_server_is_a_valid_endpoint() {
-    let Cluster { a, b, namesrv, .. } = &Cluster::start("");
+    let (a, b, Cluster { namesrv, .. }) = &two_brokers("");
     cli(&namesrv.namesrv, "topic create both");
     cli(&namesrv.namesrv, "topic create fifo --type FIFO --broker b");
     let both = vec![a.broker.clone(), b.broker.clone()];
@@ -101,7 +80,7 @@ fn every_server_is_a_valid_endpoint() {
 
 #[test]
 fn lite_subscription_reaches_the_parents_first_broker() {
-    let Cluster { a, b, namesrv, .. } = &Cluster::start("");
+    let (a, b, Cluster { namesrv, .. }) = &two_brokers("");
     for server in [a, b] {
         cli(&namesrv.namesrv, &format!("admin updateTopic -b {} -t inbox -a +message.type=LITE", server.broker));
     }
@@ -119,7 +98,7 @@ fn lite_subscription_reaches_the_parents_first_broker() {
 
 #[test]
 fn namesrv_skips_a_broker_that_does_not_respond() {
-    let Cluster { a, b, namesrv, .. } = &Cluster::start("");
+    let (a, b, Cluster { namesrv, .. }) = &two_brokers("");
     for paused in [a, b] {
         paused.set_paused(true);
         call_ok(&Client::connect(&namesrv.namesrv), "Heartbeat", &Proto::new().int(2, 1));
@@ -129,7 +108,7 @@ fn namesrv_skips_a_broker_that_does_not_respond() {
 
 #[test]
 fn forwarded_call_is_authorized_by_its_destination() {
-    let Cluster { a, b, namesrv, .. } = &Cluster::start(USERS);
+    let (a, b, Cluster { namesrv, .. }) = &two_brokers(USERS);
     for line in [
         "topic create t --broker b",
         "admin createUser -c DefaultCluster -u alice -p s3cret",
@@ -156,15 +135,15 @@ fn forwarded_call_is_authorized_by_its_destination() {
 
 #[test]
 fn follower_passes_calls_to_its_leader_and_routes_follow_a_failover() {
-    let mut group = RaftGroup::new(3, 3);
-    let address = |group: &RaftGroup, id: usize| group.nodes[id].as_ref().expect("a running node").broker.clone();
+    let mut group = Cluster::raft(3);
+    let address = |group: &Cluster, id| group.node(id).broker.clone();
     let leader = group.leader();
     let clients = [1, 2].map(|step| Client::connect(&address(&group, (leader + step) % 3)));
     wait_for_route(&clients[0], "t", &address(&group, leader));
     let mut telemetry = open_telemetry(&clients[0], "t");
     assert_large_message_passes(&clients[0], "t", "A1");
 
-    group.nodes[leader].take().expect("the leader").kill();
+    group.kill(leader);
     assert_eq!(telemetry.next(), None, "the stream ends with the leader");
     let new_leader = address(&group, group.leader());
     for client in clients.iter().chain([&Client::connect(&group.namesrv.namesrv)]) {
@@ -177,7 +156,7 @@ fn follower_passes_calls_to_its_leader_and_routes_follow_a_failover() {
 
 #[test]
 fn namesrv_passes_messages_to_the_current_leader_of_its_only_raft_group() {
-    let mut group = RaftGroup::new(3, 3);
+    let mut group = Cluster::raft(3);
     let endpoint = group.namesrv.namesrv.clone();
     let go = Client::connect(&endpoint).with_header("x-mq-language", "GO");
     assert_eq!(wait_for("a route", TIMEOUT, || brokers_of(&go, "t", &endpoint).ok()), [endpoint.as_str()]);
@@ -187,7 +166,7 @@ fn namesrv_passes_messages_to_the_current_leader_of_its_only_raft_group() {
     let leader = group.leader();
     let deposed = group.nodes[leader].take().expect("the leader");
     deposed.set_paused(true);
-    let new_leader = &group.nodes[group.leader()].as_ref().expect("the new leader").broker;
+    let new_leader = &group.node(group.leader()).broker;
     deposed.set_paused(false);
     // The client must reopen the stream to get transaction checks from the new leader.
     assert_eq!(telemetry.count(), 0);
@@ -199,7 +178,7 @@ fn namesrv_passes_messages_to_the_current_leader_of_its_only_raft_group() {
     }
 
     // With a second broker, the route names the leader, and clients with the old route keep working.
-    let _second = start_broker(&group.dir, "a", "", &group.namesrv);
+    let _second = group.start_broker("a", "");
     wait_for_route(&go, "t", new_leader);
     let offset = |client: &Client| send_ok(client, "t", "A3", &Proto::new().int(6, 2).string(17, "key")).number(4);
     assert_eq!(offset(&go) + 1, offset(&Client::connect(new_leader)));
@@ -207,11 +186,9 @@ fn namesrv_passes_messages_to_the_current_leader_of_its_only_raft_group() {
 
 #[test]
 fn slave_passes_calls_to_its_master() {
-    let dir = TempDir::new();
-    let namesrv = start_node(&dir, "namesrv", "", &["namesrv"]);
-    let master = start_broker(&dir, "a", "haSlaves=127.0.0.1\n", &namesrv);
-    let settings = "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1\n";
-    let slave = start_node(&dir, "slave", settings, &["broker", "--namesrv", &namesrv.namesrv]);
+    let cluster = Cluster::builder().start();
+    let master = cluster.start_broker("a", "haSlaves=127.0.0.1");
+    let slave = cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
     let client = Client::connect(&slave.broker);
     wait_for_route(&client, "t", &master.broker);
     wait_for_route(&client.clone().with_header("x-mq-language", "GO"), "t", &master.broker);
@@ -229,13 +206,14 @@ fn servers_that_enforce_tls_forward_calls_with_tls() {
     write_certificates(&dir, vec!["127.0.0.1".into()]);
     let [ca, cert, key] = ["ca.pem", "server.pem", "server.key"].map(|name| dir.join(name).display().to_string());
     let server = format!("tls.server.mode=enforcing\ntls.server.certPath={cert}\ntls.server.keyPath={key}\n");
-    let namesrv = start_node(&dir, "namesrv", &server, &["namesrv", "--relay-tls", "--relay-tls-ca", &ca]);
-    let settings = format!("{server}tls.enable=true\ntls.client.trustCertPath={ca}\n");
-    let [a, b] = ["a", "b"].map(|name| start_broker(&dir, name, &settings, &namesrv));
+    let cluster =
+        Cluster::builder().shared_settings(&server).namesrv_args(&["--relay-tls", "--relay-tls-ca", &ca]).start();
+    let settings = format!("tls.enable=true\ntls.client.trustCertPath={ca}\n");
+    let [a, b] = ["a", "b"].map(|name| cluster.start_broker(name, &settings));
     let at_b = Client::connect_tls(&b.broker);
     // This query creates the topic on `b`.
     wait_for("the topic", TIMEOUT, || brokers_of(&at_b, "t", &b.broker).ok());
-    for endpoint in [&a.broker, &namesrv.namesrv] {
+    for endpoint in [&a.broker, &cluster.namesrv.namesrv] {
         let client = Client::connect_tls(endpoint);
         let request = Proto::new().message(1, &resource("t")).message(2, &resource("g"));
         // Unlike a route query, this call does not create the topic on `a` before `b` has registered it.
@@ -246,15 +224,15 @@ fn servers_that_enforce_tls_forward_calls_with_tls() {
         assert_eq!(call_ok(&client, "RecallMessage", &recall("t", &sent)).text(2), "A1");
     }
 
-    let plaintext_relay = start_node(&dir, "plaintext-relay", &server, &["namesrv"]);
+    let plaintext_relay = Server::start_role(&dir, "namesrv", "plaintext-relay", &server);
     let response = Client::connect_tls(&plaintext_relay.namesrv).call("QueryRoute", &route("t", "127.0.0.1:1"));
     assert!(response.code() == 40001 && response.remark().contains("--relay-tls"), "{}", response.remark());
 }
 
 #[test]
 fn route_query_does_not_recreate_the_topic_of_a_broker_that_is_down() {
-    let Cluster { a, b, namesrv, dir } = Cluster::start(USERS);
-    cli(&namesrv.namesrv, "topic create fifo --type FIFO --broker b");
+    let (a, b, cluster) = two_brokers(USERS);
+    cli(&cluster.namesrv.namesrv, "topic create fifo --type FIFO --broker b");
     let client = admin(&a.broker);
     b.kill();
     wait_for("the route to expire", TIMEOUT, || {
@@ -262,7 +240,7 @@ fn route_query_does_not_recreate_the_topic_of_a_broker_that_is_down() {
         assert_eq!(response.code(), HA_NOT_AVAILABLE, "{}", response.remark());
         response.remark().contains("broker [b], which is down").then_some(())
     });
-    let b = start_broker(&dir, "b", USERS, &namesrv);
+    let b = cluster.start_broker("b", "");
     wait_for_route(&client, "fifo", &b.broker);
     wait_for_route(&client, "new", &a.broker);
 }

@@ -7,7 +7,7 @@
 use skylark_tests::GrpcClient::{self, Go, Java, Node, Python};
 use skylark_tests::{ApacheProxy, ApacheProxyOptions};
 
-use super::cluster::Cluster;
+use super::cluster::Addresses;
 use super::driver::Driver;
 use super::{SCENARIOS, run_concurrently};
 
@@ -54,7 +54,7 @@ const DIFFERENCES: &[Difference] = &[
 fn scenarios_pass_on_apaches_proxy_except_for_the_declared_differences() {
     let broker = [ApacheProxy::ALL_FEATURES, &["transactionCheckInterval=1000"]].concat();
     let apache = ApacheProxy::start(&ApacheProxyOptions { broker: &broker, ..ApacheProxyOptions::default() });
-    let cluster = Cluster {
+    let cluster = Addresses {
         endpoint: apache.endpoint.clone(),
         namesrv: apache.namesrv.clone(),
         masters: vec![apache.broker.clone()],

@@ -1,11 +1,11 @@
 //! Starts the clusters that scenarios run against, and sets up their topics and consumer groups.
 //!
-//! Scenarios see only the addresses in [`Cluster`] and use only remoting requests that Apache RocketMQ also serves.
+//! Scenarios see only the addresses in [`Addresses`] and use only remoting requests that Apache RocketMQ also serves.
 
 use std::process::Command;
 
 use serde_json::{Value, json};
-use skylark_tests::{Connection, RaftGroup, Record, Server, TempDir, binary, code, reserve_address, wait_for};
+use skylark_tests::{Cluster, ClusterBuilder, Connection, Record, binary, code, wait_for};
 
 use super::driver::{Client, Driver, TIMEOUT};
 
@@ -13,18 +13,27 @@ const UPDATE_AND_CREATE_SUBSCRIPTION_GROUP: i32 = 200;
 const GET_TOPIC_CONFIG: i32 = 351;
 /// Shortens the wait for a transaction check from 30 s.
 const SETTINGS: &str = "transactionCheckInterval=1000\n";
-/// Also raises the election timeout, so that a busy host does not cause an election in the middle of a scenario.
-const RAFT_SETTINGS: &str = "transactionCheckInterval=1000\nraftElectionTimeoutMs=3000\n";
 
 /// The addresses of a running cluster.
-pub(super) struct Cluster {
+pub(super) struct Addresses {
     /// The endpoint that gRPC clients are configured with.
     pub(super) endpoint: String,
     pub(super) namesrv: String,
     pub(super) masters: Vec<String>,
 }
 
-impl Cluster {
+impl Addresses {
+    /// Returns the current addresses of `cluster`. Clients use the NameServer as their endpoint.
+    pub(super) fn of(cluster: &Cluster) -> Self {
+        let masters = if cluster.peers.is_empty() {
+            cluster.nodes.iter().flatten().chain([&cluster.namesrv]).collect()
+        } else {
+            vec![cluster.node(wait_for_members(cluster))]
+        };
+        let masters = masters.iter().map(|master| master.broker.clone()).filter(|broker| !broker.is_empty()).collect();
+        Self { endpoint: cluster.namesrv.namesrv.clone(), namesrv: cluster.namesrv.namesrv.clone(), masters }
+    }
+
     /// Runs a `skylark admin` command and returns its output. Clusters without users ignore the credentials.
     pub(super) fn admin(&self, line: &str) -> String {
         let mut command = Command::new(binary());
@@ -36,119 +45,23 @@ impl Cluster {
     }
 }
 
-/// The processes of a Skylark cluster.
-pub(super) enum Servers {
-    OneBroker { server: Option<Server>, arguments: Vec<String>, dir: TempDir },
-    TwoBrokers { namesrv: Server, brokers: Vec<Server>, _dir: TempDir },
-    Raft(Box<RaftGroup>),
-}
-
-impl Servers {
-    /// Starts `skylark up` with extra `settings`, on ports that stay free while it restarts.
-    pub(super) fn one_broker(settings: &str) -> Self {
-        let dir = TempDir::new();
-        let mut arguments = node_arguments(&dir, "up", "store", settings);
-        for flag in ["--namesrv", "--broker"] {
-            arguments.extend([flag.to_owned(), reserve_address("127.0.0.1")]);
-        }
-        Self::OneBroker { server: Some(start(&dir, &arguments)), arguments, dir }
-    }
-
-    /// Starts a NameServer and two masters, each in its own process.
-    pub(super) fn two_brokers() -> Self {
-        let dir = TempDir::new();
-        let store = dir.join("namesrv").display().to_string();
-        let namesrv = Server::start_node(&dir, &["namesrv", "--listen", "127.0.0.1:0", "--dir", &store]);
-        let brokers = ["broker-a", "broker-b"].map(|name| {
-            let settings = format!("brokerName={name}\nnamesrvAddr={}\n", namesrv.namesrv);
-            let mut arguments = node_arguments(&dir, "broker", name, &settings);
-            arguments.extend(["--listen", "127.0.0.1:0"].map(str::to_owned));
-            start(&dir, &arguments)
-        });
-        Self::TwoBrokers { namesrv, brokers: brokers.into(), _dir: dir }
-    }
-
-    /// Starts a NameServer and a Raft group of three brokers, and waits until all of them are registered.
-    pub(super) fn raft_group() -> Self {
-        let mut group = RaftGroup::new(3, 0);
-        group.settings = RAFT_SETTINGS;
-        for id in 0..3 {
-            group.start(id, 0..3);
-        }
-        wait_for_members(&group);
-        Self::Raft(Box::new(group))
-    }
-
-    /// Returns the cluster's current addresses. Clients use the NameServer as their endpoint.
-    pub(super) fn cluster(&self) -> Cluster {
-        let (namesrv, masters): (_, Vec<&Server>) = match self {
-            Self::OneBroker { server, .. } => (server.as_ref().expect("running"), server.iter().collect()),
-            Self::TwoBrokers { namesrv, brokers, .. } => (namesrv, brokers.iter().collect()),
-            Self::Raft(group) => (&group.namesrv, group.nodes[group.leader()].iter().collect()),
-        };
-        let masters = masters.iter().map(|master| master.broker.clone()).collect();
-        Cluster { endpoint: namesrv.namesrv.clone(), namesrv: namesrv.namesrv.clone(), masters }
-    }
-
-    /// Kills the master with SIGKILL. A single broker is restarted, and a Raft group elects another leader.
-    pub(super) fn crash_master(&mut self) {
-        match self {
-            Self::OneBroker { server, arguments, dir } => {
-                server.take().expect("running").kill();
-                *server = Some(start(dir, arguments));
-            }
-            Self::TwoBrokers { .. } => panic!("this cluster has more than one master"),
-            Self::Raft(group) => {
-                let leader = group.leader();
-                group.nodes[leader].take().expect("running").kill();
-                wait_for_members(group);
-            }
-        }
-    }
-
-    /// Shuts down a Raft group's leader gracefully, and starts it again as a follower. It gets a new client port, so
-    /// clients cannot recover by reconnecting to it.
-    pub(super) fn restart_leader(&mut self) {
-        let Self::Raft(group) = self else { panic!("this cluster has no leader") };
-        let leader = group.leader();
-        group.stop(leader);
-        group.start(leader, 0..3);
-        wait_for_members(group);
-        group.wait_for_replication();
-    }
-
-    pub(super) fn assert_healthy(&mut self) {
-        let servers: Vec<&mut Server> = match self {
-            Self::OneBroker { server, .. } => server.iter_mut().collect(),
-            Self::TwoBrokers { namesrv, brokers, .. } => brokers.iter_mut().chain([namesrv]).collect(),
-            Self::Raft(group) => group.nodes.iter_mut().flatten().chain([&mut group.namesrv]).collect(),
-        };
-        servers.into_iter().for_each(Server::assert_healthy);
-    }
+pub(super) fn builder() -> ClusterBuilder {
+    Cluster::builder().settings(SETTINGS)
 }
 
 /// Waits until the NameServer lists the group's leader as the master, and the other running nodes as its replicas.
-fn wait_for_members(group: &RaftGroup) {
+/// Returns the leader.
+pub(super) fn wait_for_members(group: &Cluster) -> usize {
     let mut namesrv = connect(&group.namesrv.namesrv);
     wait_for("the Raft nodes to register", TIMEOUT, || {
-        let leader = group.nodes[group.leader()].as_ref()?;
+        let leader = group.leader();
         let fields = [("topic", "TBW102"), ("acceptStandardJsonOnly", "true")];
         let response = namesrv.call(code::GET_ROUTEINFO_BY_TOPIC, &fields, b"").expect("route response");
         let route: Value = serde_json::from_slice(&response.body).ok()?;
         let members = route["brokerDatas"][0]["brokerAddrs"].as_object()?;
-        (*members.get("0")? == leader.broker && members.len() == group.nodes.iter().flatten().count()).then_some(())
-    });
-}
-
-/// Writes the configuration file of the node `name`, and returns the arguments that run `command` with it.
-fn node_arguments(dir: &TempDir, command: &str, name: &str, settings: &str) -> Vec<String> {
-    let file = dir.join(&format!("{name}.conf")).display().to_string();
-    std::fs::write(&file, format!("{SETTINGS}{settings}")).expect("write the config file");
-    [command, "--config", &file, "--dir", &dir.join(name).display().to_string()].map(str::to_owned).into()
-}
-
-fn start(dir: &TempDir, arguments: &[String]) -> Server {
-    Server::run(dir, Command::new(binary()).args(arguments).arg("--json"))
+        let running = group.nodes.iter().flatten().count();
+        (*members.get("0")? == group.node(leader).broker && members.len() == running).then_some(leader)
+    })
 }
 
 pub(super) fn connect(address: &str) -> Connection {
@@ -159,12 +72,12 @@ pub(super) fn connect(address: &str) -> Connection {
 pub(super) struct Context<'a> {
     /// The name of the scenario's topic and of its consumer group.
     pub(super) name: String,
-    pub(super) cluster: &'a Cluster,
+    pub(super) cluster: &'a Addresses,
     pub(super) driver: &'a Driver,
 }
 
 impl<'a> Context<'a> {
-    pub(super) fn new(scenario: &str, cluster: &'a Cluster, driver: &'a Driver) -> Self {
+    pub(super) fn new(scenario: &str, cluster: &'a Addresses, driver: &'a Driver) -> Self {
         Self { name: format!("{scenario}-{}", driver.client.name()), cluster, driver }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skylark_tests::{GrpcClient, wait_for};
 
-use super::cluster::{Cluster, Context};
+use super::cluster::{Addresses, Context};
 use super::driver::{Client, Driver, bodies};
 
 /// Covers an election, a client's route refresh (30 s) and the invisible time of a push consumer's messages.
@@ -48,7 +48,7 @@ pub(super) struct Workload<'a> {
 
 impl<'a> Workload<'a> {
     /// Starts a workload for each driver. Both consumers of each have an unacknowledged message.
-    pub(super) fn start_all(cluster: &'a Cluster, drivers: &'a [Arc<Driver>]) -> Vec<Self> {
+    pub(super) fn start_all(cluster: &'a Addresses, drivers: &'a [Arc<Driver>]) -> Vec<Self> {
         let contexts = drivers.iter().map(|driver| Context::new("recover", cluster, driver));
         in_parallel(contexts.map(|cx| (cx.name.clone(), cx)), Self::start)
     }
@@ -140,7 +140,7 @@ fn retry<T>(description: &str, operation: impl Fn() -> Result<T, String>) -> T {
 }
 
 /// Creates the user `alice`, who may use the topics and groups whose names start with `signed`, but not `private`.
-pub(super) fn create_user(cluster: &Cluster) {
+pub(super) fn create_user(cluster: &Addresses) {
     for line in [
         "createUser -u alice -p s3cret",
         "createAcl -s User:alice -r Topic:signed*,Group:signed* -a Pub,Sub",

@@ -1,17 +1,13 @@
 //! Tests the `/topics` paths on NameServers, replicas and topics with several brokers (WEB-3).
 
-use skylark_tests::{Connection, RaftGroup, Server, TempDir, wait_for};
+use skylark_tests::{Cluster, Connection, Server, wait_for};
 
 use super::client::{Response, get, post, stream};
 use super::{TIMEOUT, resume};
 
 /// Starts a broker, and waits until the NameServer lists it.
-fn start_broker(tmp: &TempDir, namesrv: &str, name: &str, settings: &str) -> Server {
-    let (file, dir) = (tmp.join(&format!("{name}.conf")), tmp.join(name));
-    let text = format!("brokerName={name}\nnamesrvAddr={namesrv}\nstorePathRootDir={}\n{settings}", dir.display());
-    std::fs::write(&file, text).expect("write the configuration file");
-    let broker =
-        Server::start_node(tmp, &["broker", "--listen", "127.0.0.1:0", "--config", &file.display().to_string()]);
+fn start_broker(cluster: &Cluster, name: &str, settings: &str) -> Server {
+    let (broker, namesrv) = (cluster.start_broker(name, settings), &cluster.namesrv.namesrv);
     let path = format!("/topics/TBW102?broker={name}");
     wait_for("the broker to register", TIMEOUT, || (get(namesrv, &path, &[]).status == 307).then_some(()));
     broker
@@ -25,11 +21,10 @@ fn assert_redirect(response: &Response, broker: &Server, path: &str) {
 
 #[test]
 fn requests_are_redirected_to_the_broker_that_clients_use() {
-    let tmp = TempDir::new();
-    let node = Server::start_node(&tmp, &["namesrv", "--listen", "127.0.0.1:0"]);
-    let namesrv = &node.namesrv;
-    let a = start_broker(&tmp, namesrv, "a", "");
-    let b = start_broker(&tmp, namesrv, "b", "brokerRole=SYNC_MASTER\nhaSlaves=127.0.0.1\nhaListenPort=0\n");
+    let cluster = Cluster::builder().start();
+    let namesrv = &cluster.namesrv.namesrv;
+    let a = start_broker(&cluster, "a", "");
+    let b = start_broker(&cluster, "b", "brokerRole=SYNC_MASTER\nhaSlaves=127.0.0.1\nhaListenPort=0\n");
     a.connect().create_topic("both", 1);
     a.connect().create_topic("only-a", 1);
     b.connect().create_topic("both", 1);
@@ -63,7 +58,7 @@ fn requests_are_redirected_to_the_broker_that_clients_use() {
     get(&b.broker, "/topics/both?broker=b", &[&resume(&events.start_id)]).assert_error(400, "bad_request", "another");
 
     // A broker keeps serving with the routes that it has.
-    node.kill();
+    cluster.namesrv.kill();
     post(&a.broker, "/topics/both?orderKey=0", &[], b"without a NameServer").ok();
     assert_eq!(events.body(), "without a NameServer");
     get(&a.broker, "/topics/TBW102", &[]).assert_error(503, "unavailable", "NameServer");
@@ -71,11 +66,10 @@ fn requests_are_redirected_to_the_broker_that_clients_use() {
 
 #[test]
 fn stream_ends_when_its_leader_steps_down_and_resumes_on_the_next() {
-    let mut group = RaftGroup::new(3, 3);
+    let mut group = Cluster::raft(3);
     let (namesrv, path) = (group.namesrv.namesrv.clone(), "/topics/inbox/alice");
     let old = group.leader();
-    let node = |group: &RaftGroup, id: usize| group.nodes[id].as_ref().expect("a running node").broker.clone();
-    let (leader, follower) = (node(&group, old), node(&group, (old + 1) % 3));
+    let [leader, follower] = [old, (old + 1) % 3].map(|id| group.node(id).broker.clone());
     Connection::connect(&leader).expect("connect to the leader").create_topic("inbox", 1);
     let find_leader = |address: &str| {
         let location = get(address, path, &[]).header("location")?.to_owned();

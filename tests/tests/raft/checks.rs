@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 use skylark_tests::scan_log;
 
-use super::cluster::{CHANGED_GROUP, Cluster, DELETED_USER, RETRY_MAX_TIMES, USER, poll};
+use super::cluster::{CHANGED_GROUP, DELETED_USER, Deployment, RETRY_MAX_TIMES, USER, poll};
 use super::load::{Handling, History, KINDS, Stored, kind_of};
 
 /// The system topics that hold delay-level, timer and half messages until their delivery.
@@ -41,7 +41,7 @@ impl fmt::Display for Violations {
 }
 
 /// Checks that a node has the user changes that were made before the faults.
-pub fn check_users(cluster: &Cluster, node: usize, violations: &mut Violations) {
+pub fn check_users(cluster: &Deployment, node: usize, violations: &mut Violations) {
     let users = poll("the user list", || cluster.admin(&format!("listUser -b {}", cluster.address(node))).ok());
     let failed_if = |failed: bool| failed.then(|| format!("n{node}"));
     violations.add("a created user is missing", failed_if(!users.contains(USER)));
@@ -49,7 +49,7 @@ pub fn check_users(cluster: &Cluster, node: usize, violations: &mut Violations) 
 }
 
 /// Checks that the leader has the consumer group setting that was changed before the faults.
-pub fn check_group_setting(cluster: &Cluster, violations: &mut Violations) {
+pub fn check_group_setting(cluster: &Deployment, violations: &mut Violations) {
     let command = format!("getConsumerConfig -g {CHANGED_GROUP} -o json");
     let retries = poll("the consumer group's settings", || match cluster.admin(&command) {
         Ok(output) => Some(serde_json::from_str::<Value>(&output).expect("JSON output")[0]["retryMaxTimes"].take()),

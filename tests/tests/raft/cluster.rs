@@ -2,22 +2,17 @@
 //!
 //! The harness's raw client has no TLS or credentials, so this module manages the servers with `skylark admin`.
 
-use std::fs;
-use std::path::PathBuf;
+use std::ops::{Deref, DerefMut};
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use skylark_tests::{Network, Server, TempDir, binary, wait_for, write_certificates};
+use skylark_tests::{Cluster, Network, TempDir, binary, wait_for, write_certificates};
 
 use super::TIMEOUT;
 use super::load::KINDS;
 
 pub const NODES: usize = 3;
-// Each server has its own network namespace, so these ports are always free.
-pub const NAMESRV_PORT: u16 = 9876;
-pub const RAFT_PORT: u16 = 40911;
-const BROKER_PORT: u16 = 10911;
 
 /// The user of the Java clients.
 pub const USER: &str = "application";
@@ -41,22 +36,30 @@ transactionCheckMax=1000
 /// Interval between status queries, each of which starts a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub struct Cluster {
-    /// The process of each node, or `None` if the node is not running.
-    nodes: Vec<Option<Server>>,
-    pub namesrv: Server,
-    pub network: Network,
-    /// Each node's configuration file, store and log output.
-    node_dirs: Vec<TempDir>,
-    /// The certificates, the settings that all servers share, and the log output of the NameServer and the clients.
-    pub dir: TempDir,
+pub struct Deployment {
+    cluster: Cluster,
+    pub certificates: TempDir,
 }
 
-impl Cluster {
-    pub fn start(network: Network) -> Self {
-        let dir = TempDir::new();
-        write_certificates(&dir, network.all_names());
-        let path = dir.path().display();
+impl Deref for Deployment {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Deployment {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+}
+
+impl Deployment {
+    pub fn new(network: Network) -> Self {
+        let certificates = TempDir::new();
+        write_certificates(&certificates, network.all_names());
+        let path = certificates.path().display();
         let shared = format!(
             r#"authenticationEnabled=true
 authorizationEnabled=true
@@ -67,25 +70,9 @@ tls.server.certPath={path}/server.pem
 tls.server.keyPath={path}/server.key
 "#
         );
-        fs::write(dir.join("shared.conf"), &shared).expect("write the config file");
-        let (listen, config) = (format!("{}:{NAMESRV_PORT}", network.local_address()), format!("{path}/shared.conf"));
-        let namesrv = Server::start_node(&dir, &["namesrv", "--listen", &listen, "--config", &config]);
-
-        let peers: Vec<_> = (0..NODES).map(|node| format!("n{node}-{}:{RAFT_PORT}", network.host_name(node))).collect();
-        let node_dirs: Vec<_> = (0..NODES).map(|_| TempDir::new()).collect();
-        for (node, node_dir) in node_dirs.iter().enumerate() {
-            let settings = format!(
-                "{shared}{BROKER_SETTINGS}tls.enable=true\ntls.client.trustCertPath={path}/ca.pem\nnamesrvAddr={listen}\n\
-                 bindAddress=0.0.0.0\nlistenPort={BROKER_PORT}\nstorePathRootDir={}\nbrokerName=soak\n\
-                 enableDLegerCommitLog=true\ndLegerGroup=soak\ndLegerPeers={}\ndLegerSelfId=n{node}\n",
-                node_dir.join("store").display(),
-                peers.join(";"),
-            );
-            fs::write(node_dir.join("broker.conf"), settings).expect("write the config file");
-        }
-        let mut cluster = Self { nodes: (0..NODES).map(|_| None).collect(), namesrv, network, node_dirs, dir };
-        (0..NODES).for_each(|node| cluster.start_node(node));
-        cluster
+        let settings = format!("{BROKER_SETTINGS}tls.enable=true\ntls.client.trustCertPath={path}/ca.pem\n");
+        let builder = Cluster::builder().raft(NODES).deployed_on(network).shared_settings(&shared).settings(&settings);
+        Self { cluster: builder.start(), certificates }
     }
 
     /// Creates the topics, groups and users of the test, then deletes one user and changes one group.
@@ -115,7 +102,10 @@ tls.server.keyPath={path}/server.key
     pub fn admin(&self, line: &str) -> Result<String, String> {
         let mut command = Command::new(binary());
         command.arg("admin").args(line.split(' ')).args(["-n", &self.namesrv.namesrv, "--tls", "--tls-ca"]);
-        command.arg(self.dir.join("ca.pem")).env("ROCKETMQ_ACCESS_KEY", "admin").env("ROCKETMQ_SECRET_KEY", SECRET);
+        command
+            .arg(self.certificates.join("ca.pem"))
+            .env("ROCKETMQ_ACCESS_KEY", "admin")
+            .env("ROCKETMQ_SECRET_KEY", SECRET);
         let output = command.output().expect("run skylark");
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
@@ -123,34 +113,7 @@ tls.server.keyPath={path}/server.key
 
     /// Returns the address of a node's client port.
     pub fn address(&self, node: usize) -> String {
-        format!("{}:{BROKER_PORT}", self.network.address(node))
-    }
-
-    pub fn store(&self, node: usize) -> PathBuf {
-        self.node_dirs[node].join("store")
-    }
-
-    pub fn start_node(&mut self, node: usize) {
-        let dir = &self.node_dirs[node];
-        let mut command = self.network.command(node, &binary());
-        command.args(["broker", "--json", "--config"]).arg(dir.join("broker.conf")).env("SKYLARK_LOG", "info");
-        self.nodes[node] = Some(Server::run(dir, &mut command));
-    }
-
-    /// Shuts down a node with SIGTERM.
-    pub fn stop(&mut self, node: usize) {
-        let status = self.nodes[node].take().expect("node is running").stop();
-        assert!(status.success(), "n{node} did not shut down cleanly: {status}");
-    }
-
-    pub fn kill(&mut self, node: usize) {
-        let mut server = self.nodes[node].take().expect("node is running");
-        server.assert_healthy();
-        server.kill();
-    }
-
-    pub fn set_paused(&self, node: usize, paused: bool) {
-        self.nodes[node].as_ref().expect("node is running").set_paused(paused);
+        format!("{}:{}", self.network().address(node), Cluster::BROKER_PORT)
     }
 
     /// Waits until there is one leader and every node has the log that the leader had at that time. Returns the leader.

@@ -3,9 +3,9 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use skylark_tests::Random;
+use skylark_tests::{Cluster, Random};
 
-use super::cluster::{Cluster, NAMESRV_PORT, NODES, RAFT_PORT};
+use super::cluster::{Deployment, NODES};
 use super::load::Load;
 
 /// Minimum number of sends of each kind that must succeed during a fault.
@@ -45,7 +45,7 @@ impl Fault {
     ];
 
     /// Injects the fault, waits for sends to succeed, and heals the fault. Returns a description of what happened.
-    pub fn inject(self, cluster: &mut Cluster, load: &Load, random: &mut Random) -> String {
+    pub fn inject(self, cluster: &mut Deployment, load: &Load, random: &mut Random) -> String {
         let leader = cluster.wait_for_replication();
         let node = (leader + random.pick(&[0, 0, 1, 2])) % NODES;
         let target = format!("{} n{node}", if node == leader { "leader" } else { "follower" });
@@ -58,7 +58,7 @@ impl Fault {
                     cluster.wait_for_replication();
                     cluster.stop(node);
                     wait_for_sends(MIN_SENDS);
-                    cluster.start_node(node);
+                    cluster.start(node);
                     load.wait_for_lock_renewals();
                 }
                 "restarted all nodes".to_owned()
@@ -66,28 +66,28 @@ impl Fault {
             Self::KillLeader => {
                 cluster.kill(leader);
                 wait_for_sends(sends);
-                cluster.start_node(leader);
+                cluster.start(leader);
                 format!("killed leader n{leader}")
             }
             Self::Pause => {
-                cluster.set_paused(node, true);
+                cluster.node(node).set_paused(true);
                 wait_for_sends(sends);
-                cluster.set_paused(node, false);
+                cluster.node(node).set_paused(false);
                 format!("paused {target}")
             }
             Self::Isolate => {
-                cluster.network.set_link_up(node, false);
+                cluster.network().set_link_up(node, false);
                 wait_for_sends(sends);
-                cluster.network.set_link_up(node, true);
+                cluster.network().set_link_up(node, true);
                 format!("isolated {target}")
             }
             Self::Partition => {
                 let one_way = random.pick(&[false, true]);
                 let set_blocked = |blocked| {
                     for peer in (0..NODES).filter(|&peer| peer != leader) {
-                        cluster.network.set_blocked(leader, peer, blocked);
+                        cluster.network().set_blocked(leader, peer, blocked);
                         if !one_way {
-                            cluster.network.set_blocked(peer, leader, blocked);
+                            cluster.network().set_blocked(peer, leader, blocked);
                         }
                     }
                 };
@@ -98,31 +98,31 @@ impl Fault {
             }
             Self::SlowLinks => {
                 let megabytes = 2 + random.below(4);
-                (0..NODES).for_each(|node| cluster.network.set_bandwidth(node, Some(megabytes * 1_000_000)));
+                (0..NODES).for_each(|node| cluster.network().set_bandwidth(node, Some(megabytes * 1_000_000)));
                 wait_for_sends(2 * sends);
-                (0..NODES).for_each(|node| cluster.network.set_bandwidth(node, None));
+                (0..NODES).for_each(|node| cluster.network().set_bandwidth(node, None));
                 format!("limited all links to {megabytes} MB/s")
             }
             Self::DropConnections => {
-                let sockets = cluster.network.drop_connections(&[RAFT_PORT, NAMESRV_PORT]);
+                let sockets = cluster.network().drop_connections(&[Cluster::RAFT_PORT, Cluster::NAMESRV_PORT]);
                 assert!(sockets > 0, "found no connections between the servers");
                 wait_for_sends(sends);
                 format!("dropped the packets of {sockets} sockets")
             }
             Self::ChangeAddress => {
-                cluster.network.set_link_up(node, false);
+                cluster.network().set_link_up(node, false);
                 cluster.kill(node);
-                cluster.network.change_address(node);
-                cluster.network.set_link_up(node, true);
-                cluster.start_node(node);
+                cluster.network_mut().change_address(node);
+                cluster.network().set_link_up(node, true);
+                cluster.start(node);
                 wait_for_sends(sends);
-                format!("moved {target} to {}", cluster.network.address(node))
+                format!("moved {target} to {}", cluster.network().address(node))
             }
             Self::WipeDisk => {
                 cluster.kill(node);
                 fs::remove_dir_all(cluster.store(node)).expect("delete the store");
                 wait_for_sends(sends);
-                cluster.start_node(node);
+                cluster.start(node);
                 format!("wiped the disk of {target}")
             }
             Self::LoseLogTail => {
@@ -132,7 +132,7 @@ impl Fault {
                 // A node cannot detect the loss of its last second of entries (docs/replication.md), so it must not
                 // vote in the election that follows.
                 wait_for_sends(sends);
-                cluster.start_node(node);
+                cluster.start(node);
                 format!("zeroed the log of {target} from offset {from}")
             }
         }

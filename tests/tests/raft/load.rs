@@ -13,7 +13,7 @@ use serde_json::Value;
 use skylark_tests::JavaClient;
 
 use super::TIMEOUT;
-use super::cluster::{Cluster, SECRET, USER};
+use super::cluster::{Deployment, SECRET, USER};
 
 /// The kinds of message, as in Kind.java. `committed` and `aborted` are transactional messages.
 pub const KINDS: [&str; 10] =
@@ -123,9 +123,9 @@ pub struct Load {
 
 impl Load {
     /// Starts the clients, and waits until both orderly consumers and the consumers of all other kinds are active.
-    pub fn start(java: JavaClient, cluster: &Cluster, seed: u64) -> Self {
+    pub fn start(java: JavaClient, cluster: &Deployment, seed: u64) -> Self {
         let arguments = [&cluster.namesrv.namesrv, USER, SECRET, &(seed as i64).to_string()];
-        let mut run = java.with_tls(Some(&cluster.dir.join("ca.pem"))).start(cluster.dir.path(), &arguments);
+        let mut run = java.with_tls(Some(&cluster.certificates.join("ca.pem"))).start(cluster.dir.path(), &arguments);
         let (commands, history) = (run.take_stdin(), Arc::<Mutex<History>>::default());
         let shared = Arc::clone(&history);
         let reader = std::thread::spawn(move || {

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use skylark_tests::{Connection, RaftGroup, Server, code, wait_for};
+use skylark_tests::{Cluster, Connection, Server, code, wait_for};
 
 use crate::load;
 use crate::table::{host_description, print_table, spread};
@@ -70,14 +70,14 @@ pub(crate) fn measure(sizes: &[Size], megabytes: u32, rounds: u32) {
 
 /// Measures a follower that recovers from retained entries, and then from an empty data directory.
 fn measure_size(body: usize, backlog: usize) -> [Recovery; 2] {
-    let mut group = RaftGroup::new(3, 3);
+    let mut group = Cluster::raft(3);
     let leader = group.leader();
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    node(&group, leader).connect().create_topic(TOPIC, QUEUES as u32);
+    group.node(leader).connect().create_topic(TOPIC, QUEUES as u32);
     group.wait_for_replication();
-    let start = log_offset(&mut node(&group, follower).connect(), "commitLogMaxOffset");
+    let start = log_offset(&mut group.node(follower).connect(), "commitLogMaxOffset");
     group.stop(follower);
-    fill(node(&group, leader), body, backlog);
+    fill(group.node(leader), body, backlog);
     let retained = recover(&mut group, follower, start);
     assert_eq!(group.leader(), leader, "the leader changed during the measurement; run on a less busy host");
 
@@ -86,9 +86,9 @@ fn measure_size(body: usize, backlog: usize) -> [Recovery; 2] {
     for id in [follower, other, leader] {
         group.stop(id);
     }
-    std::fs::remove_dir_all(group.dir.join(&format!("n{follower}"))).expect("delete the follower's store");
+    std::fs::remove_dir_all(group.store(follower)).expect("delete the follower's store");
     for id in [leader, other] {
-        group.start(id, 0..3);
+        group.start(id);
     }
     [retained, recover(&mut group, follower, 0)]
 }
@@ -104,11 +104,11 @@ fn fill(leader: &Server, body: usize, backlog: usize) {
 }
 
 /// Starts `follower`, whose log ends at position `start`, and waits until it has flushed the leader's log.
-fn recover(group: &mut RaftGroup, follower: usize, start: u64) -> Recovery {
-    let end = log_offset(&mut node(group, group.leader()).connect(), "commitLogMaxOffset");
+fn recover(group: &mut Cluster, follower: usize, start: u64) -> Recovery {
+    let end = log_offset(&mut group.node(group.leader()).connect(), "commitLogMaxOffset");
     let started = Instant::now();
-    group.start(follower, 0..3);
-    let address = &node(group, follower).broker;
+    group.start(follower);
+    let address = &group.node(follower).broker;
     let wait_until = |name: &str, position: u64| {
         wait_for("the follower to catch up", TIMEOUT, || {
             // A node may close its connections when it reopens its store.
@@ -118,10 +118,6 @@ fn recover(group: &mut RaftGroup, follower: usize, start: u64) -> Recovery {
     };
     let first_data = wait_until("commitLogMaxOffset", start + FIRST_BYTES);
     Recovery { megabytes: (end - start) as f64 / 1e6, first_data, finished: wait_until("commitLogFlushedOffset", end) }
-}
-
-fn node(group: &RaftGroup, id: usize) -> &Server {
-    group.nodes[id].as_ref().expect("node is running")
 }
 
 /// Returns the log position that a broker reports as `name` in its runtime info.

@@ -48,10 +48,8 @@ impl BenchServer {
         let dir = tmp.join("store").display().to_string();
         let flush = if sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let mut run = java.start(tmp.path(), &["--dir", &dir, "--serve", "true", "--flush", flush]);
-        let ready = run.wait_for_report("serves");
-        let (namesrv, address) =
-            ready["addresses"].as_str().and_then(|both| both.split_once(' ')).expect("two addresses");
-        let (address, namesrv, pid) = (address.into(), namesrv.into(), run.pid());
+        let (namesrv, address) = run.wait_for_addresses();
+        let pid = run.pid();
         Some(Self { name: "Apache", address, namesrv, pid, custom_workload: None, _running: Box::new((run, tmp)) })
     }
 

@@ -1,7 +1,7 @@
 //! Compares the send throughput and latency of a Raft group of three with those of a NATS JetStream stream with three
 //! replicas and of an Apache RocketMQ DLedger group, in interleaved rounds. The producer connects to the leader.
 
-use skylark_tests::RaftGroup;
+use skylark_tests::Cluster;
 
 use crate::dledger::DLedgerGroup;
 use crate::latency::{self, Percentiles};
@@ -52,8 +52,8 @@ impl System {
         let remoting = |count| Workload::numbered_sends(SENDS, count);
         match self {
             Self::Skylark => {
-                let group = RaftGroup::new(3, 3);
-                let leader = group.nodes[group.leader()].as_ref().expect("leader is running");
+                let group = Cluster::raft(3);
+                let leader = group.node(group.leader());
                 leader.connect().create_topic(TOPIC, QUEUES as u32);
                 group.wait_for_replication();
                 Some(Round::measure(&leader.broker, leader.pid(), remoting, cases, seconds))

@@ -1,7 +1,7 @@
 //! Benchmarks the cost of replication. All brokers share this host's CPUs, so the results overstate the cost for a
 //! cluster with one host per broker.
 
-use skylark_tests::{Options, RaftGroup, Server, TempDir};
+use skylark_tests::{Cluster, Options, Server, TempDir};
 
 use crate::load::{self, Sample};
 use crate::work::TOPIC;
@@ -11,20 +11,12 @@ const WINDOW: usize = 64;
 /// Measures a master alone, then a master with one slave. With `sync`, sends wait for the slave.
 pub(crate) fn slave(seconds: f64, sync: bool) -> [Sample; 2] {
     [false, true].map(|replicated| {
-        let root = TempDir::new();
-        let namesrv_dir = root.join("namesrv").display().to_string();
-        let namesrv = Server::start_node(&root, &["namesrv", "--listen", "127.0.0.1:0", "--dir", &namesrv_dir]);
-        let broker = |name: &str, extra: &str| {
-            let (file, dir) = (root.join(&format!("{name}.conf")), root.join(name));
-            let text = format!("namesrvAddr={}\nstorePathRootDir={}\n{extra}", namesrv.namesrv, dir.display());
-            std::fs::write(&file, text).expect("write the config file");
-            Server::start_node(&root, &["broker", "--listen", "127.0.0.1:0", "--config", &file.display().to_string()])
-        };
-        let master = broker(
-            "master",
+        let cluster = Cluster::builder().start();
+        let master = cluster.start_broker(
+            "a",
             if replicated && sync { "haSlaves=127.0.0.1\nbrokerRole=SYNC_MASTER\n" } else { "haSlaves=127.0.0.1\n" },
         );
-        let slave = replicated.then(|| broker("slave", "brokerRole=SLAVE\nbrokerId=1\n"));
+        let slave = replicated.then(|| cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1\n"));
         if let Some(slave) = &slave {
             master.connect().create_topic(TOPIC, 4);
             master.connect().send(TOPIC, 0, "", b"first").expect("send response").expect("send succeeds");
@@ -44,7 +36,7 @@ pub(crate) fn raft_group(seconds: f64) -> [Sample; 2] {
     let standalone = Server::start(&root, &Options::sync());
     let single = load::send(&standalone.broker, standalone.pid(), WINDOW, seconds);
     drop(standalone);
-    let group = RaftGroup::new(3, 3);
-    let leader = group.nodes[group.leader()].as_ref().expect("leader is running");
+    let group = Cluster::raft(3);
+    let leader = group.node(group.leader());
     [single, load::send(&leader.broker, leader.pid(), WINDOW, seconds)]
 }
