@@ -241,9 +241,6 @@ pub struct BrokerConfig {
     /// Whether a pop retry keeps its queue id, and so its priority. Apache RocketMQ setting: `useSeparateRetryQueue`.
     /// Default: false.
     pub separate_retry_queues: bool,
-    /// Whether pop retries get the property `ORIGIN_GROUP`. This is not a setting: only the simulator turns it off.
-    /// Default: true.
-    pub origin_group: bool,
     /// Memory limit in bytes for the client state that heartbeats register. Default: 64 MiB.
     pub max_client_bytes: usize,
     /// Send rate limit per topic. Excess sends are refused with a retry delay. Default: unlimited.
@@ -365,7 +362,6 @@ impl Default for BrokerConfig {
             priority_ascending: true,
             priority_retry_percent: 0,
             separate_retry_queues: false,
-            origin_group: true,
             max_client_bytes: 64 << 20,
             topic_quota: Quota::default(),
             max_topic_bytes: 0,

@@ -343,8 +343,6 @@ pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: 
         transaction_timeout: 1000,
         transaction_check_interval: 3000,
         transaction_check_max: 5,
-        // The property was added after Lab links were first shared. Its bytes would change their trace hashes.
-        origin_group: false,
         ..BrokerConfig::default()
     }
 }

@@ -12,7 +12,6 @@ mod disks;
 mod end;
 mod lifecycle;
 mod lost_tail;
-mod settings;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -459,7 +458,7 @@ impl World {
 
     pub fn handle_output<L: AsRef<[u8]>>(&mut self, node: usize, output: Output<L>) {
         match output {
-            Output::Reply { call, mut reply } => {
+            Output::Reply { call, reply } => {
                 if call.conn == OPERATOR {
                     return self.on_remove_response(call.opaque as usize, &reply);
                 }
@@ -475,7 +474,6 @@ impl World {
                 if light::IS_AVAILABLE && !self.has_edges() {
                     self.check_light_reply(node, &call, &reply);
                 }
-                settings::omit_later_settings(&call, &mut reply);
                 self.reply(&call, &reply);
             }
             Output::SendFrame { conn, frame } => self.write(conn, Some(frame)),

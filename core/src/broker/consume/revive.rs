@@ -133,18 +133,16 @@ impl<S: Store> Broker<S> {
         // `RETRY_TOPIC` names the message's original topic. Trust it only on a record from a retry topic, because a
         // producer may have set it on the original message.
         let from = property(RETRY_TOPIC).filter(|_| record.topic.starts_with(RETRY));
-        let added: [(_, String); 3] = [
+        let added: [(_, String); 4] = [
             (RETRY_TOPIC, from.unwrap_or_else(|| record.topic.to_owned())),
             (
                 ORIGIN_MESSAGE_ID,
                 property(ORIGIN_MESSAGE_ID).unwrap_or_else(|| offset_id(&record.store_host, record.position)),
             ),
             (FIRST_POP_TIME, property(FIRST_POP_TIME).unwrap_or_else(|| at.0.to_string())),
+            (ORIGIN_GROUP, group.to_owned()),
         ];
-        let mut added = Vec::from(added.map(|(name, value)| (name, Cow::Owned(value))));
-        if self.config.origin_group {
-            added.push((ORIGIN_GROUP, group.to_owned().into()));
-        }
+        let added = Vec::from(added.map(|(name, value)| (name, Cow::Owned(value))));
         DeliveryPlan { topic: Some(to.into()), queue_id, added_retries: is_retry.into(), added }
     }
 

@@ -120,7 +120,7 @@ export const en = {
   share: {
     open: "Share",
     title: "Share this moment",
-    link: "This link replays the cluster and all your actions up to this moment.",
+    link: "This link replays the cluster and all your actions up to this moment. In another version, the events may differ.",
     terminal: "To replay the run in a terminal, run the first line in a clone of the repository, and paste the rest.",
     same: "This is the shared moment, reproduced exactly. Press Play to continue.",
     other: (version: string) => `This link is from version ${version}. In this version, the run ends differently.`,
