@@ -15,10 +15,8 @@ use std::fs;
 #[command(after_help = "Example: cargo xtask tidy")]
 pub(crate) struct Args {}
 
-const MAX_LINES: usize = 600;
-
-/// Files that are exempt from the line limit, each with the reason.
-const LONG_FILES: &[(&str, &str)] = &[];
+/// The maximum length of a source file, not counting its inline tests.
+const MAX_LINES: usize = 1000;
 
 /// The layer of each core module. A module may import from itself and from lower layers only. Unlisted modules (`time`,
 /// `ids`, ...) form the bottom layer: any module may import them, and they may not import a listed module.
@@ -99,12 +97,14 @@ fn header(path: &str, text: &str) -> Vec<Violation> {
 }
 
 fn length(path: &str, text: &str) -> Vec<Violation> {
-    let lines = text.lines().count();
+    // Clippy ensures that the test module is the last item of its file.
+    let code = text.split_once("\nmod tests {\n").and_then(|(code, _)| code.rsplit_once("#[cfg("));
+    let lines = code.map_or(text, |(code, _)| code).lines().count();
     let source = ["rs", "ts", "tsx", "mjs", "java", "css"].iter().any(|extension| has_extension(path, extension));
-    if !source || lines <= MAX_LINES || LONG_FILES.iter().any(|(long, _)| *long == path) {
+    if !source || lines <= MAX_LINES {
         return Vec::new();
     }
-    file_violation(format!("file has {lines} lines, over the limit of {MAX_LINES}; split it"))
+    file_violation(format!("file has {lines} lines without tests, over the limit of {MAX_LINES}; split it by job"))
 }
 
 fn layering(path: &str, text: &str) -> Vec<Violation> {
@@ -320,6 +320,7 @@ mod tests {
     fn source_file_length_is_limited() {
         assert_eq!(length("a.rs", &"x\n".repeat(MAX_LINES)), []);
         assert_eq!(lines(&length("a.rs", &"x\n".repeat(MAX_LINES + 1))), [0]);
+        assert_eq!(length("a.rs", &("x\n".repeat(MAX_LINES) + "#[cfg(test)]\nmod tests {\n}\n")), []);
         assert_eq!(length("package-lock.json", &"x\n".repeat(9000)), []);
     }
 
