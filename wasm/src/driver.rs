@@ -29,12 +29,9 @@ use skylark_core::output::ServerEvent;
 use skylark_core::session::Session;
 use skylark_core::sorted::Map;
 use skylark_core::store::StoreRequest;
-#[cfg(feature = "client")]
-use skylark_core::time::Unix;
-use skylark_core::time::{Instant, Now};
+use skylark_core::time::{Instant, Now, Unix};
 use wasm_bindgen::prelude::*;
 
-pub(crate) use crate::clock::now;
 use crate::conn::Conn;
 #[cfg(feature = "broker")]
 use crate::guard::{FREE_INPUT_BYTES, Guard, Verification};
@@ -552,4 +549,14 @@ impl<M: WasmMachine> State<M> {
             }
         }
     }
+}
+
+/// Reads the monotonic clock and the wall clock.
+pub(crate) fn now() -> Now {
+    #[wasm_bindgen]
+    extern "C" {
+        #[wasm_bindgen(js_namespace = performance, js_name = now)]
+        fn since_start() -> f64;
+    }
+    Now { mono: Instant((since_start() * 1000.0) as u64), wall: Unix(js_sys::Date::now() as i64) }
 }

@@ -38,8 +38,6 @@ mod admin;
 mod bridge;
 #[cfg(feature = "client")]
 mod client;
-#[cfg(any(feature = "bridge", feature = "client", feature = "server"))]
-mod clock;
 #[cfg(feature = "member")]
 mod cluster_node;
 #[cfg(feature = "codecs")]

@@ -26,7 +26,7 @@ use super::history::samples::History;
 use super::holds::Holds;
 use super::lanes::Lanes;
 use super::lite::LiteState;
-use super::log::Log;
+use super::log::{Log, Watermark};
 use super::metrics::counters::Statistics;
 use super::parked::ParkedRequests;
 use super::produce::light::LightBuffers;
@@ -44,7 +44,7 @@ use super::tables::subscription_groups::SubscriptionGroups;
 use super::tables::topics::Topics;
 use super::tables::{SavedTables, Tables};
 use crate::auth::{AccessControl, Principal};
-use crate::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
+use crate::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
 use crate::machine::{Admission, Machine, Never};
 use crate::output::Output;
 use crate::record::unique_key::UniqueKeys;
@@ -59,6 +59,7 @@ use crate::wire::ha::{HAS_REPLICATION, ReplicationFrame};
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::Request;
 use crate::wire::response::Response;
+use crate::wire::types::TopicConfig;
 
 /// Interval between scans for expired clients, locks and quotas, in ms.
 const SCAN_MS: u64 = 10_000;
@@ -124,6 +125,19 @@ pub struct Broker<S: Store> {
     scan_at: Instant,
     pub(super) stopping: bool,
     pub(super) out: VecDeque<Output<S::LogSlice>>,
+}
+
+/// A snapshot of a broker's role and log positions, for in-process monitoring.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// One of `ASYNC_MASTER`, `SYNC_MASTER`, `SLAVE`, `LEADER` or `FOLLOWER`.
+    pub role: &'static str,
+    /// End of the log.
+    pub end: LogPos,
+    /// Position below which the log survives a power failure.
+    pub flushed: LogPos,
+    /// Position below which messages are visible to consumers.
+    pub visible: LogPos,
 }
 
 impl<S: Store> Broker<S> {
@@ -355,6 +369,34 @@ impl<S: Store> Broker<S> {
             request => request,
         }
     }
+
+    /// Returns the configuration of a topic on this broker.
+    pub fn topic_config(&self, name: &str) -> Option<&TopicConfig> {
+        self.tables.topics.get(name).map(|topic| &topic.config)
+    }
+
+    /// Returns when the broker must next run to deliver a delayed message, check a transaction or redeliver a popped
+    /// message, or `None` if none is pending. A host that stops an idle broker must start it again by then.
+    pub fn deferred_deadline(&self) -> Option<Instant> {
+        if self.log.visible() < self.log.end() { Some(self.now.mono) } else { self.deferred.deadline() }
+    }
+
+    /// Returns the broker's current role and log positions.
+    pub fn status(&self) -> Status {
+        let role = match (self.config.role, self.is_raft_node()) {
+            (Role::Slave, true) => "FOLLOWER",
+            (_, true) => "LEADER",
+            (Role::Slave, false) => "SLAVE",
+            (Role::SyncMaster, false) => "SYNC_MASTER",
+            (Role::AsyncMaster, false) => "ASYNC_MASTER",
+        };
+        Status {
+            role,
+            end: self.log.end(),
+            flushed: self.log.watermark(Watermark::Flushed),
+            visible: self.log.visible(),
+        }
+    }
 }
 
 impl<S: Store> Machine for Broker<S> {
@@ -565,6 +607,72 @@ impl<S: Store> Machine for Broker<S> {
             self.raft_deadline(),
         ];
         earliest(&deadlines)
+    }
+}
+
+impl<S: Store> Broker<S> {
+    /// Passes a request to its handler.
+    #[inline]
+    pub(super) fn route_request(&mut self, now: Now, call: Call, request: Request<'_>) -> Admission {
+        if let Err(refusal) =
+            self.check_slave_allows(&request).and_then(|()| self.check_lite_dead_letter_request(call, &request))
+        {
+            self.finish(call, Err(refusal));
+            return Admission::Accepted;
+        }
+        let response = match request {
+            Request::Send(send) => return self.send(now, call, &send),
+            Request::SendBack { position, group, delay_level, max_reconsume_times, origin_topic, .. } => {
+                return self.send_back(now, call, (position, group, origin_topic), (delay_level, max_reconsume_times));
+            }
+            Request::SendReply(send) => return self.send_reply(now, call, &send),
+            Request::Producer(request) => return self.handle_producer_request(now, call, &request),
+            Request::Lane(request) => return self.handle_lane_request(now, call, request),
+            Request::Pull(pull) => self.pull(now, call, &pull),
+            Request::QueryMessage(query) => self.query(call, &query),
+            Request::QueryOffset { group, queue, zero_if_none } => self.query_offset(call, group, queue, zero_if_none),
+            Request::ClaimQueue { group, queue, claim } => self.claim_queue(call, group, queue, claim),
+            Request::UpdateOffset { group, queue, offset } => self.update_offset(call, group, queue, offset),
+            Request::SearchOffset { queue, timestamp, boundary, lite } => {
+                self.search_offset(call, (queue, lite), timestamp, boundary)
+            }
+            Request::MaxOffset(queue) => self.max_offset(queue),
+            Request::MinOffset(queue) => self.min_offset(call, queue),
+            Request::EarliestStoreTime(queue) => self.earliest_time(call, queue),
+            Request::ViewMessage { position } => self.view_message(call, position),
+            Request::Heartbeat(heartbeat) => self.heartbeat(now, call, &heartbeat),
+            Request::UnregisterClient { producer_group, consumer_group, .. } => {
+                self.unregister_client(call.conn, producer_group, consumer_group)
+            }
+            Request::ConsumerList { group } => self.consumer_list(group),
+            Request::UpdateTopic { config } => self.update_topic(now, call, config),
+            Request::TopicConfigs => self.topic_configs(),
+            #[cfg(not(target_family = "wasm"))]
+            Request::ConfigPage { groups, from, max } => Ok(Some(self.config_page(groups, from, max))),
+            Request::BrokerInfo => self.broker_info(now),
+            Request::DeleteExpired => {
+                self.log.delete_expired(now.mono);
+                Ok(Some(Reply::Done))
+            }
+            Request::TopicStats { topic } => self.topic_stats(call, topic),
+            Request::ConsumeStats { group, topic, topics } => self.consume_stats(call, group, topic, topics),
+            Request::Admin(request) => self.handle_admin_request(now, call, request),
+            Request::Group(group) => self.handle_group_request(now, call, group),
+            Request::Pop(pop) => self.handle_pop_request(now, call, pop),
+            Request::Lite(request) => self.handle_lite_request(now, call, request),
+            #[cfg(feature = "grpc")]
+            Request::Delivery(request) => self.handle_delivery_request(now, call, request),
+            Request::Bridge(request) => self.report_bridge(call.conn, request),
+            Request::Auth(request) => self.handle_auth_request(call, &request),
+            #[cfg(feature = "raft")]
+            Request::RemoveMember { member } => self.remove_member(call, member),
+            #[cfg(feature = "raft")]
+            Request::AddMember { member } => self.add_member(call, member),
+            Request::Unknown { code } => Err(not_supported(code)),
+            other => Err(not_supported(other.code())),
+        };
+        self.finish(call, response);
+        Admission::Accepted
     }
 }
 

@@ -1,7 +1,6 @@
 //! The broker: accepts messages, stores them, and delivers them to consumers.
 //!
-//! `machine` defines [`Broker`] and handles its inputs, and `route` passes each request to its handler. The other
-//! modules each cover one feature:
+//! `machine` defines [`Broker`] and passes each input to its handler. The other modules each cover one feature:
 //!
 //! | Module | Responsibility |
 //! |---|---|
@@ -45,10 +44,8 @@ mod parked;
 mod produce;
 mod registration;
 mod replication;
-mod route;
 pub mod settings;
 pub mod sql;
-mod status;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -57,11 +54,10 @@ pub mod view;
 
 pub use config::{BrokerConfig, FlushMode, Hold, RaftConfig, Role, WhenLogFull};
 pub use holds::{HoldCounts, TopicCounts};
-pub use machine::Broker;
+pub use machine::{Broker, Status};
 use machine::{HandlerResult, bad_body, not_supported};
 #[cfg(feature = "raft")]
 pub use replication::raft::change::count_table_changes;
 #[cfg(feature = "raft")]
 pub use replication::raft::status::RaftStatus;
-pub use status::Status;
 pub use tables::SavedTables;

@@ -22,7 +22,6 @@ mod idempotency;
 mod message;
 mod namesrv;
 mod producer;
-mod random;
 #[cfg(feature = "raw-requests")]
 pub mod raw;
 mod request_reply;
@@ -46,14 +45,13 @@ use alloc::vec::Vec;
 pub use crate::wire::body::GroupMembers;
 pub use admin_types::{AdminRequest, AdminResponse, QueueProgress, QueueRange};
 pub use config::{Allocation, ClientConfig, SendOptions, Source, StartFrom, SubscribeOptions};
-pub use consumer::gap::Gap;
 pub use consumer::process_queue::QueuePosition;
 pub use consumer::process_queue::RetryPolicy;
 pub use consumer::received::{Envelope, Received};
 pub use error::{ClientError, ErrorKind};
 pub use message::is_reserved_property;
 pub use message::{
-    BodyError, BodyErrorKind, Message, MessageQueue, OutgoingMessage, Properties, SendResult, SendStatus,
+    BodyError, BodyErrorKind, Gap, Message, MessageQueue, OutgoingMessage, Properties, SendResult, SendStatus,
 };
 pub use producer::lane::LaneStep;
 
@@ -67,7 +65,6 @@ use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::{Admin, Lite, ProducerRequest, Request};
 use crate::wire::response::Response;
 use connections::{Connections, FailedRequest, Urgency};
-use random::Random;
 use route_table::Routes;
 use timers::{Timer, Timers};
 
@@ -583,4 +580,23 @@ impl Machine for Client {
 fn refused(context: &str, code: Code, remark: &str) -> ClientError {
     let remark = if remark.is_empty() { "no reason given" } else { remark };
     ClientError::new(ErrorKind::Refused(code), format!("{context}: {} ({}): {remark}", code.name(), code.0))
+}
+
+/// A seeded SplitMix64 random number generator.
+#[derive(Clone, Debug)]
+struct Random(u64);
+
+impl Random {
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        z ^ (z >> 31)
+    }
+
+    /// Returns a number in `0..n`, or 0 if `n` is 0.
+    fn below(&mut self, n: usize) -> usize {
+        if n == 0 { 0 } else { (self.next() % n as u64) as usize }
+    }
 }

@@ -11,7 +11,6 @@ pub mod ack_window;
 pub mod commit;
 pub mod decode;
 pub mod deliver;
-pub mod gap;
 pub mod handover;
 pub mod health;
 pub mod leave;

@@ -12,12 +12,11 @@ use alloc::string::ToString;
 
 use super::TopicSubscription;
 use super::ack_window::AckWindow;
-use super::gap::Gap;
 use super::process_queue::{ANY_QUEUE, Unacked};
 use crate::client::connections::Urgency;
 use crate::client::error::{ClientError, ErrorKind, no_broker};
 use crate::client::timers::Timer;
-use crate::client::{AssignId, Client, Event, Purpose, refused};
+use crate::client::{AssignId, Client, Event, Gap, Purpose, refused};
 use crate::time::Now;
 use crate::wire::codes::Code;
 use crate::wire::request::{PullMessage, QueueRef, Request, pull_flag};

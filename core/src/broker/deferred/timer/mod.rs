@@ -26,7 +26,6 @@ mod recovery;
 pub mod run;
 #[cfg(feature = "raft")]
 mod standby;
-mod stats;
 
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -43,7 +42,7 @@ use super::progress::{DeliveryProgress, TimerMark};
 use crate::ids::{LogPos, QueueOffset};
 use crate::record::delay::{PRECISION_MS, TimerDeadline, slot_of};
 use crate::record::{Record, TIMER_TOPIC, java_hash, properties};
-use crate::store::consume_queue::{OffsetRange, TopicKey};
+use crate::store::consume_queue::{ConsumeQueues, OffsetRange, TopicKey};
 use crate::store::timer::{
     CANCEL, DEFAULT, ROLL, ROLL_WINDOW_MS, Slot, TimerCheckpoint, TimerLoad, TimerLogUnit, UNIT, next_position,
 };
@@ -568,5 +567,25 @@ impl TimerWheel {
         let scanned = self.scan.as_ref().map_or(i64::MAX, |scan| scan.time);
         let near = self.near.first_key_value().map(|((due, _), _)| *due).filter(|due| *due < scanned);
         near.into_iter().chain(slot_end).min()
+    }
+
+    /// Returns the delivery lag in milliseconds, the number of timer messages not yet added to the wheel, and the
+    /// number of messages in the wheel.
+    pub fn stats(&self, now: Now, queues: &ConsumeQueues) -> [u64; 3] {
+        // A timer wheel slot covers one second, so delivery counts as late only from the end of that second.
+        let late = self.wheel.keys().next().map_or(0, |first| (now.wall.0 - first - PRECISION_MS).max(0));
+        let backlog = self.topic.map_or(0, |topic| queues.bounds(topic, 0).max.saturating_sub(self.queue));
+        let pending: i64 = self.wheel.values().map(|slot| i64::from(slot.count)).sum();
+        [late as u64, backlog, pending.max(0) as u64]
+    }
+
+    /// Returns [`Self::stats`] as runtime info entries for admin tools.
+    pub fn runtime_info(&self, now: Now, queues: &ConsumeQueues) -> [(&'static str, String); 3] {
+        let [late, backlog, pending] = self.stats(now, queues);
+        [
+            ("timerReadBehind", (late / 1000).to_string()),
+            ("timerOffsetBehind", backlog.to_string()),
+            ("timerCongestNum", pending.to_string()),
+        ]
     }
 }

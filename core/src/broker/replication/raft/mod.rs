@@ -24,7 +24,6 @@ pub mod lost_log;
 pub mod membership;
 pub mod metadata;
 pub mod node;
-mod outbound;
 pub mod peers;
 pub mod pending;
 pub mod runtime_settings;

@@ -12,15 +12,13 @@
 //! - The timer sleeps until the state machine's earliest deadline.
 //! - A task collects at most [`OUTPUT_BUDGET`] outputs each time it takes the lock.
 
-mod batch;
-mod monitoring;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
+use skylark_core::broker::metrics::prometheus::Metrics;
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId};
 use skylark_core::output::{Output, Resync, ServerEvent};
 use skylark_core::store::{CacheMiss, StoreCompletion, StoreError, StoreRequest};
@@ -32,7 +30,8 @@ use crate::server::budget::Budgets;
 use crate::server::conn::Connection;
 use crate::server::mailbox::{Mailbox, Outbound};
 use crate::server::peer_handshake::PeerSecurity;
-use crate::server::traits::{ServerMachine, StoreExecutor};
+use crate::server::traits::{Admission, ServerMachine, StoreExecutor};
+use crate::server::{acl, process_metrics};
 use crate::tls::{self, Connector};
 
 /// Maximum number of outputs (such as responses and storage requests) that the engine takes from the state machine
@@ -47,6 +46,8 @@ const BATCH_THRESHOLD: u64 = 8;
 /// Deadlines are rounded up to a multiple of this many microseconds, so that nearby timers fire together.
 const TIMER_GRANULARITY_US: u64 = 10_000;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which rendered metrics are cached.
+const METRICS_TTL: Duration = Duration::from_secs(1);
 
 /// Callback for the state machine's events.
 pub type EventHandler = Box<dyn Fn(&ServerEvent) + Send + Sync>;
@@ -286,6 +287,59 @@ impl<M: ServerMachine> Engine<M> {
         let mut caller = self.run(Some(conn), |_, _, _| ()).1;
         outbound.append(&mut caller.outbound);
         caller
+    }
+
+    /// Reads the state machine under the lock.
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&M) -> R) -> R {
+        read(&self.lock().machine)
+    }
+
+    /// Passes input from `conn` to the state machine, and leaves the outputs queued. The caller must call
+    /// [`Engine::drain_submitted`] before it waits. After `WouldBlock`, the connection's mailbox gets a retry signal.
+    ///
+    /// Returns `None` without calling `input` if the state machine has shut down.
+    pub(crate) fn submit(&self, conn: ConnId, input: impl FnOnce(&mut M, Now) -> Admission) -> Option<Admission> {
+        let mut inner = self.lock();
+        if inner.shut_down {
+            return None;
+        }
+        let admission = input(&mut inner.machine, self.clock.now());
+        if admission == Admission::WouldBlock && inner.blocked.last() != Some(&conn) {
+            inner.blocked.push(conn);
+        }
+        Some(admission)
+    }
+
+    /// Processes the queued outputs. `task` identifies the caller and must not be a registered connection. Returns a log
+    /// flush that the caller must pass to [`Engine::flush`] or [`Engine::enqueue_flush`].
+    pub(crate) fn drain_submitted(self: &Arc<Self>, task: ConnId) -> Option<StoreRequest> {
+        self.run(Some(task), |inner, _, _| inner.iterations += 1).1.flush
+    }
+
+    /// Returns the body of the `/readyz` response, and whether the server is ready.
+    pub(crate) fn readiness(&self) -> (String, bool) {
+        let machine = &self.lock().machine;
+        let reason = machine.unready_reason();
+        (format!("{}\n{}", reason.unwrap_or("ok"), machine.readiness_details()), reason.is_none())
+    }
+
+    /// Returns the state machine's and the process's metrics in Prometheus text format. Collects them in batches,
+    /// releasing the engine lock in between, and caches the result for `METRICS_TTL`.
+    pub(crate) async fn metrics(self: &Arc<Self>) -> Arc<str> {
+        let mut cache = self.metrics_cache.lock().await;
+        if let Some((at, text)) = &*cache
+            && at.elapsed() < METRICS_TTL
+        {
+            return Arc::clone(text);
+        }
+        let mut metrics = Metrics::default();
+        while self.with_machine(|machine, now| machine.collect_metrics(now, &mut metrics)) {
+            tokio::task::yield_now().await;
+        }
+        let process = process_metrics::metrics(self.budgets.connections());
+        let text: Arc<str> = (metrics.text() + &process + &acl::token_metrics()).into();
+        *cache = Some((tokio::time::Instant::now(), Arc::clone(&text)));
+        text
     }
 
     /// Runs a log flush on the calling connection's task. Then passes the completion to the state machine, and appends
