@@ -35,6 +35,9 @@ pub mod session;
 pub mod settings;
 pub mod sorted;
 pub mod store;
+#[cfg(feature = "testing")]
+#[path = "../tests/kit/mod.rs"]
+pub mod testing;
 pub mod text_encoding;
 pub mod time;
 pub mod wire;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::session::{Incoming, Session};
+use skylark_core::testing;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::request::CONSUME_MESSAGE_DIRECTLY;
 use skylark_core::wire::codes::{Code, REQUESTS, Support};
@@ -85,21 +86,7 @@ fn official_signatures_verify_and_tampered_requests_fail() {
 #[test]
 fn signed_requests_verify_with_and_without_fields() {
     let access = access(false);
-    let send = SendMessage {
-        group: "g",
-        topic: "t",
-        default_topic: "TBW102",
-        default_topic_queues: 4,
-        queue_id: -1,
-        sys_flag: 0,
-        born_at: skylark_core::time::Unix(1),
-        flag: 0,
-        properties: "TAGS\u{1}\"ö\\\u{2}",
-        reconsume_times: 0,
-        max_reconsume_times: None,
-        batch: false,
-        body: b"body",
-    };
+    let send = SendMessage { group: "g", queue_id: -1, ..testing::message("t", "TAGS\u{1}\"ö\\\u{2}", b"body") };
     for request in [Request::ClusterInfo, Request::Send(send), ROUTE] {
         assert_eq!(submit(&access, &[signed(&request, "alice", "s3cret!")], false), (vec![Ok(request.code())], true));
     }
@@ -337,21 +324,7 @@ fn replying_needs_no_policy_but_only_for_the_reply_topic() {
         submit(&access(true), &[signed(request, "alice", "s3cret!")], false).0 == [Ok(request.code())]
     };
     for (topic, is_reply_topic) in [("DefaultCluster_REPLY_TOPIC", true), ("other_REPLY_TOPIC", false), ("T", false)] {
-        let message = SendMessage {
-            group: "P",
-            topic,
-            default_topic: "TBW102",
-            default_topic_queues: 4,
-            queue_id: 0,
-            sys_flag: 0,
-            born_at: skylark_core::time::Unix(0),
-            flag: 0,
-            properties: "",
-            reconsume_times: 0,
-            max_reconsume_times: None,
-            batch: false,
-            body: b"x",
-        };
+        let message = testing::message(topic, "", b"x");
         assert_eq!(is_permitted(&Request::SendReply(message)), is_reply_topic, "{topic}");
         assert_eq!(is_permitted(&Request::Route { topic, standard_json: true, zone: None }), is_reply_topic, "{topic}");
         assert!(!is_permitted(&Request::Send(message)), "{topic}");

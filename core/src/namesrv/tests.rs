@@ -6,22 +6,13 @@ use crate::store::{StoreError, StoreRequest, Table};
 use crate::time::Unix;
 use crate::wire::reply::GenericResponse;
 use crate::wire::request::Body;
-use crate::wire::types::{DataVersion, TopicConfig};
+use crate::wire::types::DataVersion;
 use alloc::vec;
 
 const NOW: Now = Now { mono: Instant(0), wall: Unix(0) };
 
 fn broker(name: &str, address: &str) -> RegisterBroker {
-    let topic = |name: &str| TopicConfig {
-        name: name.into(),
-        read_queues: 4,
-        write_queues: 4,
-        perm: 6,
-        sys_flag: 0,
-        order: false,
-        filter_type: "SINGLE_TAG".into(),
-        attributes: vec![],
-    };
+    let topic = |name: &str| crate::testing::topic_config(name, 4);
     RegisterBroker {
         cluster: "C".into(),
         name: name.into(),

@@ -15,7 +15,7 @@ pub mod archive;
 pub mod checkpoint;
 pub mod chunks;
 pub mod commit_log;
-#[cfg(any(test, feature = "conformance"))]
+#[cfg(feature = "testing")]
 pub mod conformance;
 pub mod consume_queue;
 pub mod corruption;

@@ -2,9 +2,9 @@
 
 use skylark_core::client::{AdminRequest, Event, Message, OutgoingMessage, SendOptions, SubscribeOptions};
 use skylark_core::output::ServerEvent;
+use skylark_core::testing::World;
 
 use crate::sent;
-use crate::world::World;
 
 const NAMESRV: [usize; 1] = [0];
 

@@ -8,10 +8,10 @@ use skylark_core::client::{
     AdminRequest, Allocation, ClientError, ConsumerId, Event, Message, MessageQueue, OutgoingMessage, QueuePosition,
     RetryPolicy, SendOptions, SendResult, StartFrom, SubscribeOptions,
 };
+use skylark_core::testing::{World, address};
 use skylark_core::wire::request::Request;
 use skylark_core::wire::types::TopicConfig;
 
-use crate::world::{World, address};
 use crate::{consume, replication};
 
 /// Starts a NameServer, a broker with the topic `T`, and two clients.

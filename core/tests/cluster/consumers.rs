@@ -5,12 +5,12 @@ use skylark_core::client::{
     Allocation, ConsumerId, ErrorKind, Event, Message, OutgoingMessage, RetryPolicy, SendOptions, StartFrom,
     SubscribeOptions,
 };
+use skylark_core::testing::World;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{QueueRef, Request, SendMessage};
 use skylark_core::wire::types::TopicConfig;
 
 use crate::replication::{message, topic};
-use crate::world::World;
 
 const NAMESRV: usize = 0;
 const BROKER: usize = 1;

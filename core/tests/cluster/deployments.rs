@@ -6,11 +6,11 @@ use skylark_core::broker::Role;
 use skylark_core::client::{AdminRequest, AdminResponse, Event, StartFrom, SubscribeOptions};
 use skylark_core::ids::LogPos;
 use skylark_core::machine::Machine;
+use skylark_core::testing::{Node, World};
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::request::Request;
 
 use crate::replication::{message, pair, topic};
-use crate::world::{Node, World};
 use crate::{consume, send_many, sent};
 
 /// Queries a NameServer for the route of a topic. Returns `None` if the NameServer has none.

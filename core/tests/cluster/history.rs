@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 use skylark_core::broker::Role;
+use skylark_core::testing::{self, World, address};
 use skylark_core::wire::reply::Reply;
-use skylark_core::wire::request::{Admin, PullMessage, QueueRef, Request, pull_flag};
+use skylark_core::wire::request::{Admin, PullMessage, QueueRef, Request};
 
 use crate::raft::{send, start_group};
 use crate::replication::{message, pair};
-use crate::world::{World, address};
 
 fn history(world: &mut World, broker: usize) -> Value {
     match world.request(broker, Request::Admin(Admin::History { since: None })) {
@@ -122,21 +122,7 @@ fn replicas_do_not_count_an_offset_reset_as_consumption() {
             Admin::ResetOffset { group: "G", topic: "T", queue_id: None, offset: None, timestamp: -1, force: true };
         world.request(master, Request::Admin(reset));
         // The consumer learns of the reset at once.
-        let pull = PullMessage {
-            group: "G",
-            topic: "T",
-            queue_id: 0,
-            offset: 0,
-            max: 1,
-            max_bytes: None,
-            sys_flag: pull_flag::SUBSCRIPTION,
-            commit_offset: 0,
-            suspend_ms: 0,
-            subscription: Some("*"),
-            sub_version: 0,
-            expression_type: None,
-            lite: None,
-        };
+        let pull = PullMessage { max: 1, ..testing::pull("T", 0) };
         world.request(master, Request::Pull(pull));
         world.run(15_000);
         let history = history(&mut world, replica);

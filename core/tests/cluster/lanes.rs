@@ -3,6 +3,7 @@
 use skylark_core::broker::Role;
 use skylark_core::record::properties::{self, BRIDGE_AT, LANE, LANE_END};
 use skylark_core::store::memory::ChunkSlice;
+use skylark_core::testing::World;
 use skylark_core::wire::body::lane::LaneState;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
@@ -11,7 +12,6 @@ use skylark_core::wire::request::{Lane, Request, SendMessage};
 use crate::raft::{send, start_group, start_group_with};
 use crate::raft_faults::{elect, followers};
 use crate::replication::{message, pair, read};
-use crate::world::World;
 
 const OPEN: Request<'_> = Request::Lane(Lane::Open { topic: "T", lane: "a", writer: "w", durable: true });
 

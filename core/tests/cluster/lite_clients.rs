@@ -9,11 +9,11 @@ use skylark_core::client::{
     SubscribeOptions,
 };
 use skylark_core::machine::Machine;
+use skylark_core::testing::{TEST, World};
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Auth, Body, Group, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use crate::world::{TEST, World};
 use crate::{raft, replication};
 
 /// A consumer and the node of its client.

@@ -2,6 +2,7 @@
 
 use skylark_core::broker::Role;
 use skylark_core::record::Record;
+use skylark_core::testing::World;
 use skylark_core::wire::body::ConsumeStats;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
@@ -10,7 +11,6 @@ use skylark_core::wire::request::{Body, Group, Lite, Pop, QueueRef, Request, Sen
 use crate::raft::start_group;
 use crate::raft_faults::{elect, followers};
 use crate::replication::{message, pair};
-use crate::world::World;
 
 fn call(world: &mut World, broker: usize, request: Request<'_>) {
     assert_eq!(world.request(broker, request).map(|reply| reply.code()), Some(Code::SUCCESS));

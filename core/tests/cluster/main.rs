@@ -15,7 +15,6 @@ mod raft_faults;
 mod raft_tables;
 mod replication;
 mod traces;
-mod world;
 
 use std::collections::BTreeMap;
 
@@ -23,10 +22,10 @@ use skylark_core::client::{Event, OutgoingMessage, SendOptions, StartFrom, Subsc
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::machine::{Admission, Machine};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::testing::{Node, World, topic_config};
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
-use world::{Node, World};
 
 fn sent(world: &World) -> Vec<(String, i32, i64)> {
     let results = world.events.iter().filter_map(|(_, event)| match event {
@@ -145,16 +144,7 @@ fn ordered_topic_stays_ordered_regardless_of_namesrv_config() {
         String::from_utf8(body).expect("text").contains(r#""order":true"#)
     };
     for (name, order) in [("made", true), ("named", false), ("plain", false)] {
-        let config = TopicConfig {
-            name: name.into(),
-            read_queues: 4,
-            write_queues: 4,
-            perm: 6,
-            sys_flag: 0,
-            order,
-            filter_type: "SINGLE_TAG".into(),
-            attributes: vec![],
-        };
+        let config = TopicConfig { order, ..topic_config(name, 4) };
         let Some(Node::Broker(broker)) = &mut world.nodes[broker] else { panic!("no broker") };
         assert_eq!(broker.handle_request(now, call, Request::UpdateTopic { config }), Admission::Accepted);
     }

@@ -3,12 +3,12 @@
 use skylark_core::broker::BrokerConfig;
 use skylark_core::machine::Machine;
 use skylark_core::output::ServerEvent;
+use skylark_core::testing::{Node, World, address};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Reply, SendResponse};
 use skylark_core::wire::request::{QueueRef, Request, SendMessage};
 
 use crate::replication::{message, read, topic};
-use crate::world::{Node, World, address};
 
 /// Starts a NameServer and a Raft group of `count` nodes.
 pub fn start_group(world: &mut World, count: usize) -> Vec<usize> {

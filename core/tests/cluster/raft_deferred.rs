@@ -1,5 +1,6 @@
 //! Tests that a change of the Raft leader neither repeats nor loses deferred and popped messages.
 
+use skylark_core::testing::World;
 use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
@@ -8,7 +9,6 @@ use skylark_core::wire::request::{Pop, QueueRef, Request, SendMessage};
 use crate::raft::{send, start_group};
 use crate::raft_faults::{elect, followers};
 use crate::replication::{message, read};
-use crate::world::World;
 
 const QUEUE: QueueRef<'_> = QueueRef { topic: "T", queue_id: 0 };
 

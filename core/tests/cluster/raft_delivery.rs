@@ -1,12 +1,12 @@
 //! Tests that the messages of gRPC consumers are neither lost nor left invisible when a Raft group fails over.
 
+use skylark_core::testing::World;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Delivered, Delivery, QueueRef, Request};
 
 use crate::raft::{send, start_group};
 use crate::raft_deferred::fail_over;
 use crate::raft_faults::elect;
-use crate::world::World;
 
 const RECEIVE: Request<'_> = Request::Delivery(Delivery::Receive {
     group: "G",

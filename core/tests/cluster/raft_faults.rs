@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use skylark_core::broker::metrics::prometheus::Metrics;
 use skylark_core::machine::Admission;
 use skylark_core::output::ServerEvent;
+use skylark_core::testing::World;
 use skylark_core::wire::body::{LockRequest, MessageQueue, consumers};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
@@ -13,7 +14,6 @@ use skylark_core::wire::request::{Admin, Body, Group, Request, SendMessage};
 
 use crate::raft::{send, start_group, start_group_with};
 use crate::replication::{message, read};
-use crate::world::World;
 
 /// Waits for the first election and returns the leader, which then has one message in topic `T`.
 pub fn elect(world: &mut World, members: &[usize]) -> usize {

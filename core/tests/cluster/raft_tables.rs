@@ -1,16 +1,15 @@
 //! Tests that the tables of a Raft group travel in its log: group settings, request modes, users and runtime settings.
 
 use skylark_core::store::Table;
+use skylark_core::testing::{World, topic_config};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Auth, Body, Group, Pop, QueueRef, Request};
-use skylark_core::wire::types::TopicConfig;
 
 use crate::raft::{send, start_group, start_group_with};
 use crate::raft_faults::{elect, followers};
 use crate::replication::{message, read};
-use crate::world::World;
 
 const BOB: Body<'_> = Body(br#"{"password":"hunter2"}"#);
 
@@ -56,16 +55,7 @@ fn set_retries(world: &mut World, broker: usize, group: &str, retry_max: i32) {
 }
 
 fn create_topic(world: &mut World, broker: usize, name: &str) {
-    let config = TopicConfig {
-        name: name.into(),
-        read_queues: 1,
-        write_queues: 1,
-        perm: 6,
-        sys_flag: 0,
-        order: false,
-        filter_type: "SINGLE_TAG".into(),
-        attributes: Vec::new(),
-    };
+    let config = topic_config(name, 1);
     change(world, broker, Request::UpdateTopic { config });
 }
 

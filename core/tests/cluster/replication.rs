@@ -6,30 +6,14 @@ use skylark_core::ids::LogPos;
 use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::record::Record;
 use skylark_core::store::memory::ChunkSlice;
-use skylark_core::time::Unix;
+use skylark_core::testing::{self, Node, World};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{PullResponse, Reply, SendResponse};
-use skylark_core::wire::request::{Admin, Body, Group, Pop, PullMessage, QueueRef, Request, SendMessage, pull_flag};
+use skylark_core::wire::request::{Admin, Body, Group, Pop, QueueRef, Request, SendMessage};
 use skylark_core::wire::types::TopicConfig;
 
-use crate::world::{Node, World};
-
 pub fn message<'a>(topic: &'a str, body: &'a [u8]) -> SendMessage<'a> {
-    SendMessage {
-        group: "P",
-        topic,
-        default_topic: "TBW102",
-        default_topic_queues: 2,
-        queue_id: 0,
-        sys_flag: 0,
-        born_at: Unix(1),
-        flag: 0,
-        properties: "",
-        reconsume_times: 0,
-        max_reconsume_times: None,
-        batch: false,
-        body,
-    }
+    SendMessage { default_topic_queues: 2, ..testing::message(topic, "", body) }
 }
 
 fn send(world: &mut World, broker: usize, topic: &str, body: &[u8]) -> SendResponse {
@@ -41,36 +25,12 @@ fn send(world: &mut World, broker: usize, topic: &str, body: &[u8]) -> SendRespo
 
 /// Returns the configuration of topic `U`, which has one queue.
 pub fn topic() -> TopicConfig {
-    TopicConfig {
-        name: "U".into(),
-        read_queues: 1,
-        write_queues: 1,
-        perm: 6,
-        sys_flag: 0,
-        order: false,
-        filter_type: "SINGLE_TAG".into(),
-        attributes: Vec::new(),
-    }
+    testing::topic_config("U", 1)
 }
 
 /// Pulls from queue 0 of a topic, starting at `offset`.
 fn pull(world: &mut World, broker: usize, topic: &str, offset: i64) -> PullResponse<ChunkSlice> {
-    let pull = PullMessage {
-        group: "G",
-        topic,
-        queue_id: 0,
-        offset,
-        max: 32,
-        max_bytes: None,
-        sys_flag: pull_flag::SUBSCRIPTION,
-        commit_offset: 0,
-        suspend_ms: 0,
-        subscription: Some("*"),
-        sub_version: 0,
-        expression_type: None,
-        lite: None,
-    };
-    match world.request(broker, Request::Pull(pull)) {
+    match world.request(broker, Request::Pull(testing::pull(topic, offset))) {
         Some(Reply::Pulled(pulled)) => pulled,
         other => panic!("pull failed: {other:?}, {:?}", world.server_events),
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use skylark_core::client::{Event, OutgoingMessage, SendOptions, StartFrom, SubscribeOptions};
+use skylark_core::testing::World;
 
 use crate::send_many;
-use crate::world::World;
 
 #[test]
 fn every_message_of_a_burst_is_traced() {

@@ -10,6 +10,7 @@ use skylark_core::machine::NoSlice;
 use skylark_core::record::batch;
 use skylark_core::record::properties::{self, UNIQ_KEY};
 use skylark_core::session::{Incoming, Session};
+use skylark_core::testing::encode_reply;
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
@@ -46,9 +47,7 @@ impl Apache {
                 panic!("not a request")
             };
             let refuse = |code, remark| {
-                let mut frame = Vec::new();
-                encode::reply::<NoSlice>(&call, &Reply::Refused(Refusal::new(code, remark)), &mut frame);
-                Verdict::Respond(frame)
+                Verdict::Respond(encode_reply::<NoSlice>(&call, &Reply::Refused(Refusal::new(code, remark))))
             };
             match &mut request {
                 _ if call.code >= 190_000 => return refuse(Code::REQUEST_CODE_NOT_SUPPORTED, "not supported"),

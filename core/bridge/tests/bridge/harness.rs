@@ -10,6 +10,7 @@ use skylark_core::machine::{Admission, Machine};
 use skylark_core::output::Output;
 use skylark_core::record::{Record, properties};
 use skylark_core::session::{Incoming, Session};
+use skylark_core::testing::{self, START, TEST, World, address};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};
 use skylark_core::wire::codes::Code;
@@ -19,7 +20,6 @@ use skylark_core::wire::request::{PullMessage, QueueRef, Request, SendMessage};
 use skylark_core::wire::types::TopicConfig;
 
 use crate::apache::{Apache, Verdict};
-use crate::world::{TEST, World, address};
 
 /// The directions of a link.
 pub const UP: usize = 0;
@@ -67,6 +67,7 @@ struct Conn {
     written_at: Instant,
 }
 
+#[derive(Default)]
 pub struct Harness {
     pub world: World,
     pub bridges: Vec<Option<Bridge>>,
@@ -109,21 +110,8 @@ impl Stored {
 }
 
 pub fn message<'a>(topic: &'a str, body: &'a [u8], properties: &'a str) -> SendMessage<'a> {
-    SendMessage {
-        group: "P",
-        topic,
-        default_topic: "TBW102",
-        default_topic_queues: 1,
-        queue_id: 0,
-        sys_flag: 0,
-        born_at: Unix(1_600_000_000_000),
-        flag: 0,
-        properties,
-        reconsume_times: 0,
-        max_reconsume_times: None,
-        batch: false,
-        body,
-    }
+    let send = testing::message(topic, properties, body);
+    SendMessage { default_topic_queues: 1, born_at: Unix(1_600_000_000_000), ..send }
 }
 
 pub fn config(name: &str, (local, remote): (Site, Site), outbound: &str, inbound: &str) -> BridgeConfig {
@@ -141,19 +129,7 @@ impl Harness {
     pub fn new() -> Self {
         let mut world = World::new();
         world.nodes.push(None);
-        let (bridges, events, link) = Default::default();
-        Self {
-            world,
-            bridges,
-            events,
-            link,
-            apache: BTreeMap::new(),
-            clock_error_ms: 0,
-            forged_codes: VecDeque::new(),
-            forged_remark: None,
-            conns: BTreeMap::new(),
-            host: 0,
-        }
+        Self { world, ..Self::default() }
     }
 
     /// Returns a harness with an edge and a center, which both have the topic `T` with one queue.
@@ -194,17 +170,7 @@ impl Harness {
         (queues, perm): (i32, i32),
         attributes: Vec<(String, String)>,
     ) {
-        let (name, filter_type) = (name.into(), "SINGLE_TAG".into());
-        let config = TopicConfig {
-            name,
-            read_queues: queues,
-            write_queues: queues,
-            perm,
-            sys_flag: 0,
-            order: false,
-            filter_type,
-            attributes,
-        };
+        let config = TopicConfig { perm, attributes, ..testing::topic_config(name, queues) };
         assert_eq!(self.world.request(broker, Request::UpdateTopic { config }), Some(Reply::Done));
         self.run(100);
     }
@@ -270,7 +236,7 @@ impl Harness {
             body.resize(size.max(body.len()), b'.');
             let send = SendMessage { queue_id, ..message(topic, &body, "") };
             let properties = &format!("UNIQ_KEY\u{1}{topic}-{number}\u{2}");
-            self.store_at(broker, Unix(1_700_000_000_000), SendMessage { properties, ..send });
+            self.store_at(broker, START.wall, SendMessage { properties, ..send });
         }
     }
 
@@ -282,21 +248,8 @@ impl Harness {
     pub fn read(&mut self, broker: usize, topic: &str, queue_id: i32) -> Vec<Stored> {
         let (mut messages, mut offset) = (Vec::new(), 0);
         loop {
-            let pull = PullMessage {
-                group: READER_GROUP,
-                topic,
-                queue_id,
-                offset,
-                max: 256,
-                max_bytes: None,
-                sys_flag: 0,
-                commit_offset: 0,
-                suspend_ms: 0,
-                subscription: None,
-                sub_version: 0,
-                expression_type: None,
-                lite: None,
-            };
+            let pull = testing::pull(topic, offset);
+            let pull = PullMessage { group: READER_GROUP, queue_id, max: 256, sys_flag: 0, subscription: None, ..pull };
             let Some(Reply::Pulled(pulled)) = self.world.request(broker, Request::Pull(pull)) else { return messages };
             for slice in &pulled.slices {
                 let (Record { body, flag, sys_flag, properties, .. }, _) =

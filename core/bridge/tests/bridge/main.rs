@@ -8,6 +8,3 @@ mod quotas;
 mod records;
 mod resume;
 mod routes;
-#[allow(dead_code, reason = "the cluster tests of core use the rest")]
-#[path = "../../../tests/cluster/world.rs"]
-mod world;

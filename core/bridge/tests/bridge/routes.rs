@@ -1,6 +1,7 @@
 //! Tests lanes while topics, queues and brokers come and go, and the pauses that drop nothing.
 
 use skylark_bridge::{BridgeConfig, BridgeEvent};
+use skylark_core::testing::address;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::bridge::BridgeState;
@@ -8,7 +9,6 @@ use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Group, Request};
 
 use crate::harness::{Harness, Site, config, message, numbers};
-use crate::world::address;
 
 #[test]
 fn topics_that_do_not_exist_yet_are_copied_once_they_do() {

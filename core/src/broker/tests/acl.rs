@@ -8,7 +8,6 @@ use crate::ids::LinkId;
 use crate::record::properties::encode;
 use crate::record::sys_flag::TRANSACTION_COMMIT;
 use crate::wire::codes::request;
-use crate::wire::frame::{Frames, MAX_FRAME};
 use crate::wire::request::{Admin, Auth, Body, Pop, ProducerRequest};
 use crate::wire::sign::Credentials;
 use crate::wire::types::Heartbeat;
@@ -45,27 +44,15 @@ impl AuthWorld {
     /// Sends `request` on `conn`. Returns the response, if there is one yet, and the connection and code of each
     /// request that the broker sent.
     fn request(&mut self, conn: ConnId, request: Request<'_>) -> (Option<Reply<ChunkSlice>>, Vec<(ConnId, i32)>) {
-        let call = Call { conn, ..self.0.call() };
-        assert_eq!(self.0.broker.handle_request(self.0.now, call, request), Admission::Accepted);
+        self.0.frames.clear();
+        let call = self.0.submit(conn, request);
         let requests = self.drain_requests();
         (self.0.take_reply(call), requests)
     }
 
     fn drain_requests(&mut self) -> Vec<(ConnId, i32)> {
-        let mut requests = vec![];
-        while let Some(output) = self.0.broker.poll_output() {
-            match output {
-                Output::Reply { call, reply } => self.0.replies.push_back((call, reply)),
-                Output::Store(store_request) => self.0.execute(store_request),
-                Output::SendFrame { conn, mut frame } => {
-                    let mut frames = Frames::new();
-                    frames.split(&mut frame, MAX_FRAME).expect("valid frame");
-                    requests.push((conn, frames.get(0, &frame).expect("a frame").code()));
-                }
-                _ => {}
-            }
-        }
-        requests
+        self.0.drain();
+        self.0.frames.drain(..).map(|(conn, frame)| (conn, with_frame(&frame, |frame| frame.code()))).collect()
     }
 
     /// Sends a heartbeat for `client` with a producer of group `P`.
@@ -76,10 +63,10 @@ impl AuthWorld {
 
     /// Advances time by `ms` and returns the connection of each transaction check that the broker sent.
     fn collect_checks(&mut self, ms: u64) -> Vec<ConnId> {
+        self.0.frames.clear();
         let (mut requests, end) = (vec![], self.0.now.mono.plus_ms(ms));
         while self.0.now.mono < end {
-            self.0.now = Now { mono: self.0.now.mono.plus_ms(1000), wall: self.0.now.wall + 1000 };
-            self.0.broker.handle_timeout(self.0.now);
+            self.0.tick(1000);
             requests.extend(
                 self.drain_requests().into_iter().filter(|(_, code)| *code == request::CHECK_TRANSACTION_STATE),
             );

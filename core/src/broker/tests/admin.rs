@@ -3,11 +3,8 @@
 use super::consumer_groups::consumer_heartbeat;
 use super::*;
 use crate::ids::LogPos;
-use crate::wire::encode;
-use crate::wire::frame::{Frames, MAX_FRAME};
 use crate::wire::reply::GenericResponse;
 use crate::wire::request::{Admin, Body};
-use crate::wire::response::Response;
 
 impl World {
     fn admin_reply(&mut self, request: Admin<'_>) -> Reply<ChunkSlice> {
@@ -31,38 +28,21 @@ impl World {
     /// Submits an admin request and returns the frames that the broker sends to clients. Any response is queued in
     /// `replies`.
     fn admin_forwarded(&mut self, request: Admin<'_>) -> (Call, Vec<(ConnId, Vec<u8>)>) {
-        let call = self.call();
-        assert_eq!(self.broker.handle_request(self.now, call, Request::Admin(request)), Admission::Accepted);
-        let mut sent_frames = vec![];
-        while let Some(output) = self.broker.poll_output() {
-            match output {
-                Output::SendFrame { conn, frame } => sent_frames.push((conn, frame)),
-                Output::Reply { call, reply } => self.replies.push_back((call, reply)),
-                Output::Store(store_request) => self.execute(store_request),
-                _ => {}
-            }
-        }
-        (call, sent_frames)
+        self.frames.clear();
+        (self.start(ConnId(1), Request::Admin(request)), core::mem::take(&mut self.frames))
     }
 
     fn join_consumer(&mut self, conn: u64, id: &str, language: &str) {
         let subscriptions = vec![Subscription { topic: "T".into(), expression: "*".into(), ..Default::default() }];
         let heartbeat =
             Heartbeat { language: language.into(), version: 479, ..consumer_heartbeat(id, "G", subscriptions) };
-        let call = Call { conn: ConnId(conn), ..self.call() };
-        assert_eq!(self.broker.handle_request(self.now, call, Request::Heartbeat(heartbeat)), Admission::Accepted);
-        self.drain();
+        self.start(ConnId(conn), Request::Heartbeat(heartbeat));
     }
 
     /// Responds with `body` to the request in `frame`, as the consumer on `conn`.
     fn respond_as_consumer(&mut self, conn: u64, frame: &[u8], body: &[u8]) {
-        let request_id = with_frame(frame, |frame| frame.request_id());
-        let call = Call::new(ConnId(conn), request_id.0);
-        let mut response = vec![];
-        encode::reply::<ChunkSlice>(&call, &Reply::Body(body.to_vec()), &mut response);
-        with_frame(&response, |frame| {
-            self.broker.handle_response(self.now, ConnId(conn), request_id, &Response::from_frame(frame));
-        });
+        let call = with_frame(frame, |frame| Call::new(ConnId(conn), frame.request_id().0));
+        testing::respond(&mut self.broker, self.now, &call, &Reply::Body(body.to_vec()));
         self.drain();
     }
 
@@ -77,20 +57,8 @@ impl World {
 
     /// Creates a broker with the same tables on top of a recovered store.
     fn reopen_broker(&self, recovered: RecoveredStore) -> Broker<MemoryStore> {
-        let mut tables = SavedTables::default();
-        for table in Table::BROKER_TABLES {
-            if let Some(bytes) = self.broker.log.store().table(*table) {
-                tables.read(*table, bytes).expect("a saved table decodes");
-            }
-        }
-        Broker::new(BrokerConfig::default(), MemoryStore::new(1 << 30), recovered, tables, 7, self.now)
+        Broker::new(BrokerConfig::default(), MemoryStore::new(1 << 30), recovered, self.saved_tables(), 7, self.now)
     }
-}
-
-fn with_frame<T>(bytes: &[u8], inspect: impl FnOnce(crate::wire::frame::Frame<'_>) -> T) -> T {
-    let (mut frames, mut buf) = (Frames::new(), bytes.to_vec());
-    assert_eq!(frames.split(&mut buf, MAX_FRAME), Ok(bytes.len()));
-    inspect(frames.get(0, &buf).expect("one frame"))
 }
 
 fn reset(offset: Option<i64>, timestamp: i64) -> Admin<'static> {

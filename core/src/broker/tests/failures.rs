@@ -2,13 +2,11 @@
 //! requests.
 
 use super::*;
-use crate::ids::{LinkId, LogPos, RequestId};
+use crate::ids::{LinkId, LogPos};
 use crate::output::ServerEvent;
-use crate::session::{Incoming, Session};
 use crate::store::consume_queue::CqUnit;
 use crate::store::corruption::CorruptRange;
 use crate::store::{Capacity, ReadResult};
-use crate::wire::encode;
 
 #[test]
 fn shutdown_refuses_sends_and_completes_under_load() {
@@ -114,7 +112,7 @@ impl Store for ColdStore {
 
 #[test]
 fn reads_succeed_after_loading_from_storage() {
-    let mut now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
+    let mut now = testing::START;
     let store = ColdStore(MemoryStore::new(1 << 30), false);
     let recovered = RecoveredStore::empty(1 << 20, false);
     let mut broker = Broker::new(BrokerConfig::default(), store, recovered, SavedTables::default(), 7, now);
@@ -190,7 +188,7 @@ fn checkpoint_passes_unsaved_deliveries_only_on_a_full_disk() {
 #[test]
 fn corrupt_message_is_skipped_reported_once_and_checkpointed() {
     // This test covers guarantees STO-2 and STO-3 in docs/guarantees.md.
-    let mut now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
+    let mut now = testing::START;
     let store = CorruptStore(MemoryStore::new(1 << 30), LogPos(u64::MAX));
     let mut recovered = RecoveredStore::empty(1 << 20, false);
     let preexisting = CorruptRange { at: LogPos(1 << 40), len: 7 };
@@ -285,7 +283,7 @@ impl Store for LimitedStore {
 }
 
 fn broker_on(store: LimitedStore, segment: u64) -> Broker<LimitedStore> {
-    let now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
+    let now = testing::START;
     Broker::new(BrokerConfig::default(), store, RecoveredStore::empty(segment, false), SavedTables::default(), 7, now)
 }
 
@@ -387,26 +385,13 @@ fn refused_registration_is_retried_after_backoff() {
     let mut world = World::new(BrokerConfig { namesrvs: vec!["n:9876".into()], ..BrokerConfig::default() });
     let addrs = ConnAddrs { peer: ([127, 0, 0, 1], 9876).into(), local: ([127, 0, 0, 1], 5000).into() };
     let drain_frames = |world: &mut World| {
-        let mut frames = Vec::new();
-        while let Some(output) = world.broker.poll_output() {
-            match output {
-                Output::SendFrame { frame, .. } => frames.push(frame),
-                Output::Store(request) => world.execute(request),
-                _ => {}
-            }
-        }
-        frames
+        world.drain();
+        core::mem::take(&mut world.frames)
     };
     world.broker.handle_linked(world.now, LinkId(0), ConnId(9), addrs);
     assert_eq!(drain_frames(&mut world).len(), 1);
-    let request_id = RequestId(world.broker.links.request_count() as i32);
-    let call = Call::new(ConnId(9), request_id.0);
-    let (mut frame, mut session) = (Vec::new(), Session::new(ConnId(9)));
-    let refusal = Refusal::new(Code::SYSTEM_ERROR, "full");
-    encode::reply(&call, &Reply::<Vec<u8>>::Refused(refusal), &mut frame);
-    session.split(&mut frame).expect("the frame is valid");
-    let Some(Incoming::Response(request_id, response)) = session.get(0, &frame) else { panic!("expected a response") };
-    world.broker.handle_response(world.now, ConnId(9), request_id, &response);
+    let call = Call::new(ConnId(9), world.broker.links.request_count() as i32);
+    testing::respond(&mut world.broker, world.now, &call, &Reply::Refused(Refusal::new(Code::SYSTEM_ERROR, "full")));
     assert!(drain_frames(&mut world).is_empty(), "an immediate retry would loop forever");
     world.assert_not_spinning();
 }
@@ -428,17 +413,9 @@ fn broker_named_like_its_cluster_registers_multiple_topics() {
 
 #[test]
 fn topic_stats_include_last_update_time_after_prefetch() {
-    let now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
-    let mut world = World::plain();
-    world.broker = Broker::new(
-        BrokerConfig::default(),
-        MemoryStore::new(1 << 30),
-        RecoveredStore::empty(1 << 20, true),
-        SavedTables::default(),
-        7,
-        now,
-    );
-    world.drain();
+    let now = testing::START;
+    let recovered = RecoveredStore::empty(1 << 20, true);
+    let mut world = World::with_recovered(BrokerConfig::default(), MemoryStore::new(1 << 30), recovered);
     world.send_ok("T", "a", b"1");
     world.advance(2_000);
     // As after a restart, the queue is on disk and none of its entries is in memory.

@@ -66,12 +66,6 @@ impl World {
             recovered.queues.push(key, 0, n, CqUnit { at, size: 200, tags: 0 });
         }
         (recovered.first, recovered.end) = (LogPos(first), LogPos(first + messages * 200));
-        let mut tables = SavedTables::default();
-        for table in Table::BROKER_TABLES {
-            if let Some(bytes) = self.broker.log.store().table(*table) {
-                tables.read(*table, bytes).expect("a saved table decodes");
-            }
-        }
         let mut store = MemoryStore::new(1 << 40);
         for table in Table::BROKER_TABLES {
             if let Some(bytes) = self.broker.log.store().table(*table) {
@@ -79,7 +73,7 @@ impl World {
             }
         }
         let mut world = Self::plain();
-        world.broker = Broker::new(BrokerConfig::default(), store, recovered, tables, 7, world.now);
+        world.broker = Broker::new(BrokerConfig::default(), store, recovered, self.saved_tables(), 7, world.now);
         world.drain();
         world
     }

@@ -10,10 +10,8 @@ fn subscription(topic: &str, expression: &str) -> Subscription {
 
 impl World {
     fn send_heartbeat(&mut self, conn: u64, heartbeat: Heartbeat) {
-        let call = Call { conn: ConnId(conn), ..self.call() };
-        assert_eq!(self.broker.handle_request(self.now, call, Request::Heartbeat(heartbeat)), Admission::Accepted);
-        self.drain();
-        assert!(matches!(self.take_reply(call), Some(Reply::HeartbeatDone { .. })));
+        let reply = self.request_on(ConnId(conn), Request::Heartbeat(heartbeat));
+        assert!(matches!(reply, Some(Reply::HeartbeatDone { .. })));
     }
 
     fn take_conflicts(&mut self) -> Vec<ServerEvent> {

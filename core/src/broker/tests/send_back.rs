@@ -182,10 +182,7 @@ fn queue_lock_is_exclusive_and_fences_previous_holder() {
             other => panic!("{other:?}"),
         }
     };
-    let other = Call { conn: ConnId(2), ..world.call() };
-    let admission =
-        world.broker.handle_request(world.now, other, Request::Heartbeat(consumer_heartbeat("b", "G", vec![])));
-    assert_eq!(admission, Admission::Accepted);
+    world.submit(ConnId(2), Request::Heartbeat(consumer_heartbeat("b", "G", vec![])));
     world.request(Request::Heartbeat(consumer_heartbeat("a", "G", vec![])));
     assert_eq!(
         lock(&mut world, "a", &[("T", 0), ("T", 1), ("T", 9), ("U", 0)]),
@@ -226,12 +223,7 @@ fn group_keeps_offsets_after_switch_to_concurrent_consumption() {
     for _ in 0..15 {
         world.send_ok("T", "a", b"x");
     }
-    let send_on = |world: &mut World, conn, request: Request<'_>| {
-        let call = Call { conn: ConnId(conn), ..world.call() };
-        assert_eq!(world.broker.handle_request(world.now, call, request), Admission::Accepted);
-        world.drain();
-        world.take_reply(call)
-    };
+    let send_on = |world: &mut World, conn, request: Request<'_>| world.request_on(ConnId(conn), request);
     let queue = QueueRef { topic: "T", queue_id: 0 };
     let commit = |offset| Request::UpdateOffset { group: "G", queue, offset };
     let body = lock_body("orderly", &[("T", 0)]);

@@ -116,11 +116,7 @@ fn removing_queues_with_unread_messages_is_reported() {
 
 /// Creates a broker whose segments are large enough for large messages.
 fn with_large_segments(config: BrokerConfig) -> World {
-    let mut world = World::new(config.clone());
-    let recovered = RecoveredStore::empty(1 << 26, false);
-    world.broker = Broker::new(config, MemoryStore::new(1 << 30), recovered, SavedTables::default(), 7, world.now);
-    world.drain();
-    world
+    World::with_recovered(config, MemoryStore::new(1 << 30), RecoveredStore::empty(1 << 26, false))
 }
 
 #[test]

@@ -10,8 +10,7 @@ use crate::wire::request::Pop;
 impl World {
     /// Submits a request on a connection, and returns all outputs that it causes.
     fn outputs_of(&mut self, conn: u64, request: Request<'_>) -> Vec<Output<ChunkSlice>> {
-        let call = Call { code: request.code(), ..Call::new(ConnId(conn), 0) };
-        assert_eq!(self.broker.handle_request(self.now, call, request), Admission::Accepted);
+        self.submit(ConnId(conn), request);
         core::iter::from_fn(|| self.broker.poll_output()).collect()
     }
 

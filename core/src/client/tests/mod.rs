@@ -30,19 +30,16 @@ use core::net::SocketAddr;
 use super::*;
 use crate::ids::LogPos;
 use crate::record::NewRecord;
+use crate::testing::{self, START, topic_config as config, with_frame};
 use crate::time::Unix;
 use crate::wire::body::{
     self, BrokerData, ClusterInfo, ConsumeStats, ConsumerIds, KeyValues, QueueData, TopicConfigTable, TopicList,
     TopicRoute, TopicStats,
 };
-use crate::wire::encode;
-use crate::wire::frame::{Frames, MAX_FRAME};
 use crate::wire::reply::{GenericResponse, Positions, PullResponse, SendResponse};
 use crate::wire::request::{Admin, Claim, Group, PullMessage, QueueRef, SendMessage, pull_flag};
-use crate::wire::types::TopicConfig;
 
 const NAMESRV: &str = "10.0.0.1:9876";
-const WALL: i64 = 1_700_000_000_000;
 
 /// A summary of a request that reached the cluster, such as `send T/0`, `pull T/0@5`, `commit T/0=3`, `route T` or
 /// `beat`.
@@ -150,18 +147,8 @@ impl World {
     fn build(brokers: &[&str], config: ClientConfig, seed: u64) -> Self {
         let brokers = (2..).zip(brokers).map(|(i, name)| ((*name).to_owned(), format!("10.0.0.{i}:10911"))).collect();
         let cluster = Cluster { brokers, ..Cluster::default() };
-        let now = Instant(0);
-        let client = Client::new(config, seed, Now { mono: now, wall: Unix(WALL) }).unwrap();
-        Self {
-            client,
-            cluster,
-            now,
-            wall_jump: 0,
-            conns: BTreeMap::new(),
-            next_conn: 0,
-            dials: 0,
-            events: VecDeque::new(),
-        }
+        let (client, (conns, events)) = (Client::new(config, seed, START).unwrap(), Default::default());
+        Self { client, cluster, now: START.mono, wall_jump: 0, conns, next_conn: 0, dials: 0, events }
     }
 
     fn topic(mut self, name: &str, queues: i32) -> Self {
@@ -170,7 +157,7 @@ impl World {
     }
 
     fn time(&self) -> Now {
-        Now { mono: self.now, wall: Unix(WALL + self.wall_jump + (self.now.0 / 1000) as i64) }
+        Now { mono: self.now, wall: testing::time_at(self.now).wall + self.wall_jump }
     }
 
     fn address(&self, broker: &str) -> String {
@@ -180,34 +167,28 @@ impl World {
     /// Processes the client's outputs until there are none, without advancing the clock.
     fn run(&mut self) {
         while self.step() {}
-        while let Some(event) = self.client.poll_event() {
-            self.events.push_back(event);
-        }
+        self.events.extend(core::iter::from_fn(|| self.client.poll_event()));
     }
 
     /// Handles a request frame and returns the response. Returns `None` if the request is suspended or the server is
     /// set to never respond.
-    fn serve(&mut self, conn: ConnId, mut frame: Vec<u8>) -> Option<(Call, Reply<Vec<u8>>)> {
+    fn serve(&mut self, conn: ConnId, frame: Vec<u8>) -> Option<(Call, Reply<Vec<u8>>)> {
         let address = self.conns.get(&conn)?.clone();
-        let mut frames = Frames::new();
-        assert_eq!(frames.split(&mut frame, MAX_FRAME), Ok(frame.len()));
-        let parsed = frames.get(0, &frame).unwrap();
-        let call = parsed.call(conn);
-        let request = Request::decode(&parsed);
-        let reply = match (request, parsed.code()) {
-            (_, 36) => Some(self.cluster.send_back(&address, self.now, &parsed)),
-            (Ok(request), _) => self.cluster.serve(&address, self.now, call, &request),
-            (Err(refusal), _) => panic!("cannot decode the client's request: {refusal:?}"),
-        };
+        let (call, reply) = with_frame(&frame, |frame| {
+            let call = frame.call(conn);
+            match (Request::decode(&frame), frame.code()) {
+                (_, 36) => (call, Some(self.cluster.send_back(&address, self.now, &frame))),
+                (Ok(request), _) => (call, self.cluster.serve(&address, self.now, call, &request)),
+                (Err(refusal), _) => panic!("cannot decode the client's request: {refusal:?}"),
+            }
+        });
         let silent = self.cluster.silent.contains(&address);
         reply.filter(|_| !silent).map(|reply| (call, reply))
     }
 
     /// Processes one output of the client. Returns `false` if there is none.
     fn step(&mut self) -> bool {
-        while let Some(event) = self.client.poll_event() {
-            self.events.push_back(event);
-        }
+        self.events.extend(core::iter::from_fn(|| self.client.poll_event()));
         let now = self.time();
         let Some(output) = self.client.poll_output() else { return false };
         match output {
@@ -238,19 +219,8 @@ impl World {
     }
 
     fn respond(&mut self, conn: ConnId, call: &Call, reply: &Reply<Vec<u8>>) {
-        let mut bytes = Vec::new();
-        encode::reply(call, reply, &mut bytes);
-        for slice in encode::slices(reply) {
-            bytes.extend_from_slice(slice);
-        }
-        if bytes.is_empty() {
-            return;
-        }
-        let mut frames = Frames::new();
-        assert_eq!(frames.split(&mut bytes, MAX_FRAME), Ok(bytes.len()));
-        let frame = frames.get(0, &bytes).unwrap();
         let now = self.time();
-        self.client.handle_response(now, conn, frame.request_id(), &Response::from_frame(frame));
+        testing::respond(&mut self.client, now, &Call { conn, ..*call }, reply);
     }
 
     /// Advances the clock by `ms`, firing every timer on the way.
@@ -357,19 +327,6 @@ impl World {
 
     fn offset(&self, group: &str, topic: &str, broker: &str, queue: i32) -> Option<i64> {
         self.cluster.offsets.get(&(group.to_owned(), topic.to_owned(), self.address(broker), queue)).copied()
-    }
-}
-
-fn config(name: &str, queues: i32) -> TopicConfig {
-    TopicConfig {
-        name: name.to_owned(),
-        read_queues: queues,
-        write_queues: queues,
-        perm: 6,
-        sys_flag: 0,
-        order: false,
-        filter_type: "SINGLE_TAG".to_owned(),
-        attributes: Vec::new(),
     }
 }
 

@@ -19,9 +19,9 @@ fn invalid_timer_message_is_refused_with_reason() {
     assert_eq!(node.broker.log.queues().topic_key(TIMER_TOPIC), None);
     for topic in [TIMER_TOPIC, SCHEDULE_TOPIC] {
         let call = Call::new(ConnId(1), 0);
-        let _ = node.broker.handle_request(node.now, call, Request::Send(message(topic, "", b"x")));
+        let _ = node.world.broker.handle_request(node.world.now, call, Request::Send(message(topic, "", b"x")));
         node.drain();
-        assert!(matches!(node.replies.pop(), Some(Reply::Refused(_))), "{topic}");
+        assert!(matches!(node.pop_reply(), Some(Reply::Refused(_))), "{topic}");
     }
 }
 
@@ -47,8 +47,8 @@ fn broker_with_failed_store_does_not_busy_loop() {
     node.send("1000", &[("DELAY", "1")]);
     node.send_at(1_500);
     node.run(1_600);
-    node.broker.handle_store_completion(
-        node.now,
+    node.world.broker.handle_store_completion(
+        node.world.now,
         StoreCompletion::Stored { kind: StoreRequestKind::Flush, result: Err(StoreError::Full) },
     );
     node.run(20_000);

@@ -8,6 +8,7 @@ mod transactions;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::ops::{Deref, DerefMut};
 
 use super::*;
 use crate::ids::LogPos;
@@ -17,83 +18,53 @@ use crate::store::recovery::{Recovery, RecoveryStep, StoreInventory};
 use crate::store::timer::{MemoryTimerFiles, SLOT, SLOTS, TimerCheckpoint, TimerLoad, TimerLogUnit, TimerWrite, UNIT};
 use crate::store::{CacheMiss, ReadResult};
 
-const T0: i64 = 1_700_000_000_000;
+const T0: i64 = testing::START.wall.0;
 const DAY: i64 = 86_400_000;
 
-/// A broker together with its simulated storage, which outlives restarts.
+/// A broker together with its simulated storage, which outlives restarts. Only this type's own methods record writes in
+/// that storage, so a test must not drive the inner [`World`].
 pub(super) struct RestartableBroker {
+    world: World,
     pub config: BrokerConfig,
-    pub broker: Broker<MemoryStore>,
-    now: Now,
     log: Vec<u8>,
     flushed: usize,
     tables: BTreeMap<Table, Vec<u8>>,
     timer: MemoryTimerFiles,
-    opaque: i32,
-    pub replies: Vec<Reply<ChunkSlice>>,
-    events: Vec<ServerEvent>,
-    /// Request frames sent to clients.
-    sent_frames: Vec<Vec<u8>>,
     /// Whether writes of the timer files fail.
     fail_timer_writes: bool,
-    /// If set, log flushes are collected here instead of being executed.
-    held_flushes: Option<Vec<StoreRequest>>,
     /// The peak number of timer log entries in memory.
     peak_near: usize,
 }
 
+impl Deref for RestartableBroker {
+    type Target = World;
+
+    fn deref(&self) -> &World {
+        &self.world
+    }
+}
+
+impl DerefMut for RestartableBroker {
+    fn deref_mut(&mut self) -> &mut World {
+        &mut self.world
+    }
+}
+
 impl RestartableBroker {
     pub fn new() -> Self {
-        let now = Now { mono: Instant(0), wall: Unix(T0) };
         let config = BrokerConfig { flush_interval: 100, ..BrokerConfig::default() };
         let (store, recovered) = (MemoryStore::new(1 << 30), RecoveredStore::empty(1 << 20, true));
-        let broker = Broker::new(config.clone(), store, recovered, SavedTables::default(), 7, now);
-        let (log, tables, timer) = (Vec::new(), BTreeMap::new(), MemoryTimerFiles::default());
-        let (replies, sent_frames, fail_timer_writes, peak_near) = (Vec::new(), Vec::new(), false, 0);
-        let (flushed, opaque) = (0, 0);
-        let mut node = Self {
-            config,
-            broker,
-            now,
-            log,
-            flushed,
-            tables,
-            timer,
-            opaque,
-            replies,
-            events: Vec::new(),
-            sent_frames,
-            fail_timer_writes,
-            held_flushes: None,
-            peak_near,
-        };
+        let broker = Broker::new(config.clone(), store, recovered, SavedTables::default(), 7, testing::START);
+        let (world, (log, tables, timer)) = (World::undrained(broker), Default::default());
+        let mut node = Self { world, config, log, flushed: 0, tables, timer, fail_timer_writes: false, peak_near: 0 };
         node.drain();
         node
     }
 
     fn drain(&mut self) {
-        while let Some(output) = self.broker.poll_output() {
+        loop {
             self.peak_near = self.peak_near.max(self.broker.deferred.timer.memory_use().1);
-            let request = match output {
-                Output::Store(request) => request,
-                Output::Reply { reply, .. } => {
-                    self.replies.push(reply);
-                    continue;
-                }
-                Output::SendFrame { frame, .. } => {
-                    self.sent_frames.push(frame);
-                    continue;
-                }
-                Output::Event(event) => {
-                    self.events.push(event);
-                    continue;
-                }
-                _ => continue,
-            };
-            if let (StoreRequest::Flush, Some(held)) = (&request, &mut self.held_flushes) {
-                held.push(request);
-                continue;
-            }
+            let Some(request) = self.world.poll_store_request() else { return };
             let completion = match request {
                 StoreRequest::Timer { .. } if self.fail_timer_writes => request.fail_with(StoreError::Full),
                 StoreRequest::Timer { write } => {
@@ -118,14 +89,12 @@ impl RestartableBroker {
                     self.broker.store_mut().execute(request)
                 }
             };
-            self.broker.handle_store_completion(self.now, completion);
+            self.world.broker.handle_store_completion(self.world.now, completion);
         }
     }
 
     fn advance_to(&mut self, mono: Instant) {
-        let ms = mono.0.div_ceil(1000) as i64 - (self.now.mono.0 / 1000) as i64;
-        self.now = Now { mono: Instant(mono.0.div_ceil(1000) * 1000), wall: self.now.wall + ms };
-        self.broker.handle_timeout(self.now);
+        self.world.tick(mono.0.div_ceil(1000).saturating_sub(self.now.mono.0 / 1000));
         self.drain();
     }
 
@@ -152,11 +121,13 @@ impl RestartableBroker {
     }
 
     pub fn request(&mut self, request: Request<'_>) -> Option<Reply<ChunkSlice>> {
-        self.opaque += 1;
-        let call = Call::new(ConnId(1), self.opaque);
-        assert_eq!(self.broker.handle_request(self.now, call, request), Admission::Accepted);
+        self.world.submit(ConnId(1), request);
         self.drain();
-        self.replies.pop()
+        self.pop_reply()
+    }
+
+    pub fn pop_reply(&mut self) -> Option<Reply<ChunkSlice>> {
+        self.replies.pop_back().map(|(_, reply)| reply)
     }
 
     /// Sends a timer message that is due at `T0 + at`. Its body is `at`.
@@ -209,7 +180,7 @@ impl RestartableBroker {
     /// Stops the broker as `kind` specifies, and starts a new one from the surviving data.
     pub fn restart(&mut self, kind: Shutdown) {
         if matches!(kind, Shutdown::Clean) {
-            self.broker.handle_stop(self.now);
+            self.world.broker.handle_stop(self.world.now);
             self.drain();
             assert!(self.broker.is_stopped());
         }

@@ -66,18 +66,18 @@ fn recall_holds_if_its_flush_completes_after_the_due_time() {
     node.send_at(5_800);
     node.send_at(5_900);
     node.run(5_700);
-    node.held_flushes = Some(Vec::new());
+    node.hold = |request| matches!(request, StoreRequest::Flush);
     let time = (T0 + 5_800).to_string();
     let text =
         properties::encode([("UNIQ_KEY", "recall"), ("TIMER_DELIVER_MS", &time), ("TIMER_DEL_UNIQKEY", "T+5800")]);
     assert!(node.request(Request::Send(message("T", &text, b"recall"))).is_none(), "the ack waits for the flush");
     node.run(300);
-    for flush in node.held_flushes.take().unwrap_or_default() {
-        let completion = node.broker.store_mut().execute(flush);
-        node.broker.handle_store_completion(node.now, completion);
+    node.hold = |_| false;
+    for flush in core::mem::take(&mut node.held) {
+        node.execute(flush);
     }
     node.run(5_000);
-    assert_eq!(node.replies.pop().map(|reply| reply.code()), Some(Code::SUCCESS));
+    assert_eq!(node.pop_reply().map(|reply| reply.code()), Some(Code::SUCCESS));
     assert_eq!(node.delivered().into_keys().collect::<Vec<_>>(), [5_900]);
     assert!(node.broker.deferred.timer.is_empty());
 }

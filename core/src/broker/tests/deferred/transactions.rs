@@ -3,13 +3,10 @@
 use super::*;
 use crate::broker::deferred::transaction::Transactions;
 use crate::broker::tests::metrics::{assert_lines, scrape};
-use crate::ids::RequestId;
 use crate::record::sys_flag::{TRANSACTION_COMMIT as COMMIT, TRANSACTION_ROLLBACK as ROLLBACK};
 use crate::wire::body::OffsetTable;
-use crate::wire::encode;
-use crate::wire::frame::{Frames, MAX_FRAME};
+use crate::wire::frame::Frame;
 use crate::wire::request::{Admin, ProducerRequest};
-use crate::wire::response::Response;
 use crate::wire::types::Heartbeat;
 
 const HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
@@ -55,7 +52,7 @@ impl RestartableBroker {
         let (outcome, from_check, transaction) = (COMMIT, false, None);
         let end = ProducerRequest::EndTransaction { group: "P", offset, position, outcome, from_check, transaction };
         let call = Call { oneway: true, ..Call::new(ConnId(1), 0) };
-        assert_eq!(self.broker.handle_request(self.now, call, Request::Producer(end)), Admission::Accepted);
+        assert_eq!(self.world.broker.handle_request(self.world.now, call, Request::Producer(end)), Admission::Accepted);
         self.drain();
     }
 
@@ -70,21 +67,16 @@ impl RestartableBroker {
 
     /// Drains the transaction checks sent to producers, and returns each one's key, half message and check count.
     fn take_checks(&mut self) -> Vec<(String, Half, String)> {
-        let decode = |mut frame: Vec<u8>| {
-            let (mut frames, len) = (Frames::new(), frame.len());
-            assert_eq!(frames.split(&mut frame, MAX_FRAME), Ok(len));
-            let frame = frames.get(0, &frame).expect("a frame");
-            match Request::decode(&frame).expect("a valid request") {
-                Request::Producer(ProducerRequest::CheckTransaction { offset, position, record, message, .. }) => {
-                    let (record, _) = Record::parse(record.0).expect("a record");
-                    assert_eq!((record.topic, record.queue_id, record.position.0 as i64), ("T", 0, position));
-                    let times = properties::get(record.properties, "TRANSACTION_CHECK_TIMES").expect("a check count");
-                    Some((message.expect("a key").into(), Half { offset, at: position }, times.into()))
-                }
-                _ => None,
+        let decode = |frame: Frame<'_>| match Request::decode(&frame).expect("a valid request") {
+            Request::Producer(ProducerRequest::CheckTransaction { offset, position, record, message, .. }) => {
+                let (record, _) = Record::parse(record.0).expect("a record");
+                assert_eq!((record.topic, record.queue_id, record.position.0 as i64), ("T", 0, position));
+                let times = properties::get(record.properties, "TRANSACTION_CHECK_TIMES").expect("a check count");
+                Some((message.expect("a key").into(), Half { offset, at: position }, times.into()))
             }
+            _ => None,
         };
-        core::mem::take(&mut self.sent_frames).into_iter().filter_map(decode).collect()
+        self.frames.drain(..).filter_map(|(_, frame)| with_frame(&frame, decode)).collect()
     }
 }
 
@@ -136,7 +128,7 @@ fn transaction_and_timer_metrics_are_per_topic() {
     node.run(10);
     let storage = "storage_type=\"local\",storage_medium=\"disk\"";
     assert_lines(
-        &scrape(&mut node.broker, node.now),
+        &scrape(&mut node.world.broker, node.world.now),
         &[
             "rocketmq_commit_messages_total{@,topic=\"T\"} 1",
             "rocketmq_rollback_messages_total{@,topic=\"T\"} 1",
@@ -364,7 +356,7 @@ fn open_transactions_use_no_memory_and_gaps_are_limited() {
     let halves: Vec<Half> = (0..2_000).map(|_| node.send_half("k")).collect();
     assert_eq!(node.broker.deferred.transactions.open_and_gaps(2_000), (2_000, 0));
     node.run(30_100);
-    assert_eq!(node.sent_frames.len(), 3 * 64, "checks are sent in batches with pauses");
+    assert_eq!(node.frames.len(), 3 * 64, "checks are sent in batches with pauses");
     node.run(3_000);
     assert_eq!(node.take_checks().len(), 2_000);
     for half in halves.iter().skip(1).step_by(2) {
@@ -406,33 +398,25 @@ fn reply_is_pushed_to_requester_and_result_returned() {
     node.join_producer();
     for code in [Code::SUCCESS, Code::SYSTEM_ERROR] {
         assert_eq!(node.request(Request::SendReply(reply)), None);
-        let mut frame = node.sent_frames.pop().expect("pushed");
-        let mut frames = Frames::new();
-        frames.split(&mut frame, MAX_FRAME).expect("a valid frame");
-        let frame = frames.get(0, &frame).expect("a frame");
-        let Ok(Request::Producer(ProducerRequest::PushReply { properties: Some(text), body, .. })) =
-            Request::decode(&frame)
-        else {
-            panic!("expected a pushed reply")
-        };
-        assert_eq!((body.0, properties::get(text, "CORRELATION_ID")), (&b"answer"[..], Some("7")));
-        let call = Call::new(ConnId(1), frame.request_id().0);
-        let mut response = Vec::new();
-        let client_reply = Reply::<ChunkSlice>::Refused(Refusal::new(code, "so"));
-        encode::reply(&call, &client_reply, &mut response);
-        let mut frames = Frames::new();
-        frames.split(&mut response, MAX_FRAME).expect("a valid frame");
-        let response = frames.get(0, &response).expect("a frame");
-        node.broker.handle_response(node.now, ConnId(1), RequestId(call.opaque), &Response::from_frame(response));
+        let call = with_frame(&node.frames.pop().expect("pushed").1, |frame| {
+            let Ok(Request::Producer(ProducerRequest::PushReply { properties: Some(text), body, .. })) =
+                Request::decode(&frame)
+            else {
+                panic!("expected a pushed reply")
+            };
+            assert_eq!((body.0, properties::get(text, "CORRELATION_ID")), (&b"answer"[..], Some("7")));
+            Call::new(ConnId(1), frame.request_id().0)
+        });
+        testing::respond(&mut node.world.broker, node.world.now, &call, &Reply::Refused(Refusal::new(code, "so")));
         node.drain();
-        match node.replies.pop() {
+        match node.pop_reply() {
             Some(Reply::Sent(sent)) => assert_eq!((sent.queue_id, code), (0, Code::SUCCESS)),
             Some(Reply::Refused(refusal)) => assert_eq!(refusal.code, code),
             other => panic!("{other:?}"),
         }
     }
     assert_eq!(node.bodies("DefaultCluster_REPLY_TOPIC").len(), 2);
-    node.broker.handle_closed(node.now, ConnId(1));
+    node.world.broker.handle_closed(node.world.now, ConnId(1));
     assert!(matches!(node.request(Request::SendReply(reply)), Some(Reply::Refused(_))));
 }
 

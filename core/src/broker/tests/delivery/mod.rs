@@ -202,8 +202,7 @@ impl Fixture {
     }
 
     fn start(&mut self, conn: ConnId, request: Request<'_>) -> Call {
-        let call = Call { conn, code: request.code(), ..self.world.call() };
-        assert_eq!(self.world.broker.handle_request(self.world.now, call, request), Admission::Accepted);
+        let call = self.world.submit(conn, request);
         self.run(0);
         call
     }

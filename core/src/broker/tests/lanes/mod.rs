@@ -44,14 +44,6 @@ fn describe_entry(entry: &LaneEntry) -> String {
 }
 
 impl World {
-    fn request_on(&mut self, conn: ConnId, request: Request<'_>) -> Option<Reply<ChunkSlice>> {
-        let call = Call { conn, code: request.code(), ..self.call() };
-        assert_eq!(self.broker.handle_request(self.now, call, request), Admission::Accepted);
-        self.drain();
-        self.assert_not_spinning();
-        self.take_reply(call)
-    }
-
     #[track_caller]
     fn open_lane(&mut self, lane: &str) -> LaneState {
         state_of(self.request(open(lane, "w", true)))

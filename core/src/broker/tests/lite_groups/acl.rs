@@ -67,7 +67,7 @@ fn a_revoked_permission_ends_the_subscription() {
     lite.set_policy("alice", "Topic:T/a", "Deny");
     lite.send("a0");
     assert_eq!(lite.consume(ALICE), "");
-    assert_eq!(lite.notices, ["same:a"]);
+    assert_eq!(lite.notices(), ["same:a"]);
 }
 
 #[test]

@@ -12,7 +12,6 @@ use crate::record::properties::LITE_TOPIC;
 use crate::wire::body::GroupConfig;
 use crate::wire::body::lite::SubscriptionAction::{Add, Clear, Remove, Replace};
 use crate::wire::body::lite::{StartOffset, SubscriptionAction, SubscriptionChange, SubscriptionChanges};
-use crate::wire::frame::{Frames, MAX_FRAME};
 use crate::wire::light::LiteTopic;
 use crate::wire::request::{Body, Group, Lite, Pop};
 
@@ -41,8 +40,6 @@ struct Popped {
 /// A broker with a lite group.
 struct LiteWorld {
     world: World,
-    /// The `client:lite` of each unsubscribe notification.
-    notices: Vec<String>,
 }
 
 impl LiteWorld {
@@ -52,7 +49,7 @@ impl LiteWorld {
 
     fn with_config(config: BrokerConfig, attributes: &[(&str, &str)]) -> Self {
         let world = World::with_topic(config, &[("lite.topic.expiration", "10")]);
-        let mut lite = Self { world, notices: Vec::new() };
+        let mut lite = Self { world };
         lite.set_group(&[&[BIND], attributes].concat());
         lite
     }
@@ -71,31 +68,19 @@ impl LiteWorld {
         }
     }
 
-    fn start(&mut self, conn: ConnId, request: Request<'_>) -> Call {
-        let call = Call { conn, code: request.code(), ..self.world.call() };
-        assert_eq!(self.world.broker.handle_request(self.world.now, call, request), Admission::Accepted);
-        while let Some(output) = self.world.broker.poll_output() {
-            match output {
-                Output::Reply { call, reply } => self.world.replies.push_back((call, reply)),
-                Output::Store(request) => self.world.execute(request),
-                Output::SendFrame { mut frame, .. } => {
-                    let mut frames = Frames::new();
-                    frames.split(&mut frame, MAX_FRAME).expect("a valid frame");
-                    let request = Request::decode_for_client(&frames.get(0, &frame).expect("a frame"));
-                    if let Ok(Request::Lite(Lite::Unsubscribed { client, lite, .. })) = request {
-                        self.notices.push(format!("{client}:{lite}"));
-                    }
-                }
-                _ => {}
-            }
-        }
-        self.world.assert_not_spinning();
-        call
+    /// Returns the `client:lite` of each unsubscribe notification.
+    fn notices(&self) -> Vec<String> {
+        let notices = self.world.frames.iter().filter_map(|(_, frame)| {
+            with_frame(frame, |frame| match Request::decode_for_client(&frame) {
+                Ok(Request::Lite(Lite::Unsubscribed { client, lite, .. })) => Some(format!("{client}:{lite}")),
+                _ => None,
+            })
+        });
+        notices.collect()
     }
 
     fn request(&mut self, conn: ConnId, request: Request<'_>) -> Reply<ChunkSlice> {
-        let call = self.start(conn, request);
-        self.world.take_reply(call).expect("a response")
+        self.world.request_on(conn, request).expect("a response")
     }
 
     fn change(&mut self, client: Client, action: SubscriptionAction, names: &str, start: Option<StartOffset>) -> Code {
@@ -114,7 +99,7 @@ impl LiteWorld {
     fn start_pop(&mut self, (conn, client): Client, poll_ms: i64, attempt: Option<&str>) -> Call {
         let (invisible_ms, born_at) = (INVISIBLE_MS as i64, None);
         let pop = Lite::Receive { client, group: "G", topic: "T", max: 32, invisible_ms, poll_ms, born_at, attempt };
-        self.start(conn, Request::Lite(pop))
+        self.world.start(conn, Request::Lite(pop))
     }
 
     /// Returns the response to a pop that does not wait.

@@ -54,7 +54,7 @@ fn the_newest_subscriber_of_an_exclusive_group_takes_over() {
     let held = lite.pop(ONE);
     lite.subscribe(TWO, Add, "a");
     lite.subscribe(ONE, Replace, "a b");
-    assert_eq!(lite.notices, ["one:a", "one:a"], "a periodic resync does not take the lite topic back");
+    assert_eq!(lite.notices(), ["one:a", "one:a"], "a periodic resync does not take the lite topic back");
     lite.send("a1 b0");
     assert_eq!(lite.consume(TWO), "", "the previous subscriber still works on a0");
     lite.ack(&held);
@@ -93,7 +93,7 @@ fn a_wildcard_group_receives_the_backlog_of_all_lite_topics() {
 
 #[test]
 fn only_an_unused_group_becomes_a_lite_group_by_subscribing() {
-    let unbound = || LiteWorld { world: World::with_topic(BrokerConfig::default(), &[]), notices: Vec::new() };
+    let unbound = || LiteWorld { world: World::with_topic(BrokerConfig::default(), &[]) };
     let mut lite = unbound();
     lite.send("a0");
     lite.subscribe(ONE, Add, "a");

@@ -113,11 +113,11 @@ fn suspended_orderly_pop_wakes_on_last_ack_or_expiry() {
     let msg = decode(node.request(orderly(1, "x"))).remove(0);
     assert_eq!(node.request(wait.request()), None);
     node.request(msg.ack());
-    assert_eq!(sorted_bodies(&decode(node.replies.pop())), ["2"]);
+    assert_eq!(sorted_bodies(&decode(node.pop_reply())), ["2"]);
     assert_eq!(node.request(PopArgs { attempt: Some("z"), ..wait }.request()), None);
     node.run(59_999);
     assert_eq!(node.replies, []);
     node.run(1);
-    let redelivered = decode(node.replies.pop());
+    let redelivered = decode(node.pop_reply());
     assert_eq!((sorted_bodies(&redelivered), redelivered[0].retries), (vec!["2"], 1));
 }

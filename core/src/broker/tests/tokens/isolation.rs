@@ -9,7 +9,6 @@ use super::*;
 use crate::ids::LogPos;
 use crate::record::offset_id;
 use crate::wire::codes::{REQUESTS, Support, request as rc};
-use crate::wire::frame::{Frames, MAX_FRAME};
 use crate::wire::request::Lane;
 use crate::wire::{encode as wire, json};
 
@@ -209,7 +208,7 @@ impl Scene {
         let offsets =
             GROUPS.map(|group| self.world.world.broker.tables.offsets.light.get(group, BOBS_INBOX).map(|at| at.offset));
         let client = self.world.world.broker.clients.groups.client("client");
-        format!("{copies:?} {inboxes:?} {offsets:?} {client:?} {:?}", self.world.closed)
+        format!("{copies:?} {inboxes:?} {offsets:?} {client:?} {:?}", self.world.world.closed)
     }
 }
 
@@ -249,13 +248,11 @@ fn body(code: i32, Aim { topic, group, variant }: Aim, lite: &str) -> String {
     }
 }
 
-fn with_request<T>(mut bytes: Vec<u8>, use_request: impl FnOnce(Request<'_>) -> T) -> T {
-    let mut frames = Frames::new();
-    frames.split(&mut bytes, MAX_FRAME).expect("a valid frame");
-    let frame = frames.get(0, &bytes).expect("one frame");
-    use_request(
-        Request::decode(&frame).unwrap_or_else(|error| panic!("cannot encode request {}: {error:?}", frame.code())),
-    )
+fn with_request<T>(bytes: Vec<u8>, use_request: impl FnOnce(Request<'_>) -> T) -> T {
+    with_frame(&bytes, |frame| match Request::decode(&frame) {
+        Ok(request) => use_request(request),
+        Err(error) => panic!("cannot encode request {}: {error:?}", frame.code()),
+    })
 }
 
 fn reveals_secret(reply: &Reply<ChunkSlice>) -> bool {
@@ -310,7 +307,7 @@ fn token_reaches_no_other_users_messages_by_any_request() {
     world.ok(BOB, commit(0, *half, "K"));
     let delivered = world.read_all("requests").iter().filter(|text| text.contains(SECRET)).count();
     assert_eq!(delivered, 3, "the plain, the timer and the transactional message");
-    assert!(!world.frames.iter().any(|(conn, frame)| *conn == ALICE && contains(frame, SECRET)));
+    assert!(!world.world.frames.iter().any(|(conn, frame)| *conn == ALICE && contains(frame, SECRET)));
     assert!(!world.world.replies.iter().any(|(call, reply)| call.conn == ALICE && reveals_secret(reply)));
 }
 

@@ -22,9 +22,6 @@ const REPLY_TOPIC: &str = "DefaultCluster_REPLY_TOPIC";
 /// A broker with the topics `inbox`, `requests` and `news`, and the role `web` without policies.
 struct TokenWorld {
     world: World,
-    /// The frames that the broker sent to clients.
-    frames: Vec<(ConnId, Vec<u8>)>,
-    closed: Vec<ConnId>,
 }
 
 fn principal(id: &str) -> Principal {
@@ -36,7 +33,7 @@ impl TokenWorld {
         let secret = token_secret(&"s".repeat(32)).expect("a valid secret");
         let tokens = TokenConfig { secret, role: "web".into(), ..TokenConfig::default() };
         let auth = AuthConfig { authentication: true, authorization: true, tokens, ..AuthConfig::default() };
-        let mut this = Self { world: World::new(BrokerConfig { auth, ..config }), frames: vec![], closed: vec![] };
+        let mut this = Self { world: World::new(BrokerConfig { auth, ..config }) };
         this.world.broker.handle_authenticated(OPERATOR, &Principal::Operator);
         this.ok(OPERATOR, Request::Auth(Auth::CreateUser { name: "web", user: Body(br#"{"password":"s3cret"}"#) }));
         for topic in ["inbox", "requests", "news"] {
@@ -65,10 +62,7 @@ impl TokenWorld {
     }
 
     fn request(&mut self, conn: ConnId, request: Request<'_>) -> Option<Reply<ChunkSlice>> {
-        let call = Call { conn, code: request.code(), ..self.world.call() };
-        assert_eq!(self.world.broker.handle_request(self.world.now, call, request), Admission::Accepted);
-        self.drain();
-        self.world.take_reply(call)
+        self.world.request_on(conn, request)
     }
 
     #[track_caller]
@@ -107,22 +101,8 @@ impl TokenWorld {
 
     fn advance(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            let World { broker, now, .. } = &mut self.world;
-            *now = Now { mono: now.mono.plus_ms(1000), wall: now.wall + 1000 };
-            broker.handle_timeout(*now);
-            self.drain();
-        }
-    }
-
-    fn drain(&mut self) {
-        while let Some(output) = self.world.broker.poll_output() {
-            match output {
-                Output::Reply { call, reply } => self.world.replies.push_back((call, reply)),
-                Output::Store(request) => self.world.execute(request),
-                Output::SendFrame { conn, frame } => self.frames.push((conn, frame)),
-                Output::Close { conn } => self.closed.push(conn),
-                _ => {}
-            }
+            self.world.tick(1000);
+            self.world.drain();
         }
     }
 }
@@ -191,7 +171,7 @@ fn every_kind_of_message_carries_the_senders_subject_and_no_forged_one() {
             ["single", "batched", "batched", "half", "delayed", "timer", "last", "single", "single", "reply"];
         let expected = expected.map(|body| [body, if body == "last" { "" } else { suffix }].concat());
         assert_eq!(stored.concat(), expected);
-        let (_, pushed) = world.frames.iter().find(|(to, _)| *to == BOB).expect("the pushed reply");
+        let (_, pushed) = world.world.frames.iter().find(|(to, _)| *to == BOB).expect("the pushed reply");
         assert_eq!((contains(pushed, "id|alice"), contains(pushed, "bob")), (conn == ALICE, false));
     }
 }
@@ -259,9 +239,9 @@ fn narrowing_the_role_ends_parked_reads_but_widening_does_not() {
         assert_eq!(world.request(ALICE, poll), None);
         world.allow("Topic:news", "Sub,Get");
         world.allow("Topic:requests", "Pub");
-        assert_eq!(world.closed, []);
+        assert_eq!(world.world.closed, []);
         change(&mut world);
-        assert_eq!(world.closed, [ALICE, ALICE_AGAIN, BOB]);
+        assert_eq!(world.world.closed, [ALICE, ALICE_AGAIN, BOB]);
         // A slow reader can delay the close, but must not receive the message.
         world.send(OPERATOR, "news", &[], b"x");
         let parked: Vec<_> = world.world.replies.iter().map(|(call, reply)| (call.conn, reply.code())).collect();

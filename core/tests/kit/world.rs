@@ -1,24 +1,28 @@
 //! A minimal test cluster: state machines connected by in-memory byte pipes, with one virtual clock and no threads.
 //! Real sessions split and decode the bytes, and time jumps to the next deadline.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::{Ipv4Addr, SocketAddr};
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::net::{Ipv4Addr, SocketAddr};
 
-use skylark_core::auth::Principal;
-use skylark_core::broker::{Broker, BrokerConfig, SavedTables};
-use skylark_core::client::{Client, ClientConfig, Event};
-use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId};
-use skylark_core::machine::{Admission, Machine};
-use skylark_core::namesrv::{NameServer, NamesrvConfig};
-use skylark_core::output::{Output, Resync, ServerEvent};
-use skylark_core::session::{Incoming, Session};
-use skylark_core::store::StoreRequest;
-use skylark_core::store::memory::{ChunkSlice, MemoryStore};
-use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::time::{Instant, Now, Unix};
-use skylark_core::wire::encode;
-use skylark_core::wire::reply::Reply;
-use skylark_core::wire::request::Request;
+use super::{START, encode_reply, time_at};
+use crate::auth::Principal;
+use crate::broker::{Broker, BrokerConfig, SavedTables};
+use crate::client::{Client, ClientConfig, Event};
+use crate::ids::{Call, ConnAddrs, ConnId, LinkId};
+use crate::machine::{Admission, Machine};
+use crate::namesrv::{NameServer, NamesrvConfig};
+use crate::output::{Output, Resync, ServerEvent};
+use crate::session::{Incoming, Session};
+use crate::store::StoreRequest;
+use crate::store::memory::{ChunkSlice, MemoryStore};
+use crate::store::recovery::RecoveredStore;
+use crate::time::{Instant, Now};
+use crate::wire::reply::Reply;
+use crate::wire::request::Request;
 
 /// The state machine that runs on a node.
 pub enum Node {
@@ -48,6 +52,7 @@ struct Socket {
 }
 
 /// All nodes, their connections and the shared clock.
+#[derive(Default)]
 pub struct World {
     pub now: Now,
     pub nodes: Vec<Option<Node>>,
@@ -96,30 +101,7 @@ pub fn address(n: usize) -> SocketAddr {
 
 impl World {
     pub fn new() -> Self {
-        Self {
-            now: Now { mono: Instant(0), wall: Unix(1_700_000_000_000) },
-            nodes: Vec::new(),
-            addresses: BTreeMap::new(),
-            sockets: BTreeMap::new(),
-            in_flight: VecDeque::new(),
-            dials: VecDeque::new(),
-            responses: Vec::new(),
-            last_opaque: 0,
-            resyncs: Vec::new(),
-            next_conn: 0,
-            events: Vec::new(),
-            server_events: Vec::new(),
-            stalled_flush: None,
-            frames: Vec::new(),
-            table_bytes: 0,
-            bandwidth: None,
-            backlogs: BTreeMap::new(),
-            peak_backlog: 0,
-            black_holes: BTreeSet::new(),
-            blocked: BTreeSet::new(),
-            principals: BTreeMap::new(),
-            inboxes: BTreeMap::new(),
-        }
+        Self { now: START, ..Self::default() }
     }
 
     fn add(&mut self, node: Node) -> usize {
@@ -149,14 +131,8 @@ impl World {
         edit(&mut config);
         let recovered = RecoveredStore::empty(config.segment_size.unwrap_or(1 << 30), false);
         let store = MemoryStore::new(1 << 30);
-        self.add(Node::Broker(Box::new(Broker::new(
-            config,
-            store,
-            recovered,
-            SavedTables::default(),
-            id as u64,
-            self.now,
-        ))))
+        let broker = Broker::new(config, store, recovered, SavedTables::default(), id as u64, self.now);
+        self.add(Node::Broker(Box::new(broker)))
     }
 
     pub fn client(&mut self, namesrvs: &[usize]) -> usize {
@@ -309,7 +285,7 @@ impl World {
 
     fn set_time(&mut self, mono: Instant) {
         self.transmit(mono.ms_since(self.now.mono) as usize);
-        self.now = Now { mono, wall: Unix(1_700_000_000_000 + (mono.0 / 1000) as i64) };
+        self.now = time_at(mono);
     }
 
     /// Handles outputs, delivers bytes and completes dials until no work is left at the current time.
@@ -365,7 +341,8 @@ impl World {
 
     fn handle_output<L: AsRef<[u8]>>(&mut self, node: usize, output: Output<L>) {
         match output {
-            Output::Reply { call, reply } => self.write_reply(&call, &reply),
+            Output::Reply { call, .. } if call.oneway => {}
+            Output::Reply { call, reply } => self.in_flight.push_back((call.conn, encode_reply(&call, &reply))),
             Output::SendFrame { conn, .. } if self.black_holes.contains(&conn) => {}
             Output::SendFrame { conn, frame }
                 if self.bandwidth.is_some() && self.sockets.get(&conn).is_some_and(|socket| socket.is_replication) =>
@@ -380,18 +357,6 @@ impl World {
             Output::Event(event) => self.server_events.push(event),
             Output::Store(request) => panic!("unexpected store request: {request:?}"),
         }
-    }
-
-    fn write_reply<L: AsRef<[u8]>>(&mut self, call: &Call, reply: &Reply<L>) {
-        if call.oneway {
-            return;
-        }
-        let mut bytes = Vec::new();
-        encode::reply(call, reply, &mut bytes);
-        for slice in encode::slices(reply) {
-            bytes.extend_from_slice(slice.as_ref());
-        }
-        self.in_flight.push_back((call.conn, bytes));
     }
 
     fn dial(&mut self, node: usize, link: LinkId, to: &str, is_replication: bool) {
@@ -480,7 +445,6 @@ impl World {
 }
 
 /// Connections for a state machine that runs outside the world.
-#[allow(dead_code, reason = "only the bridge's tests, which include this file, use these")]
 impl World {
     /// Opens a connection to `to` on behalf of the node `from`. Its incoming bytes collect in `inboxes`.
     pub fn connect(&mut self, from: usize, to: &str) -> Option<ConnId> {

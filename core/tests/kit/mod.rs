@@ -1,0 +1,109 @@
+//! The kit for in-process tests: a virtual clock, drivers for state machines on in-memory stores, and sample requests.
+//!
+//! [`TestBroker`] drives one broker and collects its outputs. [`World`] connects NameServers, brokers and clients. The
+//! kit is a module of core, so that unit tests can use it and still reach a state machine's private fields.
+#![allow(clippy::missing_panics_doc, reason = "the kit fails a test by panicking")]
+
+mod broker;
+mod world;
+
+use alloc::vec::Vec;
+
+pub use self::broker::TestBroker;
+pub use self::world::{Node, TEST, World, address};
+use crate::ids::Call;
+use crate::machine::Machine;
+use crate::time::{Instant, Now, Unix};
+use crate::wire::encode;
+use crate::wire::frame::{Frame, Frames, MAX_FRAME};
+use crate::wire::reply::Reply;
+use crate::wire::request::{PullMessage, SendMessage, pull_flag};
+use crate::wire::response::Response;
+use crate::wire::types::TopicConfig;
+
+/// The time at which every test starts.
+pub const START: Now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
+
+/// Returns the time at `mono`, if the wall clock has not jumped since [`START`].
+pub fn time_at(mono: Instant) -> Now {
+    Now { mono, wall: START.wall + mono.ms_since(START.mono) as i64 }
+}
+
+/// Passes `reply` to `machine` as the response to its request `call`, through the wire format.
+pub fn respond(machine: &mut impl Machine, now: Now, call: &Call, reply: &Reply<Vec<u8>>) {
+    let bytes = encode_reply(call, reply);
+    if !bytes.is_empty() {
+        with_frame(&bytes, |frame| {
+            machine.handle_response(now, call.conn, frame.request_id(), &Response::from_frame(frame));
+        });
+    }
+}
+
+/// Returns the complete response frame, including the log slices.
+pub fn encode_reply<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode::reply(call, reply, &mut bytes);
+    for slice in encode::slices(reply) {
+        bytes.extend_from_slice(slice.as_ref());
+    }
+    bytes
+}
+
+/// Parses `bytes`, which must be one complete frame, and passes the frame to `inspect`.
+pub fn with_frame<T>(bytes: &[u8], inspect: impl FnOnce(Frame<'_>) -> T) -> T {
+    let (mut frames, mut buffer) = (Frames::new(), bytes.to_vec());
+    assert_eq!(frames.split(&mut buffer, MAX_FRAME), Ok(bytes.len()));
+    inspect(frames.get(0, &buffer).expect("one frame"))
+}
+
+/// Returns a send from group `P` to queue 0. If the topic does not exist, the send creates it with four queues.
+pub fn message<'a>(topic: &'a str, properties: &'a str, body: &'a [u8]) -> SendMessage<'a> {
+    SendMessage {
+        group: "P",
+        topic,
+        default_topic: "TBW102",
+        default_topic_queues: 4,
+        queue_id: 0,
+        sys_flag: 0,
+        born_at: Unix(1),
+        flag: 0,
+        properties,
+        reconsume_times: 0,
+        max_reconsume_times: None,
+        batch: false,
+        body,
+    }
+}
+
+/// Returns a pull by group `G` from queue 0. The pull waits only if the caller adds [`pull_flag::SUSPEND`].
+pub fn pull(topic: &str, offset: i64) -> PullMessage<'_> {
+    PullMessage {
+        group: "G",
+        topic,
+        queue_id: 0,
+        offset,
+        max: 32,
+        max_bytes: None,
+        sys_flag: pull_flag::SUBSCRIPTION,
+        commit_offset: 0,
+        suspend_ms: 15_000,
+        subscription: Some("*"),
+        sub_version: 0,
+        expression_type: None,
+        lite: None,
+    }
+}
+
+/// Returns the configuration of a readable and writable topic without attributes.
+pub fn topic_config(name: &str, queues: i32) -> TopicConfig {
+    TopicConfig {
+        name: name.into(),
+        read_queues: queues,
+        write_queues: queues,
+        perm: 6,
+        sys_flag: 0,
+        order: false,
+        filter_type: "SINGLE_TAG".into(),
+        attributes: Vec::new(),
+    }
+}
