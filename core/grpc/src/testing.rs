@@ -1,4 +1,4 @@
-//! A [`Host`] for unit tests: a real broker on an in-memory store, with a virtual clock.
+//! A [`Host`] for unit tests: sessions on a [`TestBroker`].
 #![allow(dead_code, reason = "each test module uses a part of the harness")]
 
 use alloc::collections::BTreeMap;
@@ -15,35 +15,32 @@ use core::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use skylark_core::auth::{AccessControl, AuthConfig, Principal, Users};
+use skylark_core::broker::BrokerConfig;
 use skylark_core::broker::view::BrokerView;
-use skylark_core::broker::{Broker, BrokerConfig, SavedTables};
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
-use skylark_core::machine::{Admission, Machine};
-use skylark_core::output::{Output, ServerEvent};
+use skylark_core::machine::Machine;
+use skylark_core::output::ServerEvent;
 use skylark_core::record::Record;
-use skylark_core::session::{Incoming, Session};
-use skylark_core::store::StoreRequest;
 use skylark_core::store::memory::{ChunkSlice, MemoryStore};
 use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::time::{Instant, Now, Unix};
+use skylark_core::testing::{self, TestBroker};
+use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_core::wire::request::{PullMessage, Request, pull_flag};
+use skylark_core::wire::request::{PullMessage, Request};
+use skylark_core::wire::response::Response;
 use skylark_core::wire::types::TopicConfig;
 
 use crate::proto::{Message, Resource, SendMessageRequest, SendMessageResponse, SystemProperties};
 use crate::{ClientState, Code, Host, Metadata, Method, Status, frame};
 
-pub(crate) const START: Unix = Unix(1_700_000_000_000);
+pub(crate) const START: Unix = testing::START.wall;
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// The broker and everything that its sessions share.
 pub(crate) struct World {
-    pub broker: Broker<MemoryStore>,
-    pub now: Now,
+    pub node: TestBroker,
     pub access: Arc<AccessControl>,
-    /// If set, the store never completes a flush.
-    pub stalls_flushes: bool,
     /// Whether the host tells the service that it is a Raft node. The broker itself is never replicated.
     pub is_raft_node: bool,
     /// Routes that replace the default, which names only this broker.
@@ -51,34 +48,25 @@ pub(crate) struct World {
     pub cluster: Arc<ClusterInfo>,
     /// The other brokers that calls can be forwarded to, by address.
     pub peers: BTreeMap<String, Rc<TestHost>>,
-    last_id: i32,
-    replies: Vec<(Call, Reply<ChunkSlice>)>,
-    frames: Vec<(ConnId, Vec<u8>)>,
 }
 
 impl World {
-    pub fn drain(&mut self) {
-        while let Some(output) = self.broker.poll_output() {
-            match output {
-                Output::Reply { call, reply } => self.replies.push((call, reply)),
-                Output::SendFrame { conn, frame } => self.frames.push((conn, frame)),
-                Output::Store(StoreRequest::Flush) if self.stalls_flushes => {}
-                Output::Store(request) => {
-                    let completion = self.broker.store_mut().execute(request);
-                    self.broker.handle_store_completion(self.now, completion);
-                }
-                Output::Event(ServerEvent::AccessChanged(access)) => self.access = access,
-                _ => {}
+    /// Passes an input to the broker and handles the outputs.
+    fn drive<R>(&mut self, input: impl FnOnce(&mut TestBroker) -> R) -> R {
+        let result = input(&mut self.node);
+        self.node.drain();
+        for event in self.node.events.drain(..) {
+            if let ServerEvent::AccessChanged(access) = event {
+                self.access = access;
             }
         }
+        result
     }
 
     /// Advances the clock to the broker's next timeout, but by at least 1 and at most `max_ms`. Returns the step.
     fn step(&mut self, max_ms: u64) -> u64 {
-        let ms = self.broker.poll_timeout().map_or(max_ms, |at| at.ms_since(self.now.mono)).clamp(1, max_ms);
-        self.now = Now { mono: self.now.mono.plus_ms(ms), wall: self.now.wall + ms as i64 };
-        self.broker.handle_timeout(self.now);
-        self.drain();
+        let ms = self.node.broker.poll_timeout().map_or(max_ms, |at| at.ms_since(self.node.now.mono)).clamp(1, max_ms);
+        self.drive(|node| node.tick(ms));
         ms
     }
 }
@@ -99,22 +87,15 @@ impl TestHost {
     }
 
     pub fn with_config(config: BrokerConfig) -> Self {
-        let now = Now { mono: Instant(0), wall: START };
         let (store, recovered) = (MemoryStore::new(1 << 30), RecoveredStore::empty(16 << 20, false));
-        let mut world = World {
-            broker: Broker::new(config, store, recovered, SavedTables::default(), 7, now),
-            now,
+        let world = World {
+            node: TestBroker::with_recovered(config, store, recovered),
             access: Arc::new(AccessControl::new(AuthConfig::default(), "", Users::default())),
-            stalls_flushes: false,
             is_raft_node: false,
             routes: BTreeMap::new(),
             cluster: Arc::default(),
             peers: BTreeMap::new(),
-            last_id: 0,
-            replies: Vec::new(),
-            frames: Vec::new(),
         };
-        world.drain();
         Self::open(Rc::new(RefCell::new(world)))
     }
 
@@ -123,23 +104,18 @@ impl TestHost {
         Self::open(Rc::clone(&self.world))
     }
 
-    fn open(shared: Rc<RefCell<World>>) -> Self {
-        let mut world = shared.borrow_mut();
-        world.last_id += 1;
-        let (id, now) = (world.last_id, world.now);
+    fn open(world: Rc<RefCell<World>>) -> Self {
+        let id = world.borrow_mut().node.call().opaque;
         let conn = ConnId(id as u64);
         let addrs = ConnAddrs::new(SocketAddr::new(LOOPBACK, id as u16), SocketAddr::new(LOOPBACK, 10911));
-        world.broker.handle_connected(now, conn, addrs);
-        drop(world);
+        world.borrow_mut().drive(|node| node.broker.handle_connected(node.now, conn, addrs));
         let metadata = Metadata { client_id: format!("client-{id}"), timeout_ms: Some(30_000), ..Metadata::default() };
-        Self { world: shared, conn, metadata, principal: Principal::Anonymous, client: RefCell::default() }
+        Self { world, conn, metadata, principal: Principal::Anonymous, client: RefCell::default() }
     }
 
     /// Closes this session's broker connection.
     pub fn close(&self) {
-        let world = &mut *self.world.borrow_mut();
-        world.broker.handle_closed(world.now, self.conn);
-        world.drain();
+        self.world.borrow_mut().drive(|node| node.broker.handle_closed(node.now, self.conn));
     }
 
     pub fn advance(&self, mut ms: u64) {
@@ -180,36 +156,13 @@ impl TestHost {
     /// Creates a topic. An empty `message_type` leaves the attribute unset.
     pub fn add_topic(&self, name: &str, queues: i32, message_type: &str) {
         let attribute = (!message_type.is_empty()).then(|| ("message.type".into(), message_type.into()));
-        let config = TopicConfig {
-            name: name.into(),
-            read_queues: queues,
-            write_queues: queues,
-            perm: 6,
-            sys_flag: 0,
-            order: false,
-            filter_type: "SINGLE_TAG".into(),
-            attributes: attribute.into_iter().collect(),
-        };
+        let config = TopicConfig { attributes: attribute.into_iter().collect(), ..testing::topic_config(name, queues) };
         self.request(Request::UpdateTopic { config });
     }
 
     /// Returns the first messages that a remoting consumer finds in a queue.
     pub fn stored(&self, topic: &str, queue_id: i32) -> Vec<Message> {
-        let pull = PullMessage {
-            group: "inspector",
-            topic,
-            queue_id,
-            offset: 0,
-            max: 32,
-            max_bytes: None,
-            sys_flag: pull_flag::SUBSCRIPTION,
-            commit_offset: 0,
-            suspend_ms: 0,
-            subscription: Some("*"),
-            sub_version: 0,
-            expression_type: None,
-            lite: None,
-        };
+        let pull = PullMessage { group: "inspector", queue_id, ..testing::pull(topic, 0) };
         let Reply::Pulled(pulled) = self.request(Request::Pull(pull)) else { panic!("expected a pull response") };
         let convert = |slice: &ChunkSlice| crate::message::from_record(&Record::parse(slice.as_ref()).unwrap().0);
         pulled.slices.iter().map(convert).collect()
@@ -217,17 +170,12 @@ impl TestHost {
 
     /// Removes and returns the request frames that the broker has sent to this session.
     pub fn take_frames(&self) -> Vec<Vec<u8>> {
-        let frames = &mut self.world.borrow_mut().frames;
+        let frames = &mut self.world.borrow_mut().node.frames;
         frames.extract_if(.., |(conn, _)| *conn == self.conn).map(|(_, frame)| frame).collect()
     }
 
     fn submit(&self, request: Request<'_>) -> Call {
-        let world = &mut *self.world.borrow_mut();
-        world.last_id += 1;
-        let call = Call { code: request.code(), ..Call::new(self.conn, world.last_id) };
-        assert_eq!(world.broker.handle_request(world.now, call, request), Admission::Accepted);
-        world.drain();
-        call
+        self.world.borrow_mut().drive(|node| node.submit(self.conn, request))
     }
 }
 
@@ -235,7 +183,7 @@ impl Host for TestHost {
     type Slice = ChunkSlice;
 
     fn now(&self) -> Now {
-        self.world.borrow().now
+        self.world.borrow().node.now
     }
 
     fn metadata(&self) -> &Metadata {
@@ -251,30 +199,24 @@ impl Host for TestHost {
         if let Err(refusal) = self.permit(&request) {
             return Reply::Refused(refusal);
         }
-        let opaque = self.submit(request).opaque;
-        poll_fn(|_| {
-            let replies = &mut self.world.borrow_mut().replies;
-            let index = replies.iter().position(|(call, _)| call.opaque == opaque);
-            index.map_or(Poll::Pending, |index| Poll::Ready(replies.remove(index).1))
-        })
-        .await
+        let call = self.submit(request);
+        poll_fn(|_| self.world.borrow_mut().node.take_reply(call).map_or(Poll::Pending, Poll::Ready)).await
     }
 
     fn notify(&self, request: Request<'_>) {
         self.submit(request);
     }
 
-    fn respond(&self, mut frame: Vec<u8>) {
-        let mut session = Session::new(self.conn);
-        session.split(&mut frame).unwrap();
-        let Some(Incoming::Response(id, response)) = session.get(0, &frame) else { panic!("expected a response") };
-        let world = &mut *self.world.borrow_mut();
-        world.broker.handle_response(world.now, self.conn, id, &response);
-        world.drain();
+    fn respond(&self, frame: Vec<u8>) {
+        testing::with_frame(&frame, |frame| {
+            assert!(frame.is_response());
+            let (id, response) = (frame.request_id(), Response::from_frame(frame));
+            self.world.borrow_mut().drive(|node| node.broker.handle_response(node.now, self.conn, id, &response));
+        });
     }
 
     fn view<R>(&self, read: impl FnOnce(&dyn BrokerView) -> R) -> R {
-        read(&self.world.borrow().broker)
+        read(&self.world.borrow().node.broker)
     }
 
     fn client<R>(&self, update: impl FnOnce(&mut ClientState) -> R) -> R {
@@ -283,8 +225,8 @@ impl Host for TestHost {
 
     async fn route(&self, topic: &str) -> Result<Option<Arc<TopicRoute>>, Status> {
         let world = self.world.borrow();
-        let config = world.broker.config();
-        let local = BrokerView::topic(&world.broker, topic).map(|topic| {
+        let config = world.node.broker.config();
+        let local = BrokerView::topic(&world.node.broker, topic).map(|topic| {
             let (name, addresses) = (config.name.clone(), vec![(0, format!("{}", config.host))]);
             let (read_queues, write_queues) = (topic.read_queues as i32, topic.write_queues as i32);
             let queues = QueueData { broker: name.clone(), read_queues, write_queues, perm: topic.perm, sys_flag: 0 };
@@ -307,10 +249,7 @@ impl Host for TestHost {
     }
 
     fn create_topic(&self, name: &str) -> Result<(), Refusal> {
-        let world = &mut *self.world.borrow_mut();
-        let result = world.broker.auto_create_topic(world.now, name);
-        world.drain();
-        result
+        self.world.borrow_mut().drive(|node| node.broker.auto_create_topic(node.now, name))
     }
 
     async fn forward(&self, address: &str, method: Method, message: Bytes) -> Result<Bytes, Status> {

@@ -7,6 +7,7 @@ use alloc::{format, vec};
 
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::broker::{BrokerConfig, FlushMode, Role};
+use skylark_core::store::StoreRequest;
 
 use crate::proto::{
     Duration, EndTransactionRequest, EndTransactionResponse, Message, MessageType, RecallMessageRequest,
@@ -224,7 +225,7 @@ fn a_write_that_is_not_durable_in_time_is_never_reported_as_ok() {
     let half = send_one(&host, message("T", "half", TRANSACTION));
     let delayed =
         send_one(&host, message("T", "d", |system| system.delivery_timestamp = Some((START + 99_000).into())));
-    host.world.borrow_mut().stalls_flushes = true;
+    host.world.borrow_mut().node.hold = |request| matches!(request, StoreRequest::Flush);
     assert_eq!(code(&host, [message("T", "1", PLAIN)]), Code::MasterPersistenceTimeout);
     assert_eq!(code(&host, [message("T", "2", PLAIN), message("T", "3", PLAIN)]), Code::MasterPersistenceTimeout);
     assert_ne!(end(&host, &half, TransactionResolution::Commit), Code::Ok);
