@@ -201,6 +201,8 @@ enum Purpose {
     Pull(AssignId),
     SendBack(AssignId, u64),
     Commit(AssignId),
+    /// Commits a new position, before the next pull.
+    CommitStart(AssignId),
     /// Sends a lite group's set of lite topics to a broker.
     SyncLite(AssignId),
     /// Pops messages from any queue of a broker.
@@ -330,6 +332,7 @@ impl Client {
     fn on_request_failed(&mut self, now: Now, purpose: Purpose, error: ClientError, was_sent: bool) {
         match purpose {
             Purpose::Authenticate(conn, _) => self.connections.on_authentication_failed(now.mono, conn, &error),
+            Purpose::CommitStart(assign) => self.on_start_committed(now, assign, false),
             Purpose::SyncLite(assign) => self.on_lite_synced(now, assign, Err(error)),
             Purpose::Route { topic, default, attempt } => self.on_route_failed(now, topic, default, attempt, &error),
             Purpose::Send(id) => self.on_send_failed(now, id, error, was_sent),
@@ -449,6 +452,7 @@ impl Machine for Client {
                     self.on_route_response(now, topic, default, attempt, response);
                 }
                 Purpose::Authenticate(conn, version) => self.on_authenticated(now, conn, version, response),
+                Purpose::CommitStart(assign) => self.on_start_committed(now, assign, response.is_success()),
                 Purpose::SyncLite(assign) => self.on_lite_synced(now, assign, Ok(response)),
                 Purpose::Send(id) => self.on_send_response(now, id, response),
                 Purpose::Heartbeat { address, version } => self.on_heartbeat_response(now, &address, version, response),

@@ -45,6 +45,39 @@ impl Client {
         );
     }
 
+    /// Commits a position that the consumer has jumped to, and then pulls. The pull waits for the response, because
+    /// Apache's broker runs commits on a thread pool, where this one could overwrite a later one.
+    pub(super) fn commit_and_pull(&mut self, now: Now, assign: AssignId) {
+        let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
+        let offset = assigned.window.as_ref().filter(|_| !assigned.skips_commits).map(AckWindow::commit_offset);
+        let group = self.consumers.groups.get(&assigned.group);
+        let (Some(offset), Some(group), Some(address)) =
+            (offset, group, self.routes.master_or_any(&assigned.queue.broker))
+        else {
+            return self.pull_next(now, assign);
+        };
+        let request = commit_request(&group.name, &assigned.queue, offset);
+        let (timers, timeout, purpose) = (&mut self.timers, self.config.request_timeout, Purpose::CommitStart(assign));
+        let request_id = self.connections.send_request(
+            now.mono,
+            timers,
+            address,
+            &request,
+            false,
+            timeout,
+            Urgency::Background,
+            purpose,
+        );
+        (assigned.committed, assigned.in_flight) = (Some(offset), Some(request_id));
+    }
+
+    pub(crate) fn on_start_committed(&mut self, now: Now, assign: AssignId, is_committed: bool) {
+        if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
+            (assigned.in_flight, assigned.committed) = (None, assigned.committed.filter(|_| is_committed));
+        }
+        self.pull_next(now, assign);
+    }
+
     pub(crate) fn on_commit_failed(&mut self, assign: AssignId) {
         if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
             assigned.committed = None;

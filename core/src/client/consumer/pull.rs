@@ -247,7 +247,7 @@ impl Client {
                         self.events.push_back(Event::Gap { consumer, gap: gap.clone() });
                     }
                 }
-                self.commit(now, assign);
+                self.commit_and_pull(now, assign);
             }
             _ => {
                 window.advance(next);

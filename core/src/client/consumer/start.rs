@@ -116,7 +116,8 @@ impl Client {
         match (response.code, response.offset()) {
             (Code::SUCCESS, Ok(offset @ 0..)) => {
                 assigned.committed = Some(offset as u64);
-                self.start_at(now, assign, offset as u64);
+                self.start_at(assign, offset as u64);
+                self.pull_next(now, assign);
             }
             (Code::SUCCESS, Ok(_)) | (Code::QUERY_NOT_FOUND, _) => self.start_without_offset(now, assign),
             (Code::ILLEGAL_OPERATION, _) if assigned.uses_claim() => self.wait_for_claim(now, assign),
@@ -197,12 +198,12 @@ impl Client {
         if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
             assigned.committed = None;
         }
-        self.start_at(now, assign, offset);
+        self.start_at(assign, offset);
         // Commit now, so that the queue's next owner starts at the same offset.
-        self.commit(now, assign);
+        self.commit_and_pull(now, assign);
     }
 
-    fn start_at(&mut self, now: Now, assign: AssignId, offset: u64) {
+    fn start_at(&mut self, assign: AssignId, offset: u64) {
         if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
             (assigned.window, assigned.seek_to) = (Some(AckWindow::new(offset)), None);
             (assigned.undecoded, assigned.highest_acked, assigned.waiting_since) = (None, 0, None);
@@ -210,7 +211,6 @@ impl Client {
             let (group, topic) = (assigned.group, assigned.queue.topic.clone());
             self.clear_consumer_error(group, &topic);
             self.report_assignment(group, &topic, false);
-            self.pull_next(now, assign);
         }
     }
 }

@@ -163,6 +163,23 @@ fn gaps_are_reported_in_order_with_the_messages() {
 }
 
 #[test]
+fn first_pull_waits_until_the_start_offset_is_committed() {
+    let mut world = World::new(&["a"]).topic("T", 1);
+    world.put("a", "T", 0, "", "x");
+    let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };
+    world.client.subscribe(world.time(), "G", "T", options).unwrap();
+    while world.count("progress T/0") == 0 {
+        assert!(world.step());
+    }
+    world.cluster.silent.insert(world.address("a"));
+    world.run();
+    assert_eq!((world.count("commit T/0=0"), world.count("pull T/0@0")), (1, 0));
+    world.cluster.silent.clear();
+    world.advance(5_000);
+    assert_eq!(bodies(&world.delivered()), ["x"]);
+}
+
+#[test]
 fn retry_copy_omits_the_properties_that_the_broker_owns() {
     let mut world = World::new(&["a"]).topic("T", 1).topic("%RETRY%G", 1);
     world.cluster.send_back_code = Some(Code::SYSTEM_ERROR);
