@@ -2,17 +2,16 @@
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { createServer } from "node:net";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { loadSecrets, provision } from "../../examples/notifications/setup.mjs";
 import { assertAccessible } from "./console-support.mjs";
-import { folder, launch, root, serve, waitFor } from "./support.mjs";
+import { folder, launch, reserveAddress, root, serve, waitFor } from "./support.mjs";
 
 const { openCommands } = await import("../../target/npm/skylark-mq/commands.js");
 const home = folder();
-const namesrv = await freeAddress();
+// The backend needs Skylark's address before Skylark starts.
+const namesrv = await reserveAddress();
 const url = `ws://${namesrv}/ws`;
 const script = join(root, "examples/notifications/server.mjs");
 const backend = spawn(process.execPath, [script, "--port", "0", "--skylark", url, "--token-seconds", "5"], {
@@ -147,13 +146,4 @@ function entries({ page }) {
 
 function expiryOf(token) {
   return 1000 * JSON.parse(Buffer.from(token.split(".")[1], "base64url")).exp;
-}
-
-/** The backend needs Skylark's address before Skylark starts. */
-async function freeAddress() {
-  const listener = createServer().listen(0, "127.0.0.1");
-  await once(listener, "listening");
-  const { port } = listener.address();
-  await once(listener.close(), "close");
-  return `127.0.0.1:${port}`;
 }

@@ -4,12 +4,11 @@ import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { cpSync } from "node:fs";
-import { createServer } from "node:net";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
 import { assertAccessible } from "./console-support.mjs";
-import { folder, launch, root, serve, waitFor } from "./support.mjs";
+import { folder, launch, reserveAddress, root, serve, waitFor } from "./support.mjs";
 
 const example = join(root, "examples/point-of-sale");
 const home = folder();
@@ -17,7 +16,8 @@ const run = (program, ...args) => promisify(execFile)(program, args, { cwd: home
 cpSync(join(example, "consumer"), join(home.path, "consumer"), { recursive: true });
 const compiled = run("mvn", "-q", "-f", "consumer", "compile");
 
-const namesrv = await freeAddress();
+// The backend needs Skylark's address before Skylark starts.
+const namesrv = await reserveAddress();
 const startBackend = (port) =>
   start(process.execPath, join(example, "server.mjs"), "--port", port, "--namesrv", namesrv);
 let backend = startBackend("0");
@@ -113,13 +113,4 @@ function start(program, ...args) {
     started.output += data;
   });
   return started;
-}
-
-/** The backend needs Skylark's address before Skylark starts. */
-async function freeAddress() {
-  const listener = createServer().listen(0, "127.0.0.1");
-  await once(listener, "listening");
-  const { port } = listener.address();
-  await once(listener.close(), "close");
-  return `127.0.0.1:${port}`;
 }

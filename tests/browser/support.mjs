@@ -11,7 +11,7 @@ import { existsSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync } 
 import { tmpdir } from "node:os";
 import { extname, join, resolve } from "node:path";
 import { createServer } from "node:http";
-import { connect as dial } from "node:net";
+import { createServer as createListener, connect as dial } from "node:net";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
@@ -24,14 +24,16 @@ export { CHROMIUM, ENGINE } from "./engines/index.mjs";
 
 export const root = resolve(import.meta.dirname, "../..");
 export const target = process.env.CARGO_TARGET_DIR ? resolve(root, process.env.CARGO_TARGET_DIR) : join(root, "target");
+/** Whether the release tier is running, in which tests use the shipped artifacts and their complete matrices. */
+export const RELEASE_TIER = !["0", undefined].includes(process.env.SKYLARK_RELEASE);
 const START_MS = 30_000;
+const ANY_PORT = "127.0.0.1:0";
 
 // What a failed test left running would keep the run from ending: it is killed when all else has ended long ago.
 const children = new Set();
-after(() => {
-  const kill = () => children.forEach((child) => child.kill("SIGKILL"));
-  setTimeout(kill, 20_000).unref();
-});
+const killChildren = () => children.forEach((child) => child.kill("SIGKILL"));
+after(() => void setTimeout(killChildren, 20_000).unref());
+process.on("exit", killChildren);
 
 /** Asks `ready` every 20 ms until it gives something true. */
 export async function waitFor(what, ready, ms = 20_000) {
@@ -74,11 +76,25 @@ export function simulator() {
 
 /** Starts `skylark up` on free ports over a folder of its own. */
 export function startServer(...more) {
-  return startServerIn(folder(), "127.0.0.1:0", "127.0.0.1:0", ...more);
+  const home = folder();
+  return serve(home, ["up", "--dir", join(home.path, "store"), "--namesrv", ANY_PORT, "--broker", ANY_PORT, ...more]);
+}
+
+/**
+ * Returns an address that stays reserved until this process exits, like `reserve_address` in tests/src. Node.js cannot
+ * bind a socket without using it, so the reservation is the local end of an idle connection.
+ */
+export async function reserveAddress() {
+  const peer = createListener((socket) => socket.unref()).listen(0, "127.0.0.1").unref();
+  await once(peer, "listening");
+  const socket = dial({ host: "127.0.0.1", port: peer.address().port, localAddress: "127.0.0.1" });
+  await once(socket, "connect");
+  return `127.0.0.1:${socket.unref().localPort}`;
 }
 
 /** The same at these addresses: for one that is started again over the folder of the last one. */
-export function startServerIn(home, namesrv, broker, ...more) {
+export async function startServerIn(home, namesrv, broker, ...more) {
+  [namesrv, broker] = await Promise.all([namesrv, broker].map((it) => (it === ANY_PORT ? reserveAddress() : it)));
   return serve(home, ["up", "--dir", join(home.path, "store"), "--namesrv", namesrv, "--broker", broker, ...more]);
 }
 
@@ -156,7 +172,8 @@ function prepareJava(name) {
 export async function apacheBroker() {
   const dir = folder();
   const run = java("broker", "--dir", join(dir.path, "store"), "--serve", "true", "--segment", `${64 << 20}`);
-  const [namesrv, broker] = (await run.report(({ kind }) => kind === "serves")).addresses.split(" ");
+  const serving = run.report(({ kind }) => kind === "serves").catch((error) => (killChildren(), Promise.reject(error)));
+  const [namesrv, broker] = (await serving).addresses.split(" ");
   return { namesrv, broker, stop: async () => (await run.stop(), dir.remove()) };
 }
 
