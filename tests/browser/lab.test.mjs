@@ -386,16 +386,16 @@ test("a run can be rewound, and its link reproduces the moment in another page a
 test("links from an earlier version open and play their scenarios", async (t) => {
   const { page, node, count, event } = await open(t);
   // No run ends with the hash in these links.
-  for (const [run, time, fault] of [
+  for (const [run, time, effect] of [
     [
       "0-0-1*7.topics.1.consumers.2.brokers.2.slaves.1*5000.send.0.8.0*15000.rate.20*18856.power.1*25325.start.1*31615.clock.2.60000*37148.0000000000000000",
       "0:37.14",
-      "Cut the power of",
+      "lost power",
     ],
     [
       "0-0-1*7.topics.1.consumers.2.brokers.1.members.3*5000.send.0.4.0*15000.rate.20*17540.kill.1*21927.start.1*26942.lag.5.500*31033.0000000000000000",
       "0:31.03",
-      "Killed",
+      "is down",
     ],
   ]) {
     // The Lab starts a preset, and so writes to the URL, before it has seen the link. The link must win.
@@ -406,8 +406,7 @@ test("links from an earlier version open and play their scenarios", async (t) =>
     }, run);
     await page.getByTestId("lab-clock").getByText(time).waitFor();
     await page.getByTestId("lab-opened").getByText("This link is from version 0.0.1").waitFor();
-    await event(fault).waitFor();
-    await event(/is down/).waitFor();
+    await event(effect).waitFor();
     assert.ok((await count("done")) > 0);
   }
   assert.equal(await node(1).getAttribute("data-role"), "follower");

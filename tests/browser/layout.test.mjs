@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { assertAccessible, goTo, openConsole } from "./console-support.mjs";
-import { launch, live, startServer } from "./support.mjs";
+import { launch, live, RELEASE_TIER, startServer } from "./support.mjs";
 
 const MAX_SCRIPT_BYTES = 120_000;
 
@@ -143,7 +143,10 @@ test("the language and the theme change at once and are remembered", async () =>
   await close();
 });
 
-test("the Overview needs less than 120 KB of compressed script", async (t) => {
+// A development build has the glue of all wasm modules in each one.
+if (RELEASE_TIER) test("the Overview needs less than 120 KB of compressed script", checkScriptSize);
+
+async function checkScriptSize(t) {
   const { page, close } = await openConsole(browser, server);
   await page.getByTestId("throughput").locator("canvas").waitFor();
   const urls = await page.evaluate(() => performance.getEntriesByType("resource").map(({ name }) => name));
@@ -153,4 +156,4 @@ test("the Overview needs less than 120 KB of compressed script", async (t) => {
   t.diagnostic(`${size} bytes in ${bodies.length} scripts`);
   assert.ok(bodies.length > 0 && size < MAX_SCRIPT_BYTES, `${size} bytes`);
   await close();
-});
+}

@@ -30,7 +30,7 @@ fn pipeline(conn: &mut Connection, count: usize, mut start_request: impl FnMut(&
 }
 
 #[test]
-fn ten_thousand_topics_and_connections_use_under_300_mib() {
+fn release_tier_ten_thousand_topics_and_connections_use_under_300_mib() {
     const COUNT: usize = 10_000;
     raise_file_limit();
     let tmp = TempDir::new();

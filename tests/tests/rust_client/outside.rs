@@ -17,7 +17,7 @@ const SOURCES: [&str; 5] = ["Cargo.toml", "client", "core/Cargo.toml", "core/src
 const PROGRAMS: [&str; 2] = ["tests/rust/round_trip.rs", "client/examples/graceful_worker.rs"];
 
 #[tokio::test]
-async fn programs_that_depend_on_the_client_by_git_url_send_consume_and_survive_sigterm() {
+async fn release_tier_programs_that_depend_on_the_client_by_git_url_send_consume_and_survive_sigterm() {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache"))).expect("a cache directory");
     let dir = cache.join("skylark/outside-crate");

@@ -268,8 +268,9 @@ test("close processes a partial batch, and a failed batch retries only its unack
   const failed = (error, messages) => failures.push([error.message, messages.length]);
   const running = consumer.runBatch(handler, { wait: 3_600_000, failed });
   await consumer.ready;
-  // The response to this request follows the pulled messages on the same connection.
-  await admin.admin.topicStats("partial");
+  // On the same connection, the first response follows the commit of the start offset, and the second follows the pull.
+  await stored("partial");
+  await stored("partial");
   await Promise.all([consumer.close(), running]);
   const [dead] = await take(admin.consumer("%DLQ%partial", { group: "reader", from: "first" }), 1);
   assert.deepEqual([failures, dead.text(), await committed("partial")], [[["no", 2]], "failed", 2]);
