@@ -101,9 +101,12 @@ pub(super) fn select(project: &Project, base: Option<&str>) -> Result<Vec<Select
         selection.add_path(path, &exists);
         if has_extension(path, "md") {
             // Tests that compare a page with the product name it in a string. `git grep` fails if there is none.
-            let quoted = format!("{path}\"");
-            let readers = git(&["grep", "-lF", &quoted, "--", "tests", "core/*tests/*"]).unwrap_or_default();
-            readers.lines().for_each(|reader| selection.add_rule(reader, &exists));
+            let (from_root, relative) = (format!("\"{path}\""), format!("../{path}\""));
+            let readers = git(&["grep", "-lF", "-e", &from_root, "-e", &relative, "--", "tests", "core/*tests/*"]);
+            for reader in readers.unwrap_or_default().lines() {
+                // A unit test reads the page, but the code beside that test has not changed.
+                selection.add_rule(if reader.starts_with("core/src/") { "core/tests/" } else { reader }, &exists);
+            }
         }
     }
     Ok(selection.suites())
