@@ -48,7 +48,7 @@ pub struct Listener {
     vip: Option<TcpListener>,
     /// The socket of another port that serves the same clients, such as the default port of gRPC clients.
     alias: Option<TcpListener>,
-    /// The reservations of a broker port that the kernel picked, and of its VIP channel port.
+    /// The reservations of a port that the kernel picked, and of its VIP channel port.
     reserved: Vec<ReservedPort>,
     address: SocketAddr,
     tls: Option<Arc<Acceptor>>,
@@ -95,13 +95,15 @@ impl Listener {
                 _ => format!("cannot listen on {address}: {error}; choose another address with {option}"),
             })
         };
-        let socket = TcpListener::bind(address).await.map_err(failed)?;
+        let needs_reservation = address.port() == 0 && reserved_port::IS_SUPPORTED;
+        let reserved = needs_reservation.then(|| ReservedPort::new(address)).transpose().map_err(failed)?;
+        let socket = TcpListener::bind(reserved.as_ref().map_or(address, |port| port.address)).await.map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
         Ok(Self {
             socket,
             vip: None,
             alias: None,
-            reserved: Vec::new(),
+            reserved: Vec::from_iter(reserved),
             address,
             tls: None,
             relay: None,
@@ -419,6 +421,16 @@ mod tests {
         let port = ReservedPort::new(ANY_PORT.into()).expect("a free port");
         let listener = Listener::bind_broker(port.address, false, "").await.expect("the reserved port");
         assert!(listener.vip.is_none());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn picked_port_stays_reserved_for_a_restart() {
+        let mut listener = Listener::bind(ANY_PORT.into(), "").await.expect("a free port");
+        let (address, _reserved) = (listener.address, listener.take_reserved());
+        drop(listener);
+        assert!(ReservedPort::new(address).is_err());
+        Listener::bind(address, "").await.expect("the reserved port");
     }
 
     #[test]

@@ -49,7 +49,7 @@ pub(crate) struct Broker {
 struct RestartState {
     /// The bound listen address and replication port, which a restart reuses. `None` before the first start.
     ports: Option<(SocketAddr, u16)>,
-    /// Keeps the kernel from giving a listen port that it picked to another socket during a restart.
+    /// Keeps the kernel from giving a port that it picked to another socket during a restart.
     reserved: Vec<ReservedPort>,
     /// The log truncation or reset to apply before the broker restarts.
     resync: Option<Resync>,
@@ -84,7 +84,8 @@ impl Broker {
         let mut listener =
             Listener::bind_broker(listen, config.vip_port, "--listen").await?.with_tls(Acceptor::start(&config.tls)?);
         restart.reserved.extend(listener.take_reserved());
-        let (listener, replication) = replication_port::bind(&mut config, listener).await?;
+        let (listener, mut replication) = replication_port::bind(&mut config, listener).await?;
+        restart.reserved.extend(replication.iter_mut().flat_map(Listener::take_reserved));
         let connector = Connector::new(&config.tls_client)?;
         let (address, summary) = (listener.address(), serve::summary(&config));
         if let Some(resync) = restart.resync.take()
