@@ -1,10 +1,10 @@
-// The console on Apache RocketMQ's broker, through the gateway. All tests share one JVM.
+// The console and `Commands.operator` on Apache RocketMQ's broker, through the gateway. All tests share one JVM.
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { findInPage, listSummary, messageRow, openConsole, submitDialog } from "./console-support.mjs";
 import { disableGroup, expectText, explainLag, resendOne } from "./groups-support.mjs";
-import { createTopic, numbered, openCommands, sendAll } from "./operator-support.mjs";
+import { createTopic, numbered, openCommands, sendAll, testCommonOperations } from "./operator-support.mjs";
 import { apacheBroker, connectHere, folder, launch, serve, startGateway, waitFor } from "./support.mjs";
 
 const [apache, browser] = await Promise.all([apacheBroker(), launch()]);
@@ -18,6 +18,8 @@ after(async () => {
   await gateway.stop();
   await apache.stop();
 });
+
+testCommonOperations("Apache", { commands, operator, client });
 
 test("on Apache, browsing and editing a topic change one setting and leave no group or topic behind", async () => {
   await createTopic({ operator, client }, "browsed", 16);
