@@ -31,6 +31,8 @@ fn concurrent_large_messages_replicate_and_a_stopped_follower_catches_up() {
     let body = vec![7; 4_000_000];
     std::thread::scope(|scope| {
         for mut conn in (0..8).map(|_| group.node(leader).connect()) {
+            // The first requests of one address share 18 MiB (SEC-7), so make each connection's first request small.
+            conn.topics();
             let body = &body;
             scope.spawn(move || {
                 for _ in 0..3 {
