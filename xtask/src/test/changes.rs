@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A path prefix, and the tests that a change below it selects. The first rule that matches applies. A selector is one
 /// of:
 ///
-/// - `SUITE`, or `SUITE:TEXT` for the tests whose name contains the text
+/// - `SUITE`, or `SUITE:TEXT` for the tests whose name contains the text, or whose package it names
 /// - `mod:NAME` for a module in tests/tests, or `web:NAME` for a file in tests/browser
 ///
 /// `*` stands for the name that follows the prefix in the path.

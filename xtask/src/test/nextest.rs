@@ -32,3 +32,24 @@ pub(crate) fn run(project: &Project, filter: &str) -> Command {
     nextest.arg("--cargo-metadata").arg(project.logs().join("packages.json"));
     nextest
 }
+
+/// Returns the filterset of the tests whose name contains one of `texts`, or whose package one of them names. Without
+/// texts, it selects all tests. nextest rejects a package or binary pattern that matches nothing, so a text is never both.
+pub(super) fn filterset(texts: &[String]) -> String {
+    let select = |text: &String| {
+        let is_package = text == "xtask" || text.starts_with("skylark-");
+        if is_package { format!("package({text})") } else { format!("test(~{text})") }
+    };
+    if texts.is_empty() { "all()".to_owned() } else { texts.iter().map(select).collect::<Vec<_>>().join(" | ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_selects_either_a_package_or_test_names() {
+        assert_eq!(filterset(&["skylark-core".into(), "cli::".into()]), "package(skylark-core) | test(~cli::)");
+        assert_eq!(filterset(&[]), "all()");
+    }
+}

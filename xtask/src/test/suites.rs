@@ -150,8 +150,7 @@ impl Run<'_> {
     }
 
     fn nextest(&self, project: &Project, filter: &str) -> Result<()> {
-        let only: Vec<_> = self.only.iter().map(|text| format!("test(~{text}) | binary_id(#*{text}*)")).collect();
-        let only = if only.is_empty() { "all()".to_owned() } else { only.join(" | ") };
+        let only = nextest::filterset(self.only);
         let tier = if self.builds.tier == Tier::Release { "all()" } else { "!test(release_tier)" };
         project.run(self.configure(&mut nextest::run(project, &format!("({filter}) & ({only}) & {tier}"))))
     }
