@@ -8,7 +8,8 @@ use skylark_tests::{Options, Server, TempDir};
 #[test]
 fn go_client_sends_and_consumes() {
     let tmp = TempDir::new();
-    let mut server = Server::start(&tmp, &Options::default());
+    // The first retry waits for delay level 3, which is 10 s by default.
+    let mut server = Server::start(&tmp, &Options::default().with(&["--message-delay-level", "1s 1s 1s"]));
     server.create_topic("go", 4);
     let output = Command::new("go")
         .args(["run", ".", &server.namesrv, "go"])
