@@ -3,7 +3,7 @@
 #   docker run --cap-drop ALL --read-only -v skylark:/data -p 127.0.0.1:9876:9876 -p 127.0.0.1:10911:10911 \
 #     -p 127.0.0.1:8081:8081 \
 #     skylark up --dir /data --namesrv 0.0.0.0:9876 --broker 0.0.0.0:10911 --advertise 127.0.0.1 --insecure
-# For production use, see docs/deploy.md.
+# For production use, see docs/operate/deploy.md.
 FROM node:24-bookworm-slim AS node
 
 FROM rust:1.95-slim-bookworm AS build

@@ -1,4 +1,4 @@
-# Two NameServers and a Raft group of three brokers, with authentication and TLS. See docs/deploy.md.
+# Two NameServers and a Raft group of three brokers, with authentication and TLS. See docs/operate/deploy.md.
 name: skylark
 
 x-server: &server

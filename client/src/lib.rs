@@ -258,7 +258,7 @@ fn local_ip(peer: &str) -> Option<IpAddr> {
 
 /// Compiles the code in the manual.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/rust.md")]
+#[doc = include_str!("../../docs/clients/rust.md")]
 struct Manual;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tests the request code table: supported codes are decoded, every request family round-trips, and `COMPATIBILITY.md`
+//! Tests the request code table: supported codes are decoded, every request family round-trips, and `docs/reference/compatibility.md`
 //! matches the table.
 
 use std::fmt::Write;
@@ -151,8 +151,8 @@ fn a_blank_lite_topic_field_names_no_lite_topic() {
 /// To regenerate the table, run `UPDATE=1 cargo test -p skylark-core --test requests`.
 #[test]
 fn compatibility_doc_matches_code_table() {
-    let path = "../COMPATIBILITY.md";
-    let old = std::fs::read_to_string(path).expect("COMPATIBILITY.md");
+    let path = "../docs/reference/compatibility.md";
+    let old = std::fs::read_to_string(path).expect("docs/reference/compatibility.md");
     let marker = "<!-- The table below is written by `UPDATE=1 cargo test -p skylark-core --test requests`. -->\n";
     let (preamble, _) = old.split_once(marker).expect("the marker comment above the table");
     let mut new = format!("{preamble}{marker}\n| code | name | description | sent by | since | supported |\n");
@@ -169,8 +169,11 @@ fn compatibility_doc_matches_code_table() {
         );
     }
     if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(path, new).expect("COMPATIBILITY.md is written");
+        std::fs::write(path, new).expect("docs/reference/compatibility.md is written");
     } else {
-        assert!(old == new, "COMPATIBILITY.md is out of date; run UPDATE=1 cargo test -p skylark-core --test requests");
+        assert!(
+            old == new,
+            "docs/reference/compatibility.md is out of date; run UPDATE=1 cargo test -p skylark-core --test requests"
+        );
     }
 }

@@ -77,7 +77,7 @@ fn grammar_edge_cases() {
 
 #[test]
 fn depth_and_length_are_limited() {
-    // This test covers guarantee SEC-8 in docs/guarantees.md.
+    // This test covers guarantee SEC-8.
     let deep = |n: usize| format!("{}a{} = 'x'", "(".repeat(n), ")".repeat(n));
     assert!(Expression::parse(&deep(MAX_DEPTH - 1)).is_ok());
     assert_eq!(
@@ -96,7 +96,7 @@ proptest! {
         text in "([ab]|'[^']{0,3}'|[0-9.]{1,3}|[<>=(),+*/\n -]{1,2}| (NOT|AND|OR|IN|IS|NULL|TRUE|BETWEEN|CONTAINS) ){0,40}",
         value in ".{0,4}",
     ) {
-        // This test covers guarantee SEC-16 in docs/guarantees.md.
+        // This test covers guarantee SEC-16.
         if let Ok(expression) = Expression::parse(&text) {
             let _ = expression.matches(&|name: &str| (name == "a").then_some(value.as_str()));
         }

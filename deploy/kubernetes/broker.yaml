@@ -1,4 +1,4 @@
-# A Raft group of three brokers. See docs/deploy.md.
+# A Raft group of three brokers. See docs/operate/deploy.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,7 +26,7 @@ metadata:
   name: broker
 spec:
   serviceName: broker
-  # Changing this number does not change the group's membership. See "Changing membership" in docs/clusters.md.
+  # Changing this number does not change the group's membership. See "Changing membership" in docs/operate/clusters.md.
   replicas: 3
   # The group's first start needs all nodes, so no pod may wait for another to become ready.
   podManagementPolicy: Parallel

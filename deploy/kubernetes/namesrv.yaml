@@ -1,4 +1,4 @@
-# Two NameServers. Their volumes hold the users and ACL policies. See docs/deploy.md.
+# Two NameServers. Their volumes hold the users and ACL policies. See docs/operate/deploy.md.
 apiVersion: v1
 kind: Service
 metadata:

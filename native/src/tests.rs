@@ -153,7 +153,7 @@ impl StoreExecutor for FlushFirst {
 
 #[test]
 fn flush_does_not_wait_for_queue_writes_or_index_queries() {
-    // This test covers guarantee DUR-1 in docs/guarantees.md.
+    // This test covers guarantee DUR-1.
     let queue_write = StoreRequest::WriteUnits { runs: vec![], light: LightWrite::default(), flush: true };
     let query = |n| {
         let (start, end) = (Unix(0), Unix(i64::MAX));
@@ -186,7 +186,7 @@ fn assert_flush_is_not_blocked(earlier_requests: Vec<StoreRequest>) {
 
 #[test]
 fn inline_flush_runs_on_its_connection_or_the_io_queue() {
-    // This test covers guarantee DUR-1 in docs/guarantees.md.
+    // This test covers guarantee DUR-1.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime");
     let _guard = runtime.enter();
     let (flush, flushed) = mpsc::sync_channel(1);

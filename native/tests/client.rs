@@ -441,7 +441,7 @@ async fn client_reconnects_after_server_is_killed() {
 
 #[tokio::test]
 async fn deferred_messages_survive_restart_and_are_never_early() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let mut server = Server::start();
     let send = |server: &Server, args: &[&str]| {
         let sent = server.run(&[&["produce", "waits"], args].concat(), "");

@@ -1,4 +1,4 @@
-// Takes the screenshots in docs/. It is not part of the test suite, because the charts need minutes of traffic.
+// Takes the screenshots in docs/images. It is not part of the test suite, because the charts need minutes of traffic.
 
 import { join } from "node:path";
 import { test } from "node:test";
@@ -10,7 +10,7 @@ const VIEWPORT = { width: 1400, height: 1010 };
 async function save(page, name) {
   await page.evaluate(() => document.activeElement.blur());
   await page.mouse.move(0, 0);
-  await page.screenshot({ path: join(root, "docs", name) });
+  await page.screenshot({ path: join(root, "docs/images", name) });
 }
 
 test("the Overview and the Lab after a failover", async (t) => {

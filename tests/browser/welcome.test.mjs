@@ -52,7 +52,7 @@ test("the text and the buttons work while the simulator downloads", async (t) =>
   const commands = (await page.getByTestId("install").locator("pre").allTextContents()).flatMap((text) =>
     text.split("\n"),
   );
-  const docs = ["README.md", "docs/install.md"].map((file) => readFileSync(join(root, file), "utf8")).join("\n");
+  const docs = ["README.md", "docs/start/install.md"].map((file) => readFileSync(join(root, file), "utf8")).join("\n");
   assert.ok(commands.includes("cargo xtask install"));
   assert.deepEqual(
     commands.filter((command) => !docs.includes(command)),

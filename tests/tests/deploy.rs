@@ -1,7 +1,7 @@
 //! Runs the clusters that `deploy/` describes, with the files' own commands, settings, volumes and probes.
 //!
 //! No container engine is involved. Each container is a process with its own network namespace, a read-only root
-//! directory and the image's user. docs/deploy.md lists what this does not cover.
+//! directory and the image's user. docs/operate/deploy.md lists what this does not cover.
 
 mod cluster;
 mod manifests;
@@ -85,7 +85,7 @@ fn kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() {
 }
 
 /// Starts the servers in the least convenient order, checks their endpoints, and sets up an application as
-/// docs/deploy.md does.
+/// docs/operate/deploy.md does.
 fn bootstrap(cluster: &mut Cluster) -> Application {
     let (namesrvs, brokers) = (cluster.with_role(Role::NameServer), cluster.with_role(Role::Broker));
     assert_eq!((namesrvs.len(), brokers.len()), (2, 3));

@@ -1,5 +1,5 @@
 //! Tests graceful shutdown under load. On SIGTERM the server stops accepting sends, exits with status 0, and keeps every
-//! acknowledged message. The guarantees for a killed process (docs/guarantees.md, "Durability") also apply to a
+//! acknowledged message. The guarantees for a killed process (docs/reference/guarantees.md, "Durability") also apply to a
 //! graceful shutdown.
 
 use crate::crash::CRASH_LOG_LINE;

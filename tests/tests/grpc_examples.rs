@@ -1,4 +1,4 @@
-//! Runs the quick starts in `examples/grpc` with the official gRPC clients, and checks that `docs/grpc.md` shows the
+//! Runs the quick starts in `examples/grpc` with the official gRPC clients, and checks that `docs/clients/grpc.md` shows the
 //! same code and installs the same client versions.
 
 use std::fs::{self, File};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use skylark_tests::{GrpcClient, Options, Server, TempDir, wait_for};
 
-const PAGE: &str = include_str!("../../docs/grpc.md");
+const PAGE: &str = include_str!("../../docs/clients/grpc.md");
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 #[test]
@@ -47,7 +47,10 @@ fn assert_pinned(client: GrpcClient, manifest: &str, page_prefix: &str, manifest
 fn run_quick_start(client: GrpcClient, language: &str, file: &str) {
     let source = Path::new("../examples/grpc").join(file);
     let code = fs::read_to_string(&source).expect("read the example");
-    assert!(PAGE.contains(&format!("```{language}\n{code}```\n")), "docs/grpc.md does not show the code of {file}");
+    assert!(
+        PAGE.contains(&format!("```{language}\n{code}```\n")),
+        "docs/clients/grpc.md does not show the code of {file}"
+    );
 
     let program = client.program(&source);
     let dir = TempDir::new();

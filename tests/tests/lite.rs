@@ -105,7 +105,7 @@ fn consume_wildcard(conn: &mut Connection, filter: impl Fn(&str) -> bool) -> Vec
 
 #[test]
 fn a_wildcard_group_finds_its_backlog_after_a_restart() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     let dir = TempDir::new();
     let server = Server::start(&dir, &Options::default());
     server.create_topic("inbox", 4);

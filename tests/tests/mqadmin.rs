@@ -1,5 +1,5 @@
 //! Runs Apache's mqadmin 5.3.3 against Skylark and against Apache RocketMQ, with the same data. Every command must exit
-//! with status 0 and print the same lines, except as listed in [`DIFFERENCES`] and COMPATIBILITY.md.
+//! with status 0 and print the same lines, except as listed in [`DIFFERENCES`] and docs/reference/compatibility.md.
 //!
 //! Lines are compared as a set, with most numbers replaced by `N` and whitespace collapsed. All commands run in one
 //! JVM, except in soak mode, where each gets its own.
@@ -99,7 +99,7 @@ const COMMANDS: &[&str] = &[
 /// Commands that run until they are killed.
 const ENDLESS: &[&str] = &["clusterRT", "startMonitoring"];
 
-/// Commands that are not run because Skylark lacks the feature, each with the reason. COMPATIBILITY.md has the same
+/// Commands that are not run because Skylark lacks the feature, each with the reason. docs/reference/compatibility.md has the same
 /// table.
 const NOT_RUN: &[(&str, &str)] = &[
     ("addBroker removeBroker", "broker containers are not supported"),
@@ -249,12 +249,12 @@ fn lite_groups_work_with_apaches_client_and_mqadmin() {
 
 #[test]
 fn compatibility_doc_lists_mqadmin_differences() {
-    let text = std::fs::read_to_string("../COMPATIBILITY.md").expect("COMPATIBILITY.md");
+    let text = std::fs::read_to_string("../docs/reference/compatibility.md").expect("docs/reference/compatibility.md");
     let different = DIFFERENCES.iter().map(|(command, _, reason)| ((*command).to_owned(), reason));
     let not_run = NOT_RUN.iter().map(|(names, reason)| (names.replace(' ', ", "), reason));
     for (command, reason) in different.chain(not_run) {
         let row = format!("| {command} | {reason} |");
-        assert!(text.contains(&row), "COMPATIBILITY.md lacks {row}");
+        assert!(text.contains(&row), "docs/reference/compatibility.md lacks {row}");
     }
 }
 

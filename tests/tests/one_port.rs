@@ -147,7 +147,7 @@ fn websocket_accepts_any_fragmentation() {
 
 #[test]
 fn token_survives_restart_until_regenerated() {
-    // This test covers guarantee SEC-13 in docs/guarantees.md.
+    // This test covers guarantee SEC-13.
     let tmp = TempDir::new();
     let token = |extra: &[&str]| {
         let server = Server::start(&tmp, &Options::default().with(extra));

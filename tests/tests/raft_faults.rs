@@ -47,7 +47,7 @@ fn concurrent_large_messages_replicate_and_a_stopped_follower_catches_up() {
 
 #[test]
 fn node_that_lost_its_log_does_not_elect_a_leader_without_the_acknowledged_messages() {
-    // This test covers guarantee DEL-6 in docs/guarantees.md.
+    // This test covers guarantee DEL-6.
     let mut group = Cluster::raft(3);
     let leader = group.leader();
     let (lagging, damaged) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -105,7 +105,7 @@ fn lock(conn: &mut Connection, client: &str) -> bool {
 
 #[test]
 fn restarted_group_does_not_give_a_locked_queue_to_another_consumer() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut group = Cluster::raft(3);
     let mut conn = group.node(group.leader()).connect();
     conn.create_topic("T", 1);

@@ -194,7 +194,7 @@ const CREDENTIALS: &str = r#"innerClientAuthenticationCredentials={"accessKey":"
 
 #[test]
 fn node_without_the_credentials_gets_no_data() {
-    // This test covers guarantee SEC-5 in docs/guarantees.md.
+    // This test covers guarantee SEC-5.
     let mut group = Cluster::builder().raft(3).settings(CREDENTIALS).start();
     seed(&group, b"first");
     let (outsider, mut count) = ((group.leader() + 1) % 3, 1);

@@ -37,7 +37,7 @@ fn wait_for_changes(group: &Cluster, id: usize) {
 
 #[test]
 fn users_and_settings_survive_a_crash_of_all_nodes_and_reach_a_replaced_disk() {
-    // This test covers guarantees DEL-6 and SEC-13 in docs/guarantees.md.
+    // This test covers guarantees DEL-6 and SEC-13.
     let mut group = Cluster::builder().raft(3).settings("mappedFileSizeCommitLog=262144\n").start();
     let mut conn = connect(&group, group.leader());
     for name in ["bob", "eve"] {
@@ -95,7 +95,7 @@ fn assert_no_repetition(conn: &mut Connection) {
 
 #[test]
 fn killed_broker_repeats_no_delivery() {
-    // This test covers guarantee DEL-2 in docs/guarantees.md.
+    // This test covers guarantee DEL-2.
     let (tmp, options) = (TempDir::new(), Options::default());
     let server = Server::start(&tmp, &options);
     deliver_deferred(&mut server.connect());

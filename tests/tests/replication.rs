@@ -181,7 +181,7 @@ fn java_client_survives_raft_leader_failure() {
 
 #[test]
 fn promoted_slave_delivers_deferred_messages() {
-    // This test covers guarantee DEL-9 in docs/guarantees.md.
+    // This test covers guarantee DEL-9.
     let (cluster, ours, other) = (Cluster::builder().start(), TempDir::new(), TempDir::new());
     let namesrv = &cluster.namesrv.namesrv;
     let master = |tmp: &TempDir, role| start_master(tmp, namesrv, "broker-a", role);
@@ -224,7 +224,7 @@ fn promoted_slave_delivers_deferred_messages() {
 
 #[test]
 fn slave_repairs_corrupt_record_from_master() {
-    // This test covers guarantee STO-3 in docs/guarantees.md.
+    // This test covers guarantee STO-3.
     let (ours, other) = (TempDir::new(), TempDir::new());
     let options = Options::default().with(&["--segment-size", SMALL_SEGMENT, "--ha-slaves", "127.0.0.1"]);
     let server = Server::start(&ours, &options);

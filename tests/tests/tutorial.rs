@@ -1,4 +1,4 @@
-//! Runs the commands in `docs/getting-started.md` and compares their stdout with the output that the page shows.
+//! Runs the commands in `docs/start/getting-started.md` and compares their stdout with the output that the page shows.
 //!
 //! In a `console` block, `$ ` starts a command, `^C` interrupts the server, and the other lines are the output of the
 //! preceding command, in which `...` matches any text. The server listens on free ports, which the clients find through
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use skylark_tests::{TempDir, binary, wait_for};
 
-const PAGE: &str = include_str!("../../docs/getting-started.md");
+const PAGE: &str = include_str!("../../docs/start/getting-started.md");
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]

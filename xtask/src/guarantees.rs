@@ -1,6 +1,6 @@
 //! The part of `cargo xtask tidy` that checks guarantee ids such as `DUR-5`.
 //!
-//! Code, tests and docs cite guarantees by id. docs/guarantees.md defines each guarantee and lists the tests that
+//! Code, tests and docs cite guarantees by id. docs/reference/guarantees.md defines each guarantee and lists the tests that
 //! verify it. This module checks that every cited id has a row there, and that every row names tests that exist.
 //! Reviewers must judge whether a test really verifies its guarantee.
 
@@ -8,7 +8,7 @@ use crate::tidy::{Violation, has_extension};
 use std::collections::BTreeSet;
 
 /// Path of the guarantees page, relative to the repository root.
-const PAGE: &str = "docs/guarantees.md";
+const PAGE: &str = "docs/reference/guarantees.md";
 const FAMILIES: [&str; 9] = ["DUR", "ORD", "DEL", "STO", "SIM", "SEC", "WEB", "BRG", "RPC"];
 
 /// Checks `files`, given as `(path, text)` pairs, and returns each violation with the path of its file.

@@ -1,4 +1,4 @@
-// Generates docs/api from the npm package's types. With --check, fails if docs/api is out of date instead.
+// Generates docs/reference/api from the npm package's types. With --check, fails if docs/reference/api is out of date instead.
 
 import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -18,7 +18,7 @@ const REPLACEMENTS = [
 ];
 
 const root = resolve(import.meta.dirname, "../..");
-const committed = join(root, "docs/api");
+const committed = join(root, "docs/reference/api");
 const generated = mkdtempSync(join(tmpdir(), "skylark-api-"));
 try {
   await generate(generated);
@@ -26,7 +26,7 @@ try {
     const names = new Set([...readdirSync(generated), ...readdirSync(committed)]);
     const stale = [...names].filter((name) => read(join(generated, name)) !== read(join(committed, name)));
     if (stale.length > 0) {
-      console.error(`docs/api is out of date (${stale.join(", ")}); run \`npm run api-reference\``);
+      console.error(`docs/reference/api is out of date (${stale.join(", ")}); run \`npm run api-reference\``);
       process.exitCode = 1;
     }
   } else {

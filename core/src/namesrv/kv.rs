@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn size_is_limited_and_deletes_free_capacity() {
-        // This test covers guarantee SEC-10 in docs/guarantees.md.
+        // This test covers guarantee SEC-10.
         let mut kv = Kv::default();
         let big = "x".repeat(MAX_BYTES / 4);
         for key in ["a", "b", "c"] {

@@ -1,5 +1,5 @@
 //! The route tables: clusters, brokers and the queues of each topic. Registration applies Apache RocketMQ's rules in
-//! the same order (see docs/rocketmq.md).
+//! the same order (see docs/internals/apache-notes.md).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;

@@ -251,7 +251,7 @@ fn kv_config_is_editable_and_order_config_reaches_brokers_and_routes() {
     assert!(body(call_namesrv(&mut namesrv, 2, &route)).contains(r#""orderTopicConf":"a:4""#));
     assert_eq!(body(call_namesrv(&mut namesrv, 1, &register_again)), "");
     assert!(body(admin_request(&mut namesrv, Namesrv::Config)).contains("orderMessageEnable=true\n"));
-    // This test covers guarantee SEC-2 in docs/guarantees.md.
+    // This test covers guarantee SEC-2.
     let path = Namesrv::UpdateConfig { properties: Body(b"kvConfigPath=/etc/passwd") };
     assert_eq!(refused(admin_request(&mut namesrv, path)).code, Code::NO_PERMISSION);
 
@@ -463,7 +463,7 @@ fn dead_raft_leader_stays_listed_after_its_successor_registers() {
 
 #[test]
 fn number_of_departed_brokers_is_limited() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
     for n in 0..=departed::MAX_DEPARTED as u64 {
         assert!(register(&mut namesrv, n, &format!("b{n}"), &format!("h:{n}")));

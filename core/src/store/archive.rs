@@ -456,7 +456,7 @@ mod tests {
 
     #[test]
     fn truncated_or_corrupt_archive_is_rejected() {
-        // This test covers guarantee STO-2 in docs/guarantees.md.
+        // This test covers guarantee STO-2.
         let file = file(&sections());
         for len in 0..file.len() {
             assert_eq!(read(&file[..len], 512), Err(ArchiveError::Truncated), "{len}");
@@ -483,7 +483,7 @@ mod tests {
 
     #[test]
     fn invalid_content_with_valid_checksums_is_rejected() {
-        // This test covers guarantee SEC-14 in docs/guarantees.md.
+        // This test covers guarantee SEC-14.
         let run = |topic: &str, from| UnitRun {
             topic: topic.into(),
             queue_id: 0,
@@ -523,7 +523,7 @@ mod tests {
 
     #[test]
     fn newer_format_version_is_reported() {
-        // This test covers guarantee STO-7 in docs/guarantees.md.
+        // This test covers guarantee STO-7.
         let mut file = file(&sections());
         file[11] = 7;
         assert_eq!(read(&file, 4096), Err(ArchiveError::UnsupportedVersion(7)));

@@ -215,7 +215,7 @@ fn appended_records_are_readable(backend: &mut impl Backend) {
 }
 
 fn full_store_rejects_appends_without_changes(backend: &mut impl Backend) {
-    // Upholds guarantee STO-1 in docs/guarantees.md.
+    // Upholds guarantee STO-1.
     let mut writer = Writer::new();
     let capacity = loop {
         match writer.append(backend, 0, 100_000) {
@@ -352,7 +352,7 @@ fn truncated_records_are_replaced_by_new_appends(backend: &mut impl Backend) {
 }
 
 fn delete_segments_removes_only_older_data(backend: &mut impl Backend) {
-    // Upholds guarantee DUR-8 in docs/guarantees.md.
+    // Upholds guarantee DUR-8.
     let mut writer = Writer::new();
     for n in 0..3000 {
         writer.append(backend, n % 5, 2000).expect("append");

@@ -7,7 +7,7 @@
 //!
 //! Invariants (DUR-8): only whole segments that the policy selects are deleted, oldest first, and never the newest.
 //!
-//! The thresholds match Apache RocketMQ's (docs/rocketmq.md), with one difference: forced cleanup deletes only enough
+//! The thresholds match Apache RocketMQ's (docs/internals/apache-notes.md), with one difference: forced cleanup deletes only enough
 //! to bring disk usage back to the `forced` threshold.
 
 use alloc::string::String;
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn expired_segments_are_deleted_oldest_first_in_the_scheduled_hour() {
-        // This test covers guarantee DUR-8 in docs/guarantees.md.
+        // This test covers guarantee DUR-8.
         let policy = RetentionPolicy { delete_when: 1 << 12, ..RetentionPolicy::default() };
         assert_eq!(evaluate(&policy, &disk_usage(&[90, 80, 71, 99, 0], 10)), (2, Reason::Time, Some(false)));
         assert_eq!(evaluate(&policy, &disk_usage(&[90, 80, 99, 99], 10)).0, 3, "never the newest");

@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn any_flipped_bit_in_an_entry_is_detected() {
-        // This test covers guarantee STO-2 in docs/guarantees.md.
+        // This test covers guarantee STO-2.
         let bytes = unit().encode();
         assert_eq!(TimerLogUnit::decode(&bytes), Some(unit()));
         for bit in 0..UNIT * 8 {

@@ -25,7 +25,7 @@ pub enum Support {
     Unsupported(&'static str),
 }
 
-/// A protocol request, as listed in `COMPATIBILITY.md`.
+/// A protocol request, as listed in `docs/reference/compatibility.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestCode {
     /// The code on the wire.

@@ -36,7 +36,7 @@ fn checked_clients(world: &World) -> Vec<usize> {
 
 #[test]
 fn transaction_checks_go_to_the_sender_except_for_the_last() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let (mut world, other) = cluster();
     let sender = world.client(&NAMESRV);
     // The sender's connection is already open when it first uses the group.

@@ -124,7 +124,7 @@ impl Member {
 
 #[test]
 fn stopped_group_reads_new_queues_and_brokers_from_their_start() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     for (allocation, ordered) in [(Allocation::Average, false), (Allocation::Average, true), (Allocation::Pop, false)] {
         let options = SubscribeOptions { allocation, ordered, ..SubscribeOptions::default() };
         let mut world = cluster(2);
@@ -214,7 +214,7 @@ fn canceled_handover_delivers_the_released_messages_again() {
 
 #[test]
 fn ordered_queue_stays_locked_while_its_handler_runs() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut world = cluster(1);
     put(&mut world, BROKER, 0, "first");
     put(&mut world, BROKER, 0, "second");

@@ -50,7 +50,7 @@ fn lag(world: &mut World, broker: usize) -> i64 {
 
 #[test]
 fn a_new_leader_delivers_exactly_the_unacknowledged_lite_messages() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     let mut world = World::new();
     let members = start_group(&mut world, 3);
     let leader = elect(&mut world, &members);

@@ -63,7 +63,7 @@ fn send_many(world: &mut World, producer: usize, topic: &str, numbers: impl Iter
 
 #[test]
 fn messages_flow_from_producer_to_consumer() {
-    // This test covers guarantees DEL-1 and DEL-3 in docs/guarantees.md.
+    // This test covers guarantees DEL-1 and DEL-3.
     let mut world = World::new();
     let names = [world.namesrv(), world.namesrv()];
     let broker = world.broker(&names, |_| {});
@@ -296,7 +296,7 @@ fn delayed_message(world: &World, body: &str) -> (i64, OutgoingMessage) {
 
 #[test]
 fn delayed_messages_are_delivered_on_time() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let mut world = World::new();
     let names = [world.namesrv()];
     world.broker(&names, |_| {});

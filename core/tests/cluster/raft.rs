@@ -68,7 +68,7 @@ fn topic_creation_is_acked_after_majority_commit() {
 
 #[test]
 fn acked_offset_commit_survives_leader_failure() {
-    // This test covers guarantee DEL-4 in docs/guarantees.md.
+    // This test covers guarantee DEL-4.
     let mut world = World::new();
     let members = start_group(&mut world, 3);
     world.run(5000);
@@ -93,7 +93,7 @@ fn acked_offset_commit_survives_leader_failure() {
 
 #[test]
 fn leader_failover_loses_no_messages() {
-    // This test covers guarantee DEL-6 in docs/guarantees.md.
+    // This test covers guarantee DEL-6.
     let mut world = World::new();
     let members = start_group(&mut world, 3);
     world.run(5000);

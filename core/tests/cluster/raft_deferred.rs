@@ -49,7 +49,7 @@ fn deliveries_are_exact(fault: impl Fn(&mut World, usize, &[usize])) {
 
 #[test]
 fn killed_leader_repeats_no_deferred_message() {
-    // This test covers guarantee DEL-2 in docs/guarantees.md.
+    // This test covers guarantee DEL-2.
     deliveries_are_exact(|world, leader, _| world.kill(leader));
 }
 
@@ -138,7 +138,7 @@ fn popped_messages_keep_their_state_across_failovers() {
 
 #[test]
 fn orderly_pop_blocks_its_queue_across_a_failover() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut world = World::new();
     let members = start_group(&mut world, 3);
     let leader = elect(&mut world, &members);

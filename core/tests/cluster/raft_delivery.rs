@@ -36,7 +36,7 @@ fn drain(world: &mut World, broker: usize) -> Vec<i32> {
 
 #[test]
 fn renewed_messages_keep_their_receipts_across_a_failover_and_then_return() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     let mut world = World::new();
     let members = start_group(&mut world, 3);
     let leader = elect(&mut world, &members);

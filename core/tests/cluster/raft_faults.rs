@@ -134,7 +134,7 @@ fn lock(world: &mut World, broker: usize, client: &str, acquire: bool) -> bool {
 
 #[test]
 fn queue_lock_survives_failover() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut world = World::new();
     let members = start_group(&mut world, 5);
     let leader = elect(&mut world, &members);

@@ -90,7 +90,7 @@ fn change_everything(world: &mut World, leader: usize) {
 
 #[test]
 fn acknowledged_changes_survive_a_failover_whichever_node_wins() {
-    // This test covers guarantee DEL-6 in docs/guarantees.md.
+    // This test covers guarantee DEL-6.
     let mut world = World::new();
     let members = start_group(&mut world, 3);
     let leader = elect(&mut world, &members);

@@ -137,7 +137,7 @@ fn slave_replicates_everything_and_serves_reads_without_master() {
 
 #[test]
 fn sync_master_reports_whether_message_is_replicated() {
-    // This test covers guarantee DUR-3 in docs/guarantees.md.
+    // This test covers guarantee DUR-3.
     let (mut world, master, slave) = pair(Role::SyncMaster, 0);
     assert_eq!(send(&mut world, master, "T", b"1").code, Code::SUCCESS);
     world.run(10_000);
@@ -149,7 +149,7 @@ fn sync_master_reports_whether_message_is_replicated() {
 
 #[test]
 fn sync_master_reports_slave_timeout() {
-    // This test covers guarantee DUR-3 in docs/guarantees.md.
+    // This test covers guarantee DUR-3.
     let (mut world, master, slave) = pair(Role::SyncMaster, 1);
     // The slave hangs, and its connections stay open.
     world.nodes[slave] = None;
@@ -164,7 +164,7 @@ fn sync_master_reports_slave_timeout() {
 
 #[test]
 fn sync_master_waits_for_slave_flush() {
-    // This test covers guarantees DUR-3 and DUR-4 in docs/guarantees.md.
+    // This test covers guarantees DUR-3 and DUR-4.
     let (mut world, master, slave) = pair_with(Role::SyncMaster, 1, |config| config.flush = FlushMode::Sync);
     assert_eq!(send(&mut world, master, "T", b"2").code, Code::SUCCESS);
     world.stalled_flush = Some(slave);
@@ -245,7 +245,7 @@ fn slave_of_an_in_memory_master_follows_it_across_segments() {
 
 #[test]
 fn slave_truncates_a_filler_that_its_master_replaced_with_a_record() {
-    // This test covers guarantee ORD-3 in docs/guarantees.md. The two clusters store identical messages. The second
+    // This test covers guarantee ORD-3. The two clusters store identical messages. The second
     // master then replaces the first, as if the first had lost its unflushed data and stored another message.
     const SEGMENT: u64 = 64 << 10;
     let [(mut world, master, slave), (mut twin, ..)] = [(); 2].map(|()| {
@@ -407,7 +407,7 @@ fn pair_after_outage() -> (World, usize, usize) {
 
 #[test]
 fn offset_committed_on_slave_reaches_returning_master() {
-    // This test covers guarantee DEL-4 in docs/guarantees.md.
+    // This test covers guarantee DEL-4.
     let (mut world, master, slave) = pair_after_outage();
     world.run(20_000);
     assert_offsets(&mut world, [master, slave], 90);

@@ -437,7 +437,7 @@ mod tests {
     fn server_help_fits_two_screens() {
         for command in ["up", "broker", "namesrv"] {
             let help = Cli::try_parse_from(["skylark", command, "--help"]).expect_err("help").to_string();
-            assert!(help.lines().count() <= 64 && help.contains("docs/configuration.md"), "{help}");
+            assert!(help.lines().count() <= 64 && help.contains("docs/reference/configuration.md"), "{help}");
         }
         Cli::try_parse_from(["skylark", "broker", "--d-leger-peers", "n0-a:1"]).expect("an unlisted flag works");
         let typo = Cli::try_parse_from(["skylark", "up", "--max-mesage-size", "1M"]).expect_err("unknown flag");

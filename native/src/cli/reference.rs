@@ -1,4 +1,4 @@
-//! Generates `docs/cli.md` and `docs/configuration.md` from the clap definitions and the settings tables, and checks
+//! Generates `docs/reference/cli.md` and `docs/reference/configuration.md` from the clap definitions and the settings tables, and checks
 //! that both pages are up to date. To regenerate them, run `UPDATE=1 cargo test -p skylark --lib cli::reference`.
 //!
 //! Each page has a hand-written introduction, then [`MARKER`], then the generated text.
@@ -82,14 +82,14 @@ fn cli_page_is_up_to_date() {
 
 /// Compares the text after the marker in the page `name` with `generated`, or replaces it if `UPDATE` is set.
 fn check_page(name: &str, generated: &str) {
-    let path = format!("../docs/{name}");
+    let path = format!("../docs/reference/{name}");
     let old = std::fs::read_to_string(&path).expect("read the page");
     let (introduction, _) = old.split_once(MARKER).expect("the marker comment after the introduction");
     let new = format!("{introduction}{MARKER} `{UPDATE_COMMAND}`. -->\n{generated}");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, new).expect("write the page");
     } else {
-        assert!(old == new, "docs/{name} is out of date; run {UPDATE_COMMAND}");
+        assert!(old == new, "docs/reference/{name} is out of date; run {UPDATE_COMMAND}");
     }
 }
 
@@ -141,7 +141,7 @@ fn with_size_suffix(bytes: &str) -> String {
     unit.filter(|_| size > 0).map_or_else(|| bytes.to_owned(), |(shift, suffix)| format!("{}{suffix}", size >> shift))
 }
 
-/// Options that several commands accept. `docs/cli.md` lists them once instead of under each command.
+/// Options that several commands accept. `docs/reference/cli.md` lists them once instead of under each command.
 struct OptionGroup {
     title: &'static str,
     /// Text that names the commands that accept these options.

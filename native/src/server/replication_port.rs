@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn only_listed_slaves_are_allowed() {
-        // This test covers guarantee SEC-5 in docs/guarantees.md.
+        // This test covers guarantee SEC-5.
         let allowed = allow_list(&[host(3)], &[]);
         assert_eq!(allowed.check(host(3), &[]), PeerCheck::Allowed);
         assert_eq!(allowed.check(host(4), &[]), PeerCheck::Denied);

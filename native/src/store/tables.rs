@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn kill_during_write_leaves_a_valid_version() {
-        // Upholds guarantees DUR-6 and STO-2 in docs/guarantees.md.
+        // Upholds guarantees DUR-6 and STO-2.
         kill_at_each_call(|dir, path, calls, done| {
             let (accepted, warning) = read_table(dir);
             let accepted = accepted.expect("a version");
@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn corrupt_version_is_neither_read_nor_kept_as_backup() {
-        // Upholds guarantee STO-2 in docs/guarantees.md.
+        // Upholds guarantee STO-2.
         let (dir, path) = store_dir();
         write_table(&dir, b"one");
         fs::write(&path, b"ono").expect("corrupt file");

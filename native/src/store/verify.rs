@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn verify_accepts_intact_store_and_reports_corruption() {
-        // Upholds guarantees STO-2 and STO-4 in docs/guarantees.md.
+        // Upholds guarantees STO-2 and STO-4.
         let dir = TempDir::new();
         let store = open_with(&dir.0, SIZE);
         let at = append(&store, 0..200, 1000);

@@ -1,4 +1,4 @@
-// Runs the packed npm package's broker in Node 22, Deno, Bun and workerd, with the programs in docs/edge-hosts.md.
+// Runs the packed npm package's broker in Node 22, Deno, Bun and workerd, with the programs in docs/clients/javascript-brokers.md.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -12,7 +12,7 @@ import { build } from "rolldown";
 import { installPackage, installRuntime } from "../install.mjs";
 import { root, waitFor } from "../support.mjs";
 
-const manual = readFileSync(join(root, "docs/edge-hosts.md"), "utf8");
+const manual = readFileSync(join(root, "docs/clients/javascript-brokers.md"), "utf8");
 /** The manual's programs by file name. The first line of each has its name and its command. */
 const PROGRAMS = new Map(
   Array.from(manual.matchAll(/^```js\n(\/\/ (\w+\.mjs)(?:: (.*))?\n[\s\S]*?)^```/gm), ([, text, name, command]) => [

@@ -1,4 +1,4 @@
-// The reverse proxy of docs/deploy.md: nginx with deploy/nginx/skylark.conf in front of a gateway. Run this file through
+// The reverse proxy of docs/operate/deploy.md: nginx with deploy/nginx/skylark.conf in front of a gateway. Run this file through
 // proxy.test.mjs, which gives it a network of its own.
 
 import assert from "node:assert/strict";
@@ -38,7 +38,7 @@ async function stop(child) {
 /** Starts the gateway with the command in the header of the nginx configuration. */
 async function startGateway() {
   const line = /^#\s+skylark (gateway .*)$/m.exec(readFileSync(CONFIG, "utf8"))?.[1] ?? "";
-  assert.ok(readFileSync(join(support.root, "docs/deploy.md"), "utf8").includes(`skylark ${line}\n`), line);
+  assert.ok(readFileSync(join(support.root, "docs/operate/deploy.md"), "utf8").includes(`skylark ${line}\n`), line);
   const args = line.replace(/--dir \S+/, "--json --dir").split(" ");
   const child = spawn(support.binary(), [...args, home.path], { stdio: ["ignore", "pipe", "inherit"] });
   children.add(child);

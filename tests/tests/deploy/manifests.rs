@@ -174,12 +174,12 @@ fn pod(dir: &TempDir, set: &Value, namespace: &str, ordinal: u64) -> Container {
     }
 }
 
-/// Returns the path from which the `kubectl create secret` command in docs/deploy.md creates a secret.
+/// Returns the path from which the `kubectl create secret` command in docs/operate/deploy.md creates a secret.
 fn secret_source(dir: &TempDir, kind: &str, name: &Value) -> PathBuf {
     let start = format!("create secret generic {} --from-{kind}=", text(name));
-    let guide = read(&repository().join("docs/deploy.md"));
+    let guide = read(&repository().join("docs/operate/deploy.md"));
     let path = guide.lines().find_map(|line| Some(line.split_once(&start)?.1));
-    dir.join(path.unwrap_or_else(|| panic!("docs/deploy.md has no `{start}`")))
+    dir.join(path.unwrap_or_else(|| panic!("docs/operate/deploy.md has no `{start}`")))
 }
 
 /// Replaces each `$(NAME)` with the value of a variable that is already defined.

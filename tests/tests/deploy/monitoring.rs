@@ -24,7 +24,10 @@ fn every_alert_rule_passes_its_unit_test() {
         let outcomes = cases.iter().filter(|case| case["alertname"] == name.as_str());
         let fires: BTreeSet<_> = outcomes.map(|case| items(&case["exp_alerts"]).count() > 0).collect();
         assert_eq!(fires.len(), 2, "{name} needs a test in which it fires and one in which it does not");
-        assert!(read(&repository().join("docs/deploy.md")).contains(&format!("`{name}`")), "{name} is undocumented");
+        assert!(
+            read(&repository().join("docs/operate/deploy.md")).contains(&format!("`{name}`")),
+            "{name} is undocumented"
+        );
     }
 }
 

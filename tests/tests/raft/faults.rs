@@ -129,7 +129,7 @@ impl Fault {
                 let from = cluster.status(node).log_end.saturating_sub(1 + random.below(MAX_LOST_BYTES) as u64);
                 cluster.kill(node);
                 zero_log(&cluster.store(node), from);
-                // A node cannot detect the loss of its last second of entries (docs/replication.md), so it must not
+                // A node cannot detect the loss of its last second of entries (docs/internals/raft.md), so it must not
                 // vote in the election that follows.
                 wait_for_sends(sends);
                 cluster.start(node);

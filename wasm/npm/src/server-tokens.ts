@@ -1,4 +1,4 @@
-// Verifies tokens (JWTs) with WebCrypto. The rules match native/src/jwt, and docs/tokens.md states them.
+// Verifies tokens (JWTs) with WebCrypto. The rules match native/src/jwt, and docs/operate/tokens.md states them.
 //
 // Invariants:
 // - Only the options supply keys. The `jku`, `jwk`, `x5u` and `x5c` headers of a token are ignored.

@@ -1,5 +1,5 @@
 // An ordered map of byte strings in one SQLite table. The broker's store and the outbox use it outside browsers.
-// docs/files.md specifies the format, and sqlite-drivers.ts opens the database in each runtime.
+// docs/internals/file-formats.md specifies the format, and sqlite-drivers.ts opens the database in each runtime.
 //
 // Invariants:
 // - A transaction is applied completely or not at all, and nothing reads its writes before the commit.

@@ -84,7 +84,7 @@ impl Release<'_> {
         let dir = self.staging.join(&name);
         make_dir(&dir)?;
         copy_file(&cross::binary(self.project, arch), &dir.join("skylark"))?;
-        copy_file(&self.project.root.join("docs/skylark.service"), &dir.join("skylark.service"))?;
+        copy_file(&self.project.root.join("deploy/skylark.service"), &dir.join("skylark.service"))?;
         fs::write(dir.join("README.txt"), include_str!("README.txt"))?;
         notices.write_for_server(&dir)?;
         self.archive(&name)

@@ -68,7 +68,7 @@ pub(super) const SUITES: &[Suite] = &[
         .needs(&[], &[Build::Simulator]),
     suite("doc", "doctests and rustdoc warnings", doc).needs(&[], &[Build::Tests]),
     suite("page", "type checks and unit tests of the playground", page).needs(&[], &[Build::Package]),
-    suite("api-docs", "docs/api matches the npm package's types", api_docs).needs(&[], &[Build::Package]),
+    suite("api-docs", "docs/reference/api matches the npm package's types", api_docs).needs(&[], &[Build::Package]),
     suite("determinism", "the simulator gives the same results natively and as wasm", determinism)
         .needs(&[], &[Build::Simulator, Build::Lab]),
     suite("no_std", "core compiles without std, and the file store without a file system", no_std)

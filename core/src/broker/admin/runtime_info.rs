@@ -1,6 +1,6 @@
 //! Broker runtime info (`brokerStatus`), under the keys that Apache's admin tools read.
 //!
-//! Keys that have no meaningful value in Skylark are omitted; COMPATIBILITY.md lists them.
+//! Keys that have no meaningful value in Skylark are omitted; docs/reference/compatibility.md lists them.
 
 use alloc::format;
 use alloc::string::{String, ToString};

@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn filter_cache_shares_expressions_and_is_bounded() {
-        // This test covers guarantees SEC-8 and SEC-10 in docs/guarantees.md.
+        // This test covers guarantees SEC-8 and SEC-10.
         let (mut filters, config) = (FilterCache::default(), BrokerConfig::default());
         let compile = |filters: &mut FilterCache, text: &str| match filters.for_expression(&config, "SQL92", text) {
             Ok(Filter::Sql(sql)) => Some(sql),

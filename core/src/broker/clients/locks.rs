@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn lock_is_renewed_expires_and_is_released() {
-        // This test covers guarantee ORD-4 in docs/guarantees.md.
+        // This test covers guarantee ORD-4.
         let (mut locks, at) = (QueueLocks::default(), |ms| Instant(0).plus_ms(ms));
         assert!(locks.lock(at(0), "G", QUEUE, "a"));
         assert!(!locks.lock(at(60_000), "G", QUEUE, "b"), "one holder at a time");
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn previous_holder_cannot_commit() {
-        // This test covers guarantee ORD-4 in docs/guarantees.md.
+        // This test covers guarantee ORD-4.
         let (mut locks, at) = (QueueLocks::default(), |ms| Instant(0).plus_ms(ms));
         let other = |locks: &QueueLocks, at, client: &str| {
             locks.conflicting_holder(at, "G", QUEUE, client, |_| true).map(String::from)
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn earlier_holder_cannot_commit() {
-        // This test covers guarantee ORD-4 in docs/guarantees.md.
+        // This test covers guarantee ORD-4.
         let (mut locks, at) = (QueueLocks::default(), |ms| Instant(0).plus_ms(ms));
         locks.lock(at(0), "G", QUEUE, "a");
         for client in ["b", "c"] {

@@ -128,7 +128,7 @@ fn preallocation_backs_off_only_after_partial_result() {
 
 #[test]
 fn each_ack_waits_for_its_own_watermarks_or_deadline() {
-    // This test covers guarantee DUR-3 in docs/guarantees.md.
+    // This test covers guarantee DUR-3.
     let mut fixture = TestLog::new(FlushMode::Async);
     let end = fixture.append(0, b"1");
     let later = fixture.now.mono.plus_ms(100);

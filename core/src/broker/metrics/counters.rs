@@ -515,7 +515,7 @@ mod tests {
 
     #[test]
     fn rpc_histogram_count_is_limited() {
-        // This test covers guarantee SEC-10 in docs/guarantees.md.
+        // This test covers guarantee SEC-10.
         let mut statistics = Statistics::new(Now { mono: Instant(0), wall: Unix(0) });
         for code in 0..2000 {
             let call = Call { code, ..Call::new(ConnId(1), 1) };
@@ -526,7 +526,7 @@ mod tests {
 
     #[test]
     fn group_counters_are_limited_and_removed_with_their_topic() {
-        // This test covers guarantee SEC-10 in docs/guarantees.md.
+        // This test covers guarantee SEC-10.
         let mut statistics = Statistics::new(Now { mono: Instant(0), wall: Unix(0) });
         for n in 0..MAX_GROUPS {
             statistics.record_get(T, &alloc::format!("g{n}"), 1, 1);

@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn only_safe_topic_names_are_accepted() {
-        // This test covers guarantee SEC-3 in docs/guarantees.md.
+        // This test covers guarantee SEC-3.
         for valid in ["T", "%RETRY%G", "a-b_c|d"] {
             assert!(check_name("topic", valid).is_ok(), "{valid}");
         }

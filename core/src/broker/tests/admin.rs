@@ -158,7 +158,7 @@ fn forwarded_request_gets_exactly_one_response() {
 
 #[test]
 fn forwarded_requests_are_limited() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     let mut world = World::plain();
     world.join_consumer(7, "c1", "JAVA");
     let info = Admin::RunningInfo { group: "G", client: "c1", stacks: false };
@@ -202,7 +202,7 @@ fn consume_directly_delivers_message_to_consumer() {
 
 #[test]
 fn deleted_topic_stays_deleted_and_offsets_are_not_reused() {
-    // This test covers guarantee ORD-1 in docs/guarantees.md.
+    // This test covers guarantee ORD-1.
     let mut world = World::plain();
     for n in 0..5_u8 {
         world.send_ok("T", "a", &[n]);
@@ -365,7 +365,7 @@ fn connections_statistics_queue_entries_and_settings_are_reported() {
     assert!(world.admin_text(Admin::Config).contains("maxMessageSize=1024\n"));
     // The change is not persisted, so the broker must emit an event that records it in the server log.
     assert!(world.events.contains(&crate::output::ServerEvent::SettingsChanged { keys: vec!["maxMessageSize"] }));
-    // This test covers guarantee SEC-2 in docs/guarantees.md.
+    // This test covers guarantee SEC-2.
     let path = Admin::UpdateConfig { properties: Body(b"storePathRootDir=/etc") };
     assert_eq!(world.admin_error_code(path), Code::NO_PERMISSION);
     let Some(Reply::Body(info)) = world.request(Request::BrokerInfo) else { panic!("no runtime info") };

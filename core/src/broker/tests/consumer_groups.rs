@@ -100,7 +100,7 @@ fn group_list_update_is_all_or_nothing() {
 
 #[test]
 fn group_and_topic_limits_are_enforced_and_named() {
-    // This test covers guarantees SEC-8 and SEC-10 in docs/guarantees.md.
+    // This test covers guarantees SEC-8 and SEC-10.
     let config = BrokerConfig { max_groups: 9, max_topics: 7, ..BrokerConfig::default() };
     let mut world = World::new(config);
     world.send_ok("T", "a", b"1");
@@ -369,7 +369,7 @@ fn heartbeat_sql92_subscription_is_applied_and_validated() {
 
 #[test]
 fn topic_size_limit_is_enforced() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     let mut world = World::new(BrokerConfig { max_topic_bytes: 1000, ..BrokerConfig::default() });
     let mut body = vec![1; 600];
     world.send_ok("T", "a", &body);

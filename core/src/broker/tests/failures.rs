@@ -51,7 +51,7 @@ fn shutdown_waits_for_table_saves() {
 
 #[test]
 fn pending_write_is_refused_after_failed_flush() {
-    // This test covers guarantee DUR-5 in docs/guarantees.md.
+    // This test covers guarantee DUR-5.
     let mut world = World::plain();
     world.hold = |request| matches!(request, StoreRequest::Write { .. } | StoreRequest::Flush);
     assert_eq!(world.send("T", "a", b"1"), None);
@@ -164,7 +164,7 @@ impl Store for CorruptStore {
 
 #[test]
 fn checkpoint_passes_unsaved_deliveries_only_on_a_full_disk() {
-    // This test covers guarantee DEL-2 in docs/guarantees.md.
+    // This test covers guarantee DEL-2.
     for (error, is_checkpointed) in [(StoreError::Failed("EIO".into()), false), (StoreError::Full, true)] {
         let mut world = World::plain();
         world.hold = |request| matches!(request, StoreRequest::WriteTable { table: Table::DelayOffsets, .. });
@@ -187,7 +187,7 @@ fn checkpoint_passes_unsaved_deliveries_only_on_a_full_disk() {
 
 #[test]
 fn corrupt_message_is_skipped_reported_once_and_checkpointed() {
-    // This test covers guarantees STO-2 and STO-3 in docs/guarantees.md.
+    // This test covers guarantees STO-2 and STO-3.
     let mut now = testing::START;
     let store = CorruptStore(MemoryStore::new(1 << 30), LogPos(u64::MAX));
     let mut recovered = RecoveredStore::empty(1 << 20, false);
@@ -249,7 +249,7 @@ fn corrupt_message_is_skipped_reported_once_and_checkpointed() {
 
 #[test]
 fn corrupt_consume_queue_entry_is_skipped() {
-    // This test covers guarantees DEL-3 and STO-4 in docs/guarantees.md.
+    // This test covers guarantees DEL-3 and STO-4.
     let mut world = World::plain();
     let at = [b"1", b"2", b"3"].map(|body| {
         let at = world.broker.log.end();
@@ -337,7 +337,7 @@ fn preallocation_fits_largest_message_at_segment_boundary() {
 
 #[test]
 fn failed_storage_is_not_reported_as_full() {
-    // This test covers guarantee DUR-5 in docs/guarantees.md.
+    // This test covers guarantee DUR-5.
     let mut broker = broker_on(LimitedStore(0, Capacity::Failed), 1 << 30);
     assert_eq!(try_send(&mut broker, b"1"), Admission::Accepted);
     let Some(Reply::Refused(refusal)) = drain_outputs(&mut broker) else { panic!("the send was not refused") };

@@ -81,7 +81,7 @@ impl World {
 
 #[test]
 fn new_group_reads_new_topic_from_start_on_large_log() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     let mut world = World::with_large_log(false);
     world.send_ok("T", "a", b"0");
     assert_eq!(world.query_initial_offset("early"), Some(0));
@@ -113,7 +113,7 @@ fn initial_offset_is_loaded_from_disk_after_eviction() {
 
 #[test]
 fn recreated_topic_is_read_from_its_new_start() {
-    // This test covers guarantee ORD-1 in docs/guarantees.md.
+    // This test covers guarantee ORD-1.
     let mut world = World::plain();
     for n in 0..3_u8 {
         world.send_ok("T", "a", &[b'0' + n]);
@@ -138,7 +138,7 @@ fn recreated_topic_is_read_from_its_new_start() {
 
 #[test]
 fn offsets_reused_after_power_failure_are_not_treated_as_deleted() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     let mut world = World::plain();
     for _ in 0..5 {
         world.send_ok("T", "a", b"old");

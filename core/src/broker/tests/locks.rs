@@ -1,4 +1,4 @@
-//! Tests that queue locks survive a restart. They cover guarantee ORD-4 in docs/guarantees.md.
+//! Tests that queue locks survive a restart. They cover guarantee ORD-4.
 
 use super::send_back::lock_body;
 use super::*;

@@ -49,9 +49,9 @@ fn metrics_use_apache_names_and_labels() {
         ],
     );
     assert!(!text.contains("topic=\"%RETRY%G\",message_type"), "{text}");
-    let guide = include_str!("../../../../docs/operating.md");
+    let guide = include_str!("../../../../docs/operate/operating.md");
     for name in text.lines().filter_map(|line| line.strip_prefix("# TYPE rocketmq_")?.split(' ').next()) {
-        assert!(guide.contains(&format!("`{name}`")), "docs/operating.md does not document {name}");
+        assert!(guide.contains(&format!("`{name}`")), "docs/operate/operating.md does not document {name}");
     }
 }
 
@@ -123,7 +123,7 @@ fn clients_dead_letters_and_topic_creation_are_counted() {
 
 #[test]
 fn many_topics_are_collected_in_steps_without_duplicates() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     let mut world = World::plain();
     for n in 0..1500 {
         world.send_ok(&format!("T{n:04}"), "", b"x");

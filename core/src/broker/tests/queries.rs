@@ -213,7 +213,7 @@ fn indexing_runs_one_step_at_a_time_and_delays_shutdown() {
 
 #[test]
 fn indexing_on_full_disk_retries_and_does_not_block_shutdown() {
-    // This test covers guarantee STO-1 in docs/guarantees.md.
+    // This test covers guarantee STO-1.
     let mut world = World::plain();
     world.hold = |request| matches!(request, StoreRequest::Index { .. });
     world.store_keyed("T", "U", "k", b"x");

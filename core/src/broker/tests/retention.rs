@@ -54,7 +54,7 @@ impl World {
 
 #[test]
 fn expired_segments_are_deleted_and_min_offset_is_consistent() {
-    // This test covers guarantee DUR-8 in docs/guarantees.md.
+    // This test covers guarantee DUR-8.
     let (mut world, in_first) = World::with_segments();
     let Some(Reply::Messages(slices)) = world.request(Request::ViewMessage { position: 0 }) else {
         panic!("the first message is missing")
@@ -120,7 +120,7 @@ fn disk_usage_is_reported_before_first_retention_run() {
 
 #[test]
 fn emptied_queue_keeps_its_next_offset() {
-    // This test covers guarantees DUR-8 and ORD-1 in docs/guarantees.md.
+    // This test covers guarantees DUR-8 and ORD-1.
     let mut world = World::new(BrokerConfig {
         retention: RetentionPolicy { delete_when: 0, ..RetentionPolicy::default() },
         ..BrokerConfig::default()
@@ -155,7 +155,7 @@ fn emptied_queue_keeps_its_next_offset() {
 
 #[test]
 fn disk_above_warning_level_refuses_sends_until_space_is_freed() {
-    // This test covers guarantee STO-1 in docs/guarantees.md.
+    // This test covers guarantee STO-1.
     let (mut world, _) = World::with_segments();
     world.broker.config.retention.clean_forcibly = false;
     world.advance(60_000);
@@ -181,7 +181,7 @@ fn disk_above_warning_level_refuses_sends_until_space_is_freed() {
 
 #[test]
 fn full_memory_store_deletes_oldest_segments_instead_of_refusing() {
-    // This test covers guarantees DUR-8 and STO-1 in docs/guarantees.md.
+    // This test covers guarantees DUR-8 and STO-1.
     let mut world = World::with_store(BrokerConfig::default(), MemoryStore::new(16 * MIB));
     for n in 0..2_000_u64 {
         assert_eq!(world.send_ok("T", "a", &vec![7; 50_000]).queue_offset, n);

@@ -131,7 +131,7 @@ fn flush_acks_exactly_the_sends_it_covers() {
 
 #[test]
 fn slow_flush_times_out_and_failed_flush_stops_acks() {
-    // This test covers guarantees DUR-3 and DUR-5 in docs/guarantees.md.
+    // This test covers guarantees DUR-3 and DUR-5.
     let mut world = World::sync_flush();
     assert_eq!(world.send("T", "a", b"1"), None);
     world.advance(5_000);
@@ -229,7 +229,7 @@ fn refused_send_does_not_create_topic() {
 
 #[test]
 fn full_storage_refuses_sends_and_serves_reads() {
-    // This test covers guarantee STO-1 in docs/guarantees.md.
+    // This test covers guarantee STO-1.
     let mut world = World::plain();
     world.send_ok("T", "a", b"1");
     world.broker.store_mut().set_capacity(0);

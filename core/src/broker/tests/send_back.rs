@@ -159,7 +159,7 @@ pub(super) fn lock_body(client: &str, queues: &[(&str, i32)]) -> Vec<u8> {
 
 #[test]
 fn queue_lock_is_exclusive_and_fences_previous_holder() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut world = World::plain();
     for body in [b"1", b"2", b"3"] {
         world.send_ok("T", "a", body);
@@ -218,7 +218,7 @@ fn queue_lock_is_exclusive_and_fences_previous_holder() {
 
 #[test]
 fn group_keeps_offsets_after_switch_to_concurrent_consumption() {
-    // This test covers guarantee DEL-4 in docs/guarantees.md.
+    // This test covers guarantee DEL-4.
     let mut world = World::plain();
     for _ in 0..15 {
         world.send_ok("T", "a", b"x");
@@ -246,7 +246,7 @@ fn group_keeps_offsets_after_switch_to_concurrent_consumption() {
 
 #[test]
 fn lock_limit_is_enforced_and_named() {
-    // This test covers guarantee SEC-8 in docs/guarantees.md.
+    // This test covers guarantee SEC-8.
     let mut world = World::new(BrokerConfig { max_locks: 2, ..BrokerConfig::default() });
     world.send_ok("T", "a", b"1");
     let body = lock_body("a", &[("T", 0), ("T", 1), ("T", 2)]);

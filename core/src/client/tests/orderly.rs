@@ -35,7 +35,7 @@ fn with_messages(count: usize) -> World {
 
 #[test]
 fn next_message_is_delivered_after_previous_ack() {
-    // This test covers guarantee ORD-1 in docs/guarantees.md.
+    // This test covers guarantee ORD-1.
     let mut world = with_messages(3);
     let consumer = subscribe(&mut world, ordered());
     for body in ["0", "1", "2"] {

@@ -34,7 +34,7 @@ fn message_is_redelivered_locally_if_send_back_is_unsupported() {
 
 #[test]
 fn nacked_message_is_not_committed_until_its_copy_is_replicated() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     let mut world = World::new(&["a"]).topic("T", 1).topic("%RETRY%g", 1);
     world.cluster.send_back_code = Some(Code::SYSTEM_ERROR);
     let address = world.address("a");

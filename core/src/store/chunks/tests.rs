@@ -160,7 +160,7 @@ fn copy_range_fills_gaps_with_zeros() {
 
 #[test]
 fn header_round_trips_and_detects_corruption() {
-    // This test covers guarantees STO-2 and STO-7 in docs/guarantees.md.
+    // This test covers guarantees STO-2 and STO-7.
     let header = StoreHeader {
         incarnation: 1 << 60,
         epoch: 7,

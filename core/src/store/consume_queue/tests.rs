@@ -51,7 +51,7 @@ fn failed_save_is_retried_and_duplicate_push_is_ignored() {
 
 #[test]
 fn empty_queue_advances_to_offset_of_another_broker() {
-    // This test covers guarantee ORD-1 in docs/guarantees.md.
+    // This test covers guarantee ORD-1.
     let mut queues = ConsumeQueues::new(true);
     let topic = queues.intern("T");
     for n in 0..3 {
@@ -75,7 +75,7 @@ fn empty_queue_advances_to_offset_of_another_broker() {
 
 #[test]
 fn trim_finds_first_retained_message_in_memory_or_on_disk() {
-    // This test covers guarantee DUR-8 in docs/guarantees.md.
+    // This test covers guarantee DUR-8.
     for on_disk in [false, true] {
         let mut queues = ConsumeQueues::new(on_disk);
         let topic = queues.intern("T");
@@ -163,7 +163,7 @@ impl Files {
 
 #[test]
 fn page_checksums_always_match_the_file() {
-    // This test covers guarantee STO-2 in docs/guarantees.md.
+    // This test covers guarantee STO-2.
     for (start, gap, step) in [(0, 0, 100), (0, 3, 511), (700, 0, 512), (5, 600, 700), (1023, 2, 1), (0, 0, 5000)] {
         let (mut queues, mut files) = (ConsumeQueues::new(true), Files::default());
         let topic = queues.intern("T");

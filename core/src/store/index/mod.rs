@@ -1,4 +1,4 @@
-//! The message key index, in Apache RocketMQ's file format (docs/rocketmq.md). All I/O goes through the
+//! The message key index, in Apache RocketMQ's file format (docs/internals/apache-notes.md). All I/O goes through the
 //! [`RandomAccess`] trait.
 //!
 //! A file has a header, hash slots and entries. A key's hash selects a slot, the slot points to the newest entry that

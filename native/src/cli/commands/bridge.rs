@@ -27,7 +27,7 @@ use crate::server::process_metrics;
     skylark bridge --bridge-name move --bridge-to tcp://old-cluster:9876 --bridge-in orders --drain\n  \
     skylark bridge --bridge-name shop-17 --remove\n\n\
     The connection options are for the local cluster, and the settings for the remote one. Put\n\
-    secrets in a file, or in SKYLARK_BRIDGE_SECRET_KEY or SKYLARK_BRIDGE_TOKEN. See docs/edge.md."
+    secrets in a file, or in SKYLARK_BRIDGE_SECRET_KEY or SKYLARK_BRIDGE_TOKEN. See docs/operate/bridge.md."
 )]
 pub(crate) struct Bridge {
     /// Exit once every message is copied. The exit code is 1 if the bridge is stopped before that, or could not copy a

@@ -38,7 +38,7 @@ pub(crate) const REJECTED: &[(&str, &str, &str)] = &[
     ("enableControllerInNamesrv", "true", NO_CONTROLLER),
 ];
 const NO_CONTROLLER: &str = "Apache RocketMQ's failover controller, which Skylark does not support; for automatic failover, \
-    remove this setting and run a Raft group (enableDLegerCommitLog, dLegerPeers and dLegerSelfId; see docs/clusters.md)";
+    remove this setting and run a Raft group (enableDLegerCommitLog, dLegerPeers and dLegerSelfId; see docs/operate/clusters.md)";
 
 /// Older key names and their current equivalents.
 pub(crate) const RENAMED: &[(&str, &str)] =

@@ -139,7 +139,7 @@ impl<T: Schema> clap::Args for SettingsArgs<T> {
     fn augment_args(command: Command) -> Command {
         let config = Arg::new("config").long("config").short('c').value_name("FILE").help_heading("Settings");
         let config = config.action(ArgAction::Append);
-        let help = "Configuration file in properties format, such as Apache's broker.conf or tls.properties; can be repeated. docs/configuration.md lists all settings. Each is also a flag and a SKYLARK_* variable; flags override variables, which override files";
+        let help = "Configuration file in properties format, such as Apache's broker.conf or tls.properties; can be repeated. docs/reference/configuration.md lists all settings. Each is also a flag and a SKYLARK_* variable; flags override variables, which override files";
         let help = if T::APACHE_KEYS.is_empty() {
             help.replace(", such as Apache's broker.conf or tls.properties", "")
         } else {

@@ -78,7 +78,7 @@ fn export_then_import_preserves_the_store() {
 
 #[test]
 fn failed_import_leaves_no_files() {
-    // This test covers guarantee STO-2 in docs/guarantees.md.
+    // This test covers guarantee STO-2.
     let (_dir, store) = sample_store();
     let (file, _) = exported(&store);
     let parent = TempDir::new();
@@ -102,7 +102,7 @@ fn failed_import_leaves_no_files() {
 
 #[test]
 fn export_skips_corrupt_records_and_preserves_positions() {
-    // This test covers guarantees STO-3 and ORD-1 in docs/guarantees.md.
+    // This test covers guarantees STO-3 and ORD-1.
     let (dir, store) = sample_store();
     let end = store.recovered.end;
     let len = sample(LogPos(0), "T", 0, 0, &[7; 1000]).len() as u64;

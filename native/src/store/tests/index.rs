@@ -318,7 +318,7 @@ fn full_disk_only_delays_indexing() {
 
 #[test]
 fn retention_deletes_old_index_files_but_not_the_newest() {
-    // This test covers guarantee DUR-8 in docs/guarantees.md.
+    // This test covers guarantee DUR-8.
     let store = KeyedStore::new(2000);
     store.index().expect("indexed");
     let before = store.files().len();
@@ -376,7 +376,7 @@ fn file_name_is_local_time_of_first_message() {
 
 #[test]
 fn check_detects_corrupt_headers_slots_and_entries() {
-    // This test covers guarantees STO-2 and STO-4 in docs/guarantees.md.
+    // This test covers guarantees STO-2 and STO-4.
     let mut store = KeyedStore::new(1000);
     store.index().expect("indexed");
     let names: Vec<String> = store.files().into_keys().collect();

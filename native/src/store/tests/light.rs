@@ -188,7 +188,7 @@ fn light_queues_survive_kills_and_failed_saves_without_a_rebuild() {
 
 #[test]
 fn a_missing_or_corrupt_light_index_is_rebuilt() {
-    // Upholds guarantee STO-4 in docs/guarantees.md.
+    // Upholds guarantee STO-4.
     let dir = sample_store();
     let damages: [fn(&Path); 3] = [
         |dir| fs::remove_dir_all(dir.join("skylark/light")).expect("delete"),
@@ -206,7 +206,7 @@ fn a_missing_or_corrupt_light_index_is_rebuilt() {
 
 #[test]
 fn a_block_that_becomes_corrupt_is_read_from_the_log() {
-    // Upholds guarantees STO-2 and STO-4 in docs/guarantees.md.
+    // Upholds guarantees STO-2 and STO-4.
     let dir = sample_store();
     let mut broker = Broker::open(&dir.0);
     for file in index_files(&dir.0) {
@@ -226,7 +226,7 @@ fn a_block_that_becomes_corrupt_is_read_from_the_log() {
 
 #[test]
 fn end_offsets_outlive_retention_in_a_rebuild_and_in_an_export() {
-    // Upholds guarantee ORD-1 in docs/guarantees.md.
+    // Upholds guarantee ORD-1.
     let dir = sample_store();
     let retained = delete_first_segment(&dir.0);
     let (mut online, mut offline) = (Vec::new(), Vec::new());
@@ -265,7 +265,7 @@ fn apaches_queue_files_supply_the_end_of_an_emptied_light_queue() {
 
 #[test]
 fn an_emptied_ordinary_topic_with_the_light_prefix_survives_a_rebuild() {
-    // Upholds guarantee ORD-1 in docs/guarantees.md.
+    // Upholds guarantee ORD-1.
     const TOPIC: &str = "%LMQ%topic";
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);

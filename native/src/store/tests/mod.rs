@@ -163,7 +163,7 @@ fn record_loads_by_position_and_wrong_position_is_harmless() {
 
 #[test]
 fn torn_tail_is_truncated_permanently() {
-    // This test covers guarantees STO-3 and STO-5 in docs/guarantees.md.
+    // This test covers guarantees STO-3 and STO-5.
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
     let at = append(&store, 0..100, 1000);
@@ -198,7 +198,7 @@ impl SegmentFile {
 
 #[test]
 fn corrupt_record_is_not_served_and_later_records_survive() {
-    // This test covers guarantees STO-2 and STO-3 in docs/guarantees.md.
+    // This test covers guarantees STO-2 and STO-3.
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
     let at = append(&store, 0..100, 1000);
@@ -226,7 +226,7 @@ fn corrupt_record_is_not_served_and_later_records_survive() {
 
 #[test]
 fn second_open_is_rejected_with_the_owner_pid() {
-    // This test covers guarantee STO-7 in docs/guarantees.md.
+    // This test covers guarantee STO-7.
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
     let error = open_error(&dir.0);
@@ -240,7 +240,7 @@ fn second_open_is_rejected_with_the_owner_pid() {
 
 #[test]
 fn unsupported_directories_are_rejected_unmodified() {
-    // This test covers guarantee STO-7 in docs/guarantees.md.
+    // This test covers guarantee STO-7.
     let listing = |dir: &Path| {
         let mut names: Vec<_> =
             fs::read_dir(dir).expect("list directory").map(|e| e.expect("entry").file_name()).collect();
@@ -275,7 +275,7 @@ fn unsupported_directories_are_rejected_unmodified() {
 
 #[test]
 fn standalone_broker_rejects_raft_directory_unmodified() {
-    // This test covers guarantee STO-7 in docs/guarantees.md.
+    // This test covers guarantee STO-7.
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
     append(&store, 0..3, 100);
@@ -310,7 +310,7 @@ fn segment_size_cannot_change() {
 
 #[test]
 fn failed_flush_stops_all_writes() {
-    // This test covers guarantee DUR-5 in docs/guarantees.md.
+    // This test covers guarantee DUR-5.
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
     append(&store, 0..5, 100);
@@ -335,7 +335,7 @@ fn failed_flush_stops_all_writes() {
 
 #[test]
 fn full_disk_rejects_writes_until_space_is_freed_and_serves_reads() {
-    // This test covers guarantee STO-1 in docs/guarantees.md.
+    // This test covers guarantee STO-1.
     let dir = TempDir::new();
     let store = open_with(&dir.0, 32 << 20);
     let at = append(&store, 0..3, 100);
@@ -409,7 +409,7 @@ fn java_checkpoint_forces_a_rebuild() {
 
 #[test]
 fn trailer_never_overwrites_a_later_batch() {
-    // This test covers guarantee STO-3 in docs/guarantees.md.
+    // This test covers guarantee STO-3.
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
     let mut log = skylark_core::store::commit_log::CommitLog::new(SIZE, store.recovered.end);
@@ -460,7 +460,7 @@ fn trailer_never_overwrites_a_later_batch() {
 
 #[test]
 fn corrupt_queue_page_is_rebuilt_even_with_a_bad_checksum() {
-    // This test covers guarantees STO-2 and STO-4 in docs/guarantees.md.
+    // This test covers guarantees STO-2 and STO-4.
     let dir = TempDir::new();
     drop({
         let store = open_with(&dir.0, SIZE);

@@ -106,7 +106,7 @@ fn kill_during_truncation_keeps_file_length() {
 
 #[test]
 fn file_shorter_than_an_entry_is_ignored() {
-    // This test covers guarantee SEC-14 in docs/guarantees.md.
+    // This test covers guarantee SEC-14.
     let dir = TempDir::new();
     fs::create_dir(dir.0.join("timerlog")).expect("create directory");
     for base in [0, 5, 10] {
@@ -118,7 +118,7 @@ fn file_shorter_than_an_entry_is_ignored() {
 
 #[test]
 fn file_is_deleted_with_its_last_message() {
-    // This test covers guarantee DUR-8 in docs/guarantees.md.
+    // This test covers guarantee DUR-8.
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
     for file in 0..3 {
@@ -138,7 +138,7 @@ fn file_is_deleted_with_its_last_message() {
 
 #[test]
 fn imported_store_rebuilds_the_wheel_from_the_queue() {
-    // This test covers guarantees DEL-1, DEL-5 and STO-4 in docs/guarantees.md.
+    // This test covers guarantees DEL-1, DEL-5 and STO-4.
     let dir = TempDir::new();
     let mut harness = Harness::new(open_with(&dir.0, SIZE), true);
     let reply = harness.send_with("T", "TIMER_DELAY_MS\u{1}60000\u{2}");

@@ -65,7 +65,7 @@ fn names_and_lengths_are_durable_after_flush() {
 
 #[test]
 fn failed_flush_drops_pages_and_next_flush_succeeds() {
-    // This test covers guarantee DUR-5 in docs/guarantees.md.
+    // This test covers guarantee DUR-5.
     let (disk, file) = disk(3);
     disk.set_faults(Faults { flush: 1, ..Faults::default() });
     file.write_at(&[2; 2 * PAGE], 0).expect("written");
@@ -101,7 +101,7 @@ fn crash_point_fails_all_operations_until_restart() {
 
 #[test]
 fn full_disk_rejects_new_pages_and_lock_is_exclusive() {
-    // This test covers guarantees STO-1 and STO-7 in docs/guarantees.md.
+    // This test covers guarantees STO-1 and STO-7.
     let (disk, file) = disk(5);
     disk.set_capacity(3 * PAGE as u64);
     file.allocate(2 * PAGE as u64, PAGE as u64).expect("one page is free");

@@ -15,7 +15,7 @@ fn plan_round_trips_through_text() {
 
 #[test]
 fn seeds_cover_all_step_kinds() {
-    // This test covers guarantee SIM-2 in docs/guarantees.md.
+    // This test covers guarantee SIM-2.
     let mut plans: Vec<Plan> = (0..200).map(|seed| Plan::new(seed, 600)).collect();
     plans.extend((0..20).map(|seed| Plan::new(seed, 600).with_light_queues()));
     plans.extend((0..100).map(|seed| Plan::edge(seed, 600)));

@@ -1,6 +1,6 @@
 //! Destroys flushed log data of a Raft node, but leaves `config/replica.json` intact.
 //!
-//! A node can detect such a loss only up to the minimum entry that it has saved (see docs/replication.md). The
+//! A node can detect such a loss only up to the minimum entry that it has saved (see docs/internals/raft.md). The
 //! simulator therefore waits until that entry is the last entry of the node's log.
 
 use skylark_core::record::Record;

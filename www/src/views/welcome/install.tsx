@@ -1,4 +1,4 @@
-// The installation commands. A test checks that README.md or docs/install.md has each of them.
+// The installation commands. A test checks that README.md or docs/start/install.md has each of them.
 
 import type { JSX } from "solid-js";
 import { CodeBlock } from "../../ui/copy.tsx";

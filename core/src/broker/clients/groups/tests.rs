@@ -136,7 +136,7 @@ fn producer(id: &str, groups: impl Iterator<Item = usize>) -> Heartbeat {
 
 #[test]
 fn client_state_memory_is_limited() {
-    // This test covers guarantees SEC-8 and SEC-10 in docs/guarantees.md.
+    // This test covers guarantees SEC-8 and SEC-10.
     let (mut groups, anonymous) = (ConnectedGroups::default(), Principal::Anonymous);
     let single = consumer_heartbeat("a", &[("T", 1)]);
     let size = groups.memory_delta(ConnId(1), &single);
@@ -165,7 +165,7 @@ fn client_state_memory_is_limited() {
 
 #[test]
 fn connection_and_user_shares_leave_capacity_for_others() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     let (mut groups, max) = (ConnectedGroups::default(), 64 << 20);
     let (alice, bob) = (Principal::User("alice".into()), Principal::User("bob".into()));
     let fill = |groups: &mut ConnectedGroups, conn, principal: &Principal| {

@@ -442,7 +442,7 @@ mod tests {
 
     #[test]
     fn committed_offset_is_first_unacked_message() {
-        // This test covers guarantee DEL-4 in docs/guarantees.md.
+        // This test covers guarantee DEL-4.
         let (mut offsets, group_queue, _) = popped(None);
         let committed = |offsets: &ConsumerOffsets| offsets.get("G", "T", 0);
         assert!(!offsets.acknowledge(&group_queue, 6, NOW.wall + 1), "wrong receipt");
@@ -472,7 +472,7 @@ mod tests {
 
     #[test]
     fn orderly_queue_blocks_until_acked_or_expired() {
-        // This test covers guarantee ORD-4 in docs/guarantees.md.
+        // This test covers guarantee ORD-4.
         let (mut offsets, group_queue, until) = popped(Some("a"));
         assert_eq!(offsets.next_pop_offset(NOW.mono, &group_queue, Some("b"), 10), None);
         assert_eq!(offsets.next_pop_offset(NOW.mono, &group_queue, None, 10), None);
@@ -496,7 +496,7 @@ mod tests {
 
     #[test]
     fn unordered_pop_replaces_expired_orderly_state() {
-        // This test covers guarantee ORD-4 in docs/guarantees.md.
+        // This test covers guarantee ORD-4.
         let (mut offsets, group_queue, until) = popped(Some("a"));
         assert!(offsets.acknowledge(&group_queue, 6, NOW.wall));
         assert_eq!(offsets.next_pop_offset(until, &group_queue, None, 10), Some(5));
@@ -510,7 +510,7 @@ mod tests {
 
     #[test]
     fn maximum_in_flight_state_round_trips() {
-        // This test covers guarantee DEL-4 in docs/guarantees.md.
+        // This test covers guarantee DEL-4.
         let (mut offsets, until) = (ConsumerOffsets::default(), NOW.mono.plus_ms(9));
         let (mut total, max) = (0, MAX_IN_FLIGHT_PER_QUEUE as usize);
         offsets.commit("G", "T", 0, 0);
@@ -534,7 +534,7 @@ mod tests {
 
     #[test]
     fn in_flight_state_is_restored_up_to_queue_end() {
-        // This test covers guarantee DEL-1 in docs/guarantees.md.
+        // This test covers guarantee DEL-1.
         let (mut offsets, group_queue, until) = popped(None);
         let later = offsets.change_invisible_time(&group_queue, 6, NOW.wall, (NOW.wall + 7, until.plus_ms(50)), false);
         assert_eq!(later, Some(NOW.wall + 7));

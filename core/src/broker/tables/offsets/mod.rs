@@ -416,7 +416,7 @@ mod tests {
 
     #[test]
     fn number_of_offsets_is_limited() {
-        // This test covers guarantee SEC-8 in docs/guarantees.md.
+        // This test covers guarantee SEC-8.
         let mut offsets = ConsumerOffsets::default();
         for queue_id in 0..2 {
             offsets.try_commit(2, "G", "T", queue_id, 1).expect("below the limit");
@@ -433,7 +433,7 @@ mod tests {
 
     #[test]
     fn offset_past_queue_end_is_clamped() {
-        // This test covers guarantee DEL-4 in docs/guarantees.md.
+        // This test covers guarantee DEL-4.
         let mut offsets = ConsumerOffsets::default();
         offsets.commit("G", "T", 0, 9);
         offsets.take_dirty();

@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn partly_replicated_pops_skip_no_message() {
-        // This test covers guarantee DEL-1 in docs/guarantees.md.
+        // This test covers guarantee DEL-1.
         let (now, queue) = (Now { mono: Instant(0), wall: Unix(1000) }, ("G".into(), "T".into(), 0));
         let (mut leader, mut follower) = (ConsumerOffsets::default(), ConsumerOffsets::default());
         leader.start_tracking();

@@ -251,7 +251,7 @@ fn sent(reply: &Reply<ChunkSlice>) -> &SendResponse {
 
 #[test]
 fn delay_level_message_is_delivered_on_time_in_java_format() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
     let reply = node.send("10000", &[("DELAY", "3"), ("TIMER_DELAY_MS", "1"), ("TAGS", "a")]);
     assert_eq!((sent(&reply).queue_id, sent(&reply).queue_offset), (0, 0));
@@ -310,7 +310,7 @@ fn pending_messages_cause_no_extra_wakeups() {
 
 #[test]
 fn timer_message_is_delivered_at_exact_millisecond() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
     for at in [1, 999, 1_000, 1_001, 1_002, 2_000, 2_500, 59_999, 60_001, DAY, 2 * DAY - 1, 2 * DAY, 3 * DAY] {
         node.send_at(at);
@@ -349,7 +349,7 @@ fn timer_memory_grows_with_slots_not_messages() {
 
 #[test]
 fn clean_restart_within_slot_causes_no_duplicates() {
-    // This test covers guarantees DEL-2 and DEL-5 in docs/guarantees.md.
+    // This test covers guarantees DEL-2 and DEL-5.
     let mut node = RestartableBroker::new();
     let times: Vec<i64> = (1..400).map(|n| n * 37).collect();
     for at in &times {
@@ -370,7 +370,7 @@ fn clean_restart_within_slot_causes_no_duplicates() {
 
 #[test]
 fn crash_neither_loses_nor_repeats_a_delivery() {
-    // This test covers guarantees DEL-1 and DEL-2 in docs/guarantees.md.
+    // This test covers guarantees DEL-1 and DEL-2.
     for kind in [Shutdown::Kill, Shutdown::PowerLoss] {
         let mut node = RestartableBroker::new();
         for n in 1..1_000 {
@@ -393,7 +393,7 @@ fn crash_neither_loses_nor_repeats_a_delivery() {
 
 #[test]
 fn corrupt_wheel_and_timer_log_are_rebuilt() {
-    // This test covers guarantees STO-2 and STO-4 in docs/guarantees.md.
+    // This test covers guarantees STO-2 and STO-4.
     for case in 0..5 {
         let mut node = RestartableBroker::new();
         for n in 1..200 {
@@ -452,7 +452,7 @@ fn java_timer_log_is_trusted_up_to_last_valid_entry() {
 
 #[test]
 fn message_that_java_was_delivering_is_not_lost() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     for (before, after) in [(0, 1), (1, 1), (40, 10)] {
         let mut node = RestartableBroker::new();
         let mut times: Vec<i64> = (0..before + after).map(|n| 5_500 + n * 1000).collect();
@@ -479,7 +479,7 @@ fn message_that_java_was_delivering_is_not_lost() {
 
 #[test]
 fn clock_set_back_delays_timers_but_not_delay_levels() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
     node.send_at(5_000);
     node.send("10000", &[("DELAY", "3")]);
@@ -525,7 +525,7 @@ fn timer_message_can_be_recalled_before_its_slot_starts() {
 
 #[test]
 fn backlog_after_downtime_is_delivered_once_in_bounded_memory() {
-    // This test covers guarantees DEL-1 and SEC-10 in docs/guarantees.md.
+    // This test covers guarantees DEL-1 and SEC-10.
     let mut node = RestartableBroker::new();
     for n in 0..6_000 {
         node.send_at(10_000 + n * 3);

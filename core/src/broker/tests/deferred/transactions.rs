@@ -82,7 +82,7 @@ impl RestartableBroker {
 
 #[test]
 fn half_message_is_visible_only_after_commit() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
     node.join_producer();
     let (a, b) = (node.send_half_with("a", &[("TAGS", "t"), ("REAL_TOPIC", "Other")]), node.send_half("b"));
@@ -179,7 +179,7 @@ fn end_transaction_must_match_half_message() {
 
 #[test]
 fn unresolved_transaction_is_checked_then_discarded() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
     node.broker.config.transaction_check_max = 3;
     node.join_producer();
@@ -284,7 +284,7 @@ fn transactions_survive_shutdown_and_crash() {
 
 #[test]
 fn only_oneway_commit_is_queued_during_op_replay() {
-    // This test covers guarantee DEL-5 in docs/guarantees.md.
+    // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
     let (a, b) = (node.send_half("a"), node.send_half("b"));
     node.end_transaction(a, "a", ROLLBACK);
@@ -350,7 +350,7 @@ fn apache_op_records_are_replayed() {
 
 #[test]
 fn open_transactions_use_no_memory_and_gaps_are_limited() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     let mut node = RestartableBroker::new();
     node.join_producer();
     let halves: Vec<Half> = (0..2_000).map(|_| node.send_half("k")).collect();

@@ -84,7 +84,7 @@ fn a_repeated_attempt_gets_the_messages_of_the_lost_response() {
 
 #[test]
 fn receipts_survive_a_restart_and_unacknowledged_messages_return() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     for mode in [Mode::Unordered, Mode::Ordered] {
         for kind in [Shutdown::Clean, Shutdown::Kill, Shutdown::PowerLoss] {
             let mut node = RestartableBroker::new();

@@ -211,7 +211,7 @@ fn a_deferred_message_must_leave_space_for_its_light_queue() {
 
 #[test]
 fn the_number_of_light_queues_is_limited() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     let apache = BrokerConfig { lmq_quota: true, max_lmq: 2, ..BrokerConfig::default() };
     let own = BrokerConfig { max_light_queues: 2, max_lmq: 1, ..BrokerConfig::default() };
     for (config, setting) in [(apache, "maxLmqConsumeQueueNum"), (own, "maxLightQueues")] {

@@ -91,7 +91,7 @@ fn a_reset_moves_all_lite_topics_or_a_named_one() {
 
 #[test]
 fn a_full_offset_table_is_reported_and_loses_nothing() {
-    // This test covers guarantees DEL-1 and SEC-8 in docs/guarantees.md.
+    // This test covers guarantees DEL-1 and SEC-8.
     let config = BrokerConfig { max_lite_offsets: 2, max_offsets: 1, ..BrokerConfig::default() };
     let mut lite = LiteWorld::wildcard(config, "a0 b0 c0 c1");
     assert_eq!(lite.lag(), [(4, 0)]);

@@ -12,7 +12,7 @@ fn with_two_clients(bodies: &str) -> LiteWorld {
 
 #[test]
 fn a_batch_blocks_only_its_own_lite_topic_until_it_is_acknowledged() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut lite = with_two_clients("a0 c0 a1");
     let first = lite.pop(ONE);
     assert_eq!(text(&first), "a0 a1");
@@ -49,7 +49,7 @@ fn a_message_wakes_one_waiting_client_and_passes_those_that_do_not_pop() {
 
 #[test]
 fn an_expired_batch_restarts_at_its_first_unacknowledged_message() {
-    // This test covers guarantees DEL-1 and ORD-4 in docs/guarantees.md.
+    // This test covers guarantees DEL-1 and ORD-4.
     let mut lite = with_two_clients("a0 a1 a2 a3");
     let first = lite.pop(ONE);
     lite.ack(&first[..1]);
@@ -145,7 +145,7 @@ fn a_repeated_attempt_gets_the_same_messages_without_a_retry() {
 
 #[test]
 fn unacknowledged_messages_are_limited() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     let mut lite = with_two_clients("a0 a1");
     lite.world.broker.config.max_in_flight = 2;
     let popped = lite.pop(ONE);

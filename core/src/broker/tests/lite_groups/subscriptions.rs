@@ -112,7 +112,7 @@ fn only_an_unused_group_becomes_a_lite_group_by_subscribing() {
 
 #[test]
 fn subscriptions_and_clients_are_limited() {
-    // This test covers guarantee SEC-8 in docs/guarantees.md.
+    // This test covers guarantee SEC-8.
     let config = BrokerConfig { max_lite_subscriptions: 3, ..BrokerConfig::default() };
     let mut lite = LiteWorld::with_config(config, &[("+lite.sub.client.quota", "2")]);
     let exceeded = Code::LITE_SUBSCRIPTION_QUOTA_EXCEEDED;

@@ -182,7 +182,7 @@ fn messages_are_popped_once_and_acked_individually() {
 
 #[test]
 fn unacked_message_is_redelivered_then_dead_lettered() {
-    // This test covers guarantee DEL-1 in docs/guarantees.md.
+    // This test covers guarantee DEL-1.
     let mut node = RestartableBroker::new();
     let config = GroupConfig { retry_max: 2, ..GroupConfig::new("G") }.encode();
     node.request(Request::Group(Group::Update { config: Body(&config) }));
@@ -299,7 +299,7 @@ fn notification_and_peek_do_not_consume() {
 
 #[test]
 fn in_flight_state_survives_shutdown_and_crash() {
-    // This test covers guarantees DEL-1 and DEL-4 in docs/guarantees.md.
+    // This test covers guarantees DEL-1 and DEL-4.
     for shutdown in [Shutdown::Clean, Shutdown::Kill, Shutdown::PowerLoss] {
         let mut node = RestartableBroker::new();
         for n in 0..9 {
@@ -413,7 +413,7 @@ fn groups_sharing_retry_topic_get_only_their_own_messages() {
 
 #[test]
 fn pop_request_string_lengths_are_limited() {
-    // This test covers guarantee SEC-8 in docs/guarantees.md.
+    // This test covers guarantee SEC-8.
     let mut world = World::plain();
     world.send_ok("T", "a", b"1");
     let long = "x".repeat(300);
@@ -444,7 +444,7 @@ fn pop_request_string_lengths_are_limited() {
 
 #[test]
 fn in_flight_messages_are_limited() {
-    // This test covers guarantee SEC-10 in docs/guarantees.md.
+    // This test covers guarantee SEC-10.
     for config in [
         BrokerConfig { limit_in_flight: true, max_in_flight_per_queue: 2, ..BrokerConfig::default() },
         BrokerConfig { max_in_flight: 2, ..BrokerConfig::default() },

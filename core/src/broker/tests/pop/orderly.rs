@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn orderly_pop_blocks_queue_until_acked_or_expired() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut node = RestartableBroker::new();
     for body in ["1", "2", "3"] {
         node.send(body, &[]);
@@ -35,7 +35,7 @@ fn orderly_pop_blocks_queue_until_acked_or_expired() {
 
 #[test]
 fn orderly_queue_restarts_at_first_nacked_message() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut node = RestartableBroker::new();
     for body in ["1", "2", "3", "4"] {
         node.send(body, &[]);
@@ -81,7 +81,7 @@ fn waiting_orderly_pop_returns_when_the_last_unacked_message_expires() {
 
 #[test]
 fn orderly_redelivery_in_small_batches_skips_nothing() {
-    // This test covers guarantee ORD-4 in docs/guarantees.md.
+    // This test covers guarantee ORD-4.
     let mut node = RestartableBroker::new();
     let bodies = ["1", "2", "3", "4", "5"];
     for body in bodies {

@@ -159,7 +159,7 @@ fn queues_are_rebuilt_from_a_multi_segment_log() {
 
 #[test]
 fn second_recovery_trusts_queues_and_scans_nothing() {
-    // This test covers guarantee STO-6 in docs/guarantees.md.
+    // This test covers guarantee STO-6.
     let (mut image, _) = written(4096, 301);
     let first = image.open();
     let units = image.units.clone();
@@ -172,7 +172,7 @@ fn second_recovery_trusts_queues_and_scans_nothing() {
 
 #[test]
 fn interrupted_recovery_can_be_restarted() {
-    // This test covers guarantee STO-6 in docs/guarantees.md.
+    // This test covers guarantee STO-6.
     let (image, _) = written(2048, 200);
     let mut intact = image.clone();
     let expected = intact.open();
@@ -187,7 +187,7 @@ fn interrupted_recovery_can_be_restarted() {
 
 #[test]
 fn missing_or_truncated_queues_are_rebuilt() {
-    // This test covers guarantee STO-4 in docs/guarantees.md.
+    // This test covers guarantee STO-4.
     let (mut image, _) = written(4096, 301);
     image.open();
     let good = image.units.clone();
@@ -379,7 +379,7 @@ fn min_offset_search_handles_gaps() {
 
 #[test]
 fn min_offset_is_stable_if_first_message_is_corrupt() {
-    // This test covers guarantee STO-6 in docs/guarantees.md.
+    // This test covers guarantee STO-6.
     let (mut image, at) = written(4096, 301);
     image.log[at[0].0 as usize + 90] ^= 1;
     image.log[at[1].0 as usize + 90] ^= 1;
@@ -437,7 +437,7 @@ fn torn_entry_is_not_mistaken_for_a_deleted_message() {
 
 #[test]
 fn invalid_records_are_counted_and_use_no_memory() {
-    // This test covers guarantee SEC-14 in docs/guarantees.md.
+    // This test covers guarantee SEC-14.
     let mut image = Image { segment: 1 << 20, ..Image::default() };
     let long_topic = "x".repeat(200);
     let invalid = [
@@ -519,7 +519,7 @@ fn recovery_of_random_corruption_terminates_and_is_idempotent() {
 
 #[test]
 fn newer_format_is_rejected() {
-    // This test covers guarantee STO-7 in docs/guarantees.md.
+    // This test covers guarantee STO-7.
     let mut bytes = Checkpoint::default().encode(&[]);
     bytes[4096 - 64 + 11] = 9;
     checkpoint::update_checksum(&mut bytes);
@@ -552,7 +552,7 @@ fn memory_store_writes_and_loads_queue_entries() {
 
 #[test]
 fn directory_with_invalid_queue_id_uses_no_memory() {
-    // This test covers guarantee SEC-14 in docs/guarantees.md.
+    // This test covers guarantee SEC-14.
     let mut image = Image { segment: 1 << 20, ..Image::default() };
     image.units.insert(("T".into(), u32::MAX), vec![0; UNIT]);
     let mut unit = CqUnit { at: LogPos(0), size: 100, tags: 0 }.encode().to_vec();

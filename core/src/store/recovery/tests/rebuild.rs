@@ -15,7 +15,7 @@ fn read(log: &[u8]) -> impl FnMut(LogPos, &mut [u8]) -> Result<(), ()> {
 
 #[test]
 fn corrupt_entries_are_rebuilt_from_the_log() {
-    // This test covers guarantees STO-2 and STO-4 in docs/guarantees.md.
+    // This test covers guarantees STO-2 and STO-4.
     let (mut image, at) = written(4096, 301);
     image.open();
     let intact = image.units[&("T".to_string(), 1)].clone();
@@ -57,7 +57,7 @@ fn corrupt_entries_are_rebuilt_from_the_log() {
 
 #[test]
 fn digest_detects_corrupt_queue_end_and_survives_restarts() {
-    // This test covers guarantees STO-2, STO-4 and STO-6 in docs/guarantees.md.
+    // This test covers guarantees STO-2, STO-4 and STO-6.
     let (mut image, at) = written(16_384, 2_000);
     let end = image.log.len();
     image.log.truncate(at[1_700].0 as usize);
@@ -94,7 +94,7 @@ fn digest_detects_corrupt_queue_end_and_survives_restarts() {
 
 #[test]
 fn corruption_is_reported_until_repaired_or_deleted() {
-    // This test covers guarantee STO-3 in docs/guarantees.md.
+    // This test covers guarantee STO-3.
     let (mut image, at) = written(4096, 301);
     image.open();
     let intact = image.clone();
