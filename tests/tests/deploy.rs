@@ -1,7 +1,7 @@
 //! Runs the clusters that `deploy/` describes, with the files' own commands, settings, volumes and probes.
 //!
 //! No container engine is involved. Each container is a process with its own network namespace, a read-only root
-//! directory and the image's user. docs/operate/deploy.md lists what this does not cover.
+//! directory and the image's user. docs/reference/server.md lists what this does not cover.
 
 mod cluster;
 mod manifests;
@@ -119,8 +119,8 @@ fn bootstrap(cluster: &mut Cluster) -> Application {
     }
     for line in [
         format!("skylark topic create {TOPIC}"),
-        format!("skylark admin createUser -u app -p {SECRET}"),
-        format!("skylark admin createAcl -s User:app -r Topic:{TOPIC},Group:billing* -a Pub,Sub"),
+        format!("skylark user create app --password {SECRET}"),
+        format!("skylark user grant app --topic {TOPIC} --group billing* --actions pub,sub"),
     ] {
         cluster.exec(brokers[0], &line).unwrap_or_else(|error| panic!("{line}: {error}"));
     }

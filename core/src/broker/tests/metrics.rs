@@ -49,9 +49,9 @@ fn metrics_use_apache_names_and_labels() {
         ],
     );
     assert!(!text.contains("topic=\"%RETRY%G\",message_type"), "{text}");
-    let guide = include_str!("../../../../docs/operate/operating.md");
+    let guide = include_str!("../../../../docs/reference/metrics.md");
     for name in text.lines().filter_map(|line| line.strip_prefix("# TYPE rocketmq_")?.split(' ').next()) {
-        assert!(guide.contains(&format!("`{name}`")), "docs/operate/operating.md does not document {name}");
+        assert!(guide.contains(&format!("`{name}`")), "docs/reference/metrics.md does not document {name}");
     }
 }
 
