@@ -41,7 +41,7 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
     violations
 }
 
-/// A table row: `| DUR-5 | the guarantee | [`a_test`](../its/file.rs), ... |`.
+/// A table row: `| DUR-5 | the guarantee | [`a_test`](../../its/file.rs), ... |`.
 struct Row<'t> {
     id: &'t str,
     verified_by: &'t str,
@@ -54,7 +54,7 @@ impl<'t> Row<'t> {
         let mut cells = line.strip_prefix("| ")?.strip_suffix(" |")?.split(" | ");
         let id = cells.next().filter(|cell| ids(cell).next() == Some(cell))?;
         let verified_by = cells.last().unwrap_or_default();
-        let links = verified_by.split("[`").skip(1).filter_map(|link| link.split_once("`](../"));
+        let links = verified_by.split("[`").skip(1).filter_map(|link| link.split_once("`](../../"));
         let tests = links.filter_map(|(name, rest)| Some((name, rest.split_once(')')?.0))).collect();
         Some(Self { id, verified_by, tests })
     }
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn ids_need_a_row_and_rows_need_a_test() {
         let row = |id: &str, tests: &str| format!("| {id} | It holds. | {tests} |\n");
-        let good = row(&id(1), "[`holds`](../a/b.rs), [`waits`](../a/b.rs), [`it, too (x)`](../c.test.mjs)");
+        let good = row(&id(1), "[`holds`](../../a/b.rs), [`waits`](../../a/b.rs), [`it, too (x)`](../../c.test.mjs)");
         let code = format!("// {}: as promised.\n{TEST}", id(1));
         assert_eq!(run_check(&good, &code), [""; 0]);
         assert_eq!(run_check(&row(&id(1), "`cargo xtask test`"), &code), [""; 0]);
@@ -126,11 +126,11 @@ mod tests {
         assert_eq!(run_check(&good, &unknown), [format!("a/b.rs:8: {} is not defined in {PAGE}", id(12))]);
         assert_eq!(run_check("", &code), [format!("a/b.rs:1: {} is not defined in {PAGE}", id(1))]);
         for missing in ["hold", "helps", "nowhere"] {
-            let page = row(&id(1), &format!("[`{missing}`](../a/b.rs)"));
+            let page = row(&id(1), &format!("[`{missing}`](../../a/b.rs)"));
             assert_eq!(run_check(&page, &code), [format!("{PAGE}:1: a/b.rs has no test `{missing}`")]);
         }
         assert_eq!(
-            run_check(&row(&id(1), "[`holds`](../b.rs)"), &code),
+            run_check(&row(&id(1), "[`holds`](../../b.rs)"), &code),
             [format!("{PAGE}:1: b.rs has no test `holds`")]
         );
         assert_eq!(

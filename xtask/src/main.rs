@@ -14,6 +14,7 @@ mod fuzz;
 mod guarantees;
 mod import_cycles;
 mod install;
+mod links;
 mod lint;
 mod node;
 mod play;

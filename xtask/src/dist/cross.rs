@@ -132,9 +132,9 @@ mod tests {
     fn workflow_and_manual_install_every_tool() {
         for command in install_commands(|_| false, |_| false) {
             let names = command.trim_start_matches("rustup target add").trim_start_matches("sudo apt-get install");
-            for text in
-                [include_str!("../../../.github/workflows/ci.yml"), include_str!("../../../docs/start/install.md")]
-            {
+            let workflow = include_str!("../../../.github/workflows/ci.yml");
+            let manual = include_str!("../../../docs/internals/releasing.md");
+            for text in [workflow, manual] {
                 assert!(text.contains(names), "{names}");
             }
         }
