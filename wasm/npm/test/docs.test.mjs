@@ -31,8 +31,8 @@ for (const name of ["index", "inline", "tab", "commands"]) {
   programs.push(...[...found].map(([, lines], number) => [`example ${number + 1} of ${name}.ts`, lines.replace(/^ \* ?/gm, "")]));
 }
 assert.equal(programs.filter(([name]) => name.endsWith(".ts")).length, 5);
-const pages = readdirSync(join(root, "docs")).filter((name) => /^from-.*\.md$/.test(name)).map((name) => join("docs", name));
-for (const page of ["wasm/npm/README.md", ...pages]) {
+const pages = readdirSync(join(root, "docs/clients")).filter((name) => /^(from-|javascript).*\.md$/.test(name)).map((name) => join("docs/clients", name));
+for (const page of ["wasm/npm/README.md", "docs/reference/javascript.md", ...pages]) {
   const found = readFileSync(join(root, page), "utf8").matchAll(/^```js\n(import [^]*?)^```/gm);
   programs.push(...[...found].map(([, program], number) => [`program ${number + 1} of ${page}`, program]));
 }

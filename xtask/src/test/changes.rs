@@ -72,6 +72,8 @@ const RULES: &[(&str, &str)] = &[
     ("tests/src/", "server java interop grpc raft go"),
     ("docs/reference/api/", "api-docs"),
     ("docs/clients/from-", "wasm:docs"),
+    ("docs/clients/javascript", "wasm:docs"),
+    ("docs/reference/javascript.md", "wasm:docs"),
     ("docs/clients/rust.md", "doc"),
     ("docs/", "unit:cli::reference"),
     ("deploy/", "mod:deploy web:proxy"),

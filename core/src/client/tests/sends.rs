@@ -183,9 +183,9 @@ fn attempts(code_name: &str, options: &SendOptions, message: OutgoingMessage, as
 }
 
 #[test]
-fn attempt_counts_match_npm_readme() {
-    let readme = include_str!("../../../../wasm/npm/README.md").lines();
-    let rows = readme.skip_while(|line| !line.starts_with("| `codeName` | Attempts")).skip(2);
+fn attempt_counts_match_javascript_reference() {
+    let page = include_str!("../../../../docs/reference/javascript.md").lines();
+    let rows = page.skip_while(|line| !line.starts_with("| `codeName` | Attempts")).skip(2);
     let rows: Vec<Vec<&str>> =
         rows.take_while(|line| line.starts_with('|')).map(|row| row.split('|').map(str::trim).collect()).collect();
     assert_eq!(rows.len(), 7, "{rows:?}");
