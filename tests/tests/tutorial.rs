@@ -127,9 +127,9 @@ impl Server {
 
     fn run_client(&self, dir: &TempDir, command: &str, expected: &str) {
         // The broker registers a new consumer group with the NameServer in the background. This test runs commands
-        // faster than a user can type, so `consumerProgress` may run too early and fail. The command is read-only, so
-        // it is safe to retry.
-        let can_retry = command.starts_with("skylark admin consumerProgress ");
+        // faster than a user can type, so a command that shows the group may run too early and fail. These commands
+        // are read-only, so it is safe to retry them.
+        let can_retry = command.starts_with("skylark group describe ") || command == "skylark group list";
         let deadline = Instant::now() + TIMEOUT / 2;
         wait_for(command, TIMEOUT, || {
             let mut client = Process::spawn(dir, "client", command, Some(&self.namesrv));
