@@ -8,6 +8,7 @@
 //! - No message is delivered early according to the broker's clock.
 //! - The saved progress covers only deliveries that are flushed to the log, and recovery finds the later ones in the
 //!   log. A crash therefore neither loses nor repeats a delay-level or timer message (DEL-1, DEL-2).
+//! - A message whose queue is no longer readable goes to another queue of its topic.
 //! - Unfinished work always resumes, either at a deadline or when a storage request completes.
 
 use alloc::vec::Vec;
@@ -268,7 +269,9 @@ impl<S: Store> Broker<S> {
                 self.skip_undeliverable(record.position);
                 return Ok(None);
             };
-            (topic, queue_id)
+            // The topic may have lost queues since the send, by an update or by a crash before it was saved.
+            let readable = self.tables.topics.get(topic).map_or(0, |topic| topic.config.read_queues.max(0) as u32);
+            (topic, queue_id.checked_rem(readable).unwrap_or(queue_id))
         };
         let destination = Destination { topic: self.internal_target(topic, queue_id as i32 + 1), queue_id };
         let replaced: Vec<&str> =
