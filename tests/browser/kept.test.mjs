@@ -222,7 +222,7 @@ test("an owner that was frozen while another took the store acknowledges nothing
     const told = [];
     const open = async () => {
       const options = { cluster: "c", autoCreateTopic: true, seed: 7n, store: "two", strict: false, canary: undefined };
-      const hub = await glue.SingleNode.open(options, (event) => told.push(event));
+      const hub = await glue.SingleNode.open(options, (event) => event.kind !== "opening" && told.push(event));
       const { port1, port2 } = new MessageChannel();
       port2.onmessage = ({ data }) => hub.accept(data.address, data.port);
       return (await connect(port1)).producer({ retries: 0 });
