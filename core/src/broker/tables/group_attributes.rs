@@ -158,7 +158,7 @@ fn check_hold(value: &str) -> Result<(), Refusal> {
         let is_internal = BROKER_ONLY.contains(&topic) || light::is_light(topic);
         if index == MAX_HELD_TOPICS || is_internal || lite.is_some_and(|name| !is_valid_lite_name(name)) {
             let remark = format!(
-                "invalid value of group attribute [{HOLD_ATTRIBUTE}] at [{}]: expected at most {MAX_HELD_TOPICS} topics or lite topics, such as orders,commands/shop-17",
+                "invalid value of group attribute [{HOLD_ATTRIBUTE}] at [{}]: expected at most {MAX_HELD_TOPICS} topics or lite topics, such as orders;commands/shop-17",
                 held.escape_debug()
             );
             return Err(Refusal::new(Code::INVALID_PARAMETER, remark));
