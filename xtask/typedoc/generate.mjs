@@ -15,6 +15,8 @@ const REPLACEMENTS = [
   [/acknowledgement/g, "acknowledgment"],
   [/\bin vain\b/g, "unsuccessfully"],
   [/\bin good order\b/g, "gracefully"],
+  // TypeDoc numbers this anchor as if the method `BrokerObject.options` had the same one.
+  [/#brokerobjectoptions-1/g, "#brokerobjectoptions"],
 ];
 
 const root = resolve(import.meta.dirname, "../..");

@@ -166,7 +166,7 @@ impl Up {
                 if namesrv == crate::cli::DEFAULT_NAMESRV { String::new() } else { format!(" --namesrv {namesrv}") };
             let flags = namesrv_flag + &security_flags;
             println!("  {program} produce{flags} hello 'one apple'");
-            println!("  {program} consume{flags} hello --from first --count 1");
+            println!("  {program} consume{flags} hello --from earliest --count 1");
         }
         shutdown.wait().await;
         if let Some(bridge) = bridge {
