@@ -263,7 +263,7 @@ impl<S: Store> Broker<S> {
         let (topic, queue_id) = if let Some(topic) = &plan.topic {
             (&**topic, plan.queue_id)
         } else {
-            let queue_id = get(REAL_QID).and_then(|id| id.parse().ok()).filter(|id| *id < MAX_QUEUES);
+            let queue_id = get(REAL_QID).and_then(|id| id.parse::<u32>().ok()).filter(|id| *id < MAX_QUEUES);
             let topic = get(REAL_TOPIC).filter(|topic| is_valid_topic(topic) && !BROKER_ONLY.contains(topic));
             let (Some(topic), Some(queue_id)) = (topic, queue_id) else {
                 self.skip_undeliverable(record.position);
