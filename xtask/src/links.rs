@@ -4,6 +4,7 @@
 use crate::tidy::{Violation, has_extension};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// Checks `files`, given as `(path, text)` pairs. `paths` lists all files of the repository, including binary ones.
 pub(crate) fn check<'f>(files: &'f [(String, String)], paths: &[&str]) -> Vec<(&'f str, Violation)> {
@@ -15,7 +16,7 @@ pub(crate) fn check<'f>(files: &'f [(String, String)], paths: &[&str]) -> Vec<(&
     let mut violations = Vec::new();
     for (path, text) in files {
         let is_page = has_extension(path, "md");
-        for (offset, link) in if is_page { links(text) } else { cited_pages(text) } {
+        for (span, link) in if is_page { links(text) } else { cited_pages(text) } {
             let (target, anchor) = link.split_once('#').unwrap_or((&link, ""));
             let target = if is_page { resolve(path, target) } else { target.to_owned() };
             let message = if !exists(&target) {
@@ -25,10 +26,22 @@ pub(crate) fn check<'f>(files: &'f [(String, String)], paths: &[&str]) -> Vec<(&
             } else {
                 continue;
             };
-            violations.push((path.as_str(), Violation { line: text[..offset].split('\n').count(), message }));
+            violations.push((path.as_str(), Violation { line: text[..span.start].split('\n').count(), message }));
         }
     }
     violations
+}
+
+/// Returns the text of `page`, with each relative link whose target `keep` rejects replaced by its label.
+pub(crate) fn keep_links(page: &str, text: &str, keep: impl Fn(&str) -> bool) -> String {
+    let mut result = text.to_owned();
+    for (span, link) in links(text).into_iter().rev() {
+        let label = text[span.clone()].split_once('[').and_then(|(_, rest)| rest.rsplit_once("]("));
+        if let Some((label, _)) = label.filter(|_| !keep(&resolve(page, link.split('#').next().unwrap_or_default()))) {
+            result.replace_range(span, label);
+        }
+    }
+    result
 }
 
 /// Returns the anchors that GitHub derives from the headings of a page, and those of its `<a id="...">` elements.
@@ -40,7 +53,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
             Event::Text(text) | Event::Code(text) => heading += &text,
             Event::End(TagEnd::Heading(_)) => {
                 let mut slug = heading.to_lowercase().replace(' ', "-");
-                slug.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));
+                slug.retain(|c| c.is_alphanumeric() || "-_".contains(c));
                 let repeats = (1..=anchors.len()).map(|number| format!("{slug}-{number}"));
                 anchors.extend([slug.clone()].into_iter().chain(repeats).find(|anchor| !anchors.contains(anchor)));
             }
@@ -53,23 +66,23 @@ fn anchors(text: &str) -> BTreeSet<String> {
     anchors
 }
 
-/// Returns the byte offset and the destination of each relative link and image in a page.
-fn links(text: &str) -> Vec<(usize, String)> {
+/// Returns the span and the destination of each relative link and image in a page.
+fn links(text: &str) -> Vec<(Range<usize>, String)> {
     let events = Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter();
     let links = events.filter_map(|(event, range)| match event {
-        Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => Some((range.start, dest_url)),
+        Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => Some((range, dest_url)),
         _ => None,
     });
-    links.filter(|(_, url)| !url.contains(':')).map(|(offset, url)| (offset, url.into_string())).collect()
+    links.filter(|(_, url)| !url.contains(':')).map(|(span, url)| (span, url.into_string())).collect()
 }
 
-/// Returns the byte offset and the path of each page of the manual that `text` names.
-fn cited_pages(text: &str) -> Vec<(usize, String)> {
+/// Returns the span and the path of each page of the manual that `text` names.
+fn cited_pages(text: &str) -> Vec<(Range<usize>, String)> {
     let path_at = |offset: usize| {
-        let path =
-            text[offset..].split(|letter: char| !letter.is_alphanumeric() && !"/-_.#".contains(letter)).next()?;
+        let path = text[offset..].split(|c: char| !c.is_alphanumeric() && !"/-_.#".contains(c)).next()?;
         // The lessons cite Apache RocketMQ's manual, which is in docs/en.
-        (path.contains(".md") && !path.starts_with("docs/en/")).then(|| (offset, path.trim_end_matches('.').to_owned()))
+        (path.contains(".md") && !path.starts_with("docs/en/"))
+            .then(|| (offset..offset + path.len(), path.trim_end_matches('.').to_owned()))
     };
     text.match_indices("docs/").filter_map(|(offset, _)| path_at(offset)).collect()
 }
@@ -112,6 +125,13 @@ mod tests {
         assert_eq!(broken_lines("a.md", "# A\n[x](#a) [x](docs) [x](https://example.org/x) `[x](y)`"), [0; 0]);
         let text = format!("[x](#a)\n![x](b.png)\n[x]({PAGE}#limits-2)\n[x](doc)\n[x](../{PAGE})");
         assert_eq!(broken_lines("a.md", &text), [1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn rejected_links_become_their_labels() {
+        let text = "[a](b.md#c), [`d`](../e.rs), [f](#g), [h](https://example.org)";
+        let kept = keep_links("x/y.md", text, |target| target.starts_with("x/"));
+        assert_eq!(kept, "[a](b.md#c), `d`, [f](#g), [h](https://example.org)");
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod import_cycles;
 mod install;
 mod links;
 mod lint;
+mod manual;
 mod node;
 mod play;
 mod project;
@@ -48,6 +49,7 @@ enum Task {
     Test(test::Args),
     Bench(bench::Args),
     Pack(build_web::PackArgs),
+    Manual(manual::Args),
     Tidy(tidy::Args),
     Audit(audit::Args),
     Sim(sim::Args),
@@ -67,6 +69,7 @@ fn main() {
         Task::Test(args) => test::run(&project, &args),
         Task::Bench(args) => bench::run(&project, &args),
         Task::Pack(args) => build_web::pack(&project, &args),
+        Task::Manual(args) => manual::run(&project, &args),
         Task::Tidy(args) => tidy::run(&project, &args),
         Task::Audit(args) => audit::run(&project, &args),
         Task::Sim(args) => sim::run(&project, &args),

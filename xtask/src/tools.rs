@@ -19,6 +19,7 @@ pub(crate) enum Tool {
     Clippy,
     Deny,
     Nextest,
+    Mdbook,
     Wasm,
     Node,
     Chromium,
@@ -118,6 +119,14 @@ const DOWNLOADS: &[Download] = &[
         version: "0.19.0",
         probe: "cargo-deny --version",
         conda: Some("cargo-deny"),
+        install: install_crate,
+    },
+    Download {
+        tool: Tool::Mdbook,
+        program: "mdbook",
+        version: "0.5.2",
+        probe: "mdbook --version | grep -qF v0.5.",
+        conda: Some("mdbook"),
         install: install_crate,
     },
     Download {

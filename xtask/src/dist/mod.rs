@@ -10,7 +10,7 @@ mod notices;
 mod smoke;
 
 use crate::project::{Project, copy_file, make_dir, remove_dir, sources};
-use crate::{build_web, play};
+use crate::{build_web, manual, play};
 use anyhow::{Context, Result};
 use notices::Notices;
 use std::fs;
@@ -75,6 +75,7 @@ impl Release<'_> {
         let name = format!("skylark-playground-{VERSION}");
         let dir = self.staging.join(&name);
         copy_dir(&play::www(self.project), &dir)?;
+        manual::build(self.project, &dir.join("manual"))?;
         notices.write_for_playground(&dir)?;
         self.archive(&name).map(drop)
     }

@@ -6,7 +6,7 @@ use super::{Build, Builds, Tier, nextest};
 use crate::project::{Project, make_dir};
 use crate::toolchain::{TARGET, WasmToolchain, sysroot_flag};
 use crate::tools::{self, Tool};
-use crate::{audit, build_web, lint, node::Node, play, sim, tidy, wasm, wasm_std};
+use crate::{audit, build_web, lint, manual, node::Node, play, sim, tidy, wasm, wasm_std};
 use anyhow::{Context, Result, bail};
 use std::fs;
 use std::path::PathBuf;
@@ -69,6 +69,9 @@ pub(super) const SUITES: &[Suite] = &[
     suite("doc", "doctests and rustdoc warnings", doc).needs(&[], &[Build::Tests]),
     suite("page", "type checks and unit tests of the playground", page).needs(&[], &[Build::Package]),
     suite("api-docs", "docs/reference/api matches the npm package's types", api_docs).needs(&[], &[Build::Package]),
+    suite("manual", "the manual builds as a site", |project, _| manual::build(project, &project.target.join("manual")))
+        .needs(&[Tool::Mdbook], &[])
+        .release_only(),
     suite("determinism", "the simulator gives the same results natively and as wasm", determinism)
         .needs(&[], &[Build::Simulator, Build::Lab]),
     suite("no_std", "core compiles without std, and the file store without a file system", no_std)

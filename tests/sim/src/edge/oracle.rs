@@ -1,7 +1,7 @@
 //! Checks the guarantees of bridges by comparing, for each hop, the history of its source with that of its destination.
 //!
 //! The oracle identifies a message by its number, and a bridge's copy by the address from which the broker received it.
-//! It does not rely on lanes or `BRIDGE_AT`. docs/reference/guarantees.md lists the cases that it excuses.
+//! It does not rely on lanes or `BRIDGE_AT`. docs/internals/simulator.md lists the cases that it excuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 

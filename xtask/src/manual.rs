@@ -1,0 +1,91 @@
+//! `cargo xtask manual`: builds the manual as a static site with search, using mdBook.
+//!
+//! The site has the pages under docs and those in the repository's root. docs/README.md is its table of contents.
+
+use crate::links;
+use crate::project::{Project, copy_file, make_dir, remove_dir, sources};
+use crate::tidy::has_extension;
+use crate::tools::{self, Tool};
+use anyhow::{Result, ensure};
+use std::fs;
+use std::path::Path;
+
+/// Build the manual as a static site, in target/manual.
+#[derive(clap::Args)]
+#[command(after_help = "Example: cargo xtask manual")]
+pub(crate) struct Args {}
+
+const INDEX: &str = "docs/README.md";
+
+/// mdBook's default preprocessors would rename each README.md, but not the links to it.
+const CONFIG: &str = r#"book.title = "Skylark"
+build = { create-missing = false, use-default-preprocessors = false }
+output.html = { no-section-label = true, print.enable = false, playground.runnable = false }
+"#;
+
+pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
+    let site = project.target.join("manual");
+    build(project, &site)?;
+    project.print(&format!("- open {}", site.join("index.html").display()));
+    Ok(())
+}
+
+/// Builds the site into the directory `site`.
+pub(crate) fn build(project: &Project, site: &Path) -> Result<()> {
+    tools::ensure(project, &[Tool::Mdbook])?;
+    let book = project.target.join("manual-source");
+    remove_dir(&book)?;
+    let files = sources(&project.root)?;
+    let paths = files.iter().filter_map(|file| file.strip_prefix(&project.root).ok()?.to_str());
+    let paths: Vec<&str> = paths.filter(|path| is_in_site(path)).collect();
+    for path in &paths {
+        let (source, copy) = (project.root.join(path), book.join("src").join(path));
+        make_dir(copy.parent().unwrap_or(&book))?;
+        if has_extension(path, "md") {
+            fs::write(copy, links::keep_links(path, &fs::read_to_string(source)?, |target| paths.contains(&target)))?;
+        } else {
+            copy_file(&source, &copy)?;
+        }
+    }
+    fs::write(book.join("src/SUMMARY.md"), summary(&fs::read_to_string(project.root.join(INDEX))?, &paths)?)?;
+    fs::write(book.join("book.toml"), CONFIG)?;
+    project.run(project.command("mdbook").env("MDBOOK_LOG", "warn").arg("build").arg(&book).arg("--dest-dir").arg(site))
+}
+
+fn is_in_site(path: &str) -> bool {
+    path.starts_with("docs/") || (has_extension(path, "md") && !path.contains('/'))
+}
+
+/// Converts the index to mdBook's table of contents, which must list every page of `paths`.
+fn summary(index: &str, paths: &[&str]) -> Result<String> {
+    let mut summary = format!("# Summary\n\n[Skylark](README.md)\n[Contents]({INDEX})\n");
+    for line in index.lines().skip(1) {
+        summary += &(line.replace("## ", "# ").replace("](", "](docs/").replace("docs/../", "") + "\n");
+        if line.contains("reference/api/") {
+            let modules = paths.iter().filter_map(|path| Some((path.split_once("/api/skylark-mq.")?.1, path)));
+            let name = |file: &str| format!("skylark-mq/{file}").replace("/md", "").replace(".md", "");
+            summary.extend(modules.map(|(file, path)| format!("  - [{}]({path})\n", name(file))));
+        }
+    }
+    for path in paths.iter().filter(|path| has_extension(path, "md")) {
+        ensure!(summary.contains(&format!("]({path})")), "{INDEX} does not list {path}; add a link to it");
+    }
+    Ok(summary)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_lists_every_page() {
+        let index = "# Manual\n\n## Start\n\n- [Security](../SECURITY.md)\n- [API](reference/api/README.md)\n";
+        let mut paths = vec!["SECURITY.md", "docs/reference/api/skylark-mq.md", "docs/reference/api/skylark-mq.tab.md"];
+        let text = summary(index, &paths).expect("a complete index");
+        assert!(
+            text.contains("\n# Start\n") && text.contains("  - [skylark-mq](") && text.contains("[skylark-mq/tab](")
+        );
+        paths.push("CHANGELOG.md");
+        assert!(summary(index, &paths).is_err_and(|error| error.to_string().contains("does not list CHANGELOG.md")));
+    }
+}
