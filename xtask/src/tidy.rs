@@ -68,15 +68,15 @@ pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
 
 pub(crate) fn check(project: &Project) -> Result<()> {
     let root = project.root.display().to_string();
-    let list = stdout_of("git", &["-C", &root, "ls-files", "--cached", "--others", "--exclude-standard"])
+    let list = stdout_of("git", &["-C", &root, "ls-files", "-z", "--cached", "--others", "--exclude-standard"])
         .context("`git ls-files` failed; tidy must run in a git work tree")?;
-    // Skip binary files, and deleted files that git still tracks.
+    let paths: Vec<&str> = list.split_terminator('\0').filter(|path| project.root.join(path).exists()).collect();
+    // Skip binary files.
     let read = |path: &str| Some((path.to_owned(), fs::read_to_string(project.root.join(path)).ok()?));
-    let files: Vec<(String, String)> = list.lines().filter_map(read).collect();
+    let files: Vec<(String, String)> = paths.iter().copied().filter_map(read).collect();
     let mut violations = guarantees::check(&files);
     violations.extend(client_exports::check(&files));
     violations.extend(import_cycles::check(&files));
-    let paths: Vec<&str> = list.lines().filter(|path| project.root.join(path).exists()).collect();
     violations.extend(links::check(&files, &paths));
     violations.extend(lint::check_exemptions(&files));
     for (path, text) in &files {

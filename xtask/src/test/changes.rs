@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const RULES: &[(&str, &str)] = &[
     (
         "core/src/broker/replication/",
-        "unit sim:seeds mod:failover mod:raft_faults mod:raft_membership mod:raft_peers mod:replicated_state mod:clusters",
+        "unit sim:seeds raft mod:failover mod:raft_faults mod:raft_membership mod:raft_peers mod:replicated_state mod:clusters",
     ),
     ("core/src/broker/deferred/", "unit sim:seeds mod:transactions mod:deferred_interop mod:kill9"),
     ("core/src/broker/lite/", "unit sim:seeds mod:lite mod:http_topics mod:rust_client"),
@@ -75,7 +75,10 @@ const RULES: &[(&str, &str)] = &[
     ("docs/clients/javascript", "wasm:docs"),
     ("docs/reference/javascript.md", "wasm:docs"),
     ("docs/clients/rust.md", "doc"),
-    ("docs/", "unit:cli::reference"),
+    ("docs/reference/cli.md", "unit:cli::reference"),
+    ("docs/reference/configuration.md", "unit:cli::reference"),
+    ("docs/internals/releasing.md", "unit:xtask"),
+    ("docs/", "tidy"),
     ("deploy/", "mod:deploy web:proxy"),
     ("examples/grpc/", "mod:grpc_examples"),
     ("examples/", "wasm web:notifications web:opentelemetry web:point-of-sale web:react"),
@@ -90,7 +93,10 @@ pub(super) fn select(project: &Project, base: Option<&str>) -> Result<Vec<Select
     let merge_base = |revision| git(&["merge-base", "HEAD", revision]);
     let commit = match base {
         Some(base) => merge_base(base).context("--changed needs the name of a commit")?,
-        None => merge_base("@{upstream}").or_else(|_| merge_base("HEAD"))?,
+        None => ["@{upstream}", "origin/HEAD", "main"]
+            .into_iter()
+            .find_map(|revision| merge_base(revision).ok())
+            .context("cannot find the branch that this one started from; name it with --changed=REV")?,
     };
     let changed = git(&["diff", "-z", "--name-only", "--no-renames", commit.trim(), "--"])?
         + &git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
@@ -134,6 +140,7 @@ impl Selection {
         let Some((rest, selectors)) = RULES.iter().find_map(|(prefix, it)| Some((path.strip_prefix(prefix)?, it)))
         else {
             if !has_extension(path, "md") {
+                println!("- {path} selects every suite, because the path map has no rule for it");
                 self.add_all();
             }
             return;
@@ -197,7 +204,7 @@ mod tests {
 
     #[test]
     fn paths_select_their_tests() {
-        assert_eq!(selected(&["README.md"]), "");
+        assert_eq!(selected(&["README.md", "docs/concepts/edge.md", "docs/images/lab.png"]), "");
         assert_eq!(selected(&["tests/tests/raft/faults.rs"]), "clippy() raft(raft::)");
         assert_eq!(selected(&["www/src/views/topics/list.tsx"]), "lint() page() browser(topics.test)");
         assert_eq!(selected(&["tests/browser/npm.test.mjs", "tests/browser/support.mjs"]), "lint() browser() npm()");

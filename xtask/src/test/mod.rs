@@ -31,8 +31,8 @@ use suites::{Run, SUITES, Schedule, Suite};
 pub(crate) struct Args {
     /// Suites to run (default: all).
     suites: Vec<String>,
-    /// Run only the checks and tests for the files that differ from REV [default: the upstream branch, or else HEAD].
-    #[arg(long, value_name = "REV", require_equals = true, conflicts_with_all = ["suites", "release", "only"])]
+    /// Run only the checks and tests for the files that differ from REV [default: the upstream branch, or else main].
+    #[arg(long, value_name = "REV", require_equals = true, conflicts_with_all = ["release", "only"])]
     #[expect(clippy::option_option, reason = "clap's form of a flag with an optional value")]
     changed: Option<Option<String>>,
     /// Test the shipped artifacts, with size limits and complete matrices.
@@ -44,7 +44,8 @@ pub(crate) struct Args {
     /// Run the suites N times, to find flaky tests.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     repeat: u32,
-    /// Run only the Rust tests and Node.js test files whose name contains this text. A suite without one fails.
+    /// Run only the Rust tests and Node.js test files whose name contains this text. A suite of such tests fails if
+    /// none matches. Checks such as fmt ignore the text.
     #[arg(long, value_name = "TEXT", requires = "suites")]
     only: Option<String>,
 }
@@ -74,11 +75,13 @@ struct Outcome {
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     let start = Instant::now();
     let (tier, selected) = select(project, args)?;
-    if args.list {
+    if args.list || tier == Tier::Changed {
         for (suite, only) in &selected {
             let about = if only.is_empty() { suite.about.to_owned() } else { format!("only {}", only.join(", ")) };
             println!("{:<12} {about}", suite.name);
         }
+    }
+    if args.list {
         return Ok(());
     }
     let needed: BTreeSet<Build> = selected.iter().flat_map(|(suite, _)| suite.builds).copied().collect();
@@ -133,10 +136,14 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
 
 fn select(project: &Project, args: &Args) -> Result<(Tier, Vec<Selected>)> {
     if let Some(base) = &args.changed {
+        if let Some(name) = args.suites.first() {
+            bail!("--changed selects the suites itself; if `{name}` is a revision, write --changed={name}");
+        }
         return Ok((Tier::Changed, changes::select(project, base.as_deref())?));
     }
     if let Some(unknown) = args.suites.iter().find(|name| SUITES.iter().all(|suite| suite.name != **name)) {
-        bail!("unknown suite `{unknown}`; run `cargo xtask test --release --list` to list the suites");
+        let names: Vec<_> = SUITES.iter().map(|suite| suite.name).collect();
+        bail!("unknown suite `{unknown}`; the suites are {}", names.join(", "));
     }
     let tier = if args.release { Tier::Release } else { Tier::Default };
     let is_selected = |suite: &&Suite| match &args.suites[..] {
