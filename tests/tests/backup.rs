@@ -68,7 +68,11 @@ fn backup_of_running_group_restores_a_group_at_other_addresses() {
     old.add_peer();
     let leader = old.leader();
     let address = old.node(leader).broker.clone();
-    skylark(&["admin", "addMember", "-b", &address, "-m", &old.peers[3]], &[]);
+    // A new leader refuses a membership change until it has applied the entries of earlier terms.
+    wait_for("the leader to accept the member", TIMEOUT, || {
+        let output = Command::new(binary()).args(["admin", "addMember", "-b", &address, "-m", &old.peers[3]]).output();
+        output.expect("run skylark").status.success().then_some(())
+    });
     old.start(3);
     wait_for_voters(&old, 4);
     let mut conn = old.node(leader).connect();
