@@ -78,18 +78,18 @@ test("on Apache without metadata providers, the Access view names the settings t
 
 test("on Apache, the page derives rates itself, and keeps a broker that left the NameServer", async () => {
   await createTopic({ operator, client }, "metered", 2);
+  const { page, close } = await openConsole(browser, gateway);
+  // A rate is the difference of two samples, so send after the first one. Advancing the page's clock ends the interval.
+  await expectText(page.getByTestId("stat-brokers"), /\b1 of 1/);
+  await sendAll(client, "metered", numbered(50));
+  await page.clock.setSystemTime(Date.now() + 8_000);
+  await expectText(page.getByTestId("stat-in"), /[1-9]/);
+  await expectText(page.getByTestId("top-topics"), /metered\s+[\d.]*[1-9]/);
+
   const home = folder();
   const args = ["--name", "second", "--namesrv", apache.namesrv, "--listen", "127.0.0.1:0", "--dir", home.path];
   const second = await serve(home, ["broker", ...args]);
-  const { page, close } = await openConsole(browser, gateway);
   await expectText(page.getByTestId("stat-brokers"), /\b2 of 2/);
-  // A rate is the difference of two samples, so messages sent before the first sample do not count. Keep sending.
-  await waitFor("the rates", async () => {
-    await sendAll(client, "metered", numbered(10));
-    const [total, topics] = await Promise.all(["stat-in", "top-topics"].map((id) => page.getByTestId(id).innerText()));
-    return /[1-9]/.test(total) && /metered\s+[\d.]*[1-9]/.test(topics);
-  });
-
   await second.kill();
   await page.getByTestId("attention").getByText("second has no master").click();
   await expectText(page.locator(`tr[data-id="${second.broker}"]`), /Down/);
