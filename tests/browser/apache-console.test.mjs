@@ -79,6 +79,8 @@ test("on Apache without metadata providers, the Access view names the settings t
 test("on Apache, the page derives rates itself, and keeps a broker that left the NameServer", async () => {
   await createTopic({ operator, client }, "metered", 2);
   const { page, close } = await openConsole(browser, gateway);
+  // After a slow poll, the page pauses for up to 15 s. This event ends the pause.
+  await page.evaluate(() => setInterval(() => document.dispatchEvent(new Event("visibilitychange")), 1000));
   // A rate is the difference of two samples, so send after the first one. Advancing the page's clock ends the interval.
   await expectText(page.getByTestId("stat-brokers"), /\b1 of 1/);
   await sendAll(client, "metered", numbered(50));

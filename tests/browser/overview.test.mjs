@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { assertAccessible, goTo, openConsole, row, submitDialog } from "./console-support.mjs";
+import { expectText } from "./groups-support.mjs";
 import { connectHere, launch, live, startCluster, startServer, waitFor } from "./support.mjs";
 
 let browser;
@@ -118,7 +119,8 @@ test("one broker with sample traffic", async (t) => {
     await attention.getByText(/demo-billing has \d+ dead letter/).waitFor();
     await attention.getByText(/demo-analytics lags by/).waitFor();
     await page.getByTestId("top-topics").getByText("demo-orders").waitFor();
-    assert.match(await text(page.getByTestId("top-groups").getByRole("listitem").first()), /^demo-analytics/);
+    // The group counts as lagging before its first commit, and again once its backlog is 10 s old.
+    await expectText(page.getByTestId("top-groups").getByRole("listitem").first(), /^demo-analytics/);
     for (const id of ["stat-brokers", "stat-lag", "stat-dead-letters", "attention"]) {
       const { y, height } = await page.getByTestId(id).boundingBox();
       assert.ok(y + height <= page.viewportSize().height, `${id} is below the fold`);
@@ -126,16 +128,16 @@ test("one broker with sample traffic", async (t) => {
   });
 
   await t.test("the search finds lag, dlq and user", async () => {
-    const search = async (query) => {
+    const search = async (query, expected) => {
       await page.keyboard.press("/");
       await page.getByTestId("search-text").fill(query);
-      return (await page.getByRole("option").allInnerTexts()).map((option) => option.replace(/\s+/g, " ")).join("\n");
+      await expectText(page.getByRole("option"), expected);
     };
-    assert.match(await search("lag"), /^Consumer groups View\n(.*\n)*demo-analytics Lag \d+/);
+    await search("lag", /^Consumer groups\s+View\n(.*\n)*demo-analytics\s+Lag \d+/);
     await page.keyboard.press("Escape");
-    assert.match(await search("user"), /^Access View\nAdd user Action/);
+    await search("user", /^Access\s+View\nAdd user\s+Action/);
     await page.keyboard.press("Escape");
-    assert.match(await search("dlq"), /^Consumer groups View\ndemo-billing Dead letters \d+/);
+    await search("dlq", /^Consumer groups\s+View\ndemo-billing\s+Dead letters \d+/);
     await page.keyboard.press("ArrowDown");
     await page.keyboard.press("Enter");
     await page.waitForURL(/#place=groups&item=demo-billing&tab=dlq$/);
