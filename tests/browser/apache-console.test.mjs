@@ -81,12 +81,13 @@ test("on Apache, the page derives rates itself, and keeps a broker that left the
   const { page, close } = await openConsole(browser, gateway);
   // After a slow poll, the page pauses for up to 15 s. This event ends the pause.
   await page.evaluate(() => setInterval(() => document.dispatchEvent(new Event("visibilitychange")), 1000));
-  // A rate is the difference of two samples, so send after the first one. Advancing the page's clock ends the interval.
-  await expectText(page.getByTestId("stat-brokers"), /\b1 of 1/);
-  await sendAll(client, "metered", numbered(50));
-  await page.clock.setSystemTime(Date.now() + 8_000);
+  // A rate is the difference of two samples, so the traffic continues until the page shows one.
+  const isMetered = async () => {
+    await sendAll(client, "metered", numbered(1));
+    return /metered\s+[\d.]*[1-9]/.test((await page.getByTestId("top-topics").allInnerTexts()).join());
+  };
+  await waitFor("the topic's rate", isMetered);
   await expectText(page.getByTestId("stat-in"), /[1-9]/);
-  await expectText(page.getByTestId("top-topics"), /metered\s+[\d.]*[1-9]/);
 
   const home = folder();
   const args = ["--name", "second", "--namesrv", apache.namesrv, "--listen", "127.0.0.1:0", "--dir", home.path];
