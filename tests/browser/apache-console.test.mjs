@@ -81,13 +81,12 @@ test("on Apache, the page derives rates itself, and keeps a broker that left the
   const { page, close } = await openConsole(browser, gateway);
   // After a slow poll, the page pauses for up to 15 s. This event ends the pause.
   await page.evaluate(() => setInterval(() => document.dispatchEvent(new Event("visibilitychange")), 1000));
-  // A rate is the difference of two samples, so the traffic continues until the page shows one.
-  const isMetered = async () => {
-    await sendAll(client, "metered", numbered(1));
-    return /metered\s+[\d.]*[1-9]/.test((await page.getByTestId("top-topics").allInnerTexts()).join());
-  };
-  await waitFor("the topic's rate", isMetered);
-  await expectText(page.getByTestId("stat-in"), /[1-9]/);
+  // A rate is the difference of two samples, so messages sent before the first sample do not count. Keep sending.
+  await waitFor("the rates", async () => {
+    await sendAll(client, "metered", numbered(10));
+    const [total, topics] = await Promise.all(["stat-in", "top-topics"].map((id) => page.getByTestId(id).innerText()));
+    return /[1-9]/.test(total) && /metered\s+[\d.]*[1-9]/.test(topics);
+  });
 
   const home = folder();
   const args = ["--name", "second", "--namesrv", apache.namesrv, "--listen", "127.0.0.1:0", "--dir", home.path];
