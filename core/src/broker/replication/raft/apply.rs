@@ -15,10 +15,10 @@ use crate::store::{Store, Table};
 use crate::time::Now;
 
 impl<S: Store> Broker<S> {
-    /// Applies the payload of a committed entry from `term`.
-    pub(super) fn apply_payload(&mut self, term: u64, payload: &[u8]) {
-        let Some(node) = &self.replication.raft else { return };
-        for change in Change::decode_all(payload, &node.meta.keys) {
+    /// Applies the payload of a committed entry from `term`. The error is the kind of a change that it cannot read.
+    pub(super) fn apply_payload(&mut self, term: u64, payload: &[u8]) -> Result<(), u8> {
+        let Some(node) = &self.replication.raft else { return Ok(()) };
+        for change in Change::decode_all(payload, &node.meta.keys)? {
             match change {
                 Change::SnapshotStart => self.start_snapshot(term),
                 Change::SnapshotEnd => self.finish_snapshot(),
@@ -35,6 +35,7 @@ impl<S: Store> Broker<S> {
                 _ => self.apply_table_change(&change),
             }
         }
+        Ok(())
     }
 
     fn apply_table_change(&mut self, change: &Change) {

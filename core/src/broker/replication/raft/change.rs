@@ -2,7 +2,8 @@
 //!
 //! The payload of an entry marker is the byte `0xFF`, followed by changes. Each change is a kind byte, a four-byte
 //! length and a body. Integers in a body have eight bytes, and strings have a four-byte length. All are big-endian. A
-//! decoder skips unknown kinds and extra bytes at the end of a body, so a later release can add both.
+//! decoder ignores extra bytes at the end of a body. A node halts at a change that it cannot read, so a leader may use a
+//! new kind only once every node has announced a protocol version that has it.
 //!
 //! Invariant: a change states the new value of a row, never an operation on the old value. Applying the entries after a
 //! checkpoint to tables that already include some of them therefore gives the right result.
@@ -24,6 +25,8 @@ use crate::wire::types::{DataVersion, TopicConfig};
 
 /// The first byte of a payload. A payload of store format 3 starts with a length instead, whose first byte is lower.
 const MAGIC: u8 = 0xFF;
+/// The kind of [`Change::User`].
+const USER: u8 = 13;
 
 /// A change to the state that all nodes of a Raft group share.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +104,7 @@ impl Change {
             }
             Self::User(name, users) => {
                 let sealed = if users.is_empty() { Vec::new() } else { keys::seal(seal(), &users.to_file()) };
-                (13, w.bytes(name).bytes(sealed))
+                (USER, w.bytes(name).bytes(sealed))
             }
             Self::Setting { key, value, version } => (14, w.bytes(key).bytes(value).int(*version as i64)),
             Self::Lock { queue, client, held } => (15, w.queue(queue).bytes(client).int((*held).into())),
@@ -117,15 +120,20 @@ impl Change {
         out.append(&mut body.0);
     }
 
-    /// Decodes a payload, and skips the changes that it cannot read. That includes the users that none of `keys`
-    /// decrypts, which occur only in a log that was restored from an archive.
-    pub fn decode_all(payload: &[u8], keys: &[LogKey]) -> Vec<Self> {
+    /// Decodes a payload. The error is the kind of a change that this release cannot read. Skips the users that none of
+    /// `keys` decrypts, which occur only in a log that was restored from an archive.
+    pub fn decode_all(payload: &[u8], keys: &[LogKey]) -> Result<Vec<Self>, u8> {
         let Some(rest) = payload.strip_prefix(&[MAGIC]) else {
-            return Self::decode_format_3(&mut Reader(payload)).unwrap_or_default();
+            return Ok(Self::decode_format_3(&mut Reader(payload)).unwrap_or_default());
         };
-        let mut r = Reader(rest);
-        let framed = core::iter::from_fn(|| Some((*r.0.split_off_first()?, r.bytes()?)));
-        framed.filter_map(|(kind, body)| Self::decode(kind, &mut Reader(body), keys)).collect()
+        let (mut r, mut changes) = (Reader(rest), Vec::new());
+        while let Some(&kind) = r.0.split_off_first() {
+            match Self::decode(kind, &mut Reader(r.bytes().ok_or(kind)?), keys) {
+                None if kind != USER => return Err(kind),
+                change => changes.extend(change),
+            }
+        }
+        Ok(changes)
     }
 
     fn decode(kind: u8, r: &mut Reader<'_>, keys: &[LogKey]) -> Option<Self> {
@@ -149,7 +157,7 @@ impl Change {
                 })?;
                 Self::InFlight(queue, InFlightUpdate { next, order, ranges, removed: r.list(Reader::int)? })
             }
-            13 => match (r.text()?, r.bytes()?) {
+            USER => match (r.text()?, r.bytes()?) {
                 (name, []) => Self::User(name, Users::default()),
                 (name, sealed) => Self::User(name, Users::decode(&keys::open(keys, sealed)?).ok()?),
             },
@@ -181,7 +189,7 @@ impl Change {
 
 /// Decodes the payload of an entry marker without any key, and returns the number of changes. The fuzzer calls this.
 pub fn count_table_changes(payload: &[u8]) -> usize {
-    Change::decode_all(payload, &[]).len()
+    Change::decode_all(payload, &[]).map_or(0, |changes| changes.len())
 }
 
 struct Writer(Vec<u8>);
@@ -291,22 +299,22 @@ mod tests {
 
     #[test]
     fn every_kind_round_trips() {
-        assert_eq!(Change::decode_all(&encode(&every_kind()), &[LogKey([0; 32]), KEY]), every_kind());
+        assert_eq!(Change::decode_all(&encode(&every_kind()), &[LogKey([0; 32]), KEY]), Ok(every_kind()));
     }
 
     #[test]
-    fn encoding_matches_golden_bytes_and_unknown_kinds_are_skipped() {
+    fn encoding_matches_golden_bytes_and_unknown_kinds_are_refused() {
         let change = [Change::Offset(("G".into(), "T".into(), 2), 258, false)];
         let golden = b"\xFF\x0B\0\0\0\x22\0\0\0\x01G\0\0\0\x01T\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\0";
         assert_eq!(encode(&change), golden);
-        assert_eq!(Change::decode_all(&[b"\xFF\x63\0\0\0\x01?", &golden[1..]].concat(), &[]), change);
+        assert_eq!(Change::decode_all(&[b"\xFF\x63\0\0\0\x01?", &golden[1..]].concat(), &[]), Err(0x63));
     }
 
     #[test]
     fn passwords_are_unreadable_without_the_key_sec_13() {
         let payload = encode(&[bob(), Change::SnapshotEnd]);
         assert!(!payload.windows(7).any(|window| window == b"hunter2"));
-        assert_eq!(Change::decode_all(&payload, &[LogKey([0; 32])]), [Change::SnapshotEnd]);
+        assert_eq!(Change::decode_all(&payload, &[LogKey([0; 32])]), Ok(vec![Change::SnapshotEnd]));
     }
 
     #[test]
@@ -325,7 +333,7 @@ mod tests {
             Change::Topic(topic),
             Change::Offset(("G".into(), "T".into(), 0), 7, false),
         ];
-        assert_eq!(Change::decode_all(&payload.0, &[]), expected);
+        assert_eq!(Change::decode_all(&payload.0, &[]), Ok(expected.into()));
     }
 
     proptest! {
@@ -334,7 +342,7 @@ mod tests {
             let mut payload = encode(&every_kind());
             *at.get_mut(&mut payload) = byte;
             payload.truncate(len.index(payload.len()));
-            prop_assert!(Change::decode_all(&payload, &[KEY]).len() <= payload.len() / 5);
+            prop_assert!(Change::decode_all(&payload, &[KEY]).unwrap_or_default().len() <= payload.len() / 5);
         }
     }
 }

@@ -57,8 +57,14 @@ impl<S: Store> Broker<S> {
     /// Appends the markers of the proposed entries to the log, and applies the committed entries.
     pub(super) fn append_ready_entries(&mut self) {
         while let Some(committed) = self.raft().and_then(|mut raft| raft.handle_ready()) {
-            for entry in &committed {
-                self.apply_payload(entry.term, &entry.data);
+            if let Err(kind) = committed.iter().try_for_each(|entry| self.apply_payload(entry.term, &entry.data))
+                && let Some(mut raft) = self.raft()
+            {
+                // The checkpoint must stay before the entry, so that the next release applies it.
+                raft.node.committed = raft.log.watermark(Watermark::Committed);
+                return raft.halt(&alloc::format!(
+                    "the Raft log has a table change of kind {kind}, which this release cannot read; upgrade this node"
+                ));
             }
             if !committed.is_empty() {
                 self.poll_register();
