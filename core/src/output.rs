@@ -3,6 +3,7 @@
 //! A driver calls any number of `handle_*` methods, drains the outputs, executes them outside the state machine's lock,
 //! and reports the results. Effects must be executed in the order of the outputs.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,6 +12,7 @@ use crate::auth::AccessControl;
 use crate::ids::{Call, ConnId, LinkId, LogPos};
 use crate::store::StoreRequest;
 use crate::store::retention::Reason;
+use crate::wire::body::losses::Loss;
 use crate::wire::reply::Reply;
 
 /// An effect for the driver to perform. `L` is the log slice type of the state machine's store.
@@ -250,11 +252,8 @@ pub enum ServerEvent {
         /// The length of the range in bytes.
         len: u64,
     },
-    /// A deferred message is unreadable or has no valid destination, and is not delivered.
-    Undeliverable {
-        /// The physical offset of the message.
-        at: LogPos,
-    },
+    /// Consumers can no longer get some messages.
+    MessagesLost(Box<Loss>),
     /// A transaction stayed open through all of its checks, so its message was moved to `TRANS_CHECK_MAX_TIME_TOPIC`.
     TransactionDiscarded {
         /// The topic that the message was sent to.

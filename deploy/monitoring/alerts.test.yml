@@ -241,6 +241,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'skylark_unacknowledged_lost_messages{cluster="c",node_id="a"}'
+        values: 20x9 0x9
+    alert_rule_test:
+      - alertname: SkylarkMessagesLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, node_id: a}
+            exp_annotations:
+              summary: "a lost messages. Run skylark status for the groups and causes."
+      - {alertname: SkylarkMessagesLost, eval_time: 12m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
       - series: 'skylark_bridge_lag_milliseconds{bridge="shop",direction="out",source="orders",destination="orders"}'
         values: 0+60000x40
     alert_rule_test:

@@ -127,6 +127,12 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} dropped held messages of {{ $labels.topic }}. Restore the bridge, or raise maxLogBytes."
 
+      - alert: SkylarkMessagesLost
+        expr: max by (cluster, node_id) (skylark_unacknowledged_lost_messages) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} lost messages. Run skylark status for the groups and causes."
+
       # Raise the threshold for sites that are often offline.
       - alert: SkylarkBridgeLagging
         expr: max by (bridge, direction, source) (skylark_bridge_lag_milliseconds) > 15 * 60 * 1000

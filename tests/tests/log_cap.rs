@@ -72,6 +72,30 @@ fn the_backlog_of_a_full_disk_is_kept_and_a_commit_frees_the_disk() {
     server.assert_healthy();
 }
 
+#[test]
+fn status_reports_a_loss_across_a_restart_until_it_is_acknowledged() {
+    let tmp = TempDir::new();
+    let options = Options::default().with(&["--max-log-bytes", "20MB"]);
+    let server = Server::start(&tmp, &options);
+    server.create_topic(TOPIC, 1);
+    let mut conn = server.connect();
+    conn.commit("billing", TOPIC, 0, 0);
+    for _ in 0..30 {
+        conn.send(TOPIC, 0, "", &vec![1; 1 << 20]).expect("a response").expect("the oldest messages yield");
+    }
+    let loss = format!("lost {} messages of topic orders that group billing", conn.min_offset(TOPIC, 0));
+    wait_for("the warning", TIMEOUT, || server.stderr().contains("group billing").then_some(()));
+    assert!(server.stop().success());
+
+    let server = Server::start(&tmp, &options);
+    for (flag, is_listed) in [("--json", true), ("--acknowledge", true), ("--json", false)] {
+        let output =
+            Command::new(binary()).args(["status", flag, "-n", &server.namesrv]).output().expect("run skylark");
+        assert_eq!(String::from_utf8_lossy(&output.stdout).contains(&loss), is_listed, "{output:?}");
+        assert!(!is_listed || output.status.code() == Some(3), "{output:?}");
+    }
+}
+
 fn start_with_hold(tmp: &TempDir, options: &Options) -> Server {
     let server = Server::start(tmp, options);
     server.create_topic(TOPIC, 1);

@@ -21,6 +21,8 @@ pub(crate) enum StoreEvent<'a> {
     Full { full: bool },
     /// Retention deleted `count` messages of `topic` that the bridge had not sent.
     Dropped { topic: &'a str, count: f64 },
+    /// A consumer group can no longer get `count` messages of `topic`.
+    Lost { group: &'a str, topic: &'a str, count: f64, message: &'a str },
     /// The previous store was deleted, so a new, empty one was created.
     Cleared,
     /// Corruption was found in the store.

@@ -379,6 +379,10 @@ impl driver::Host<Never> for BrokerHost {
             ServerEvent::DiskRecovered { .. } => self.listener.set_shortage(Shortage::Disk, false),
             ServerEvent::LogFull { .. } => self.listener.set_shortage(Shortage::Log, true),
             ServerEvent::LogRecovered => self.listener.set_shortage(Shortage::Log, false),
+            ServerEvent::MessagesLost(loss) => {
+                let (count, message) = (loss.messages as f64, &loss.to_string());
+                self.listener.emit(&StoreEvent::Lost { group: &loss.group, topic: &loss.topic, count, message });
+            }
             ServerEvent::HeldMessagesDropped { topic, messages } => {
                 self.listener.emit(&StoreEvent::Dropped { topic, count: *messages as f64 });
             }

@@ -273,6 +273,7 @@ fn check_admin(request: &Admin<'_>, cluster: &str, require: &mut dyn FnMut(Resou
         | Admin::History { .. }
         | Admin::HaStatus => require(Resource(ResourceKind::Cluster, cluster), GET),
         Admin::UpdateConfig { .. }
+        | Admin::AcknowledgeLosses { .. }
         | Admin::CleanQueues
         | Admin::CleanTopics
         | Admin::ResetFlushed { .. }

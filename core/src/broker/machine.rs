@@ -23,10 +23,10 @@ use super::deferred::timer::TimerWheel;
 use super::deferred::transaction::Transactions;
 use super::expiry::Expiry;
 use super::history::samples::History;
-use super::holds::Holds;
 use super::lanes::Lanes;
 use super::lite::LiteState;
 use super::log::{Log, Watermark};
+use super::losses::list::Losses;
 use super::metrics::counters::Statistics;
 use super::parked::ParkedRequests;
 use super::produce::light::LightBuffers;
@@ -37,6 +37,7 @@ use super::replication::ha::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
 use super::replication::ha::slaves::Slaves;
 #[cfg(feature = "raft")]
 use super::replication::raft::{connections::restore_empty_queues, node::RaftNode};
+use super::retention::RetentionState;
 use super::tables::deleted::DeletedTopics;
 use super::tables::offsets::ConsumerOffsets;
 use super::tables::request_modes::RequestModes;
@@ -109,7 +110,8 @@ pub struct Broker<S: Store> {
     pub(super) commit_waiters: alloc::vec::Vec<PendingAck<S::LogSlice>>,
     pub(super) deferred: Deferred,
     pub(super) expiry: Expiry,
-    pub(super) holds: Holds,
+    pub(super) retention: RetentionState,
+    pub(super) losses: Losses,
     pub(super) clients: Clients,
     pub(super) lite: LiteState,
     pub(super) lanes: Lanes,
@@ -201,7 +203,8 @@ impl<S: Store> Broker<S> {
                 raft: node,
             },
             history: History::new(now, recovered.end),
-            holds: Holds::new(recovered.end.0.saturating_sub(log_start.0)),
+            losses: Losses::default(),
+            retention: RetentionState::new(recovered.end.0.saturating_sub(log_start.0)),
             log: Log::new(&config, store, recovered, now),
             config,
             now,
@@ -243,6 +246,7 @@ impl<S: Store> Broker<S> {
             broker.log.enable_repairs();
         }
         broker.restore_locks(saved.locks);
+        broker.restore_losses(saved.losses);
         broker.record_synced_offsets();
         broker.sync_table_versions();
         broker.init_raft();
@@ -317,8 +321,8 @@ impl<S: Store> Broker<S> {
     }
 
     /// Runs everything that follows from a change of the log, in a fixed order: Raft, the dispatch to consumers and
-    /// producers, master-slave replication, the delivery of deferred messages, the renewal of lanes, and holds. Every input
-    /// that can move a watermark ends with this call. A request that only appends does not need it: its write is pending.
+    /// producers, master-slave replication, the delivery of deferred messages, the renewal of lanes, and retention. Every
+    /// input that can move a watermark ends with this call. A request that only appends does not: its write is pending.
     pub(super) fn advance(&mut self) {
         let now = self.now;
         self.drive_raft();
@@ -329,7 +333,7 @@ impl<S: Store> Broker<S> {
         self.resume_fetch(now);
         self.deliver_due(now);
         self.drive_lanes(now);
-        self.apply_holds(now);
+        self.drive_retention(now);
     }
 
     /// Queues the next event or storage request, if any. This function is not inlined, so that `poll_output` stays
@@ -466,10 +470,11 @@ impl<S: Store> Machine for Broker<S> {
                 }
             }
             StoreCompletion::Loaded { id, result } => self.handle_loaded(now, id, result),
-            StoreCompletion::Measured { id, usage } => {
-                self.log.handle_measured(now, &self.config, (id, &usage), self.must_approve_deletions());
+            StoreCompletion::Measured { id, usage } => self.log.handle_measured(now, &self.config, id, &usage),
+            StoreCompletion::SegmentsDeleted { result } => {
+                self.log.handle_segments_deleted(result);
+                self.prune_deleted();
             }
-            StoreCompletion::SegmentsDeleted { result } => self.log.handle_segments_deleted(result),
         }
         self.advance();
     }
@@ -531,6 +536,7 @@ impl<S: Store> Machine for Broker<S> {
         if self.scan_at <= now.mono {
             self.scan_at = now.mono.plus_ms(SCAN_MS);
             self.expire_locks();
+            self.expire_losses();
             self.scan_lite_groups(now);
             self.clients.quotas.expire(now.mono);
             self.clients.subjects.expire(now.mono);
@@ -589,7 +595,7 @@ impl<S: Store> Machine for Broker<S> {
         let deadlines = [
             Some(self.scan_at),
             self.expiry.deadline,
-            self.holds.deadline,
+            self.retention.deadline,
             self.parked.pulls.next_deadline(),
             self.parked.pops.next_deadline(),
             self.lite.next_deadline(),

@@ -4,7 +4,7 @@
 //!
 //! | Module | Responsibility |
 //! |---|---|
-//! | [`log`] | CommitLog, ConsumeQueues, watermarks, flushing, retention |
+//! | [`log`] | CommitLog, ConsumeQueues, watermarks, flushing, disk usage |
 //! | `tables` | topics, subscription groups, consumer offsets, users |
 //! | `produce` | send, request-reply, recall |
 //! | `consume` | pull, pop, send-back, queue assignment |
@@ -12,7 +12,8 @@
 //! | `lanes` | conditional sends: opening, reading and renewing lanes |
 //! | `deferred` | delay-level, timer and transactional messages |
 //! | `expiry` | retention per topic, and the removal of expired light queues |
-//! | `holds` | keeps uncommitted messages from retention, and refuses sends when they fill the log |
+//! | `retention` | decides where the log may start, and refuses sends when it cannot shrink |
+//! | `losses` | reports the messages that consumers can no longer get |
 //! | `parked` | requests that wait for a message or for a read from storage |
 //! | `clients` | connected clients, their groups, queue locks, quotas |
 //! | `replication` | master-slave replication and Raft |
@@ -33,17 +34,18 @@ mod deferred;
 mod dispatch;
 mod expiry;
 mod history;
-mod holds;
 pub mod host_pattern;
 mod lanes;
 mod lite;
 pub mod log;
+mod losses;
 mod machine;
 pub mod metrics;
 mod parked;
 mod produce;
 mod registration;
 mod replication;
+mod retention;
 pub mod settings;
 pub mod sql;
 mod tables;
@@ -53,11 +55,11 @@ mod tests;
 pub mod view;
 
 pub use config::{BrokerConfig, FlushMode, Hold, RaftConfig, Role, WhenLogFull};
-pub use holds::{HoldCounts, TopicCounts};
 pub use machine::{Broker, Status};
 use machine::{HandlerResult, bad_body, not_supported};
 #[cfg(feature = "raft")]
 pub use replication::raft::change::count_table_changes;
 #[cfg(feature = "raft")]
 pub use replication::raft::status::RaftStatus;
+pub use retention::{HoldCounts, TopicCounts};
 pub use tables::SavedTables;

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | 5 | A queue of the schedule topic | The queue id in bits 52 to 59, and the queue offset in bits 0 to 51 |
 //! | 6 | The timer topic | The queue offset in bits 0 to 51 |
+//! | 7 | The timer topic, for a copy that retention has carried forward | The same |
 
 use super::delay::{TimerDeadline, slot_of};
 use super::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
@@ -15,6 +16,7 @@ use crate::time::Unix;
 
 const LEVEL: i64 = 5;
 const TIMER: i64 = 6;
+const CARRIED: i64 = 7;
 const KIND_SHIFT: u32 = 60;
 const OFFSET_BITS: u32 = 52;
 
@@ -25,13 +27,16 @@ pub enum Delivery {
     Level { index: u8, offset: QueueOffset },
     /// The message at `offset` in the timer topic was delivered or rolled. Its timer wheel slot is at most `slot`.
     Timer { offset: QueueOffset, slot: i64 },
+    /// The message at `offset` in the timer topic was carried forward, and all earlier ones are finished.
+    Carried { offset: QueueOffset },
 }
 
 impl Delivery {
     /// Returns the header value that names `source`, or 0 if `source` is neither a delay-level nor a timer message.
-    pub fn header_for(source: &Record<'_>) -> i64 {
+    pub fn header_for(source: &Record<'_>, is_carried: bool) -> i64 {
         let kind = match (source.topic, u8::try_from(source.queue_id)) {
             (SCHEDULE_TOPIC, Ok(index)) => LEVEL << KIND_SHIFT | i64::from(index) << OFFSET_BITS,
+            (TIMER_TOPIC, _) if is_carried => CARRIED << KIND_SHIFT,
             (TIMER_TOPIC, _) => TIMER << KIND_SHIFT,
             _ => return 0,
         };
@@ -50,6 +55,7 @@ impl Delivery {
         let offset = (header & ((1 << OFFSET_BITS) - 1)) as QueueOffset;
         match header >> KIND_SHIFT {
             LEVEL => Some(Self::Level { index: (header >> OFFSET_BITS) as u8, offset }),
+            CARRIED => Some(Self::Carried { offset }),
             TIMER => {
                 // A rolled message leaves its slot before it is due, so the store time bounds the slot too.
                 let due = TimerDeadline::from_properties(properties).map_or(i64::MAX, |due| due.out_ms);
@@ -71,6 +77,7 @@ mod tests {
         let timer = |slot| Some(Delivery::Timer { offset: 7, slot });
         assert_eq!(decode(0x6000_0000_0000_0007, "TIMER_OUT_MS\u{1}4200\u{2}"), timer(4000));
         assert_eq!(decode(0x6000_0000_0000_0007, "TIMER_OUT_MS\u{1}999999\u{2}"), timer(9000), "a rolled message");
+        assert_eq!(decode(0x7000_0000_0000_0007, ""), Some(Delivery::Carried { offset: 7 }));
         for position in [0, 1 << 40, -1] {
             assert_eq!(decode(position, ""), None, "a transaction's physical offset names no source");
         }

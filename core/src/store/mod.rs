@@ -169,6 +169,8 @@ pub enum Table {
     Replica,
     /// `config/queueLocks.json` (Skylark only): the consumers that hold queue locks.
     QueueLocks,
+    /// `config/losses.json` (Skylark only): the lost messages that no operator has acknowledged.
+    Losses,
     /// `checkpoint`: 4096 bytes that start with Apache RocketMQ's five 64-bit fields. Records the log position up to
     /// which the ConsumeQueue files are valid.
     Checkpoint,
@@ -178,7 +180,7 @@ pub enum Table {
 
 impl Table {
     /// All variants, in declaration order.
-    pub const VARIANTS: [Self; 12] = [
+    pub const VARIANTS: [Self; 13] = [
         Self::DeletedTopics,
         Self::Topics,
         Self::ConsumerOffsets,
@@ -189,6 +191,7 @@ impl Table {
         Self::TimerCheck,
         Self::Replica,
         Self::QueueLocks,
+        Self::Losses,
         Self::Checkpoint,
         Self::KvConfig,
     ];
@@ -198,7 +201,7 @@ impl Table {
     /// Returns whether the table is included in an exported archive. Tables that describe one store's local state, and
     /// tables with secrets (SEC-13), are excluded.
     pub const fn is_archived(self) -> bool {
-        !matches!(self, Self::Checkpoint | Self::Users | Self::Replica | Self::QueueLocks)
+        !matches!(self, Self::Checkpoint | Self::Users | Self::Replica | Self::QueueLocks | Self::Losses)
     }
 
     /// Returns whether the file contains its own checksum and so needs no separate `.crc` file. This applies to the two
@@ -220,6 +223,7 @@ impl Table {
             Self::TimerCheck => "config/timercheck",
             Self::Replica => "config/replica.json",
             Self::QueueLocks => "config/queueLocks.json",
+            Self::Losses => "config/losses.json",
             Self::Checkpoint => "checkpoint",
             Self::KvConfig => "config/kvConfig.json",
         }

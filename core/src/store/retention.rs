@@ -114,6 +114,8 @@ pub enum Reason {
     Forced,
     /// The log had reached `maxLogBytes`.
     Cap,
+    /// The leader of the Raft group had deleted the segments.
+    Leader,
 }
 
 /// The input to [`RetentionPolicy::evaluate`].

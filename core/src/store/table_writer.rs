@@ -112,6 +112,11 @@ impl TableWriter {
         versions.0.iter().all(|(table, version)| self.saved_version(*table) >= *version)
     }
 
+    /// Returns whether a save has failed, and the next attempt is not due yet.
+    pub fn is_backing_off(&self, now: Instant) -> bool {
+        self.retry_at > now
+    }
+
     /// Registers `call` to wait until the current version of `table` is saved. Returns `false`, without registering, if
     /// that version is already saved.
     pub fn wait(&mut self, table: Table, call: Call) -> bool {

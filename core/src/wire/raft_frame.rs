@@ -28,7 +28,7 @@ pub const ADD_MEMBER: i32 = 190_002;
 /// The oldest protocol version that this release speaks. Versions 1 and 2 had no version range.
 pub const MIN_VERSION: u8 = 3;
 /// The newest protocol version that this release speaks.
-pub const MAX_VERSION: u8 = 3;
+pub const MAX_VERSION: u8 = 4;
 /// Maximum number of log entries or Raft group members that one `RaftEnvelope` may list.
 const MAX_ITEMS: usize = 1 << 16;
 
@@ -123,6 +123,16 @@ pub enum RaftPayload<'a> {
     },
     /// A message about the replicated tables.
     Tables(TableMessage<'a>),
+    Retention(RetentionNotice),
+}
+
+/// What a node tells its peers about the start of the log. Since protocol version 4.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetentionNotice {
+    /// The start that would relieve the sender's disk, or 0 if the disk has enough space.
+    pub wanted: LogPos,
+    /// The start of the sender's log, if the sender serves as the leader.
+    pub leader_start: Option<LogPos>,
 }
 
 /// A message between Raft nodes about the replicated tables.
@@ -272,6 +282,10 @@ impl<'a> RaftEnvelope<'a> {
                     out.push(7);
                     put_u64s(out, &[as_of.0, as_of.1]);
                 }
+                RaftPayload::Retention(RetentionNotice { wanted, leader_start }) => {
+                    out.extend_from_slice(&[8, leader_start.is_some().into()]);
+                    put_u64s(out, &[leader_start.map_or(0, |start| start.0), wanted.0]);
+                }
                 RaftPayload::Unknown => out.push(u8::MAX),
             }
         })
@@ -312,6 +326,10 @@ impl<'a> RaftEnvelope<'a> {
             5 => RaftPayload::Pong { can_serve: r.byte()? == 1, is_current: r.byte()? == 1, received: r.u64()? },
             6 => RaftPayload::Fragment { is_last: r.byte()? == 1, offset: r.u64()?, bytes: r.0 },
             7 => RaftPayload::NotMember { as_of: (r.u64()?, r.u64()?) },
+            8 => {
+                let leader_start = (r.byte()? == 1).then_some(LogPos(r.u64()?));
+                RaftPayload::Retention(RetentionNotice { wanted: LogPos(r.u64()?), leader_start })
+            }
             16 => TableMessage::decode(&mut r)?,
             _ => RaftPayload::Unknown,
         };
@@ -491,6 +509,7 @@ mod tests {
             RaftPayload::LogData { at: LogPos(5), log: b"log" },
             RaftPayload::Ping(1 << 33),
             RaftPayload::Pong { received: 7, can_serve: true, is_current: false },
+            RaftPayload::Retention(RetentionNotice { wanted: LogPos(8), leader_start: Some(LogPos(4)) }),
             RaftPayload::NotMember { as_of: (3, 90) },
             RaftPayload::Tables(TableMessage::Keys(&[7; 32])),
             RaftPayload::Tables(TableMessage::NeedSnapshot(9)),

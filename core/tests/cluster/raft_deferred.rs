@@ -1,12 +1,13 @@
 //! Tests that a change of the Raft leader neither repeats nor loses deferred and popped messages.
 
+use skylark_core::output::ServerEvent;
 use skylark_core::testing::World;
 use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Pop, QueueRef, Request, SendMessage};
 
-use crate::raft::{send, start_group};
+use crate::raft::{send, start_group, start_group_with};
 use crate::raft_faults::{elect, followers};
 use crate::replication::{message, read};
 
@@ -145,4 +146,39 @@ fn orderly_pop_blocks_its_queue_across_a_failover() {
     assert_eq!(pop(&mut world, leader, 1, true).0, 1);
     let leader = fail_over(&mut world, &members, leader);
     assert_eq!(pop(&mut world, leader, 1, true).0, 0);
+}
+
+#[test]
+fn only_a_majority_of_full_disks_moves_the_log_start_and_it_moves_on_every_node() {
+    // This test covers guarantee DEL-6.
+    let mut world = World::new();
+    let members = start_group_with(&mut world, 3, |config| {
+        (config.segment_size, config.retention.forced) = (Some(1 << 20), 30);
+    });
+    let leader = elect(&mut world, &members);
+    send_deferred(&mut world, leader, "TIMER_DELAY_SEC", 180, "timer");
+    send_deferred(&mut world, leader, "DELAY", 7, "level");
+    for _ in 0..60 {
+        world.request(leader, Request::Send(message("U", &vec![0; 100_000])));
+    }
+    let queue = QueueRef { topic: "U", queue_id: 0 };
+    world.request(leader, Request::UpdateOffset { group: "G", queue, offset: 0 });
+    world.run(60_000);
+    let others = followers(&members, leader);
+    for (full, min) in [(&others[..1], 0), (&[leader], 0), (&others[..], 20)] {
+        for member in &members {
+            world.as_broker(*member).store_mut().set_capacity(if full.contains(member) { 15 << 20 } else { 1 << 30 });
+        }
+        world.run(15_000);
+        for member in &members {
+            assert_eq!(world.request(*member, Request::MinOffset(queue)), Some(Reply::Offset(min)), "{full:?}");
+            world.as_broker(*member).store_mut().set_capacity(1 << 30);
+        }
+        world.run(15_000);
+    }
+    world.kill(leader);
+    world.run(40_000);
+    assert_eq!(world.request(others[0], Request::MaxOffset(QUEUE)), Some(Reply::Offset(3)), "each arrives once");
+    world.server_events.retain(|event| matches!(event, ServerEvent::MessagesLost(_)));
+    assert!(matches!(&world.server_events[..], [ServerEvent::MessagesLost(loss)] if loss.messages == 20));
 }

@@ -264,12 +264,7 @@ fn log_event(event: &ServerEvent) {
         ServerEvent::LightQueueSkipped { at, reason } => {
             warn!(position = at.0, "delivered a delayed or transactional message only to its topic: {reason}");
         }
-        ServerEvent::Undeliverable { at } => {
-            warn!(
-                position = at.0,
-                "skipped a delayed or transactional message because it is unreadable or its target topic or queue is invalid"
-            );
-        }
+        ServerEvent::MessagesLost(loss) => warn!("{}; {}", super::escape::line(&loss.to_string()), loss.explain().1),
         ServerEvent::TransactionDiscarded { topic, id } => warn!(
             %topic,
             ?id,

@@ -276,23 +276,9 @@ impl World {
             return;
         };
         let (is_held, disk) = (self.has_hold(node), self.nodes[node].disk.clone());
-        let is_master = self.master_node(broker) == Some(node);
         let history = self.history(broker);
-        if is_master {
-            history.renewed_end = history.renewed_end.max(new_start.0);
-        }
         history.follow(&disk, new_start.0);
         history.expire(new_start.0, is_held);
-    }
-
-    /// Records whether the new Raft leader on `node` may have deleted lanes that no earlier leader renewed.
-    pub fn observe_election(&mut self, node: usize) {
-        let Some(broker) = self.history_owner(node) else { return };
-        let start = history::segment_starts(&self.nodes[node].disk).next().unwrap_or(0);
-        let history = self.history(broker);
-        if start > history.renewed_end {
-            history.unrenewed_end = start;
-        }
     }
 
     /// Returns whether the broker on `node` has a hold. A standalone bridge's hold counts once it is on disk.

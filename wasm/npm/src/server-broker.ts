@@ -277,9 +277,6 @@ function toError(error: unknown): unknown {
 }
 
 function printErrors(event: BrokerEvent): void {
-  if (event.kind === "dropped") {
-    console.error(`skylark-mq: the log is full; dropped ${event.count} unsent messages of topic '${event.topic}'`);
-  }
-  if (event.kind === "damaged") console.error(`skylark-mq: ${event.message}`);
+  if (event.kind === "lost" || event.kind === "damaged") console.error(`skylark-mq: ${event.message}`);
   if (event.kind === "failed") console.error(`skylark-mq: the broker has stopped: ${event.error.message}`);
 }

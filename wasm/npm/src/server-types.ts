@@ -19,7 +19,7 @@ export interface BrokerOptions {
   residentBytes?: number | undefined;
   /** Broker settings by their keys, such as `{ subjectBytesPerSecond: 8388608 }`. Each must be changeable at runtime. */
   settings?: Readonly<Record<string, string | number | boolean>> | undefined;
-  /** Receives the broker's events. By default, `dropped`, `damaged` and `failed` events are printed. */
+  /** Receives the broker's events. By default, `lost`, `damaged` and `failed` events are printed. */
   on?: ((event: BrokerEvent) => void) | undefined;
 }
 
@@ -56,6 +56,14 @@ export type BrokerEvent =
   | { readonly kind: "full"; readonly full: boolean }
   /** With `bridge.whenFull: "dropOldest"`, the broker has deleted `count` unsent messages of `topic`. */
   | { readonly kind: "dropped"; readonly topic: string; readonly count: number }
+  /** `group` can no longer get `count` messages of `topic`. `group` is empty if the messages were not yet due. */
+  | {
+      readonly kind: "lost";
+      readonly group: string;
+      readonly topic: string;
+      readonly count: number;
+      readonly message: string;
+    }
   /** Recovery found corrupt data. */
   | { readonly kind: "damaged"; readonly message: string }
   /** The bridge's status has changed. */

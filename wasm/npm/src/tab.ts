@@ -61,6 +61,14 @@ export type TabEvent =
   | { readonly kind: "full"; readonly full: boolean }
   /** With `bridge.whenFull: "dropOldest"`, the broker has deleted `count` unsent messages of `topic`. */
   | { readonly kind: "dropped"; readonly topic: string; readonly count: number }
+  /** `group` can no longer get `count` messages of `topic`. `group` is empty if the messages were not yet due. */
+  | {
+      readonly kind: "lost";
+      readonly group: string;
+      readonly topic: string;
+      readonly count: number;
+      readonly message: string;
+    }
   /** Part of what was kept is damaged. What is whole is served. */
   | { readonly kind: "damaged"; readonly message: string }
   /** `cluster.bridge` has changed. `status` is undefined after the last tab with a bridge has closed. */

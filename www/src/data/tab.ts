@@ -16,7 +16,7 @@ export interface Tab {
   /** Null while the cluster starts. */
   readonly state: Accessor<TabState | null>;
   /** What the person must know, the last of each kind; `dismiss` hears that it was read. */
-  readonly news: Accessor<Exclude<TabEvent["kind"], "owner" | "opening" | "bridge" | "dropped"> | null>;
+  readonly news: Accessor<Exclude<TabEvent["kind"], "owner" | "opening" | "bridge" | "dropped" | "lost"> | null>;
   dismiss(): void;
   /** How much of the store has been read again, 0 to 1, while it opens. */
   readonly opening: Accessor<number | null>;
@@ -59,7 +59,7 @@ export function createTab(): Tab {
       } else if (event.kind === "full") {
         full = event.full;
         setNews(full ? "full" : null);
-      } else if (event.kind !== "bridge" && event.kind !== "dropped") {
+      } else if (event.kind !== "bridge" && event.kind !== "dropped" && event.kind !== "lost") {
         setNews(event.kind);
         show();
       }

@@ -8,6 +8,7 @@ use crate::broker::consume::pop::retry_topic;
 use crate::broker::history::events::EventKind;
 #[cfg(feature = "raft")]
 use crate::broker::replication::raft::pending::Row;
+use crate::broker::tables::Tables;
 use crate::broker::tables::deleted::MAX_DELETED;
 use crate::broker::tables::topics::RETRY;
 use crate::broker::{Broker, HandlerResult};
@@ -119,6 +120,17 @@ impl<S: Store> Broker<S> {
         for (topic, queue_id, min) in deleted.queues() {
             let Some(key) = self.log.queues().topic_key(topic) else { continue };
             self.log.trim(key, queue_id, min);
+        }
+    }
+
+    /// Forgets the deleted topics whose messages have left the log.
+    pub(crate) fn prune_deleted(&mut self) {
+        for Tables { deleted, topics, .. } in
+            self.replication.committed_tables_mut().into_iter().chain([&mut self.tables])
+        {
+            if deleted.prune(self.log.queues(), self.log.start(), |name| topics.get(name).is_some()) {
+                self.writer.mark_changed(Table::DeletedTopics);
+            }
         }
     }
 

@@ -159,6 +159,7 @@ impl<S: Store> Broker<S> {
             }
             Admin::HaStatus => Ok(Some(Reply::Body(self.ha_status().encode()))),
             Admin::History { since } => Ok(Some(Reply::Body(self.encode_history(since.unwrap_or(Unix(i64::MIN)))))),
+            Admin::AcknowledgeLosses { until } => self.acknowledge_losses(call, until),
             Admin::ResetClient { .. } | Admin::ClientOffsets { .. } => Err(not_supported(request.code())),
         }
     }

@@ -50,6 +50,9 @@ impl<S: Store> Broker<S> {
         if bridges > 0 {
             add("bridges", bridges.to_string());
         }
+        if let lost @ 1.. = self.losses.messages() {
+            add("lostMessages", lost.to_string());
+        }
         // Skylark has no thread pool queues, so these values are always 0. A request is handled at once, suspended, or
         // left in its connection's read buffer.
         for pool in ["send", "pull", "ack", "litePull", "query"] {
@@ -84,7 +87,7 @@ impl<S: Store> Broker<S> {
             let held = self.active_holds().map(|hold| self.held_bytes(&hold.group)).max().unwrap_or(0);
             add("maxLogBytes", self.config.max_log_bytes.to_string());
             add("whenLogFull", self.config.when_log_full.name().into());
-            add("logFull", self.holds.is_refusing.to_string());
+            add("logFull", self.retention.is_refusing.to_string());
             add("heldBytes", held.to_string());
             add("refusedSends", self.hold_counts().refused.to_string());
             add("droppedMessages", self.hold_counts().dropped.to_string());

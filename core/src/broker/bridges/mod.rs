@@ -12,7 +12,8 @@ use super::history::events::EventKind;
 use super::{Broker, HandlerResult};
 use crate::ids::ConnId;
 use crate::store::Store;
-use crate::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic, MAX_TOPICS, is_valid_name};
+use crate::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic, Direction, MAX_TOPICS, is_valid_name};
+use crate::wire::body::losses::{Loss, LossCause};
 use crate::wire::codes::Code;
 use crate::wire::names::BRIDGE_GROUP_PREFIX;
 use crate::wire::reply::{Refusal, Reply};
@@ -30,6 +31,7 @@ impl<S: Store> Broker<S> {
             let remark = format!("a broker shows at most {MAX_BRIDGES} running bridges; use this bridge's own metrics");
             return Err(Refusal::new(Code::SYSTEM_BUSY, remark));
         }
+        self.report_inbound_losses(group, &status);
         let mut was_up = self.bridges.0.get(group).and_then(|report| report.was_up);
         let worst = status.topics.iter().max_by_key(|topic| topic.state);
         if let Some(topic) = worst.filter(|topic| topic.state != BridgeState::Connecting)
@@ -44,6 +46,20 @@ impl<S: Store> Broker<S> {
         }
         self.bridges.0.insert(group.into(), Report { status, conn: Some(conn), received_at: self.now.mono, was_up });
         Ok(Some(Reply::Done))
+    }
+
+    /// Reports the inbound messages that a bridge has lost since its last report. Retention reports the outbound ones.
+    fn report_inbound_losses(&mut self, group: &str, status: &BridgeStatus) {
+        for topic in status.topics.iter().filter(|topic| topic.direction == Direction::In && topic.lost > 0) {
+            let mut reported = self.bridges.0.get(group).into_iter().flat_map(|report| &report.status.topics);
+            let key = (topic.direction, &topic.source, &topic.destination);
+            let known = reported.find(|old| (old.direction, &old.source, &old.destination) == key);
+            // A lower count means that the bridge has restarted.
+            let messages = known.and_then(|old| topic.lost.checked_sub(old.lost)).unwrap_or(topic.lost) as i64;
+            if messages > 0 {
+                self.report_loss(Loss { messages, ..Loss::new(LossCause::Source, group, &topic.source) });
+            }
+        }
     }
 
     pub(super) fn on_bridge_closed(&mut self, conn: ConnId) {

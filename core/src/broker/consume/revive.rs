@@ -98,9 +98,9 @@ impl<S: Store> Broker<S> {
             inherited(ORIGIN_MESSAGE_ID).map_or_else(|| offset_id(&record.store_host, record.position), String::from);
         let plan = DeliveryPlan {
             topic: Some(format!("{DLQ}{group}").into()),
-            queue_id: 0,
             added_retries: retries,
             added: [(RETRY_TOPIC, topic.into()), (ORIGIN_MESSAGE_ID, origin.into())].into(),
+            ..DeliveryPlan::default()
         };
         match self.forward_record(now, record, &plan) {
             // The offset that passes the message must not be saved before the copy is (DEL-1).
@@ -143,7 +143,7 @@ impl<S: Store> Broker<S> {
             (ORIGIN_GROUP, group.to_owned()),
         ];
         let added = Vec::from(added.map(|(name, value)| (name, Cow::Owned(value))));
-        DeliveryPlan { topic: Some(to.into()), queue_id, added_retries: is_retry.into(), added }
+        DeliveryPlan { topic: Some(to.into()), queue_id, added_retries: is_retry.into(), added, is_carried: false }
     }
 
     /// Makes sure that a pop reads every queue of its retry topic in which `group` has retries left (DEL-1). The topic

@@ -80,10 +80,10 @@ impl DelayProgress {
         (wait > 0 && latest > now.mono).then(|| latest.min(now.mono.plus_ms(wait as u64)))
     }
 
-    /// Advances the delivery offset of the delay level at `index` by one message.
-    pub fn advance(&mut self, index: usize) {
+    /// Moves the delivery offset of the delay level at `index` past the message at `offset`.
+    pub fn advance(&mut self, index: usize, offset: QueueOffset) {
         if let Some(level) = self.levels.get_mut(index) {
-            level.next += 1;
+            level.next = offset + 1;
         }
     }
 }

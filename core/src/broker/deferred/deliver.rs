@@ -15,14 +15,13 @@ use alloc::vec::Vec;
 
 use super::delay_levels::DelayProgress;
 use super::transaction::HALF_TOPIC;
-use super::{DeliveryPlan, RETRY_MS};
+use super::{DeliveryPlan, HOLDING_TOPICS, RETRY_MS};
 use crate::broker::Broker;
 use crate::broker::log::AppendResult;
 use crate::broker::metrics::counters::{MessageKind, TopicEvent};
 use crate::broker::produce::types::{Destination, PutError};
 use crate::broker::tables::topics::DLQ;
 use crate::ids::{LogPos, QueueOffset};
-use crate::output::{Output, ServerEvent};
 use crate::planted::{Bug, planted};
 use crate::record::delivery::Delivery;
 use crate::record::properties::{self, REAL_QID, REAL_TOPIC, SystemProperties};
@@ -31,6 +30,7 @@ use crate::store::consume_queue::{CqUnit, MAX_QUEUES, TopicKey};
 use crate::store::corruption::CorruptRange;
 use crate::store::{ReadResult, Store, is_valid_topic};
 use crate::time::{Instant, Now};
+use crate::wire::body::losses::{Loss, LossCause};
 use crate::wire::codes::Code;
 use crate::wire::names::BROKER_ONLY;
 
@@ -180,7 +180,7 @@ impl<S: Store> Broker<S> {
                     is_expected.then(DeliveryPlan::default)
                 })?;
             }
-            self.deferred.levels.advance(index);
+            self.deferred.levels.advance(index, offset);
             // A skipped message leaves no record in the log. Raft can still truncate the deliveries before it, so a Raft
             // node lets the next delivery cover it.
             if let Some(index) = u8::try_from(index).ok().filter(|_| !self.is_raft_node()) {
@@ -211,7 +211,7 @@ impl<S: Store> Broker<S> {
     /// Reads the deferred record at `at` and appends it to its destination topic. `choose` returns the changes to make
     /// to the record, such as a different topic, or `None` if there is nothing to deliver.
     ///
-    /// If the record is unreadable or has no valid destination, skips it and emits a [`ServerEvent`].
+    /// If the record is unreadable or has no valid destination, reports it as lost.
     pub(crate) fn deliver_record(
         &mut self,
         now: Now,
@@ -226,10 +226,10 @@ impl<S: Store> Broker<S> {
                 self.load(missing);
                 return Err(Blocked::Completion);
             }
-            unreadable @ (ReadResult::Corrupt | ReadResult::Trimmed) => {
-                if matches!(unreadable, ReadResult::Corrupt) {
-                    self.log.record_corruption([CorruptRange { at, len: size.into() }].into());
-                }
+            // Retention has carried the message forward or reported its loss.
+            ReadResult::Trimmed => return Ok(()),
+            ReadResult::Corrupt => {
+                self.log.record_corruption([CorruptRange { at, len: size.into() }].into());
                 self.skip_undeliverable(at);
                 return Ok(());
             }
@@ -239,7 +239,7 @@ impl<S: Store> Broker<S> {
             return Ok(());
         };
         let Some(plan) = choose(self, &record) else { return Ok(()) };
-        if self.log.disk_full_state().is_some() && !self.holds.awaits_delivery() {
+        if self.log.disk_full_state().is_some() && !self.retention.awaits_delivery() {
             return Err(Blocked::Retry);
         }
         match self.forward_record(now, &record, &plan) {
@@ -251,7 +251,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Appends a deferred record to its destination, preserving its properties. Returns `None` and skips the record if
-    /// it has no valid destination.
+    /// it has no valid destination, or its topic was deleted while it waited.
     pub(crate) fn forward_record(
         &mut self,
         now: Now,
@@ -259,6 +259,10 @@ impl<S: Store> Broker<S> {
         plan: &DeliveryPlan,
     ) -> Result<Option<AppendResult>, PutError> {
         let get = |name| properties::get(record.properties, name);
+        let is_deleted = |topic| self.tables.deleted.was_deleted_after(topic, record.position);
+        if HOLDING_TOPICS.contains(&record.topic) && get(REAL_TOPIC).is_some_and(is_deleted) {
+            return Ok(None);
+        }
         let committed = record.topic == HALF_TOPIC && plan.topic.is_none();
         let (topic, queue_id) = if let Some(topic) = &plan.topic {
             (&**topic, plan.queue_id)
@@ -284,7 +288,11 @@ impl<S: Store> Broker<S> {
             sys_flag: record.sys_flag | if committed { sys_flag::TRANSACTION_COMMIT } else { 0 },
             stored_at: now.wall,
             reconsume_times: record.reconsume_times.saturating_add(plan.added_retries),
-            prepared_offset: if committed { record.position.0 as i64 } else { Delivery::header_for(record) },
+            prepared_offset: if committed {
+                record.position.0 as i64
+            } else {
+                Delivery::header_for(record, plan.is_carried)
+            },
             extra: &added,
             ..NewRecord::from_record(record, &text)
         };
@@ -295,13 +303,16 @@ impl<S: Store> Broker<S> {
             _ => MessageKind::Normal,
         };
         let mut result = self.append_copy(&new_record, &props, &destination, kind);
-        if matches!(&result, Err(PutError::Refused(refusal)) if refusal.code == Code::MESSAGE_ILLEGAL) {
+        if !plan.is_carried
+            && matches!(&result, Err(PutError::Refused(refusal)) if refusal.code == Code::MESSAGE_ILLEGAL)
+        {
             // The properties that the broker adds on delivery made the record exceed the property size limit, so append
             // it without them.
             result = self.append_copy(&NewRecord { extra: "", ..new_record }, &props, &destination, kind);
         }
         self.deferred.resolve_topics(self.log.queues());
         let stored = result?;
+        self.retention.on_copied(record.position, stored.end, self.durable_offset());
         if let Some(delivery) = Delivery::from_header(new_record.prepared_offset, now.wall, record.properties) {
             self.log.track_delivery(delivery);
         }
@@ -329,6 +340,7 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn skip_undeliverable(&mut self, at: LogPos) {
-        self.out.push_back(Output::Event(ServerEvent::Undeliverable { at }));
+        let ranges = alloc::format!("physical offset {}", at.0);
+        self.report_loss(Loss { messages: 1, ranges, ..Loss::new(LossCause::Undeliverable, "", "") });
     }
 }

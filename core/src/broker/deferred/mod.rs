@@ -18,10 +18,11 @@ use progress::DeliveryProgress;
 use timer::TimerWheel;
 use transaction::Transactions;
 
-use crate::record::TIMER_TOPIC;
+use crate::record::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use crate::store::consume_queue::{ConsumeQueues, TopicKey};
 use crate::time::{Instant, Now};
 
+pub const HOLDING_TOPICS: [&str; 3] = [SCHEDULE_TOPIC, TIMER_TOPIC, transaction::HALF_TOPIC];
 /// Backoff in milliseconds before failed work is retried.
 pub const RETRY_MS: u64 = 1000;
 
@@ -36,6 +37,8 @@ pub struct DeliveryPlan {
     pub added_retries: i32,
     /// Properties to add or replace.
     pub added: Vec<(&'static str, Cow<'static, str>)>,
+    /// Whether the message is not due, and retention only moves it to the end of the log.
+    pub is_carried: bool,
 }
 
 /// The state of all messages that the broker delivers later (delay-level, timer and transactional), and the time of the

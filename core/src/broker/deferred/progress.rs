@@ -17,7 +17,7 @@ use crate::wire::types::DataVersion;
 
 /// Maximum number of individually tracked timer deliveries. A crash can repeat the deliveries beyond this limit.
 const MAX_TIMER_DELIVERIES: usize = 1 << 20;
-/// Maximum number of timer marks. There is more than one only after the wall clock has moved backward.
+/// Maximum number of timer marks. There are several after a message was carried forward or the clock was set back.
 const MAX_MARKS: usize = 8;
 
 /// The statement that every timer message is finished (delivered, rolled or recalled) if its slot is before `slot` and
@@ -29,6 +29,11 @@ pub struct TimerMark {
 }
 
 impl TimerMark {
+    /// Returns the mark that follows from carrying the message at `offset` forward.
+    pub fn carried(offset: QueueOffset) -> Self {
+        Self { slot: i64::MAX, offset: offset + 1 }
+    }
+
     fn covers(self, offset: QueueOffset, slot: i64) -> bool {
         offset < self.offset && slot < self.slot
     }
@@ -93,6 +98,7 @@ impl DeliveryProgress {
     pub fn record(&mut self, delivery: Delivery) {
         match delivery {
             Delivery::Level { index, offset } => self.advance_level(index, offset + 1),
+            Delivery::Carried { offset } => self.add_mark(TimerMark::carried(offset)),
             Delivery::Timer { offset, slot } if self.is_timer_finished(offset, slot) => {}
             Delivery::Timer { offset, slot } => {
                 if self.timers.len() == MAX_TIMER_DELIVERIES {
@@ -128,12 +134,12 @@ impl DeliveryProgress {
             return;
         }
         // Marks can arrive with every Raft entry, so scan the deliveries only when the slot changes.
-        if self.marks.last().is_none_or(|latest| latest.slot != mark.slot) {
+        if self.marks.iter().all(|known| known.slot != mark.slot) {
             self.timers.retain(|offset, slot| !mark.covers(*offset, *slot));
         }
         self.marks.retain(|known| !mark.includes(*known));
         if self.marks.len() == MAX_MARKS {
-            self.marks.remove(0);
+            self.marks.remove(usize::from(self.marks[0].slot == i64::MAX));
         }
         self.marks.push(mark);
         self.dirty = true;

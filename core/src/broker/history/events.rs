@@ -21,6 +21,7 @@ pub enum EventKind {
     LogFull,
     LogAvailable,
     MessagesDropped,
+    MessagesLost,
     BridgeUp,
     BridgeDown,
     // The remaining kinds are about topics and consumer groups.
@@ -45,6 +46,7 @@ impl EventKind {
             Self::LogFull => "logFull",
             Self::LogAvailable => "logAvailable",
             Self::MessagesDropped => "messagesDropped",
+            Self::MessagesLost => "messagesLost",
             Self::BridgeUp => "bridgeUp",
             Self::BridgeDown => "bridgeDown",
             Self::OffsetReset => "offsetReset",
@@ -66,7 +68,7 @@ pub struct Event {
     pub kind: EventKind,
     /// The topic, consumer group, Raft node, slave or bridge.
     pub subject: String,
-    /// The term of a new leader, the topic of an offset reset, or the error of a bridge.
+    /// The term of a new leader, the topic of an offset reset, the group of a loss, or the error of a bridge.
     pub detail: String,
 }
 

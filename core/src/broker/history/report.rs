@@ -51,6 +51,9 @@ impl<S: Store> Broker<S> {
             if bridges.peek().is_some() {
                 o.list("bridges", bridges, |out, status| out.extend(status.encode()));
             }
+            if !self.losses.table.losses.is_empty() {
+                o.list("losses", &self.losses.table.losses, |out, loss| out.extend(loss.encode()));
+            }
             o.object("replication", |o| write_replication(o, &self.replication_status()));
         });
         out

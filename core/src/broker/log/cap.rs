@@ -21,6 +21,8 @@ pub struct Cap {
     pub limit: u64,
     /// The highest log end that a send which did not fit would have reached.
     wanted_end: LogPos,
+    /// Like `wanted_end`, but only for the sends that may displace unconsumed messages.
+    forced_end: LogPos,
     /// The log start at the time when a send first had to wait, and that time.
     waiting_since: Option<(LogPos, Instant)>,
     /// The log start and the time of the last retention run that had to delete segments for the limit.
@@ -31,7 +33,14 @@ pub struct Cap {
 
 impl Cap {
     pub fn new(limit: u64) -> Self {
-        Self { limit, wanted_end: LogPos(0), waiting_since: None, last_attempt: None, is_held: false }
+        Self {
+            limit,
+            wanted_end: LogPos(0),
+            forced_end: LogPos(0),
+            waiting_since: None,
+            last_attempt: None,
+            is_held: false,
+        }
     }
 
     /// Lets sends wait for the full time again, because the next retention run may succeed.
@@ -58,6 +67,16 @@ impl<S: Store, A> Log<S, A> {
         self.cap.wanted_end = self.cap.wanted_end.max(self.end_after(len));
         self.cap.waiting_since.take_if(|(waited_at, _)| *waited_at != start);
         now < self.cap.waiting_since.get_or_insert((start, now)).1.plus_ms(MAX_WAIT_MS)
+    }
+
+    /// Allows retention to delete unconsumed messages for an append of `len` bytes.
+    pub fn force_space(&mut self, len: usize) {
+        self.cap.forced_end = self.cap.forced_end.max(self.end_after(len));
+    }
+
+    /// Returns the position below which [`Self::force_space`] allows the deletion of unconsumed messages.
+    pub fn forced_start(&self) -> LogPos {
+        self.start_for(self.cap.forced_end)
     }
 
     fn end_after(&self, len: usize) -> LogPos {

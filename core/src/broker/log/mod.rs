@@ -355,6 +355,13 @@ impl<S: Store, A> Log<S, A> {
         self.deliveries.push_back((self.end(), delivery));
     }
 
+    /// Returns whether the timer message at `offset` has a delivery that is not yet readable by consumers.
+    pub fn is_delivering_timer(&self, offset: QueueOffset) -> bool {
+        self.deliveries
+            .iter()
+            .any(|(_, delivery)| matches!(delivery, Delivery::Timer { offset: at, .. } if *at == offset))
+    }
+
     /// Returns the next delivery of a deferred message whose record has become readable by consumers, in log order.
     pub fn next_delivery(&mut self) -> Option<Delivery> {
         self.deliveries.front().filter(|(end, _)| *end <= self.visible())?;

@@ -2,8 +2,8 @@
 //!
 //! A retention run performs one operation at a time: it measures disk usage, may delete segments, and after a deletion
 //! measures again. If preallocation fails for lack of space, retention runs immediately and sends wait for it. Sends
-//! are refused only if retention frees no space (STO-1). While a hold or a durable lane exists, the broker approves
-//! each deletion first (see `broker::holds`).
+//! are refused only if retention frees no space (STO-1). The log only proposes a deletion; `broker::retention`
+//! decides it.
 //!
 //! Invariants (DUR-8):
 //! - Only segments that the last durable checkpoint covers are deleted, because their ConsumeQueue entries cannot be
@@ -37,16 +37,42 @@ pub struct DeletedTotals {
     messages: u64,
 }
 
-/// A deletion that waits for the broker's approval. All positions are new starts of the log.
+/// A deletion that waits for the broker's approval. Each position is the start of the log that one cause asks for.
 #[derive(Clone, Copy, Debug)]
 pub struct PlannedDeletion {
-    /// The start that the retention policy or `maxLogBytes` asks for.
-    pub target: LogPos,
-    /// The start that is needed to accept sends.
-    pub needed: LogPos,
-    /// The start that is needed to append anything, because the disk is completely full.
+    /// Deletes the expired segments in a `deleteWhen` hour.
+    pub for_age: LogPos,
+    /// Relieves the disk.
+    pub for_disk: LogPos,
+    /// Keeps the log within `maxLogBytes`.
+    pub for_cap: LogPos,
+    /// Makes the disk accept sends again.
+    pub needed_to_send: LogPos,
+    /// Makes a completely full disk accept any append.
     pub needed_to_append: LogPos,
-    reason: Reason,
+    /// The reason of `for_disk`.
+    pub disk_reason: Reason,
+}
+
+impl PlannedDeletion {
+    /// Returns the start that satisfies every cause.
+    pub fn target(&self) -> LogPos {
+        self.for_age.max(self.for_disk).max(self.for_cap)
+    }
+
+    /// Returns the start that is needed to accept sends.
+    pub fn needed(&self) -> LogPos {
+        self.for_cap.max(self.needed_to_send).min(self.target())
+    }
+
+    /// Returns the reason for moving the start to `new_start`.
+    pub fn reason(&self, new_start: LogPos) -> Reason {
+        match () {
+            () if new_start <= self.for_age => Reason::Time,
+            () if new_start <= self.for_disk => self.disk_reason,
+            () => Reason::Cap,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -75,7 +101,7 @@ pub struct Retention {
     /// Space on the CommitLog disk and on the ConsumeQueue disk, if measured.
     pub space: [Option<DiskSpace>; 2],
     /// Totals of the data deleted since startup, indexed by [`Reason`].
-    pub deleted: [DeletedTotals; 4],
+    pub deleted: [DeletedTotals; 5],
     op: RetentionOp,
     last_load_id: u64,
     /// The id of the pending disk usage query, if the query is only for status reports. Its result updates `space` but
@@ -97,7 +123,7 @@ pub struct Retention {
     awaiting_checkpoint: Option<(LogPos, Reason)>,
     /// Whether the disk is too full to preallocate log space, and retention found no segment to delete.
     exhausted: bool,
-    /// Whether the next run starts at once, because a hold has released messages.
+    /// Whether the next run starts at once, because it can now delete more.
     must_rerun: bool,
 }
 
@@ -108,7 +134,7 @@ impl Retention {
             start,
             full: false,
             space: [None; 2],
-            deleted: [DeletedTotals::default(); 4],
+            deleted: [DeletedTotals::default(); 5],
             op: RetentionOp::None,
             last_load_id: 0,
             status_measurement: None,
@@ -203,7 +229,7 @@ impl<S: Store, A> Log<S, A> {
         (self.retention.manual_runs, self.retention.due) = (MANUAL_RUNS, now);
     }
 
-    /// Runs retention as soon as the current run has ended, because a hold no longer blocks it.
+    /// Runs retention as soon as the current run has ended, because it can now delete more.
     pub fn rerun_retention(&mut self) {
         (self.retention.must_rerun, self.retention.next_reclaim_at) = (true, Instant(0));
         self.cap.restart_wait();
@@ -234,9 +260,10 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns the totals deleted since startup, by reason.
     pub fn deleted_totals(&self) -> impl Iterator<Item = (&'static str, DeletedTotals)> {
-        let [time, disk, forced, cap] = self.retention.deleted;
+        let [time, disk, forced, cap, leader] = self.retention.deleted;
+        let leader = (leader.segments > 0).then_some(("leader", leader));
         let cap = (self.cap.limit > 0).then_some(("maxLogBytes", cap));
-        [("time", time), ("disk", disk), ("forced", forced)].into_iter().chain(cap)
+        [("time", time), ("disk", disk), ("forced", forced)].into_iter().chain(cap).chain(leader)
     }
 
     pub(super) fn retention_deadline(&self) -> Option<Instant> {
@@ -275,15 +302,9 @@ impl<S: Store, A> Log<S, A> {
         self.requests.push_back(StoreRequest::MeasureUsage { id });
     }
 
-    /// Handles the storage backend's disk usage report, and applies the retention policy to it. With `needs_approval`,
-    /// the run then waits for [`Self::delete_planned`].
-    pub fn handle_measured(
-        &mut self,
-        now: Now,
-        config: &BrokerConfig,
-        (load_id, usage): (LoadId, &DiskUsage),
-        needs_approval: bool,
-    ) {
+    /// Handles the storage backend's disk usage report, and applies the retention policy to it. The run then waits
+    /// for [`Self::delete_planned`].
+    pub fn handle_measured(&mut self, now: Now, config: &BrokerConfig, load_id: LoadId, usage: &DiskUsage) {
         let space = [usage.log, usage.queues];
         if self.retention.status_measurement.take_if(|pending| *pending == load_id).is_some() {
             self.retention.space = space;
@@ -319,14 +340,10 @@ impl<S: Store, A> Log<S, A> {
         if !usage_only {
             self.retention.manual_runs = self.retention.manual_runs.saturating_sub(1);
             let plan = self.plan_deletion(now.mono, config, &input, decision);
-            if needs_approval {
-                // With dropOldest, a full disk delays sends instead of refusing them.
-                self.retention.reclaiming |=
-                    self.retention.full && config.when_log_full == WhenLogFull::DropOldest && plan.target > input.start;
-                self.retention.op = RetentionOp::Planned(plan);
-            } else {
-                self.delete_segments(now, plan.target, plan.reason);
-            }
+            // With dropOldest, a full disk delays sends instead of refusing them.
+            self.retention.reclaiming |=
+                self.retention.full && config.when_log_full == WhenLogFull::DropOldest && plan.target() > input.start;
+            self.retention.op = RetentionOp::Planned(plan);
         }
         self.retry_preallocation_if_idle();
     }
@@ -339,23 +356,25 @@ impl<S: Store, A> Log<S, A> {
         input: &RetentionInput<'_>,
         decision: RetentionDecision,
     ) -> PlannedDeletion {
-        let for_cap = self.plan_for_cap(now);
-        let (mut target, mut reason) =
-            if for_cap > decision.new_start { (for_cap, Reason::Cap) } else { (decision.new_start, decision.reason) };
-        let forced = config.retention.forced_start(input);
-        let mut for_disk = if config.retention.clean_forcibly { forced } else { forced.min(decision.new_start) };
+        let (for_age, mut for_disk, mut disk_reason) = match decision.reason {
+            Reason::Time => (decision.new_start, input.start, Reason::Disk),
+            reason => (input.start, decision.new_start, reason),
+        };
+        let mut needed = config.retention.forced_start(input).min(decision.new_start);
         // A hold has let sends use up the preallocated space, and one segment may be too little to replace it. A failed
         // preallocation would delay the next deletion by `cleanResourceInterval`.
         if self.cap.is_held && self.retention.exhausted && input.out_of_space && config.retention.clean_forcibly {
             let missing = (self.preallocation_target(config).0 - self.end().0).div_ceil(input.segment);
-            for_disk = for_disk.max(input.start.plus(missing.min(self.sealed_segments()) * input.segment));
-            if for_disk > target {
-                (target, reason) = (for_disk, Reason::Forced);
+            needed = needed.max(input.start.plus(missing.min(self.sealed_segments()) * input.segment));
+            if needed > decision.new_start {
+                disk_reason = Reason::Forced;
             }
         }
-        let needed_to_append = if input.out_of_space || self.retention.exhausted { for_disk } else { input.start };
-        let needed = for_cap.max(if self.retention.full { for_disk } else { needed_to_append });
-        PlannedDeletion { target, needed, needed_to_append, reason }
+        let needed_to_append = if input.out_of_space || self.retention.exhausted { needed } else { input.start };
+        let needed_to_send = if self.retention.full { needed } else { needed_to_append };
+        for_disk = for_disk.max(needed_to_send);
+        let for_cap = self.plan_for_cap(now);
+        PlannedDeletion { for_age, for_disk, for_cap, needed_to_send, needed_to_append, disk_reason }
     }
 
     /// Returns the deletion that waits for approval, if any.
@@ -368,12 +387,11 @@ impl<S: Store, A> Log<S, A> {
         self.retention.wants_checkpoint()
     }
 
-    /// Carries out the planned deletion, but only below `limit`. `is_held` is whether a hold prevents a deletion that
-    /// is needed to accept sends.
-    pub fn delete_planned(&mut self, now: Now, limit: LogPos, is_held: bool) {
-        let Some(plan) = self.planned_deletion() else { return };
+    /// Ends the planned deletion by deleting the segments below `new_start`. `is_held` is whether a claim prevents a
+    /// deletion that is needed to accept sends.
+    pub fn delete_planned(&mut self, now: Now, new_start: LogPos, reason: Reason, is_held: bool) {
         (self.retention.op, self.retention.awaiting_checkpoint, self.cap.is_held) = (RetentionOp::None, None, is_held);
-        self.delete_segments(now, plan.target.min(limit), plan.reason);
+        self.delete_segments(now, new_start, reason);
         self.retry_preallocation_if_idle();
     }
 

@@ -19,6 +19,7 @@ use crate::store::Store;
 use crate::store::light::lanes::LaneKind;
 use crate::store::retention::DiskSpace;
 use crate::time::Now;
+use crate::wire::body::losses::LossCause;
 use crate::wire::codes::REQUESTS;
 use crate::wire::exposition::{MetricDesc, Samples, counter, gauge, histogram, label};
 use crate::wire::names::READER_GROUP;
@@ -54,6 +55,9 @@ const HELD: MetricDesc = gauge("skylark_held_bytes", "Commit log bytes from a gr
 const REFUSED: MetricDesc = counter("skylark_refused_sends_total", "Sends refused because the log or disk was full");
 const DROPPED: MetricDesc =
     counter("skylark_dropped_messages_total", "Held messages deleted because the log or disk was full");
+const LOST: MetricDesc = counter("skylark_lost_messages_total", "Messages that a consumer group can no longer get");
+const LOST_LISTED: MetricDesc =
+    gauge("skylark_unacknowledged_lost_messages", "Lost messages of the last day that no operator has acknowledged");
 const UNFLUSHED: MetricDesc = gauge("rocketmq_storage_flush_behind_bytes", "Bytes not yet flushed to disk");
 const UNDISPATCHED: MetricDesc = gauge(
     "rocketmq_storage_dispatch_behind_bytes",
@@ -213,7 +217,7 @@ impl<S: Store> Broker<S> {
 
     fn collect_hold_metrics(&self, metrics: &mut Metrics) {
         metrics.add(LOG_LIMIT, "", self.config.max_log_bytes);
-        metrics.add(LOG_FULL, "", self.holds.is_refusing.into());
+        metrics.add(LOG_FULL, "", self.retention.is_refusing.into());
         for group in self.active_holds().map(|hold| &*hold.group).collect::<BTreeSet<_>>() {
             metrics.add(HELD, &label("consumer_group", group), self.held_bytes(group));
         }
@@ -238,6 +242,10 @@ impl<S: Store> Broker<S> {
             metrics.add(DISK_USED, "", used.into());
         }
         self.collect_hold_metrics(metrics);
+        for (cause, total) in LossCause::ALL.into_iter().zip(self.losses.totals) {
+            metrics.add(LOST, &label("cause", cause.name()), total);
+        }
+        metrics.add(LOST_LISTED, "", self.losses.messages());
         metrics.add(TOPICS, "", self.tables.topics.len() as u64);
         metrics.add(GROUPS, "", self.tables.groups.len() as u64);
         metrics.add(LIGHT_QUEUES, "", self.log.light_count(None) as u64);

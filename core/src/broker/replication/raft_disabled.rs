@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 
+use crate::broker::log::PlannedDeletion;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, ConnId, LinkId, LogPos};
 use crate::machine::Admission;
@@ -92,6 +93,10 @@ impl<S: Store> Broker<S> {
 
     pub(crate) fn reply_when_committed(&mut self, _: Call, reply: Reply<S::LogSlice>) -> HandlerResult<S::LogSlice> {
         Ok(Some(reply))
+    }
+
+    pub(crate) fn agree_on_deletion(&mut self, own: PlannedDeletion) -> PlannedDeletion {
+        own
     }
 
     pub(crate) fn raft_term(&self) -> i64 {

@@ -50,9 +50,7 @@ impl DeletedTopics {
         let (mut topics, mut changed) = (BTreeMap::new(), false);
         for entry in saved.entries {
             let mut min_offsets: MinOffsets = entry.queues.into_iter().collect();
-            let is_expired = min_offsets.get(&LOG_END).is_some_and(|end| *end <= log.start.0 as i64);
-            if is_expired && !(exists.contains(&*entry.topic) && has_first_message(queues, &entry.topic, &min_offsets))
-            {
+            if is_obsolete(queues, log.start, &entry.topic, exists.contains(&*entry.topic), &min_offsets) {
                 continue;
             }
             // The offsets below `min` belong to the deleted topic. After a power failure, the queue may end before
@@ -73,6 +71,13 @@ impl DeletedTopics {
             topics.insert(entry.topic, min_offsets);
         }
         (Self(topics), changed)
+    }
+
+    /// Removes the entries that a log which begins at `start` no longer needs. Returns whether there were any.
+    pub fn prune(&mut self, queues: &ConsumeQueues, start: LogPos, exists: impl Fn(&str) -> bool) -> bool {
+        let len = self.0.len();
+        self.0.retain(|topic, min_offsets| !is_obsolete(queues, start, topic, exists(topic), min_offsets));
+        self.0.len() < len
     }
 
     /// Records a topic's deletion. `end` is the end of the commit log. `next` yields the end offset of each of the
@@ -153,6 +158,11 @@ impl DeletedTopics {
 
 fn queue_minimums(min_offsets: &MinOffsets) -> impl Iterator<Item = (u32, QueueOffset)> {
     min_offsets.iter().filter_map(|(id, min)| Some((u32::try_from(*id).ok()?, u64::try_from(*min).ok()?)))
+}
+
+fn is_obsolete(queues: &ConsumeQueues, start: LogPos, topic: &str, exists: bool, min_offsets: &MinOffsets) -> bool {
+    min_offsets.get(&LOG_END).is_some_and(|end| *end <= start.0 as i64)
+        && !(exists && has_first_message(queues, topic, min_offsets))
 }
 
 /// Returns whether any queue of a deleted and recreated topic still starts at or before its offset in `min_offsets`.

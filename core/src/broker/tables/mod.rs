@@ -28,6 +28,7 @@ use crate::wire::WireError;
 #[cfg(feature = "raft")]
 use crate::wire::body::RaftMeta;
 use crate::wire::body::locks::LockTable;
+use crate::wire::body::losses::LossTable;
 use crate::wire::body::pop::ModeTable;
 use crate::wire::body::{DelayTable, GroupTable, OffsetTable, TopicConfigTable};
 
@@ -58,6 +59,7 @@ pub struct SavedTables {
     #[cfg(feature = "raft")]
     pub(super) replica: Option<RaftMeta>,
     pub(super) locks: LockTable,
+    pub(super) losses: LossTable,
     /// Users and their ACL policies.
     pub users: Users,
     /// Whether a table file was corrupt, so that its content is outdated or missing.
@@ -90,6 +92,7 @@ impl SavedTables {
             #[cfg(not(feature = "raft"))]
             Table::Replica => {}
             Table::QueueLocks => self.locks = LockTable::decode(bytes)?,
+            Table::Losses => self.losses = LossTable::decode(bytes)?,
             Table::Checkpoint | Table::KvConfig => {}
         }
         Ok(())

@@ -103,6 +103,7 @@ impl<S: Store> Broker<S> {
             Table::DeletedTopics => config(tables.deleted.to_file(self.now.wall)),
             Table::RequestModes => config(json::pretty(&tables.modes.encode())),
             Table::QueueLocks => immediate(self.lock_table().to_file()),
+            Table::Losses => immediate(self.losses.table.encode()),
             Table::Users => immediate(tables.access.users().to_file()),
             Table::ConsumerOffsets => {
                 (tables.offsets.table(self.now, version as i64).to_file(), tables.offsets.required_flush_pos, interval)

@@ -8,7 +8,7 @@ use super::metrics::{assert_lines, scrape};
 use super::*;
 use crate::broker::Hold;
 use crate::broker::bridges::reports::MAX_BRIDGES;
-use crate::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic};
+use crate::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic, Direction};
 use crate::wire::request::{Admin, Body, BridgeRequest, Group};
 
 const GROUP: &str = "SKYLARK_BRIDGE_shop";
@@ -116,4 +116,16 @@ fn a_hold_whose_bridge_never_reports_is_a_stopped_bridge() {
     assert_eq!(world.bridge_states(), [BridgeState::Stopped]);
     world.report("shop", BridgeState::Synced);
     assert_eq!(world.bridge_states(), [BridgeState::Synced]);
+}
+
+#[test]
+fn inbound_losses_are_listed_once_and_outlive_the_bridge() {
+    let mut world = World::plain();
+    // The bridge restarts after its third report.
+    for lost in [5, 5, 7, 0, 1] {
+        let topic = BridgedTopic { direction: Direction::In, source: "T".into(), lost, ..BridgedTopic::default() };
+        let status = BridgeStatus { name: "shop".into(), remote: String::new(), topics: [topic].into() }.encode();
+        world.request(Request::Bridge(BridgeRequest::Report { group: GROUP, status: Body(&status) }));
+    }
+    assert!(matches!(&world.losses()[..], [loss] if loss.starts_with("lost 8 messages of topic T")));
 }

@@ -6,9 +6,8 @@ use super::*;
 use crate::ids::LogPos;
 use crate::record::batch::{self, BatchEntry};
 use crate::record::properties::LITE_TOPIC;
-use crate::record::sys_flag::TRANSACTION_COMMIT;
 use crate::wire::body::{GroupConfig, OffsetTable};
-use crate::wire::request::{Admin, Body, Group, Lane, ProducerRequest};
+use crate::wire::request::{Admin, Body, Group, Lane};
 
 const MIB: u64 = 1 << 20;
 const GROUP: &str = "SKYLARK_BRIDGE_shop";
@@ -26,7 +25,7 @@ fn capped(topics: &[&str], when_log_full: WhenLogFull) -> BrokerConfig {
 
 impl World {
     /// Submits a request as a driver does: again after the storage requests have completed, if it would block.
-    fn offer(&mut self, request: &Request<'_>) -> Result<Reply<ChunkSlice>, Refusal> {
+    pub(super) fn offer(&mut self, request: &Request<'_>) -> Result<Reply<ChunkSlice>, Refusal> {
         let call = self.call();
         for _ in 0..100 {
             let admission = self.broker.handle_request(self.now, call, request.clone());
@@ -41,11 +40,11 @@ impl World {
         panic!("the request is still waiting");
     }
 
-    fn offer_message(&mut self, topic: &str, pairs: &[(&str, &str)]) -> Result<Reply<ChunkSlice>, Refusal> {
+    pub(super) fn offer_message(&mut self, topic: &str, pairs: &[(&str, &str)]) -> Result<Reply<ChunkSlice>, Refusal> {
         self.offer(&Request::Send(message(topic, &properties::encode(pairs.iter().copied()), &BODY)))
     }
 
-    fn send_large(&mut self, topic: &str, count: usize) {
+    pub(super) fn send_large(&mut self, topic: &str, count: usize) {
         for _ in 0..count {
             self.offer_message(topic, &[]).expect("the log has space");
             let cap = self.broker.config.max_log_bytes;
@@ -54,7 +53,7 @@ impl World {
     }
 
     /// Sends until a send is refused. Returns the number of accepted messages and the refusal's text.
-    fn fill(&mut self, topic: &str) -> (usize, String) {
+    pub(super) fn fill(&mut self, topic: &str) -> (usize, String) {
         let refused = (0..1000).find_map(|count| Some((count, self.offer_message(topic, &[]).err()?)));
         let (count, refusal) = refused.expect("a refusal");
         assert_eq!(refusal.code, Code::SERVICE_NOT_AVAILABLE);
@@ -74,7 +73,7 @@ impl World {
     }
 
     /// Runs retention once, with every segment `hours` old and the disk `used` percent full.
-    fn run_retention(&mut self, hours: i64, used: u64) {
+    pub(super) fn run_retention(&mut self, hours: i64, used: u64) {
         self.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. });
         self.advance(MINUTE);
         self.answer_measurements(hours, used);
@@ -86,7 +85,7 @@ impl World {
         }
     }
 
-    fn first_segment(&self) -> u64 {
+    pub(super) fn first_segment(&self) -> u64 {
         self.broker.log.start().0 / MIB
     }
 
@@ -168,9 +167,9 @@ fn drop_oldest_counts_exactly_the_uncommitted_messages_that_it_deletes() {
     assert_eq!(world.first_segment(), 0, "age and the forced threshold drop nothing");
     world.hold = |_| false;
     world.send_large("U", 40);
-    assert_eq!((world.min_max("U"), world.dropped("U"), world.dropped("T/ann")), ((40, 120), 41, 2));
+    assert_eq!((world.min_max("U"), world.dropped("U"), world.dropped("T/ann")), ((40, 120), 40, 2));
     assert!(world.events.contains(&ServerEvent::HeldMessagesDropped { topic: "T/ann".into(), messages: 2 }));
-    assert_lines(&scrape(&mut world.broker, world.now), &["skylark_dropped_messages_total{@,topic=\"U\"} 41"]);
+    assert_lines(&scrape(&mut world.broker, world.now), &["skylark_dropped_messages_total{@,topic=\"U\"} 40"]);
     assert_eq!(world.broker.hold_counts().refused, 0);
 }
 
@@ -250,38 +249,6 @@ fn dead_letters_and_markers_pass_the_cap_up_to_twice_its_size() {
     let Ok(Reply::Body(state)) = world.offer(&open) else { panic!("expected the lane's state") };
     let last = crate::wire::body::lane::LaneState::decode(&state).expect("a valid state").last;
     assert_eq!(last.map(|entry| entry.position), Some("broker-b".into()), "the lane outlives its segment");
-}
-
-#[test]
-fn undelivered_messages_for_a_held_topic_are_held() {
-    let half = [("TRAN_MSG", "true"), ("PGROUP", "P")];
-    for pairs in [&[("DELAY", "5")][..], &[("TIMER_DELAY_SEC", "60")], &half] {
-        let mut world = World::new(capped(&["T"], WhenLogFull::Refuse));
-        world.send_with("other", "unheld", pairs);
-        world.send_large("other", 40);
-        let position = world.send_with("T", "held", pairs);
-        let (_, remark) = world.fill("other");
-        assert!(remark.contains("topic [T] that is not yet delivered"), "{remark}");
-        assert_eq!(world.first_segment(), position as u64 / MIB);
-        if pairs == half {
-            let (group, outcome) = ("P", TRANSACTION_COMMIT);
-            let end = ProducerRequest::EndTransaction {
-                group,
-                offset: 1,
-                position,
-                outcome,
-                from_check: false,
-                transaction: None,
-            };
-            assert_eq!(world.request(Request::Producer(end)), Some(Reply::Done));
-        }
-        for _ in 0..8 {
-            world.advance(10_000);
-        }
-        assert_eq!(world.read("T", 0), "0:held", "{pairs:?}");
-        world.commit("T", 1);
-        world.send_large("other", 100);
-    }
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod lanes;
 mod light;
 mod lite_groups;
 mod locks;
+mod losses;
 mod memberships;
 mod metrics;
 mod pop;

@@ -18,6 +18,8 @@ pub mod kv;
 pub mod lane;
 pub mod lite;
 pub mod locks;
+pub mod losses;
+mod object;
 pub mod pop;
 #[cfg(feature = "raft")]
 pub mod raft_health;

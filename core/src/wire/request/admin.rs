@@ -197,6 +197,11 @@ family! {
             /// If set, the response has only the samples and events after this time.
             since: Option<Unix> = "timestamp",
         },
+        /// Removes entries from a broker's list of lost messages (Skylark's own code 190015).
+        AcknowledgeLosses = ACKNOWLEDGE_LOSSES {
+            /// Later losses stay in the list.
+            until: Unix = "timestamp",
+        },
         /// Sets the master flush offset on a slave (code 908).
         ResetFlushed = RESET_MASTER_FLUSH_OFFSET {
             /// The log position up to which the master has flushed.

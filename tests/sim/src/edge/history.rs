@@ -55,10 +55,6 @@ pub struct History {
     pub lost: Vec<Stored>,
     /// The number of lane markers that the broker appended on its own.
     pub carried_lanes: u64,
-    /// The position below which a master has deleted the log. It renews the lanes in that range first.
-    pub(super) renewed_end: u64,
-    /// The position below which a Raft node had deleted its log, ahead of every leader, when it was elected.
-    pub(super) unrenewed_end: u64,
     /// The position up to which the log has been read.
     end: u64,
     /// The size of a segment, in bytes.
@@ -67,15 +63,7 @@ pub struct History {
 
 impl History {
     pub(super) fn new(segment: u64) -> Self {
-        Self {
-            records: Vec::new(),
-            lost: Vec::new(),
-            carried_lanes: 0,
-            renewed_end: 0,
-            unrenewed_end: 0,
-            end: 0,
-            segment,
-        }
+        Self { records: Vec::new(), lost: Vec::new(), carried_lanes: 0, end: 0, segment }
     }
 
     /// Adds the records that were appended to the log since the last call and that start before `until`.

@@ -121,12 +121,7 @@ impl World {
         let dead_letters: BTreeSet<u64> = dead_letters.map(|at| at.record.number).collect();
         let lost_sources: Vec<_> = sources.iter().filter(|source| source.is_lost).collect();
         for ((number, _), crossing) in &crossings {
-            // A known limitation: only a leader renews lanes, but every Raft node runs retention.
-            let is_unrenewed =
-                |copy: &Located<'_>| copy.record.position < self.edges.histories[&copy.broker].unrenewed_end;
-            if !crossing.copies.iter().any(is_unrenewed) {
-                check_duplicates(hop, crossing, &lost_sources, &mut comparison.coverage)?;
-            }
+            check_duplicates(hop, crossing, &lost_sources, &mut comparison.coverage)?;
             self.check_copied(hop, crossing, dead_letters.contains(number), comparison)?;
         }
         check_order(hop, &sources, &crossings, &mut comparison.coverage)

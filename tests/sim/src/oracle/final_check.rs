@@ -10,10 +10,8 @@ impl Oracle {
     /// Returns the delayed messages and half messages that a broker acknowledged and must not lose. Each item includes
     /// the number that identifies the message in the simulation.
     pub(super) fn required_deferred(&self) -> impl Iterator<Item = (u64, &ReportedPosition)> {
-        let deferred = self
-            .deferred
-            .iter()
-            .filter(|(_, reported)| !self.is_deleted_or_corrupt(reported.queue_pos, reported.position));
+        let deferred =
+            self.deferred.iter().filter(|(_, reported)| !self.may_be_corrupt(reported.queue_pos, reported.position));
         let deferred = deferred.filter(|(number, reported)| {
             let lost = |broker: &BrokerModel| {
                 broker.lost.iter().any(|(at, key)| *at == reported.position && *key == reported.key)
@@ -47,22 +45,30 @@ impl Oracle {
         let pending = pending.flat_map(|(number, reported)| {
             let is_missing =
                 move |(n, group): &(usize, &GroupModel)| subscribes_to(*n, number) && !group.consumed.contains(&number);
-            self.groups.iter().enumerate().filter(is_missing).map(move |(n, _)| (n, number, reported.queue_pos))
+            self.groups
+                .iter()
+                .enumerate()
+                .filter(is_missing)
+                .map(move |(n, _)| (n, number, reported.queue_pos, reported.position))
         });
         let acked = self
             .seen
             .iter()
             .filter(|(queue_pos, seen)| seen.acked && queue_pos.topic < self.topics)
-            .filter(|(queue_pos, seen)| !self.is_deleted_or_corrupt(**queue_pos, seen.position));
+            .filter(|(queue_pos, seen)| !self.may_be_corrupt(**queue_pos, seen.position));
         acked
             .flat_map(|(queue_pos, seen)| {
                 let is_missing = move |(n, group): &(usize, &GroupModel)| {
                     subscribes_to(*n, seen.number) && !group.consumed.contains(&seen.number)
                 };
                 let pending = self.groups.iter().enumerate().filter(is_missing);
-                pending.filter(|_| !self.in_loss_window(*queue_pos)).map(|(n, _)| (n, seen.number, *queue_pos))
+                pending
+                    .filter(|_| !self.in_loss_window(*queue_pos))
+                    .map(|(n, _)| (n, seen.number, *queue_pos, seen.position))
             })
             .chain(pending)
+            .filter(|(group, _, queue_pos, position)| !self.is_reported_lost(*group, *queue_pos, *position))
+            .map(|(group, number, queue_pos, _)| (group, number, queue_pos))
             .filter(|(group, number, _)| !self.retry_may_be_lost(*group, *number))
     }
 

@@ -169,11 +169,26 @@ impl Oracle {
         broker.log_start = broker.log_start.max(log_start);
     }
 
+    pub fn on_loss_reported(&mut self, node: usize, group: &str) {
+        self.broker(node).groups_with_losses.insert(group.into());
+    }
+
+    /// Returns whether retention has deleted the message at `position`, and has reported a loss for `group` (DUR-11).
+    pub(super) fn is_reported_lost(&self, group: usize, queue_pos: QueuePosition, position: u64) -> bool {
+        self.brokers.get(&queue_pos.broker).is_some_and(|broker| {
+            position < broker.log_start && broker.groups_with_losses.contains(&crate::workload::group_name(group))
+        })
+    }
+
     /// Returns whether the message at `position` was deleted by retention or may be corrupt.
     pub(super) fn is_deleted_or_corrupt(&self, queue_pos: QueuePosition, position: u64) -> bool {
+        self.brokers.get(&queue_pos.broker).is_some_and(|broker| position < broker.log_start)
+            || self.may_be_corrupt(queue_pos, position)
+    }
+
+    pub(super) fn may_be_corrupt(&self, queue_pos: QueuePosition, position: u64) -> bool {
         self.brokers.get(&queue_pos.broker).is_some_and(|broker| {
-            position < broker.log_start
-                || broker.corrupt_ranges.iter().any(|range| range.contains(&position))
+            broker.corrupt_ranges.iter().any(|range| range.contains(&position))
                 || broker.corrupted.iter().any(|at| position <= *at && at - position < MAX_RECORD_BYTES)
         })
     }

@@ -67,6 +67,9 @@ impl Oracle {
     pub(super) fn unresolved_half(&self) -> Option<(u64, &ReportedPosition)> {
         let is_open =
             |number: &u64| self.sent.get(number).and_then(|sent| sent.half).is_some_and(|half| !half.discarded);
-        self.required_deferred().find(|(number, _)| commits(*number).is_none() && is_open(number))
+        // Retention may have deleted the discarded copy before the auditor could read it.
+        self.required_deferred()
+            .filter(|(_, at)| !self.is_deleted_or_corrupt(at.queue_pos, at.position))
+            .find(|(number, _)| commits(*number).is_none() && is_open(number))
     }
 }

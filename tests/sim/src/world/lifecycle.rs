@@ -336,6 +336,10 @@ impl World {
                 self.cover("retention deleted segments");
                 self.oracle.on_trimmed(self.logical_broker(node).unwrap_or(node), log_start.0);
             }
+            ServerEvent::MessagesLost(loss) => {
+                self.cover("loss reported");
+                self.oracle.on_loss_reported(self.logical_broker(node).unwrap_or(node), &loss.group);
+            }
             ServerEvent::DiskFull { .. } => self.cover("disk usage blocked sends"),
             // The slave cannot resume replication on its own. Simulate an operator who resets its log, so that it
             // replicates the master's log from the start.
@@ -351,7 +355,6 @@ impl World {
             }
             ServerEvent::BecameLeader { term } => {
                 self.trace.record_event(self.time, "leads", node, *term);
-                self.observe_election(node);
                 self.coverage.hit_if(self.time > 30_000_000, "Raft group elected a new leader");
                 let group = self.logical_broker(node).unwrap_or(node);
                 // The new leader's clock may be behind that of the previous leader.

@@ -40,6 +40,13 @@ export type HubEvent =
   | { readonly kind: "cleared" }
   | { readonly kind: "full"; readonly full: boolean }
   | { readonly kind: "dropped"; readonly topic: string; readonly count: number }
+  | {
+      readonly kind: "lost";
+      readonly group: string;
+      readonly topic: string;
+      readonly count: number;
+      readonly message: string;
+    }
   | { readonly kind: "damaged"; readonly message: string }
   /** The end: links go on, and nothing is acknowledged any more. */
   | { readonly kind: "failed"; readonly why: "fenced" | "cleared" | "failed"; readonly message: string };

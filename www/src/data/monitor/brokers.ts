@@ -1,6 +1,6 @@
 // Combines what the NameServer and the brokers report into one list of brokers, including those that are down.
 
-import type { Bridge, DepartedBroker, Replication, ReportedMember } from "./reports.ts";
+import type { Bridge, DepartedBroker, Loss, Replication, ReportedMember } from "./reports.ts";
 
 /** One poll of a registered broker. */
 export interface Reading {
@@ -14,6 +14,7 @@ export interface Reading {
   /** Null for a broker that does not report it, such as Apache's. */
   readonly replication: Replication | null;
   readonly bridges?: readonly Bridge[];
+  readonly losses?: readonly Loss[];
 }
 
 /** One broker process. */

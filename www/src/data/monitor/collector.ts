@@ -171,8 +171,8 @@ export class Collector {
         if (isUnsupported(error)) this.#reportedAt.set(address, null);
       }
     }
-    const { replication = null, bridges = [] } = report ?? {};
-    return { reading: { ...broker, info, error: "", replication, bridges }, report };
+    const { replication = null, bridges = [], losses = [] } = report ?? {};
+    return { reading: { ...broker, info, error: "", replication, bridges, losses }, report };
   }
 
   #addReports(

@@ -215,7 +215,9 @@ export function createMonitor(session: Session): Monitor {
     groups,
     groupsError,
     issues: createMemo(() =>
-      brokerState() === null ? [] : findIssues(sets(), groups() ?? [], groupsError(), bridges()),
+      brokerState() === null
+        ? []
+        : findIssues(sets(), groups() ?? [], groupsError(), bridges(), brokerState()?.readings),
     ),
     events,
     history,

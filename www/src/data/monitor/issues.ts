@@ -1,9 +1,9 @@
 // Decides what needs an operator's attention.
 
 import { BRIDGE_GROUP_PREFIX, worstTopic } from "./bridges.ts";
-import { type BrokerNode, quorum, type ReplicaSet } from "./brokers.ts";
+import { type BrokerNode, quorum, type Reading, type ReplicaSet } from "./brokers.ts";
 import type { GroupSummary } from "./index.ts";
-import type { Bridge, BridgedTopic } from "./reports.ts";
+import type { Bridge, BridgedTopic, Loss } from "./reports.ts";
 
 /** Brokers refuse messages when the disk is 90% full. */
 export const DISK_WARNING = 0.85;
@@ -14,6 +14,7 @@ export type Issue = { readonly severity: "bad" | "warn" } & (
   | { readonly kind: "noMaster"; readonly set: ReplicaSet }
   | { readonly kind: "down" | "unreachable" | "disk" | "logFull"; readonly set: ReplicaSet; readonly node: BrokerNode }
   | { readonly kind: "bridge"; readonly bridge: Bridge; readonly topic: BridgedTopic }
+  | { readonly kind: "loss"; readonly broker: Reading; readonly loss: Loss }
   | { readonly kind: "lag" | "deadLetters" | "conflict"; readonly group: GroupSummary }
 );
 
@@ -23,6 +24,7 @@ export function findIssues(
   groups: readonly GroupSummary[],
   groupsError: string,
   bridges: readonly Bridge[],
+  readings: readonly Reading[] = [],
 ): readonly Issue[] {
   const issues: Issue[] = sets.length === 0 ? [{ kind: "noBrokers", severity: "bad" }] : [];
   for (const set of sets) {
@@ -38,6 +40,9 @@ export function findIssues(
   // An unavailable broker also makes the groups' requests fail, and is already listed.
   if (groupsError !== "" && issues.every(({ kind }) => kind === "disk")) {
     issues.push({ kind: "groupsUnknown", severity: "warn", error: groupsError });
+  }
+  for (const broker of readings) {
+    for (const loss of broker.losses ?? []) issues.push({ kind: "loss", severity: "bad", broker, loss });
   }
   for (const bridge of bridges) {
     const topic = worstTopic(bridge);

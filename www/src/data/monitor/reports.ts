@@ -30,6 +30,7 @@ export interface ReportedEvent {
     | "logFull"
     | "logAvailable"
     | "messagesDropped"
+    | "messagesLost"
     | "diskFull"
     | "diskAvailable";
   readonly subject: string;
@@ -73,6 +74,16 @@ export interface Bridge {
   readonly topics: readonly BridgedTopic[];
 }
 
+/** Messages of one topic that a consumer group can no longer get. */
+export interface Loss {
+  readonly cause: "age" | "disk" | "cap" | "source" | "undeliverable";
+  /** Empty if the messages were not yet delivered to their topic. */
+  readonly group: string;
+  /** Empty if it is unknown. */
+  readonly topic: string;
+  readonly messages: number;
+}
+
 export interface BrokerHistory {
   readonly now: number;
   readonly startedAt: number;
@@ -82,6 +93,7 @@ export interface BrokerHistory {
   readonly replication: Replication;
   /** Absent if there are none. */
   readonly bridges?: readonly Bridge[];
+  readonly losses?: readonly Loss[];
 }
 
 /** A broker that was registered with the NameServer and no longer is. */

@@ -62,6 +62,14 @@ function describeIssue(issue: Issue, now: number, session: Session): Entry {
       const title = words.logFull(nodeName(issue.node));
       return { title, text: [words.logFullText], to: brokerRoute(issue.node.address) };
     }
+    case "loss": {
+      const { broker, loss } = issue;
+      return {
+        title: words.loss(loss.group || broker.name, loss.messages, loss.topic),
+        text: [words.lossCauses[loss.cause]?.(broker.name) ?? null, words.lossText],
+        to: loss.group ? groupRoute(loss.group) : brokerRoute(broker.address),
+      };
+    }
     case "bridge": {
       const { bridge, topic } = issue;
       const title = words.bridge(bridge.name, s().bridge.states[topic.state]);

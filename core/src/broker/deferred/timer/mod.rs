@@ -164,6 +164,8 @@ pub struct TimerWheel {
     lookahead: Lookahead,
     /// The offset in the timer topic after the latest copy of a rolled message.
     pub rolled_end: QueueOffset,
+    /// The offset in the timer topic after the latest message that was carried forward, even if its copy is not visible.
+    pub carried_end: QueueOffset,
     /// Whether [`Self::mark`] may have changed since a Raft entry last carried it.
     has_new_mark: bool,
     dirty: Option<Instant>,
@@ -201,6 +203,7 @@ impl TimerWheel {
             recalled: BTreeMap::new(),
             lookahead: Lookahead::default(),
             rolled_end: 0,
+            carried_end: 0,
             has_new_mark: false,
             dirty: None,
             retry_at: Instant(0),
@@ -475,9 +478,23 @@ impl TimerWheel {
         Ok(Some((unit, at)))
     }
 
-    /// Returns whether a record of the timer topic has yet to be delivered, rolled or recalled.
-    pub fn is_pending(&self, record: &Record<'_>, progress: &DeliveryProgress) -> bool {
-        matches!(self.entry_for(record, progress), Ok(Some(_)))
+    /// Returns whether the wheel is complete and has processed the message at `offset` in the timer topic.
+    pub fn has_enqueued(&self, offset: QueueOffset) -> bool {
+        matches!(self.state, TimerState::Running) && self.rebuild.is_none() && offset < self.queue
+    }
+
+    /// Returns an offset in the timer topic below which no message is pending.
+    pub fn finished_end(&self) -> QueueOffset {
+        if self.wheel.is_empty() && self.has_enqueued(0) { self.queue } else { self.carried_end }
+    }
+
+    /// Returns the time at which a record of the timer topic is delivered, rolled or recalled, unless that has happened.
+    pub fn pending_until(&self, wall: i64, record: &Record<'_>, progress: &DeliveryProgress) -> Option<i64> {
+        let (unit, at) = self.entry_for(record, progress).ok()??;
+        let has_left = at <= wall
+            && self.has_enqueued(record.queue_offset as QueueOffset)
+            && !self.wheel.contains_key(&timer::slot_for(&unit));
+        (!has_left).then_some(at)
     }
 
     /// Adds a timer message to the timer log and returns `None`. If the message is already due, does not add it and
@@ -537,7 +554,7 @@ impl TimerWheel {
             let times = get(properties::TIMER_ROLL_TIMES).and_then(|n| n.parse::<u32>().ok()).unwrap_or(0);
             let times = Cow::Owned(times.saturating_add(1).to_string());
             let added = [(properties::TIMER_ROLL_TIMES, times)].into();
-            return Ok(Some(DeliveryPlan { topic: Some(TIMER_TOPIC.into()), queue_id: 0, added_retries: 0, added }));
+            return Ok(Some(DeliveryPlan { topic: Some(TIMER_TOPIC.into()), added, ..DeliveryPlan::default() }));
         }
         if let Some(target) = get(properties::TIMER_DEL_UNIQKEY) {
             self.recalled.insert(target.into(), Recall { slot: timer::slot_for(unit), unit: Some(*unit) });
@@ -551,7 +568,7 @@ impl TimerWheel {
         }
         let times = [("TIMER_ENQUEUE_MS", from), ("TIMER_DEQUEUE_MS", now.wall.0)];
         let added = times.map(|(name, ms)| (name, Cow::Owned(ms.to_string()))).into();
-        Ok(Some(DeliveryPlan { topic: None, queue_id: 0, added_retries: 0, added }))
+        Ok(Some(DeliveryPlan { added, ..DeliveryPlan::default() }))
     }
 
     /// Removes a timer entry from memory after the broker has handled it.

@@ -150,7 +150,8 @@ impl<S: Store> Broker<S> {
     ) -> Result<(), Blocked> {
         let mut rescheduled = false;
         self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
-            if broker.deferred.progress.is_timer_finished(record.queue_offset as QueueOffset, slot_for(unit)) {
+            let (deferred, offset) = (&broker.deferred, record.queue_offset as QueueOffset);
+            if offset < deferred.timer.carried_end || deferred.progress.is_timer_finished(offset, slot_for(unit)) {
                 return None;
             }
             let timer = &mut broker.deferred.timer;

@@ -120,7 +120,7 @@ impl<S: Store> Broker<S> {
     }
 
     fn resolve_transaction(&mut self, now: Now, end: PendingEnd) -> Result<(), PutError> {
-        if self.holds.awaits_delivery() { self.check_accepts_writes() } else { self.check_writable() }?;
+        if self.retention.awaits_delivery() { self.check_accepts_writes() } else { self.check_writable() }?;
         let error = |reason: &str| {
             let remark = format!(
                 "cannot end the transaction: no pending half message at queue offset {} (physical offset {}): {reason}",
@@ -182,6 +182,18 @@ impl<S: Store> Broker<S> {
         // the flush.
         self.park_ack(now, end.call, forwarded.as_ref().unwrap_or(&resolved), true, Reply::Done);
         Ok(())
+    }
+
+    /// Replaces an open half message with a copy at the end of the log. The producer learns the new offset from the next
+    /// transaction check.
+    pub(crate) fn carry_half(&mut self, now: Now, half: &Record<'_>) -> Result<(), PutError> {
+        self.log.check_capacity((half.size() + COMMIT_OVERHEAD).min(self.log.max_append_len()))?;
+        let offset = half.queue_offset as QueueOffset;
+        let times = self.check_rounds_for(half, self.deferred.transactions.is_pending_in_round(offset));
+        let added = [(CHECK_TIMES, Cow::Owned(times.to_string()))].into();
+        let plan = DeliveryPlan { topic: Some(HALF_TOPIC.into()), added, ..DeliveryPlan::default() };
+        self.forward_record(now, half, &plan)?;
+        self.append_op_record(now, offset).map(drop)
     }
 
     /// Appends the op record that marks a half message as resolved.
@@ -276,9 +288,8 @@ impl<S: Store> Broker<S> {
                         let added = [(CHECK_TIMES, Cow::Owned(times.to_string()))].into();
                         return Some(DeliveryPlan {
                             topic: Some(DISCARD_TOPIC.into()),
-                            queue_id: 0,
-                            added_retries: 0,
                             added,
+                            ..DeliveryPlan::default()
                         });
                     }
                     None => {}
@@ -469,7 +480,7 @@ impl<S: Store> Broker<S> {
         let actions = (Actions::UPDATE, Actions::UPDATE);
         self.tables.access.permit_message(&sender, request::RESUME_CHECK_HALF_MESSAGE, topic, actions)?;
         let added = [(CHECK_TIMES, Cow::Borrowed("0"))].into();
-        let plan = DeliveryPlan { topic: Some(HALF_TOPIC.into()), queue_id: 0, added_retries: 0, added };
+        let plan = DeliveryPlan { topic: Some(HALF_TOPIC.into()), added, ..DeliveryPlan::default() };
         let result = self.check_writable().and_then(|()| self.forward_record(now, &record, &plan)).map(|stored| {
             if let Some(stored) = stored {
                 self.park_ack(now, resume.call, &stored, true, Reply::Done);

@@ -72,6 +72,7 @@ impl<S: Store> RaftContext<'_, S> {
                 node.peers.enqueue_control(id, node.encode_frame(ping));
             }
         }
+        self.send_retention_notice();
         self.update_exclusion(now);
         true
     }

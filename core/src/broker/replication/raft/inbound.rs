@@ -123,6 +123,7 @@ impl<S: Store> Broker<S> {
             }
             RaftPayload::NotMember { as_of } => node.on_not_member(as_of),
             RaftPayload::Tables(message) => self.on_table_message(from, message),
+            RaftPayload::Retention(notice) => raft.on_retention_notice(from, notice),
             // Fragments do not nest.
             RaftPayload::Fragment { .. } | RaftPayload::Unknown => {}
         }

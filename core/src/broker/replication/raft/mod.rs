@@ -20,6 +20,7 @@ mod inbound;
 pub mod keys;
 pub mod leadership;
 pub mod locks;
+mod log_start;
 pub mod lost_log;
 pub mod membership;
 pub mod metadata;

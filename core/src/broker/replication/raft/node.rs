@@ -139,6 +139,8 @@ pub struct RaftNode {
     pub deferred_message: Option<Message>,
     /// The log position at which the committed Raft entries end.
     pub committed: LogPos,
+    /// The log start that would relieve this node's disk, as of its last retention run.
+    pub wanted_start: LogPos,
     /// Whether a committed entry has deleted messages that are still in their queues.
     pub has_deletions: bool,
     pub table_sync: TableSync,
@@ -230,6 +232,7 @@ impl RaftNode {
             staged: VecDeque::new(),
             deferred_message: None,
             committed: LogPos(0),
+            wanted_start: LogPos(0),
             has_deletions: false,
             table_sync: TableSync::Idle,
             leaderless_ticks: 0,

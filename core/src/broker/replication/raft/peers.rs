@@ -12,6 +12,7 @@ use crate::ids::{ConnId, LinkId, LogPos};
 use crate::machine::LinkState;
 use crate::time::Instant;
 use crate::wire::body::RaftMember;
+use crate::wire::raft_frame::RetentionNotice;
 
 /// The outbound connection to a Raft peer has the `LinkId` `FIRST_LINK + node id`.
 const FIRST_LINK: u32 = 1 << 30;
@@ -66,6 +67,8 @@ pub struct Peer {
     pub can_serve: bool,
     /// Whether the peer's latest `Pong` said that it runs Raft with a complete log.
     pub is_current: bool,
+    /// The peer's latest notice about the start of the log, and the time at which it arrived.
+    pub retention: Option<(RetentionNotice, Instant)>,
     /// Why the latest connection attempt failed, if it did.
     pub dial_error: Option<String>,
     /// The position from which the peer has requested CommitLog bytes, for a catch-up or a repair.
@@ -99,6 +102,7 @@ impl Peers {
                 was_up: true,
                 can_serve: false,
                 is_current: false,
+                retention: None,
                 dial_error: None,
                 requested_from: None,
                 loading: None,

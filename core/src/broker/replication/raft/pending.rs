@@ -39,7 +39,8 @@ pub enum Row {
     User(String),
     Setting(String),
     DelayLevel(u8),
-    /// Number 0 is the timer wheel's latest mark. A snapshot uses the following numbers for the committed marks.
+    /// Number 0 is the timer wheel's latest mark. A snapshot uses the following numbers for the committed marks,
+    /// and retention uses the last number.
     TimerMark(usize),
     SnapshotEnd,
 }

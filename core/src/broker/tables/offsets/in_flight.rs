@@ -17,6 +17,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::{ConsumerOffsets, touch};
 use crate::time::{Instant, Now, Unix};
@@ -396,6 +397,15 @@ impl ConsumerOffsets {
         let state = self.in_flight.table.get(&(group.into(), topic.into(), queue_id))?;
         let awaiting_redelivery = state.messages.range(state.next..).count();
         Some(((state.messages.len() - awaiting_redelivery) as i64, state.next))
+    }
+
+    /// Returns how many of `offsets` are acknowledged, although the committed offset has not passed them.
+    pub fn acknowledged_in(&self, group: &str, topic: &str, queue_id: u32, offsets: Range<i64>) -> i64 {
+        self.in_flight.table.get(&(group.into(), topic.into(), queue_id)).map_or(0, |state| {
+            let start = offsets.start.max(self.get(group, topic, queue_id).unwrap_or(0));
+            let end = offsets.end.min(state.next).max(start);
+            end - start - state.messages.range(start..end).count() as i64
+        })
     }
 
     /// Returns the total number of in-flight messages.

@@ -236,6 +236,10 @@ fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) 
     for (kind, fault, remedy) in bridges::cap_problems(details) {
         report(kind, &fault, remedy);
     }
+    for loss in &details.losses {
+        let remedy = format!("{}; then run: skylark status --acknowledge", loss.explain().1);
+        report("messages-lost", &loss.to_string(), &remedy);
+    }
     if let Some(ranges @ 1..) = details.statistic::<u64>("damagedRanges") {
         let fault = format!("has {} in its commit log", pluralize(ranges, "corrupt range"));
         report("corrupt-log", &fault, "check the disk; the broker's log names the affected records");

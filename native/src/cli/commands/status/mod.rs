@@ -3,7 +3,7 @@
 //! `survey` asks the servers, `diagnosis`, `replication` and `bridges` turn their responses into a list of problems,
 //! `summary` totals the lag and the dead letters, and `output` prints the result.
 //!
-//! Invariant: the command sends only requests that change nothing. In particular, it never asks for one consumer
+//! Invariant: without `--acknowledge`, the command changes nothing. In particular, it never asks for one consumer
 //! group's settings, because a broker creates a missing group for that request.
 
 mod bridges;
@@ -19,9 +19,12 @@ mod tests;
 use std::time::Duration;
 
 use clap::Args;
+use skylark_core::time::Unix;
+use skylark_core::wire::request::{Admin, Request};
 
 use self::diagnosis::Health;
 use self::probe::Prober;
+use self::survey::{ReplicaSet, Survey};
 use crate::cli::args::time;
 use crate::cli::{ClusterArgs, CommandError, escape, print_line};
 
@@ -43,6 +46,9 @@ pub(crate) struct Status {
     /// Time to wait for each response, from 1ms to 10s.
     #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = parse_timeout)]
     timeout: Duration,
+    /// Acknowledge the lost messages that this run reports, so that later runs omit them.
+    #[arg(long)]
+    acknowledge: bool,
     /// Print the result as one line of JSON.
     #[arg(long)]
     json: bool,
@@ -66,6 +72,9 @@ impl Status {
         } else {
             output::print(&survey, &diagnosis, &summary);
         }
+        if self.acknowledge {
+            acknowledge_losses(&prober, &survey).await?;
+        }
         std::process::exit(match diagnosis.health {
             Health::Healthy => return Ok(()),
             Health::Unknown => 1,
@@ -73,4 +82,20 @@ impl Status {
             Health::Unavailable => 4,
         })
     }
+}
+
+async fn acknowledge_losses(prober: &Prober, survey: &Survey) -> Result<(), CommandError> {
+    for (broker, details) in survey.sets.iter().flat_map(ReplicaSet::responding) {
+        let Some(until) = details.losses.iter().map(|loss| Unix(loss.at)).max() else { continue };
+        let address = &broker.address;
+        let result = prober.request(address, Request::Admin(Admin::AcknowledgeLosses { until })).await;
+        result.map_err(|failure| {
+            CommandError::Failed(escape::line(&format!(
+                "cannot acknowledge the losses at {address}: {}",
+                failure.reason()
+            )))
+        })?;
+        eprintln!("Acknowledged the losses at {}", escape::line(address));
+    }
+    Ok(())
 }

@@ -10,6 +10,7 @@ use futures::future::join_all;
 use serde_json::Value;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
+use skylark_core::wire::body::losses::{Loss, LossTable};
 use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute};
 use skylark_core::wire::request::{Admin, Request};
 
@@ -67,6 +68,7 @@ pub(super) struct Details {
     pub replication: Value,
     pub unready_reason: Option<String>,
     pub bridges: Vec<BridgeStatus>,
+    pub losses: Vec<Loss>,
 }
 
 pub(super) async fn collect(prober: &Prober, namesrvs: &str) -> Survey {
@@ -137,9 +139,10 @@ async fn ask_broker(prober: &Prober, address: &str) -> Result<Details, Failure> 
     if details.version().is_some_and(|version| version.starts_with("Skylark")) {
         details.unready_reason = prober.unready_reason(address).await;
     }
-    if details.runtime.contains_key("bridges") {
+    if details.runtime.contains_key("bridges") || details.runtime.contains_key("lostMessages") {
         let history = prober.request(address, Request::Admin(Admin::History { since: Some(Unix(i64::MAX)) })).await?;
         details.bridges = BridgeStatus::decode_history(&history.body).map_err(Failure::malformed)?;
+        details.losses = LossTable::decode(&history.body).map_err(Failure::malformed)?.losses;
     }
     Ok(details)
 }

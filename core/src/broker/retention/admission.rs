@@ -1,11 +1,11 @@
 //! Decides whether a client's message is appended when the log is near `maxLogBytes` or held messages fill the disk.
 //!
-//! A send that does not fit waits while retention deletes segments. It is refused if a hold prevents the deletion.
+//! A send that does not fit waits while retention deletes segments. It is refused if a claim prevents the deletion.
 
 use alloc::format;
 use alloc::string::String;
 
-use super::offsets::covers;
+use super::{Blocker, Claim};
 use crate::broker::Broker;
 use crate::broker::history::events::EventKind;
 use crate::broker::log::AppendError;
@@ -35,7 +35,7 @@ impl<S: Store> Broker<S> {
     /// Like [`Self::check_writable`], but names the hold that has filled the disk, and accepts its dead letters.
     #[inline]
     pub(crate) fn check_writable_for(&mut self, send: &SendMessage<'_>) -> Result<(), PutError> {
-        if self.log.disk_full_state().is_none() || !self.has_holds() {
+        if self.log.disk_full_state().is_none() || !self.has_holds() && self.retention.blocker.is_none() {
             return self.check_writable();
         }
         self.check_accepts_writes()?;
@@ -49,7 +49,7 @@ impl<S: Store> Broker<S> {
     /// Checks that the log may grow by the `count` messages of a send.
     #[inline]
     pub(crate) fn check_log_space(&mut self, send: &SendMessage<'_>, count: usize) -> Result<(), PutError> {
-        if self.config.max_log_bytes == 0 && !self.has_holds() {
+        if self.config.max_log_bytes == 0 && !self.has_holds() && self.retention.blocker.is_none() {
             return Ok(());
         }
         self.check_limited_space(send, send.body.len() + send.properties.len() + count * RECORD_OVERHEAD)
@@ -66,14 +66,22 @@ impl<S: Store> Broker<S> {
             return Ok(());
         }
         if !self.log.fits_cap(len) {
+            // A bridge's messages can wait at their source.
+            if self.config.retention.clean_forcibly && !send.group.starts_with(BRIDGE_GROUP_PREFIX) {
+                self.log.force_space(len);
+            }
             self.check_blocker();
             let may_wait = self.log.request_space(self.now.mono, len);
-            let is_held = self.holds.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
+            let is_held = self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
             return Err(if may_wait && !is_held {
                 PutError::WouldBlock
             } else {
                 self.refuse_send(send, Shortage::Cap)
             });
+        }
+        // The deliveries that free space need what is left of the preallocated log.
+        if self.retention.is_blocked_by_deferred() && self.log.is_storage_full() {
+            return Err(self.refuse_send(send, Shortage::Storage("")));
         }
         if !self.has_holds() {
             return Ok(());
@@ -88,7 +96,7 @@ impl<S: Store> Broker<S> {
     /// These may exceed `maxLogBytes`, because the dead letters of one backlog can double the log.
     pub(crate) fn check_reserved_space(&self) -> Result<(), PutError> {
         let cap = self.config.max_log_bytes;
-        if cap == 0 || self.log.size() < cap + cap.max(self.holds.initial_size) {
+        if cap == 0 || self.log.size() < cap + cap.max(self.retention.initial_size) {
             return Ok(());
         }
         Err(unavailable(&self.describe_shortage(Shortage::Cap)).into())
@@ -101,31 +109,33 @@ impl<S: Store> Broker<S> {
     /// Counts a refused send, and returns its error.
     #[cold]
     fn refuse_send(&mut self, send: &SendMessage<'_>, shortage: Shortage<'_>) -> PutError {
-        let covers_send = |held: &&String| covers(held, send.topic, send.properties);
-        let topic = self.active_holds().flat_map(|hold| &hold.topics).find(covers_send).cloned().unwrap_or_default();
-        self.holds.counts.refused += 1;
-        self.holds.counts.topics.entry(topic).or_default().refused += 1;
+        let topic = self.held_topic(send.topic, send.properties).cloned().unwrap_or_default();
+        self.retention.counts.refused += 1;
+        self.retention.counts.topics.entry(topic).or_default().refused += 1;
         let reason = self.describe_shortage(shortage);
-        if let Some(blocker) = self.holds.blocker.as_ref().filter(|_| !self.holds.is_refusing) {
-            self.history.events.push(self.now.wall, EventKind::LogFull, &blocker.group, &blocker.topic);
+        if let Some(Blocker { claim, queue, .. }) = &self.retention.blocker
+            && !self.retention.is_refusing
+            && (claim.is_hold || queue.is_none() || !self.config.retention.clean_forcibly)
+        {
+            self.history.events.push(self.now.wall, EventKind::LogFull, &claim.group, &claim.topic);
             self.out.push_back(Output::Event(ServerEvent::LogFull { reason: reason.clone() }));
-            self.holds.is_refusing = true;
+            self.retention.is_refusing = true;
         }
         unavailable(&reason).into()
     }
 
     fn describe_shortage(&self, shortage: Shortage<'_>) -> String {
-        let (what, add_space) = match (shortage, &self.holds.blocker) {
+        let (what, add_space) = match (shortage, &self.retention.blocker) {
             (Shortage::Storage(reason), None) => return reason.into(),
             (Shortage::Storage(_), Some(_)) => ("the broker's storage is full".into(), "free up space"),
             (Shortage::Cap, _) => {
                 (format!("the log has reached maxLogBytes ({} bytes)", self.config.max_log_bytes), "raise maxLogBytes")
             }
         };
-        let Some(blocker) = &self.holds.blocker else {
+        let Some(blocker) = &self.retention.blocker else {
             return format!("{what}, and its oldest segment cannot be deleted yet; retry, and see the broker's log");
         };
-        let (group, topic) = (&blocker.group, &blocker.topic);
+        let Claim { group, topic, is_hold } = &blocker.claim;
         let (cause, release) = match (group.strip_prefix(BRIDGE_GROUP_PREFIX), &blocker.queue) {
             (Some(name), Some(_)) => (
                 format!("bridge [{name}] has not yet copied the oldest messages of topic [{topic}]"),
@@ -133,11 +143,15 @@ impl<S: Store> Broker<S> {
             ),
             (None, Some(_)) => (
                 format!("consumer group [{group}] has not yet committed the oldest messages of topic [{topic}]"),
-                format!("consume them, remove the group's attribute {HOLD_ATTRIBUTE}"),
+                if *is_hold {
+                    format!("consume them, remove the group's attribute {HOLD_ATTRIBUTE}")
+                } else {
+                    "consume them, delete the group".into()
+                },
             ),
             (_, None) => (
                 format!(
-                    "group [{group}] holds a delayed or transactional message of topic [{topic}] that is not yet delivered"
+                    "no space is left to move a delayed or transactional message of topic [{topic}] that is not yet delivered"
                 ),
                 "wait for its delivery".into(),
             ),

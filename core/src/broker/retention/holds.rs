@@ -1,6 +1,7 @@
 //! Determines which messages are held, from the holds and their groups' committed offsets. A queue without a committed
 //! offset is held from its first message.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::HoldCounts;
@@ -21,7 +22,7 @@ impl<S: Store> Broker<S> {
     /// Returns the numbers of refused sends and dropped messages since startup.
     #[must_use]
     pub fn hold_counts(&self) -> &HoldCounts {
-        &self.holds.counts
+        &self.retention.counts
     }
 
     /// Returns whether a hold's group has yet to commit any message of its topics.
@@ -44,7 +45,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the distance from a group's oldest held message to the end of the log, as of the last retention run.
     pub(crate) fn held_bytes(&self, group: &str) -> u64 {
-        self.holds.floor(group).map_or(0, |floor| self.log.end().0.saturating_sub(floor.max(self.log.start()).0))
+        self.retention.floor(group).map_or(0, |floor| self.log.end().0.saturating_sub(floor.max(self.log.start()).0))
     }
 
     /// Returns the offset from which an ordinary queue is held, or `None` if no hold covers it.
@@ -56,12 +57,28 @@ impl<S: Store> Broker<S> {
 
     /// Returns the offset from which a light queue is held, or `None` if no hold covers it.
     pub(crate) fn light_held_from(&self, queue: &str) -> Option<QueueOffset> {
-        let names_queue = |held: &str| {
+        self.light_holds(queue).map(|hold| self.uncommitted_from(&hold.group, &Source::Light(queue.into()))).min()
+    }
+
+    /// Returns the holds that cover a light queue.
+    pub(super) fn light_holds(&self, queue: &str) -> impl Iterator<Item = &Hold> {
+        let names_queue = move |held: &String| {
             held.split_once('/')
                 .is_some_and(|(parent, name)| LiteTopic::from_queue(queue) == Some(LiteTopic { parent, name }))
         };
-        let holds = self.active_holds().filter(|hold| hold.topics.iter().any(|held| names_queue(held)));
-        holds.map(|hold| self.uncommitted_from(&hold.group, &Source::Light(queue.into()))).min()
+        self.active_holds().filter(move |hold| hold.topics.iter().any(names_queue))
+    }
+
+    pub(super) fn has_hold(&self, group: &str, topic: &str) -> bool {
+        self.active_holds().any(|hold| hold.group == group && hold.topics.iter().any(|held| held == topic))
+    }
+
+    /// Returns the held topic that covers a message which is sent to `topic` with the properties `text`.
+    pub(super) fn held_topic(&self, topic: &str, text: &str) -> Option<&String> {
+        self.active_holds().flat_map(|hold| &hold.topics).find(|held| match held.split_once('/') {
+            Some((parent, name)) => parent == topic && properties::get(text, properties::LITE_TOPIC) == Some(name),
+            None => *held == topic,
+        })
     }
 
     /// Returns whether a message is held in its queue or in its lite topic.
@@ -129,13 +146,5 @@ impl<S: Store> Broker<S> {
         if group.starts_with(BRIDGE_GROUP_PREFIX) {
             self.tables.offsets.take_reset(group, queue.topic, queue.queue_id as u32);
         }
-    }
-}
-
-/// Returns whether `held`, a topic of a [`Hold`], covers a message that is sent to `topic` with these properties.
-pub(super) fn covers(held: &str, topic: &str, text: &str) -> bool {
-    match held.split_once('/') {
-        Some((parent, name)) => parent == topic && properties::get(text, properties::LITE_TOPIC) == Some(name),
-        None => held == topic,
     }
 }

@@ -1,0 +1,38 @@
+//! A broker's losses that are neither acknowledged nor a day old.
+
+use crate::wire::body::losses::{Loss, LossCause, LossTable};
+
+/// Maximum number of listed losses. A new one replaces the oldest.
+pub const MAX_LOSSES: usize = 128;
+
+#[derive(Debug, Default)]
+pub struct Losses {
+    /// One entry per group, topic and cause, oldest first.
+    pub table: LossTable,
+    /// The messages lost since startup, in the order of [`LossCause::ALL`].
+    pub totals: [u64; LossCause::ALL.len()],
+}
+
+impl Losses {
+    /// Adds a loss. Returns `false` if it continues a listed one.
+    pub fn add(&mut self, mut loss: Loss) -> bool {
+        if let Some(index) = LossCause::ALL.iter().position(|cause| cause.name() == loss.cause) {
+            self.totals[index] = self.totals[index].saturating_add(loss.messages as u64);
+        }
+        let list = &mut self.table.losses;
+        let is_same = |old: &Loss| (&old.group, &old.topic, &old.cause) == (&loss.group, &loss.topic, &loss.cause);
+        let same = list.iter().position(is_same);
+        if let Some(index) = same {
+            loss.messages = loss.messages.saturating_add(list.remove(index).messages);
+        } else if list.len() >= MAX_LOSSES {
+            list.remove(0);
+        }
+        list.push(loss);
+        same.is_none()
+    }
+
+    /// Returns the number of messages in the listed losses.
+    pub fn messages(&self) -> u64 {
+        self.table.losses.iter().map(|loss| loss.messages as u64).fold(0, u64::saturating_add)
+    }
+}

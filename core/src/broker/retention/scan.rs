@@ -1,0 +1,204 @@
+//! Finds the messages that consumer groups claim. The scan reads one entry of each queue with uncommitted messages.
+//!
+//! Invariant: one step does a bounded amount of work and has at most one load in flight.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::{Blocker, Claim, Head, Run, Stage};
+use crate::broker::Broker;
+use crate::broker::config::WhenLogFull;
+use crate::broker::consume::source::Source;
+use crate::broker::deferred::HOLDING_TOPICS;
+use crate::broker::log::PlannedDeletion;
+use crate::broker::tables::offsets::light::Backlog;
+use crate::ids::{LogPos, QueueOffset};
+use crate::record::Record;
+use crate::store::consume_queue::CqUnit;
+use crate::store::retention::Reason;
+use crate::store::{CacheMiss, Store};
+use crate::time::{Now, Unix};
+use crate::wire::names::is_system_group;
+
+/// Maximum number of queue entries that one step examines.
+const STEP_ENTRIES: usize = 1024;
+
+/// The reason why a step ended before its work was complete.
+pub(super) enum Pause {
+    Load(CacheMiss),
+    /// The work continues after this many ms.
+    For(u64),
+}
+
+impl From<CacheMiss> for Pause {
+    fn from(missing: CacheMiss) -> Self {
+        Self::Load(missing)
+    }
+}
+
+/// The number of queue entries that the current step may still examine.
+pub(super) struct Budget(usize);
+
+impl Budget {
+    pub(super) fn new() -> Self {
+        Self(STEP_ENTRIES)
+    }
+
+    pub(super) fn spend(&mut self, entries: usize) -> Result<(), Pause> {
+        if self.0 == 0 {
+            return Err(Pause::For(1));
+        }
+        self.0 = self.0.saturating_sub(entries);
+        Ok(())
+    }
+}
+
+impl Run {
+    /// Keeps the segment that starts at `segment`, and all later ones, for a claim.
+    pub(super) fn block(&mut self, segment: LogPos, claim: Claim, queue: Option<(Source, QueueOffset)>) {
+        if segment < self.limit {
+            (self.limit, self.blocker) = (segment, Some(Blocker { at: segment, claim, queue, is_released: false }));
+        }
+    }
+}
+
+impl<S: Store> Broker<S> {
+    pub(super) fn segment_start(&self, at: LogPos) -> LogPos {
+        LogPos(at.0 - at.0 % self.log.segment_size())
+    }
+
+    pub(super) fn new_run(&self, plan: PlannedDeletion) -> Run {
+        let droppable = match self.config.when_log_full {
+            _ if plan.disk_reason == Reason::Leader => plan.target(),
+            WhenLogFull::DropOldest => plan.needed(),
+            // A slave that cannot append stops replicating, and its master still has the messages.
+            WhenLogFull::Refuse if self.is_slave() && !self.is_raft_node() => plan.needed_to_append,
+            WhenLogFull::Refuse => LogPos(0),
+        };
+        Run {
+            stage: Stage::Starting,
+            plan,
+            old_start: self.log.start(),
+            limit: self.segment_start(plan.target().min(self.log.visible())),
+            droppable,
+            claims: Vec::new(),
+            heads: Vec::new(),
+            deferred: Vec::new(),
+            waiting_since: None,
+            floors: BTreeMap::new(),
+            blocker: None,
+            lost_heads: Vec::new(),
+            lost_deferred: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether the messages that a run deletes are gone for consumers, as opposed to only for this replica.
+    pub(super) fn can_lose(&self, run: &Run) -> bool {
+        run.plan.disk_reason != Reason::Leader && (!self.is_slave() || self.is_raft_node())
+    }
+
+    /// Lists the queues that the scan must read. A run that deletes nothing still measures the holds.
+    pub(super) fn list_claims(&self, run: &mut Run) -> Result<(), Pause> {
+        let (offsets, queues) = (&self.tables.offsets, self.log.queues());
+        let is_deciding = run.limit > run.old_start && run.plan.disk_reason != Reason::Leader;
+        let has_groups = is_deciding && self.can_lose(run);
+        // A group can lag in millions of lite topics, so select them by the time of their oldest unconsumed message.
+        let first_kept = if has_groups && offsets.light.count() > 0 { self.log.record_at(run.limit)? } else { None };
+        let stored_at = first_kept.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at));
+        let cutoff = stored_at.unwrap_or(Unix(i64::MAX));
+        let mut add = |group: &str, topic: &str, is_hold, sources: Vec<(Source, QueueOffset)>| {
+            let (claim, count) = (run.claims.len(), run.heads.len());
+            for (source, end) in sources {
+                let offset = self.claimed_from(group, &source);
+                run.heads.extend((offset < end).then_some(Head { claim, source, offset }));
+            }
+            if run.heads.len() > count {
+                run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold });
+            }
+        };
+        for group in offsets.groups().filter(|group| has_groups && !is_system_group(group)) {
+            for topic in offsets.topics(group).into_iter().filter(|topic| !self.has_hold(group, topic)) {
+                let mut sources =
+                    offsets.queue_offsets(group, topic).map_or_else(Vec::new, |_| self.held_queues(topic));
+                let lagging = offsets.light.backlog(group, topic).into_iter().flat_map(Backlog::lagging);
+                let old = lagging.take_while(|(_, position)| position.since <= cutoff);
+                let unheld = old.filter(|(name, _)| self.light_holds(name).all(|hold| hold.group != group));
+                sources.extend(unheld.map(|(name, _)| (Source::Light((&**name).into()), QueueOffset::MAX)));
+                add(group, topic, false, sources);
+            }
+        }
+        // The scan starts with the last head, so an error names a hold rather than another group in the same segment.
+        for hold in self.active_holds() {
+            for topic in &hold.topics {
+                add(&hold.group, topic, true, self.held_queues(topic));
+            }
+        }
+        for key in HOLDING_TOPICS.into_iter().filter_map(|name| queues.topic_key(name)).filter(|_| is_deciding) {
+            run.deferred.extend((0..queues.queue_count(key)).map(|id| ((key, id), 0)));
+        }
+        Ok(())
+    }
+
+    /// Returns the first offset of a queue that a group has not committed and that is not past `reserve.time`.
+    pub(super) fn claimed_from(&self, group: &str, source: &Source) -> QueueOffset {
+        let expired = if let Source::Queue(topic, id) = source { self.expired_end(*topic, *id) } else { 0 };
+        self.uncommitted_from(group, source).max(expired)
+    }
+
+    /// Runs one step of a scan. Returns `Ok` when the scan is complete.
+    pub(super) fn continue_scan(&mut self, now: Now, run: &mut Run) -> Result<(), Pause> {
+        let mut budget = Budget::new();
+        let unheld = run.droppable.max(run.plan.for_age).max(run.plan.for_disk).max(self.log.forced_start());
+        while let Some(head) = run.heads.last_mut() {
+            budget.spend(1)?;
+            let (offset, unit) = self.first_retained_from(&head.source, head.offset)?;
+            // The entry of a corrupt record has no position.
+            if unit.is_some_and(|unit| unit.size == 0) {
+                head.offset = offset + 1;
+                continue;
+            }
+            let (Some(head), Some(CqUnit { at, .. })) = (run.heads.pop(), unit) else { continue };
+            let claim = run.claims[head.claim].clone();
+            let droppable = if claim.is_hold { run.droppable } else { unheld };
+            if claim.is_hold {
+                run.floors.entry(claim.group.clone()).and_modify(|floor| *floor = at.min(*floor)).or_insert(at);
+            }
+            run.block(self.segment_start(at.max(droppable)), claim, Some((head.source.clone(), offset)));
+            if at < run.limit && run.plan.disk_reason != Reason::Leader {
+                run.lost_heads.push((at, Head { offset, ..head }));
+            }
+        }
+        while let Some((queue, mut next)) = run.deferred.pop() {
+            let result = self.scan_deferred(now, run, queue, &mut next, &mut budget);
+            result.inspect_err(|_| run.deferred.push((queue, next)))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the first retained offset of a queue at or after `from`, with its entry unless it is the queue's end.
+    fn first_retained_from(
+        &self,
+        source: &Source,
+        from: QueueOffset,
+    ) -> Result<(QueueOffset, Option<CqUnit>), CacheMiss> {
+        match source {
+            Source::Queue(topic, id) => {
+                let offset = from.max(self.log.queues().bounds(*topic, *id).min);
+                Ok((offset, self.log.queues().unit(*topic, *id, offset)?))
+            }
+            Source::Light(name) => {
+                let mut entries = Vec::new();
+                let offset = self.log.read_light(name, from, 1, &mut entries)?;
+                Ok((offset, entries.first().map(|entry| entry.unit)))
+            }
+        }
+    }
+
+    /// Like [`Self::first_retained_from`], but returns only the offset, which needs no load for an ordinary queue.
+    pub(super) fn first_retained_offset(&self, source: &Source, from: QueueOffset) -> Result<QueueOffset, CacheMiss> {
+        match source {
+            Source::Queue(topic, id) => Ok(from.max(self.log.queues().bounds(*topic, *id).min)),
+            Source::Light(_) => Ok(self.first_retained_from(source, from)?.0),
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Tests that retention keeps deferred messages (DUR-9), and reports what else it takes from consumers (DUR-11). A segment
+//! is 1 MiB and takes 20 of the large messages.
+
+use super::light::{ANN, MINUTE, queue, set_topic};
+use super::metrics::{assert_lines, scrape};
+use super::*;
+use crate::ids::LogPos;
+use crate::record::sys_flag::TRANSACTION_COMMIT;
+use crate::wire::request::{Admin, ProducerRequest};
+
+const DELAYS: [(&str, &str); 2] = [("DELAY", "6"), ("TIMER_DELAY_SEC", "120")];
+
+/// Creates a broker with the topic `T` and a limit of four segments.
+fn capped() -> World {
+    World::with_topic(BrokerConfig { max_log_bytes: 4 << 20, recall: true, ..BrokerConfig::default() }, &[])
+}
+
+impl World {
+    pub(super) fn losses(&self) -> Vec<String> {
+        self.broker.losses.table.losses.iter().map(ToString::to_string).collect()
+    }
+
+    fn commit_as_g(&mut self, topic: &str, offset: i64) {
+        assert_eq!(self.request(Request::UpdateOffset { group: "G", queue: queue(topic), offset }), Some(Reply::Done));
+    }
+
+    fn run_seconds(&mut self, seconds: usize) {
+        for _ in 0..seconds {
+            self.tick(1000);
+            self.drain();
+        }
+    }
+
+    /// Starts a broker with this one's saved tables, and with a log that begins at `first`.
+    fn restarted_at(&self, first: LogPos) -> Self {
+        let recovered = RecoveredStore { first, end: first, ..RecoveredStore::empty(1 << 20, false) };
+        let (config, store) = (self.broker.config.clone(), MemoryStore::new(1 << 30));
+        Self::undrained(Broker::new(config, store, recovered, self.saved_tables(), 7, self.now))
+    }
+}
+
+#[test]
+fn delayed_messages_outlive_their_segments_and_arrive_once_and_on_time() {
+    for delay in DELAYS {
+        let mut world = capped();
+        world.send_with("T", "a", &[delay]);
+        world.send_with("T", "b", &[delay, (properties::LITE_TOPIC, "ann")]);
+        world.send_large("other", 50);
+        world.run_retention(100, 80);
+        assert_eq!(world.first_segment(), 2, "age does not wait for the delivery");
+        world.hold = |_| false;
+        world.send_large("other", 300);
+        world.run_seconds(59);
+        assert_eq!(world.read("T", 0), "end 0");
+        world.run_seconds(2);
+        assert_eq!([world.read("T", 0), world.read(ANN, 0)], ["0:a 1:b", "0:b"], "{delay:?}");
+        assert!(world.losses().is_empty());
+    }
+}
+
+#[test]
+fn a_carried_message_arrives_once_if_its_segment_stays_until_the_copy_is_flushed() {
+    for delay in DELAYS {
+        let mut world = capped();
+        world.send_with("T", "a", &[delay]);
+        world.send_large("other", 80);
+        world.run_seconds(61);
+        world.hold = |request| matches!(request, StoreRequest::Flush);
+        world.broker.log.request_space(world.now.mono, 50_000);
+        world.run_seconds(70);
+        assert_eq!((world.first_segment(), &*world.read("T", 0)), (0, "0:a"));
+        world.release();
+    }
+}
+
+#[test]
+fn a_carried_message_stays_recalled() {
+    let mut world = capped();
+    let Ok(Reply::Sent(sent)) = world.offer_message("T", &DELAYS[1..]) else { panic!("expected a send response") };
+    world.send_large("other", 30);
+    let recall = ProducerRequest::Recall { group: None, topic: "T", handle: &sent.recall_handle };
+    world.offer(&Request::Producer(recall)).expect("the message is not due");
+    world.send_large("other", 200);
+    world.run_seconds(130);
+    assert_eq!(world.min_max("T"), (0, 0));
+}
+
+#[test]
+fn a_carried_half_message_can_be_committed() {
+    let mut world = capped();
+    world.send_with("T", "a", &[("TRAN_MSG", "true"), ("PGROUP", "P")]);
+    world.send_large("other", 90);
+    let half = world.broker.deferred.transactions.half_topic().expect("the half topic");
+    let position = world.broker.log.queues().unit(half, 0, 1).expect("cached").expect("the copy").at.0 as i64;
+    let (group, outcome) = ("P", TRANSACTION_COMMIT);
+    let end =
+        ProducerRequest::EndTransaction { group, offset: 1, position, outcome, from_check: false, transaction: None };
+    assert_eq!(world.request(Request::Producer(end)), Some(Reply::Done));
+    assert_eq!((world.first_segment(), &*world.read("T", 0)), (1, "0:a"));
+}
+
+#[test]
+fn delayed_messages_that_fill_the_log_follow_when_log_full() {
+    let mut world = capped();
+    let refused = (0..100).find_map(|count| Some((count, world.offer_message("T", &DELAYS[1..]).err()?)));
+    let (count, refusal) = refused.expect("a refusal");
+    assert!(refusal.remark.contains("topic [T] that is not yet delivered"), "{refusal:?}");
+    world.run_seconds(150);
+    assert_eq!((count, world.min_max("T").1), (80, 80));
+    world.send_large("other", 100);
+
+    world.broker.config.when_log_full = WhenLogFull::DropOldest;
+    for _ in 0..100 {
+        world.offer_message("T", &DELAYS[1..]).expect("the oldest messages yield");
+    }
+    world.run_seconds(150);
+    let lost = 180 - world.min_max("T").1;
+    assert_eq!(
+        world.losses(),
+        [format!("lost {lost} undelivered messages of topic T, because the log reached maxLogBytes")]
+    );
+}
+
+#[test]
+fn a_delayed_message_does_not_outlive_its_topic() {
+    for (delay, traffic) in DELAYS.into_iter().flat_map(|delay| [(delay, 0), (delay, 100)]) {
+        let mut world = capped();
+        for topic in ["T", "U"] {
+            world.send_with(topic, "old", &[delay]);
+            world.request(Request::Admin(Admin::DeleteTopic { topic }));
+        }
+        world.request(set_topic("T", &[]));
+        world.send_with("T", "new", &[delay]);
+        world.send_large("other", traffic);
+        world.run_seconds(130);
+        assert_eq!((&*world.read("T", 0), world.broker.topic_config("U")), ("0:new", None));
+        assert_eq!(world.broker.tables.deleted.contains("U"), traffic == 0, "the entry ends with its segment");
+    }
+}
+
+#[test]
+fn a_loss_is_reported_once_and_listed_until_it_is_acknowledged_or_a_day_old() {
+    let mut world = capped();
+    for _ in 0..3 {
+        world.send_lite("ann", "x");
+    }
+    world.commit_as_g(ANN, 1);
+    world.send_large("U", 80);
+    world.commit_as_g("U", 5);
+    world.send_large("U", 40);
+    let cause = "that group G had not committed, because the log reached maxLogBytes";
+    let expected = [
+        format!("lost 2 messages of topic T {cause} (latest: {ANN} offsets 1-2)"),
+        format!("lost 35 messages of topic U {cause} (latest: queue 0 offsets 20-39)"),
+    ];
+    assert_eq!(world.losses(), expected);
+    assert_eq!(world.events.iter().filter(|event| matches!(event, ServerEvent::MessagesLost(_))).count(), 3);
+    let metrics = ["skylark_lost_messages_total{@,cause=\"cap\"} 37", "skylark_unacknowledged_lost_messages{@} 37"];
+    assert_lines(&scrape(&mut world.broker, world.now), &metrics);
+    assert_eq!(world.restarted_at(world.broker.log.start()).losses(), expected);
+
+    let until = world.now.wall;
+    world.advance(1);
+    world.send_large("U", 20);
+    assert_eq!(world.request(Request::Admin(Admin::AcknowledgeLosses { until })), Some(Reply::Done));
+    world.advance(23 * 60 * MINUTE);
+    assert_eq!(world.losses().len(), 1, "the operator has not seen the latest loss");
+    world.advance(60 * MINUTE);
+    assert!(world.losses().is_empty());
+}
+
+#[test]
+fn a_crash_during_a_deletion_does_not_hide_the_loss() {
+    let mut world = capped();
+    world.send_large("T", 50);
+    world.commit_as_g("T", 5);
+    world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. } | StoreRequest::DeleteSegments { .. });
+    world.advance(MINUTE);
+    world.complete_measurement(0, 89);
+    assert!(world.restarted_at(LogPos(0)).losses().is_empty());
+    assert!(world.restarted_at(LogPos(1 << 20)).losses()[0].contains("group G had not committed, because the disk"));
+}
+
+#[test]
+fn only_a_producer_with_forced_cleanup_displaces_uncommitted_messages() {
+    let mut world = capped();
+    world.send_large("T", 80);
+    world.commit_as_g("T", 5);
+    let body = vec![0; 50_000];
+    let bridged = Request::Send(SendMessage { group: "SKYLARK_BRIDGE_shop", ..message("T", "", &body) });
+    assert!(world.offer(&bridged).is_err_and(|refusal| refusal.remark.contains("consumer group [G]")));
+    world.broker.config.retention.clean_forcibly = false;
+    assert_eq!(world.fill("T").0, 0);
+    world.commit_as_g("T", 20);
+    world.offer(&bridged).expect("the commit has freed a segment");
+    assert_eq!((world.fill("T").0, world.losses().len()), (19, 0));
+    world.broker.config.retention.clean_forcibly = true;
+    world.send_large("T", 1);
+    assert_eq!(world.broker.losses.messages(), 20);
+}

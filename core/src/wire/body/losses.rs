@@ -1,0 +1,96 @@
+//! Lost messages: the format of `losses.json`, and part of the response to `GET_BROKER_HISTORY`.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::object::{Value, objects};
+use crate::wire::WireError;
+use crate::wire::json::{self, Reader};
+
+objects! {
+    LossTable {
+        /// The losses that the deletion in progress causes if the log's start passes their `position`.
+        expected: Vec<Loss> = "expected",
+        losses: Vec<Loss> = "losses",
+    }
+
+    /// Messages of one topic that a consumer group can no longer get.
+    Loss {
+        /// The time of the latest loss, in Unix ms.
+        at: i64 = "at",
+        /// The name of a [`LossCause`].
+        cause: String = "cause",
+        /// Empty if the messages were deferred, so that no group got them.
+        group: String = "group",
+        messages: i64 = "messages",
+        /// The log position of the first message, if the loss is only expected.
+        position: Option<i64> = "position",
+        /// The offsets of the latest loss, as text for an operator.
+        ranges: String = "ranges",
+        /// Empty if it is unknown.
+        topic: String = "topic",
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LossCause {
+    Age,
+    Disk,
+    Cap,
+    /// A bridge's remote cluster deleted the messages.
+    Source,
+    /// A stored message was unreadable or had no valid destination.
+    Undeliverable,
+}
+
+impl LossCause {
+    pub const ALL: [Self; 5] = [Self::Age, Self::Disk, Self::Cap, Self::Source, Self::Undeliverable];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Age => "age",
+            Self::Disk => "disk",
+            Self::Cap => "cap",
+            Self::Source => "source",
+            Self::Undeliverable => "undeliverable",
+        }
+    }
+}
+
+impl Loss {
+    pub fn new(cause: LossCause, group: &str, topic: &str) -> Self {
+        Self { cause: cause.name().into(), group: group.into(), topic: topic.into(), ..Self::default() }
+    }
+
+    /// Returns the cause in words, and the way to prevent further losses.
+    pub fn explain(&self) -> (&str, &'static str) {
+        match LossCause::ALL.into_iter().find(|cause| cause.name() == self.cause) {
+            Some(LossCause::Age) => {
+                ("the retention time ended", "run the group's consumers, delete the group, or raise fileReservedTime")
+            }
+            Some(LossCause::Disk) => ("the disk was nearly full", "free disk space"),
+            Some(LossCause::Cap) => ("the log reached maxLogBytes", "consume sooner, or raise maxLogBytes"),
+            Some(LossCause::Source) => {
+                ("retention at the remote cluster overtook the bridge", "keep messages there for longer")
+            }
+            Some(LossCause::Undeliverable) => ("the stored record is unreadable or invalid", "check the disk"),
+            None => (&self.cause, "read the broker's log"),
+        }
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.group.is_empty() { "undelivered " } else { "" };
+        write!(f, "lost {} {kind}message{}", self.messages, if self.messages == 1 { "" } else { "s" })?;
+        if !self.topic.is_empty() {
+            write!(f, " of topic {}", self.topic)?;
+        }
+        if !self.group.is_empty() {
+            write!(f, " that group {} had not committed", self.group)?;
+        }
+        write!(f, ", because {}", self.explain().0)?;
+        if self.ranges.is_empty() { Ok(()) } else { write!(f, " (latest: {})", self.ranges) }
+    }
+}
