@@ -13,8 +13,8 @@ use crate::ids::{ConnId, LogPos};
 use crate::time::Instant;
 use crate::wire::ha::TRANSFER_BYTES;
 
-/// Maximum unacknowledged bytes in flight to one slave.
-const WINDOW: u64 = 1 << 20;
+/// Maximum unacknowledged bytes in flight to one slave. One round trip must carry a message of the default maximum size.
+const WINDOW: u64 = 4 << 20;
 /// Maximum interval between frames to a slave, in ms. Apache: `haSendHeartbeatInterval`.
 const HEARTBEAT_MS: u64 = 5000;
 /// Time without a report after which a slave is disconnected, in ms. Apache: `haHousekeepingInterval`.
