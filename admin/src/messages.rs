@@ -116,6 +116,7 @@ pub(super) async fn by_offset(cmd: &Invocation<impl Transport>) -> Result<Comman
         suspend_ms: 0,
         subscription: Some("*"),
         sub_version: 0,
+        last_read: None,
         expression_type: None,
         lite: None,
     };

@@ -212,6 +212,7 @@ fn every_request_round_trips() {
         suspend_ms: 15_000,
         subscription: Some("TagA || TagB"),
         sub_version: 1_700_000_000_000_000_001,
+        last_read: None,
         expression_type: Some("TAG"),
         lite: None,
     }));

@@ -223,6 +223,29 @@ fn expired_position_is_reported_as_a_gap() {
 }
 
 #[test]
+fn position_from_before_a_restore_moves_back_to_the_new_messages() {
+    let (tmp, restored) = (TempDir::new(), TempDir::new());
+    let start_with = |dir: &TempDir, bodies: &[&str]| {
+        let server = Server::start(dir, &Options::default());
+        server.create_topic("t", 1);
+        for body in bodies {
+            post(&server.broker, "/topics/t/a", &[], body.as_bytes()).ok();
+        }
+        server
+    };
+    assert!(start_with(&restored, &["saved"]).stop().success());
+    let (server, paths) = (start_with(&tmp, &["saved", "lost", "lost"]), ["/topics/t", "/topics/t/a"]);
+    let ids = paths.map(|path| stream(&server.broker, path, &[]).start_id);
+    assert!(server.stop().success());
+    let server = start_with(&restored, &["new1", "new2", "new3"]);
+    for (path, id) in paths.iter().zip(ids) {
+        let mut events = stream(&server.broker, path, &[&resume(&id)]);
+        assert_eq!(events.expect("gap").data, json!({ "queue": 0, "from": 3, "to": 1 }), "{path}");
+        assert_eq!([events.body(), events.body(), events.body()], ["new1", "new2", "new3"]);
+    }
+}
+
+#[test]
 fn curl_sends_and_streams() {
     let tmp = TempDir::new();
     let server = Server::start(&tmp, &Options::default());

@@ -45,6 +45,7 @@ impl<L: Transport> Cluster<L> {
             suspend_ms: 0,
             subscription: Some("*"),
             sub_version: 0,
+            last_read: None,
             expression_type: None,
             lite: None,
         };

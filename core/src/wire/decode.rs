@@ -354,6 +354,7 @@ fn pull<'a>(frame: &Frame<'a>) -> Result<PullMessage<'a>, Refusal> {
         suspend_ms: frame.long("suspendTimeoutMillis")?,
         subscription: frame.opt_str("subscription")?,
         sub_version: frame.long("subVersion")?,
+        last_read: frame.opt_long("lastOffset")?.zip(frame.opt_long("lastStoreTimestamp")?.map(Unix)),
         expression_type: frame.opt_str("expressionType")?,
         lite: frame.lite_topic()?,
     })

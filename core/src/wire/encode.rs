@@ -526,6 +526,10 @@ fn pull_fields(w: &mut Writer<'_>, pull: &PullMessage<'_>) {
     if let Some(bytes) = pull.max_bytes {
         w.int("maxMsgBytes", bytes);
     }
+    if let Some((offset, stored)) = pull.last_read {
+        w.int("lastOffset", offset);
+        w.int("lastStoreTimestamp", stored.0);
+    }
 }
 
 fn topic_fields(w: &mut Writer<'_>, config: &TopicConfig) {

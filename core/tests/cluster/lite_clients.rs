@@ -314,3 +314,36 @@ fn lite_group_member_needs_permission_only_for_the_group_and_its_lite_topics() {
         assert!(!world.events.iter().any(|(_, event)| matches!(event, Event::ConsumerError { .. })));
     }
 }
+
+#[test]
+fn consumers_that_run_across_a_restore_get_every_new_message() {
+    // This test covers guarantee ORD-1.
+    for (new, is_lite) in [&["ax"][..], &["ax", "ay", "az"]].into_iter().flat_map(|new| [(new, true), (new, false)]) {
+        let [mut world, mut restored] = [cluster(), cluster()];
+        send(&mut restored, &["a0"]);
+        send(&mut world, &["a0"]);
+        send(&mut world, &["a1", "a2"]);
+        let client = world.client(&[0]);
+        let source = if is_lite { Source::Lite { name: "a".into(), offset: None } } else { Source::default() };
+        let options = SubscribeOptions { broadcast: is_lite, from: StartFrom::First, ..SubscribeOptions::default() };
+        let member = subscribe(&mut world, client, options, source);
+        world.run(5000);
+        let old = member.take(&mut world);
+        assert_eq!(old.len(), 3);
+        for message in &old {
+            member.ack(&mut world, message);
+        }
+
+        restored.run(world.now.mono.ms_since(restored.now.mono) - 200);
+        send(&mut restored, new);
+        restored.isolate(1, &[0, 2]);
+        world.kill(1);
+        world.nodes[1] = restored.nodes[1].take();
+        world.run(60_000);
+        let received = member.take(&mut world);
+        let mut bodies: Vec<_> = received.iter().filter_map(Message::text).collect();
+        bodies.sort_unstable();
+        assert_eq!(bodies, new, "lite: {is_lite}");
+        assert!(world.events.iter().any(|(_, event)| matches!(event, Event::Gap { .. })));
+    }
+}

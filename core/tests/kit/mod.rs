@@ -89,6 +89,7 @@ pub fn pull(topic: &str, offset: i64) -> PullMessage<'_> {
         suspend_ms: 15_000,
         subscription: Some("*"),
         sub_version: 0,
+        last_read: None,
         expression_type: None,
         lite: None,
     }

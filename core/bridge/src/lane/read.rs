@@ -381,6 +381,7 @@ impl Lane {
             suspend_ms,
             subscription: Some("*"),
             sub_version: 0,
+            last_read: None,
             expression_type: Some("TAG"),
             lite: None,
         };

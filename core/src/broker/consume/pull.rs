@@ -3,11 +3,13 @@
 //!
 //! Invariants:
 //! - A pull at an offset that is not served gets `PULL_OFFSET_MOVED`, so that the consumer learns of the gap.
+//! - So does a pull whose last received message was lost, as in a restore. It moves to the first newer message.
 //! - A pull of a light queue creates no consumer group. A pull by [`READER_GROUP`] stores nothing at all.
 
 use alloc::format;
 use alloc::vec::Vec;
 
+use super::offsets::Probes;
 use super::scan::PullBatch;
 use super::source::Source;
 use crate::broker::clients::filter::Filter;
@@ -23,13 +25,13 @@ use crate::planted::{Bug, planted};
 use crate::record::Record;
 use crate::store::consume_queue::OffsetRange;
 use crate::store::{CacheMiss, Store};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, Unix};
 use crate::wire::codes::Code;
 use crate::wire::ha::HAS_REPLICATION;
 use crate::wire::light;
 use crate::wire::names::{READER_GROUP, TOOLS_GROUP};
 use crate::wire::reply::{PullResponse, Refusal, Reply};
-use crate::wire::request::{PullMessage, QueueRef, pull_flag};
+use crate::wire::request::{Boundary, PullMessage, QueueRef, pull_flag};
 
 /// Maximum long-polling time in milliseconds.
 const MAX_HOLD_MS: i64 = 60_000;
@@ -69,7 +71,57 @@ impl<S: Store> Broker<S> {
         {
             self.commit_offset(pull.group, topic, &held.source, pull.commit_offset)?;
         }
-        self.run_pull(now, held)
+        match pull.last_read.filter(|_| !reset) {
+            Some((offset @ 0.., stored)) => self.verify_position(now, held, offset as u64, stored, Probes::new()),
+            _ => self.run_pull(now, held),
+        }
+    }
+
+    /// Runs a pull if the queue still has the message at `last` that was stored at `stored`. Otherwise new messages have
+    /// reused its offset, or will, so the consumer moves back to the first of them.
+    fn verify_position(
+        &mut self,
+        now: Now,
+        pull: HeldPull,
+        last: u64,
+        stored: Unix,
+        mut probes: Probes,
+    ) -> HandlerResult<S::LogSlice> {
+        let newer = Unix(stored.0.saturating_add(1));
+        let (max, found) = match &pull.source {
+            Source::Queue(topic, id) => {
+                (self.log.queues().bounds(*topic, *id).max, self.log.stored_at(*topic, *id, last))
+            }
+            Source::Light(name) => {
+                (self.live_light_state(name).map_or(0, |state| state.max), self.light_stored_at(name, last))
+            }
+        };
+        let is_beyond_end = !self.is_slave() && last >= max.max(self.invisible_end(&pull.source));
+        let next = found.and_then(|found| match &pull.source {
+            _ if !is_beyond_end && found.is_none_or(|found| found == stored) => Ok(None),
+            Source::Queue(topic, id) => {
+                self.log.offset_at((*topic, *id), newer, Boundary::Lower, &mut probes).map(Some)
+            }
+            Source::Light(name) => self.search_light(name, newer, Boundary::Lower).map(|next| Some(next as i64)),
+        });
+        match next {
+            Ok(None) => self.run_pull(now, pull),
+            Ok(Some(next)) => Ok(Some(Reply::Pulled(PullResponse {
+                code: Code::PULL_OFFSET_MOVED,
+                remark: "OFFSET_REUSED",
+                next: next.min(last as i64),
+                min: 0,
+                max: max as i64,
+                suggested_broker: 0,
+                slices: Vec::new(),
+            }))),
+            Err(missing) => {
+                self.park_load(missing, pull.call, move |broker, now, _| {
+                    broker.verify_position(now, pull, last, stored, probes)
+                });
+                Ok(None)
+            }
+        }
     }
 
     /// Returns the id of the broker that the consumer should pull from next. Suggests a slave if the consumer lags so

@@ -7,6 +7,7 @@
 use alloc::collections::VecDeque;
 
 use crate::planted::{Bug, planted};
+use crate::time::Unix;
 
 /// An unacked message.
 #[derive(Debug)]
@@ -24,12 +25,14 @@ pub(crate) struct AckWindow<T> {
     /// The unacked messages, in offset order.
     unacked: VecDeque<Entry<T>>,
     bytes: usize,
+    /// The offset and store time of the last received message.
+    pub(super) last_read: Option<(i64, Unix)>,
 }
 
 impl<T> AckWindow<T> {
     /// Creates a tracker with no unacked messages. `position` is the first offset to pull.
     pub(crate) const fn new(position: u64) -> Self {
-        Self { position, unacked: VecDeque::new(), bytes: 0 }
+        Self { position, unacked: VecDeque::new(), bytes: 0, last_read: None }
     }
 
     /// Returns the next offset to pull.

@@ -118,6 +118,7 @@ impl Client {
             result = pulled.add_records(&mut records, self.config.max_decompressed, max_bytes);
             let mut batches: Vec<(ConsumerId, Vec<Received>)> = Vec::new();
             for message in pulled.into_messages().into_iter().filter(|message| sub.matches(message)) {
+                window.last_read = Some((message.offset as i64, message.stored));
                 let consumer = group.consumer_for(sub, &message).filter(|_| !must_queue);
                 let state = if consumer.is_some() { DeliveryState::Delivered } else { DeliveryState::Queued };
                 let unacked = Unacked { message: message.clone(), state, received_at: now.mono };

@@ -52,6 +52,8 @@ pub(crate) struct ProcessQueue {
     pub(super) suggested: i64,
     pub(crate) in_flight: Option<RequestId>,
     pub(super) pulled_at: Instant,
+    /// The time at which a broker last served a pull.
+    pub(super) served_at: Instant,
     /// The position requested by `Client::seek`, until it has been resolved to an offset.
     pub(super) seek_to: Option<QueuePosition>,
     /// Whether the last pull failed because the broker did not know the consumer group's current subscription yet.
@@ -100,6 +102,7 @@ impl ProcessQueue {
             suggested: 0,
             in_flight: None,
             pulled_at: Instant(0),
+            served_at: Instant(0),
             seek_to: None,
             unregistered: false,
             moved_in_place: false,

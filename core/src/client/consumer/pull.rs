@@ -37,6 +37,8 @@ const IDLE_MS: u64 = 100;
 /// Minimum duration of a long poll by a consumer without a group, in ms. The poll is such a consumer's only traffic, so
 /// it must end before proxies close an idle connection, which many do after 60 s.
 const READER_POLL_MS: u64 = 55_000;
+/// A pause between pulls after which the broker must verify the position, because it may have restarted, in ms.
+const VERIFY_AFTER_MS: u64 = 100;
 
 impl TopicSubscription {
     /// Returns `true` if a queue has reached a prefetch limit.
@@ -140,6 +142,7 @@ impl Client {
             suspend_ms: (self.config.pull_suspend + extra_ms) as i64,
             subscription: is_reader.then_some(&sub.options.tags),
             sub_version: sub.version,
+            last_read: window.last_read.filter(|_| now.mono.ms_since(assigned.served_at) >= VERIFY_AFTER_MS),
             expression_type: Some(sub.options.expression_type()),
             lite: None,
         });
@@ -212,6 +215,9 @@ impl Client {
         let is_redirect = response.code == Code::PULL_RETRY_IMMEDIATELY && next <= previous_position;
         let seeks_first = assigned.seeks_first;
         assigned.seeks_first &= is_redirect;
+        if !is_redirect {
+            assigned.served_at = now.mono;
+        }
         match response.code {
             Code::SUCCESS => {
                 if let Err(error) = self.deliver(now, assign, result.records, next) {

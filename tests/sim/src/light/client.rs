@@ -218,6 +218,7 @@ impl LightClient {
             suspend_ms: if self.is_auditing { BACKOFF_MS } else { POLL_MS } as i64,
             subscription: Some("*"),
             sub_version: 0,
+            last_read: None,
             expression_type: Some("TAG"),
             lite: None,
         };

@@ -164,6 +164,7 @@ fn pull_frame(offset: i64) -> Vec<u8> {
         suspend_ms: 0,
         subscription: Some("*"),
         sub_version: 0,
+        last_read: None,
         expression_type: Some("TAG"),
         lite: None,
     };

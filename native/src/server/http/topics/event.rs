@@ -79,6 +79,7 @@ impl EventWriter {
             fields["compression"] = compression.into();
         }
         position.offsets[queue] = offset + 1;
+        position.as_of = position.as_of.max(record.stored_at.0);
         let _ = write!(self.buffer, "id: {position}\ndata: {fields}");
         drop(fields);
         // Reopen the object, to append the body as its last field.

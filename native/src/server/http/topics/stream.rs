@@ -15,6 +15,7 @@ use serde_json::json;
 use skylark_core::machine::Machine;
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, TAGS};
+use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::{PullResponse, Reply};
@@ -72,6 +73,7 @@ impl Subscription {
             suspend_ms: LONG_POLL_MS,
             subscription: Some(&self.expression),
             sub_version: 0,
+            last_read: None,
             expression_type: Some("TAG"),
             lite: None,
         })
@@ -157,7 +159,7 @@ pub(super) async fn start(
         paused: (Vec::new(), Instant::now()),
         writer: EventWriter::new(Arc::clone(peer), sender.clone()),
     });
-    stream.seek(count).await?;
+    let gaps = stream.seek(count).await?;
     stream.check().await?;
     if let Some(refusal) = stream.session.first_refusal() {
         return Err(refusal.into());
@@ -166,7 +168,7 @@ pub(super) async fn start(
     tokio::spawn(async move {
         tokio::select! {
             () = sender.closed() => {}
-            () = stream.run() => {}
+            () = stream.run(gaps) => {}
         }
         drop(charge);
     });
@@ -175,39 +177,60 @@ pub(super) async fn start(
 }
 
 impl Stream {
-    /// Sets the start position in each of `count` queues.
-    async fn seek(&mut self, count: usize) -> Result<(), ApiError> {
-        let Subscription { params, queue_topic, .. } = &self.subscription;
+    /// Sets the start position in each of `count` queues. Returns the queues whose resumed offset new messages have
+    /// reused, each with that offset.
+    async fn seek(&mut self, count: usize) -> Result<Vec<(usize, i64)>, ApiError> {
+        let (params, mut gaps) = (&self.subscription.params, Vec::new());
+        let (is_resumed, from) = (params.last_event_id.is_some(), params.from);
         if let Some(id) = &params.last_event_id {
             self.position.resume(id)?;
-            // A queue that was added since the id was issued is read from its start.
-            self.position.offsets.resize(count, 0);
-            return Ok(());
         }
-        for queue_id in 0..count as i32 {
-            let queue = QueueRef { topic: queue_topic, queue_id };
-            let request = match params.from {
-                Start::First => Request::MinOffset(queue),
-                Start::Last => Request::MaxOffset(queue),
-                Start::Time(timestamp) => {
-                    Request::SearchOffset { queue, timestamp, boundary: Boundary::Lower, lite: None }
-                }
-            };
-            let Reply::Offset(offset) = self.session.call(request).await? else {
-                return Err(ApiError::unexpected_reply());
-            };
-            self.position.offsets.push(offset.max(0));
+        // A queue that was added since the id was issued is read from its start.
+        self.position.offsets.resize(count, 0);
+        for queue in 0..count {
+            let (offset, as_of) = (self.position.offsets[queue], self.position.as_of);
+            if !is_resumed {
+                self.position.offsets[queue] = self.find(queue, from).await?;
+            } else if offset > 0 && as_of > 0 {
+                let newer = self.find(queue, Start::Time(Unix(as_of.saturating_add(1)))).await?;
+                gaps.extend((newer < offset).then_some((queue, offset)));
+                self.position.offsets[queue] = offset.min(newer);
+            }
         }
-        Ok(())
+        self.update_time();
+        Ok(gaps)
     }
 
-    async fn run(&mut self) {
+    async fn find(&mut self, queue: usize, start: Start) -> Result<i64, ApiError> {
+        let queue = QueueRef { topic: &self.subscription.queue_topic, queue_id: queue as i32 };
+        let request = match start {
+            Start::First => Request::MinOffset(queue),
+            Start::Last => Request::MaxOffset(queue),
+            Start::Time(timestamp) => Request::SearchOffset { queue, timestamp, boundary: Boundary::Lower, lite: None },
+        };
+        let Reply::Offset(offset) = self.session.call(request).await? else { return Err(ApiError::unexpected_reply()) };
+        Ok(offset.max(0))
+    }
+
+    fn update_time(&mut self) {
+        self.position.as_of = self.position.as_of.max(self.broker.engine.clock().now().wall.0);
+    }
+
+    fn report_gap(&mut self, queue: usize, from: i64) {
+        let gap = json!({ "queue": queue, "from": from, "to": self.position.offsets[queue] });
+        self.writer.event("gap", &self.position, &gap);
+    }
+
+    async fn run(&mut self, gaps: Vec<(usize, i64)>) {
         let Target { topic, lite, .. } = &self.subscription.target;
         let mut opened = json!({ "topic": topic, "broker": self.broker.name });
         if let Some(lite) = lite {
             opened["lite"] = lite.as_str().into();
         }
         self.writer.event("start", &self.position, &opened);
+        for (queue, from) in gaps {
+            self.report_gap(queue, from);
+        }
         let mut tick = Instant::now() + KEEP_ALIVE;
         let error = loop {
             self.writer.flush().await;
@@ -304,6 +327,7 @@ impl Stream {
             }
             _ => return Err(ApiError::unexpected_reply()),
         };
+        self.update_time();
         if !slices.is_empty() {
             // The permission may have been revoked while the pull or its response was waiting.
             self.session.caller.permit(&self.subscription.pull(queue, offset))?;
@@ -317,7 +341,7 @@ impl Stream {
         }
         self.position.offsets[queue] = next;
         if code == Code::PULL_OFFSET_MOVED && next != offset {
-            self.writer.event("gap", &self.position, &json!({ "queue": queue, "from": offset, "to": next }));
+            self.report_gap(queue, offset);
         }
         self.writer.flush().await;
         let earliest = self.pulled_at[queue] + RETRY_DELAY;

@@ -101,6 +101,7 @@ impl Readers {
             suspend_ms,
             subscription: Some("*"),
             sub_version: 0,
+            last_read: None,
             expression_type: Some("TAG"),
             lite: None,
         };
