@@ -23,6 +23,7 @@ use crate::lane::Lane;
 use crate::position::mix;
 use crate::reports::Reports;
 use crate::routes::{ALL_BROKERS, TEMPLATE_TOPIC};
+use crate::saved::Saved;
 use crate::topic::Topic;
 use crate::window::{Budget, Usage, Window};
 
@@ -64,12 +65,12 @@ impl Bridge {
         ];
         clusters[0].routes.track(ALL_BROKERS);
         clusters[0].routes.track(TEMPLATE_TOPIC);
-        let mut topics = Vec::new();
+        let (mut topics, mut saved) = (Vec::new(), Saved::new(&config.name, mix(seed, 0)));
         for (side, mappings) in SIDES.into_iter().zip([&config.outbound, &config.inbound]) {
             for mapping in mappings {
                 clusters[side as usize].routes.track(&mapping.source.topic);
                 clusters[side.other() as usize].routes.track(&mapping.destination.topic);
-                topics.push(Topic::new(side, mapping));
+                topics.push(Topic::new(side, mapping, &config, &mut saved));
             }
         }
         let cx = Context {
@@ -78,6 +79,7 @@ impl Bridge {
             group,
             writer: format!("{:016X}", mix(seed, 3)),
             clusters,
+            saved,
             windows: [Window::new(config.window_bytes), Window::new(config.window_bytes)],
             pacers: Vec::new(),
             budget: Budget::default(),
@@ -151,6 +153,10 @@ impl Bridge {
         self.process_notices();
         loop {
             self.follow_routes();
+            if !self.cx.is_stopping {
+                let cx = &mut self.cx;
+                cx.saved.advance(now, &mut cx.clusters[Side::Local as usize], &cx.dead_letter_topic, &cx.writer);
+            }
             self.advance_lanes();
             if !self.cx.is_stopping {
                 self.maintain_connections();
@@ -172,7 +178,8 @@ impl Bridge {
         let announce_at = Some(self.announce_at).filter(|at| now.mono < *at);
         let others = self.topics.iter().map(Topic::deadline).chain([Some(self.reports.check_at), announce_at]);
         let pacers = self.cx.pacers.iter().map(|pacer| Some(pacer.next_at).filter(|at| now.mono < *at));
-        self.deadline = clusters.chain(lanes).chain(pacers).chain(others).flatten().min();
+        self.deadline =
+            clusters.chain(lanes).chain(pacers).chain(others).chain([self.cx.saved.deadline(now.mono)]).flatten().min();
     }
 
     /// Handles failed requests and lost connections. Returns whether there were any.
@@ -188,10 +195,14 @@ impl Bridge {
                         self.lanes[index].on_failure(&mut self.cx, ticket, fault, retry_at);
                     }
                     Notice::Failed { ticket, owner: Owner::Reports, .. } => self.reports.forget(Some(ticket), None),
+                    Notice::Failed { ticket, owner: Owner::Saved, fault, retry_at } => {
+                        self.cx.saved.on_failure(ticket, fault, retry_at);
+                    }
                     Notice::Failed { .. } => {}
                     Notice::Disconnected { address, fault, retry_at } => {
                         if side == Side::Local {
                             self.reports.forget(None, Some(&address));
+                            self.cx.saved.on_disconnected(&address);
                         } else if !self.cx.config.remote.namesrvs.iter().any(|namesrv| **namesrv == *address) {
                             self.cx.windows.iter_mut().for_each(Window::reset);
                         }
@@ -215,6 +226,7 @@ impl Bridge {
         let known = self.lanes.len();
         for topic in &mut self.topics {
             topic.add_lanes(&self.cx, &mut self.lanes, self.seed);
+            topic.update_sources(&mut self.cx, &self.lanes);
         }
         for index in known..self.lanes.len() {
             for other in 0..index {
@@ -381,7 +393,17 @@ impl Machine for Bridge {
             Some((ticket, Owner::Lane(index))) => {
                 self.run_lane(index, &mut |lane, cx| lane.on_response(cx, ticket, response));
             }
-            Some((ticket, Owner::Topic(index))) => self.topics[index].on_response(&mut self.cx, ticket, response),
+            Some((ticket, Owner::Topic(index))) => {
+                self.topics[index].on_response(&mut self.cx, &self.lanes, ticket, response);
+            }
+            Some((ticket, Owner::Saved)) => {
+                if let Some((key, text)) = self.cx.saved.on_response(now.mono, ticket, response)
+                    && let Some(topic) = self.topics.iter_mut().find(|topic| topic.saved_key == Some(key))
+                {
+                    topic.sources.restore(&text);
+                    topic.update_sources(&mut self.cx, &self.lanes);
+                }
+            }
             Some((ticket, Owner::Reports)) => self.reports.on_response(&mut self.cx, ticket, response),
             _ => {}
         }

@@ -49,9 +49,10 @@ pub struct Ticket(u64);
 pub enum Owner {
     /// The lane with this index.
     Lane(usize),
-    /// The topic with this index, which checks for a new queue.
+    /// The topic with this index, which checks for new and absent queues.
     Topic(usize),
     Reports,
+    Saved,
     /// The lookup of this topic's route, and the number of NameServers that have failed it.
     Route(Arc<str>, usize),
     /// The result is ignored.

@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::config::{BridgeConfig, Side};
 use crate::event::BridgeEvent;
 use crate::pacer::Pacer;
+use crate::saved::Saved;
 use crate::window::{Budget, Window};
 
 #[derive(Debug)]
@@ -23,6 +24,7 @@ pub struct Context {
     pub writer: String,
     /// The local and the remote cluster.
     pub clusters: [Cluster; 2],
+    pub saved: Saved,
     /// The windows of the lanes that read the local and the remote cluster.
     pub windows: [Window; 2],
     /// One pacer for each send quota that has recently caused a refusal.

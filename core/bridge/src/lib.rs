@@ -10,7 +10,7 @@
 //! cluster an address belongs to.
 //!
 //! Invariants:
-//! - The same seed and inputs produce the same outputs. Only the displayed age of a message depends on the wall clock.
+//! - The same seed and inputs produce the same outputs. Only the status depends on the wall clock.
 //! - A message is copied, skipped as a loop, dead-lettered or reported as lost. Any other failure pauses its lane.
 //! - The committed offset of a queue never passes a message that a destination has not acknowledged.
 //! - Memory use depends on the window and the number of lanes, and not on the backlog.
@@ -28,10 +28,13 @@ mod context;
 mod event;
 mod lane;
 mod pacer;
+mod path;
 mod position;
 mod record;
 mod reports;
 mod routes;
+mod saved;
+mod sources;
 mod topic;
 mod window;
 

@@ -1,7 +1,7 @@
 //! Converts a source record into the message that the bridge sends.
 //!
 //! A copy keeps the body as stored, the flag and the application's properties. It loses the properties that made the
-//! source broker delay, route or attribute the message, and gains `BRIDGE_AT`, `BRIDGE_BORN` and `BRIDGE_VIA`.
+//! source broker delay, route or attribute the message, and gains `BRIDGE_AT`, `BRIDGE_BORN` and its [`Path`].
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,12 +14,13 @@ use skylark_core::record::{self, MAX_PROPERTIES, Record, sys_flag};
 use skylark_core::time::Unix;
 use skylark_core::wire::json;
 
+use crate::path::{BRIDGE_HOPS, Path};
 use crate::position::{self, Position, hex, mix, mix_text};
 
 /// The bytes that a batch adds to the body and the properties of each message.
 const BATCH_ENTRY_BYTES: usize = 22;
 /// Upper limit for the size of the properties that a copy gains, without the names of the bridge and the lite topic.
-const MARKS_BYTES: usize = position::MAX_LEN + 20 + 32 + 64;
+const MARKS_BYTES: usize = position::MAX_LEN + 20 + 32 + 64 + 46;
 
 /// A record from a pull response.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +44,11 @@ pub enum LiteRule {
 #[derive(Clone, Copy, Debug)]
 pub struct Copier<'a> {
     pub bridge: &'a str,
+    /// The ID of the local store, if it is known.
+    pub store: Option<u64>,
+    pub is_outward: bool,
+    /// The source and the destination topic, without their lite topics.
+    pub topics: (&'a str, &'a str),
     pub lane: u64,
     pub run: u64,
     pub lite: &'a LiteRule,
@@ -77,12 +83,9 @@ impl<'a> SourceRecord<'a> {
         Some(Self { record: parsed.unwrap_or_else(|| unparsed(bytes)), offset, is_parsed: parsed.is_some() })
     }
 
-    /// Returns whether the message has already passed the bridge with this name.
-    pub fn has_passed(&self, bridge: &str) -> bool {
-        let text = self.record.properties;
-        text.contains(BRIDGE_VIA)
-            && p::get(text, BRIDGE_VIA).is_some_and(|names| names.split(',').any(|name| name == bridge))
-            && !planted(Bug::BridgeIgnoresVia)
+    /// Returns whether the message has already passed the copier's bridge.
+    pub fn has_passed(&self, copier: &Copier<'_>) -> bool {
+        Path::of(&self.record, copier.topics.0).includes(copier.bridge, copier.store) && !planted(Bug::BridgeIgnoresVia)
     }
 
     /// Returns the reason why no broker would store an intact copy, if there is one.
@@ -96,7 +99,7 @@ impl<'a> SourceRecord<'a> {
             Some("the record is an inner batch of a BatchCQ topic, which the bridge does not support")
         } else if copier.max_properties_len(self) > MAX_PROPERTIES {
             let mut text = Vec::new();
-            copier.write_properties(self, &mut text);
+            copier.write_properties(self, record.born_at, &mut text);
             (text.len() > MAX_PROPERTIES).then_some("its properties leave no space for those that the bridge adds")
         } else {
             None
@@ -138,11 +141,13 @@ impl Copier<'_> {
 
     fn max_properties_len(&self, source: &SourceRecord<'_>) -> usize {
         let lite = if let LiteRule::Set(name) = self.lite { name.len() } else { 0 };
-        source.record.properties.len() + MARKS_BYTES + self.bridge.len() + lite
+        // Each hop of an older bridge gains a separator.
+        let hops = Path::of(&source.record, self.topics.0).hops().count();
+        source.record.properties.len() + MARKS_BYTES + self.bridge.len() + lite + hops
     }
 
     /// Appends the copy to the body of a batch, in the layout of `record::batch`. The record must have no defect.
-    pub fn write_entry(&self, source: &SourceRecord<'_>, out: &mut Vec<u8>) {
+    pub fn write_entry(&self, source: &SourceRecord<'_>, born_at: Unix, out: &mut Vec<u8>) {
         let (start, record) = (out.len(), &source.record);
         out.extend_from_slice(&[0; 12]);
         out.extend_from_slice(&record.flag.to_be_bytes());
@@ -150,20 +155,20 @@ impl Copier<'_> {
         out.extend_from_slice(record.body);
         out.extend_from_slice(&[0; 2]);
         let properties_at = out.len();
-        self.write_properties(source, out);
+        self.write_properties(source, born_at, out);
         let end = out.len();
         out[properties_at - 2..properties_at].copy_from_slice(&((end - properties_at) as u16).to_be_bytes());
         out[start..start + 4].copy_from_slice(&((end - start) as u32).to_be_bytes());
     }
 
-    /// Appends the properties of the copy.
-    pub fn write_properties(&self, source: &SourceRecord<'_>, out: &mut Vec<u8>) {
-        let (mut key, mut born, mut via) = (None, None, None);
+    /// Appends the properties of the copy. `born_at` is the born time of its send, which a batch shares.
+    pub fn write_properties(&self, source: &SourceRecord<'_>, born_at: Unix, out: &mut Vec<u8>) {
+        let (mut key, mut born, path) = (None, None, Path::of(&source.record, self.topics.0));
         for (name, value) in p::iter(source.record.properties) {
             match name {
                 UNIQ_KEY => key = Some(value),
-                BRIDGE_BORN => born = Some(value),
-                BRIDGE_VIA => via = Some(value),
+                BRIDGE_BORN if !path.is_empty() => born = Some(value),
+                BRIDGE_BORN | BRIDGE_VIA | BRIDGE_HOPS => {}
                 LITE_TOPIC if *self.lite != LiteRule::Keep => {}
                 _ if is_broker_property(name) => {}
                 _ => write_text(out, name, value),
@@ -179,13 +184,9 @@ impl Copier<'_> {
             Some(born) => out.extend_from_slice(born.as_bytes()),
             None => json::int(out, source.record.born_at.0),
         });
-        write_with(out, BRIDGE_VIA, |out| {
-            if let Some(via) = via {
-                out.extend_from_slice(via.as_bytes());
-                out.push(b',');
-            }
-            out.extend_from_slice(self.bridge.as_bytes());
-        });
+        // An inward copy names no store, because the remote cluster has the message even if the store ID changes.
+        let hop = (self.bridge, self.store.filter(|_| self.is_outward));
+        path.write(hop, &Record { born_at, ..source.record }, self.topics.1, out);
         if let LiteRule::Set(name) = self.lite {
             write_text(out, LITE_TOPIC, name);
         }
@@ -282,7 +283,15 @@ mod tests {
 
     use super::*;
 
-    const COPIER: Copier<'_> = Copier { bridge: "shop", lane: 0xA, run: 3, lite: &LiteRule::Keep };
+    const COPIER: Copier<'_> = Copier {
+        bridge: "shop",
+        store: Some(0xB),
+        is_outward: true,
+        topics: ("T", "U"),
+        lane: 0xA,
+        run: 3,
+        lite: &LiteRule::Keep,
+    };
 
     fn source(properties: &str) -> SourceRecord<'_> {
         let record = Record { flag: 9, born_at: Unix(50), stored_at: Unix(60), properties, ..unparsed(b"body") };
@@ -291,7 +300,7 @@ mod tests {
 
     fn copied(copier: &Copier<'_>, properties: &str) -> String {
         let mut out = Vec::new();
-        copier.write_entry(&source(&properties.replace('=', "\u{1}").replace(' ', "\u{2}")), &mut out);
+        copier.write_entry(&source(&properties.replace('=', "\u{1}").replace(' ', "\u{2}")), Unix(40), &mut out);
         let entry = batch::entries(&out).next().unwrap().unwrap();
         assert_eq!((entry.flag, entry.body), (9, &b"body"[..]));
         entry.properties.replace('\u{1}', "=").replace('\u{2}', " ")
@@ -302,16 +311,20 @@ mod tests {
         let text = "UNIQ_KEY=K TAGS=t WAIT=false DELAY=3 TIMER_NAME=egg TRAN_MSG=true __SUBJECT=eve __CRC32#=1";
         assert_eq!(
             copied(&COPIER, text),
-            "TAGS=t TIMER_NAME=egg UNIQ_KEY=K BRIDGE_AT=000000000000000A:3:5:FA1635923A93453D BRIDGE_BORN=50 BRIDGE_VIA=shop "
+            "TAGS=t TIMER_NAME=egg UNIQ_KEY=K BRIDGE_AT=000000000000000A:3:5:FA1635923A93453D BRIDGE_BORN=50 BRIDGE_VIA=shop \
+             BRIDGE_HOPS=DC31591752E90BC5,000000000000000B "
         );
     }
 
     #[test]
     fn a_second_hop_keeps_the_born_time_and_extends_the_path() {
         let text = copied(&COPIER, "BRIDGE_AT=old BRIDGE_BORN=1 BRIDGE_VIA=van UNIQ_KEY=K");
-        assert!(text.ends_with("BRIDGE_BORN=1 BRIDGE_VIA=van,shop ") && !text.contains("old"), "{text}");
+        assert!(text.contains("BRIDGE_BORN=1 BRIDGE_VIA=van,shop ") && !text.contains("old"), "{text}");
         let passed = source("BRIDGE_VIA\u{1}van,shop-1");
-        assert_eq!(["van", "shop-1", "shop"].map(|name| passed.has_passed(name)), [true, true, false]);
+        assert_eq!(
+            ["van", "shop-1", "shop"].map(|bridge| passed.has_passed(&Copier { bridge, ..COPIER })),
+            [true, true, false]
+        );
     }
 
     #[test]
@@ -339,13 +352,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_copy_stays_within_its_size_estimate(text in "(UNIQ_KEY|BRIDGE_VIA|BRIDGE_BORN|a|é|\u{1}|\u{2}){0,12}", born: i64) {
+        fn a_copy_stays_within_its_size_estimate(text in "(UNIQ_KEY|BRIDGE_VIA|BRIDGE_HOPS|BRIDGE_BORN|,|a|é|\u{1}|\u{2}){0,12}", born: i64) {
             let rule = LiteRule::Set("lite".into());
             let copier = Copier { run: i64::MAX as u64, lite: &rule, ..COPIER };
             let mut source = SourceRecord { offset: i64::MAX as u64, ..source(&text) };
             source.record.born_at = Unix(born);
             let mut out = Vec::new();
-            copier.write_entry(&source, &mut out);
+            copier.write_entry(&source, Unix(born), &mut out);
             prop_assert!(out.len() <= copier.max_entry_len(&source));
         }
 

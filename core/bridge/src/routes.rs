@@ -94,6 +94,11 @@ impl Routes {
         self.masters.get(broker)
     }
 
+    /// Returns the last known master of each broker.
+    pub const fn masters(&self) -> &Map<String, Arc<str>> {
+        &self.masters
+    }
+
     /// Looks a route up again, as soon as its backoff allows.
     pub fn invalidate(&mut self, topic: &str) {
         if let Some(lookup) = self.lookups.get_mut(topic) {
@@ -138,6 +143,7 @@ impl Routes {
             Code::SUCCESS => TopicRoute::decode(response.body),
             Code::TOPIC_NOT_EXIST => Ok(TopicRoute::default()),
             Code::NO_PERMISSION if topic == TEMPLATE_TOPIC => Ok(TopicRoute::default()),
+            _ if topic == ALL_BROKERS && self.side == Side::Remote => Ok(TopicRoute::default()),
             _ => {
                 let request = format!("the {} NameServer refused the route request for topic '{topic}'", self.side);
                 let fault = Fault::refused(&request, response, "the bridge needs Pub or Sub on the topic");

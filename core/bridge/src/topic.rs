@@ -8,20 +8,26 @@ use alloc::vec::Vec;
 use skylark_core::sorted::Map;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic, Direction};
+use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{QueueRef, Request};
 use skylark_core::wire::response::Response;
 
 use crate::cluster::{Fault, Owner, Ticket};
-use crate::config::{Mapping, Side};
+use crate::config::{BridgeConfig, Mapping, Side};
 use crate::context::Context;
-use crate::lane::Lane;
+use crate::lane::{Lane, pull_request};
+use crate::position::mix_text;
 use crate::record::LiteRule;
-use crate::routes::READ;
+use crate::routes::{ALL_BROKERS, READ};
+use crate::saved::Saved;
+use crate::sources::Sources;
 
 /// Maximum number of lanes of one bridge.
 const MAX_LANES: usize = 4_096;
 /// The interval between checks for a new queue of a remote topic, in ms.
 const QUEUE_CHECK_MS: u64 = 1_800_000;
+/// The interval between checks whether an absent broker has returned without the topic, in ms.
+const ABSENCE_CHECK_MS: u64 = 10_000;
 
 /// The names that the lanes of one mapping use.
 #[derive(Debug)]
@@ -41,6 +47,14 @@ pub struct Topic {
     pub names: Arc<Names>,
     /// The indexes of the topic's lanes.
     pub lanes: Vec<usize>,
+    pub sources: Sources,
+    /// The key under which `sources` is saved. An embedded bridge has one local broker, and needs no list for it.
+    pub saved_key: Option<usize>,
+    /// Names the source brokers that are absent and have no lane to report that.
+    absence: Option<Fault>,
+    absence_check_at: Instant,
+    /// The pulls that are in flight to those brokers.
+    absence_checks: Map<String, Ticket>,
     /// Why some of the source's queues have no lane.
     fault: Option<Fault>,
     /// Whether no broker has had the source topic yet.
@@ -60,7 +74,7 @@ impl Names {
 }
 
 impl Topic {
-    pub fn new(side: Side, mapping: &Mapping) -> Self {
+    pub fn new(side: Side, mapping: &Mapping, config: &BridgeConfig, saved: &mut Saved) -> Self {
         let lite = match (&mapping.source.lite, &mapping.destination.lite) {
             (_, Some(name)) => LiteRule::Set(name.clone()),
             (Some(_), None) => LiteRule::Remove,
@@ -68,7 +82,14 @@ impl Topic {
         };
         let (source_queue, destination) = (mapping.source.queue_name(), mapping.destination.to_string());
         let names = Arc::new(Names { side, mapping: mapping.clone(), source_queue, destination, lite });
+        let hash = [side.name(), &names.source_queue, &names.destination].into_iter().fold(0, mix_text);
+        let is_saved = side == Side::Remote || config.standalone;
         Self {
+            sources: Sources::new(if side == Side::Remote { &config.remote_label } else { "" }),
+            saved_key: is_saved.then(|| saved.add(format!("{}:{hash:016X}:sources", config.name))),
+            absence: None,
+            absence_check_at: Instant(0),
+            absence_checks: Map::new(),
             names,
             lanes: Vec::new(),
             fault: None,
@@ -89,6 +110,10 @@ impl Topic {
                 problem = Some(format!("is not readable on broker '{}'; give it read permission", queues.broker));
                 continue;
             }
+            if source.lite.is_none() && queues.write_queues > queues.read_queues {
+                let (broker, count) = (&queues.broker, queues.write_queues);
+                problem = Some(format!("has unreadable queues on broker '{broker}'; raise readQueueNums to {count}"));
+            }
             let count = if source.lite.is_some() { 1 } else { queues.read_queues };
             let known = self.lanes.iter().filter(|index| lanes[**index].queue.broker == queues.broker).count();
             for id in known as i32..count {
@@ -108,15 +133,46 @@ impl Topic {
             .map(|problem| Fault::new(BridgeState::Paused, format!("the {side} topic '{}' {problem}", source.topic)));
     }
 
+    /// Compares the known source brokers with the route, and saves them.
+    pub fn update_sources(&mut self, cx: &mut Context, lanes: &[Lane]) {
+        let (side, topic) = (self.names.side, &self.names.mapping.source.topic);
+        let routes = &cx.cluster(side).routes;
+        let (Some(key), Some(route)) = (self.saved_key, routes.get(topic)) else { return };
+        self.sources.update(route, cx.now.wall);
+        // A standalone bridge may be draining, which must not succeed merely because time has passed.
+        if !cx.config.standalone {
+            self.sources.remove_retired(cx.now.wall);
+        }
+        let names = self.absent_brokers(lanes).join("', '");
+        self.absence = (!names.is_empty()).then(|| {
+            let message = format!(
+                "cannot read topic '{topic}' on {side} broker '{names}': the broker is not registered; start it, or if it was retired, start an empty broker with its name once"
+            );
+            Fault::new(BridgeState::Offline, message)
+        });
+        // A single local broker that saved its own name would seem absent after a restore under a new name.
+        if side == Side::Remote || routes.masters().len() > 1 {
+            cx.saved.set(key, self.sources.encode());
+        }
+    }
+
+    fn absent_brokers(&self, lanes: &[Lane]) -> Vec<String> {
+        let active = || self.lanes.iter().map(|index| &lanes[*index]).filter(|lane| !lane.is_retired());
+        self.sources.absent().filter(|name| active().all(|lane| lane.queue.broker != **name)).cloned().collect()
+    }
+
     /// Keeps looking for missing source queues. Remote routes are refreshed rarely, so the topic also asks each broker
     /// whether the queue after its last known one has messages. That takes no new connection.
     pub fn advance(&mut self, index: usize, cx: &mut Context, lanes: &[Lane]) {
+        if self.absence.is_some() && self.absence_check_at <= cx.now.mono {
+            self.check_absent_brokers(index, cx, lanes);
+        }
         let (now, source) = (cx.now, &self.names.mapping.source);
         let cluster = cx.cluster_mut(self.names.side);
-        if self.fault.is_some() {
+        if self.fault.is_some() || self.absence.is_some() {
             cluster.routes.invalidate(&source.topic);
         }
-        if self.deadline().is_none_or(|at| now.mono < at) {
+        if self.queue_check_at().is_none_or(|at| now.mono < at) {
             return;
         }
         self.check_at = now.mono.plus_ms(QUEUE_CHECK_MS);
@@ -133,7 +189,26 @@ impl Topic {
         }
     }
 
-    pub fn on_response(&mut self, cx: &mut Context, ticket: Ticket, response: &Response<'_>) {
+    /// Pulls from each absent broker whose address is known. Only the broker can confirm that it lacks the topic.
+    fn check_absent_brokers(&mut self, index: usize, cx: &mut Context, lanes: &[Lane]) {
+        self.update_sources(cx, lanes);
+        let (now, cluster) = (cx.now, cx.cluster_mut(self.names.side));
+        self.absence_check_at = now.mono.plus_ms(ABSENCE_CHECK_MS);
+        cluster.routes.track(ALL_BROKERS);
+        cluster.routes.invalidate(ALL_BROKERS);
+        for broker in self.absent_brokers(lanes) {
+            let Some(address) = cluster.routes.master(&broker).cloned() else { continue };
+            let request = pull_request(QueueRef { topic: &self.names.source_queue, queue_id: 0 }, 0, (1, 1), 0);
+            self.absence_checks.insert(broker, cluster.send(now, &address, &request, Owner::Topic(index)));
+        }
+    }
+
+    pub fn on_response(&mut self, cx: &mut Context, lanes: &[Lane], ticket: Ticket, response: &Response<'_>) {
+        let absent = self.absence_checks.iter().find(|(_, check)| **check == ticket);
+        if let Some((broker, _)) = absent.filter(|_| response.code == Code::TOPIC_NOT_EXIST) {
+            self.sources.remove(broker);
+            self.update_sources(cx, lanes);
+        }
         let Some((_, broker)) = self.checks.iter().find(|(check, _)| *check == ticket) else { return };
         let end = response.offset().unwrap_or(0);
         if self.unlisted_ends.insert(broker.clone(), end) != Some(end) && end > 0 {
@@ -142,6 +217,10 @@ impl Topic {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
+        self.queue_check_at().into_iter().chain(self.absence.as_ref().map(|_| self.absence_check_at)).min()
+    }
+
+    fn queue_check_at(&self) -> Option<Instant> {
         (self.names.side == Side::Remote && self.names.mapping.source.lite.is_none()).then_some(self.check_at)
     }
 
@@ -152,10 +231,17 @@ impl Topic {
         // An edge broker usually creates a topic with its first message, so a missing one is just empty.
         let is_empty = self.is_missing && side == Side::Local && !cx.config.standalone;
         let fault = if is_empty { destinations.fault(&mapping.destination.topic) } else { self.fault.as_ref() };
-        let own = match sources.fault(&mapping.source.topic).filter(|_| self.lanes.is_empty()).or(fault) {
+        let own = match sources
+            .fault(&mapping.source.topic)
+            .filter(|_| self.lanes.is_empty())
+            .or(self.absence.as_ref())
+            .or(fault)
+        {
             Some(fault) => (fault.state, Some(&fault.message)),
             None if is_empty && destinations.get(&mapping.destination.topic).is_some() => (BridgeState::Synced, None),
-            None if self.lanes.is_empty() => (BridgeState::Connecting, None),
+            None if self.lanes.is_empty() || self.saved_key.is_some_and(|key| !cx.saved.is_settled(key)) => {
+                (BridgeState::Connecting, None)
+            }
             None => (BridgeState::Synced, None),
         };
         let states = self.lanes.iter().map(|index| lanes[*index].state(cx.now.mono));
@@ -174,7 +260,7 @@ impl Topic {
             state,
             error: error.map(ToString::to_string),
             // A topic that is known not to exist has no lag.
-            lag: (!self.lanes.is_empty() || self.fault.is_some()).then_some(0),
+            lag: (self.absence.is_none() && (!self.lanes.is_empty() || self.fault.is_some())).then_some(0),
             ..BridgedTopic::default()
         };
         for index in &self.lanes {

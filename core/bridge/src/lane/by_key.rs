@@ -204,7 +204,8 @@ impl Lane {
             SourceRecord::first(records, names.light_queue()).filter(|source| source.offset < search.high)
         {
             let position = source.position(0);
-            if source.has_passed(&name) || source.defect(&copier).is_some() || self.dead_letters.was_stored(position) {
+            if source.has_passed(&copier) || source.defect(&copier).is_some() || self.dead_letters.was_stored(position)
+            {
                 records = &records[source.record.size()..];
                 continue;
             }

@@ -8,8 +8,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use skylark_core::record::MAX_PROPERTIES;
 use skylark_core::record::properties::{self, BRIDGE_VIA, LITE_TOPIC, RETRY_TOPIC};
+use skylark_core::record::{MAX_PROPERTIES, Record};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Request, SendMessage};
 use skylark_core::wire::response::Response;
@@ -19,6 +19,7 @@ use crate::cluster::{Fault, Owner};
 use crate::config::Side;
 use crate::context::Context;
 use crate::event::BridgeEvent;
+use crate::path::{BRIDGE_HOPS, Path};
 use crate::position::Position;
 use crate::record::{LiteRule, SourceRecord, is_broker_property};
 use crate::reports::update_group;
@@ -143,8 +144,10 @@ impl Lane {
         }
         let (mapping, own) = (&self.names.mapping, source.record.properties);
         let is_inward = self.queue.side == Side::Remote && form == Form::Annotated;
-        let is_replaced =
-            |name: &str| is_inward && (name == BRIDGE_VIA || name == LITE_TOPIC && self.names.lite != LiteRule::Keep);
+        let is_replaced = |name: &str| {
+            is_inward
+                && (matches!(name, BRIDGE_VIA | BRIDGE_HOPS) || name == LITE_TOPIC && self.names.lite != LiteRule::Keep)
+        };
         let mut text = properties::encode(
             properties::iter(own).filter(|(name, _)| !is_broker_property(name) && !is_replaced(name)),
         );
@@ -154,12 +157,11 @@ impl Lane {
         }
         if is_inward {
             // The message has passed the bridge, and must not return to the remote cluster when it is resent.
-            let via =
-                properties::get(own, BRIDGE_VIA).map_or_else(String::new, |via| [via, ","].concat()) + &cx.config.name;
-            text += &properties::encode([
-                (BRIDGE_VIA, &*via),
-                (LITE_TOPIC, mapping.destination.lite.as_deref().unwrap_or_default()),
-            ]);
+            let (copy, mut path) = (Record { body_crc: 0, ..source.record }, Vec::new());
+            let hop = (&*cx.config.name, None);
+            Path::of(&source.record, &mapping.source.topic).write(hop, &copy, &mapping.destination.topic, &mut path);
+            text += core::str::from_utf8(&path).unwrap_or_default();
+            text += &properties::encode([(LITE_TOPIC, mapping.destination.lite.as_deref().unwrap_or_default())]);
         }
         text
     }

@@ -21,6 +21,7 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+pub use read::pull_request;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};
 use skylark_core::wire::request::Request;
@@ -59,6 +60,8 @@ pub struct Lane {
     source: Option<Arc<str>>,
     destination: Option<Arc<str>>,
     placement: place::Placement,
+    /// The ID of the local store, if the local broker has one.
+    store: Option<u64>,
     /// Whether the destination supports conditional appends, or `None` until it has been asked.
     has_lanes: Option<bool>,
     /// Whether this run of the bridge has opened the lane before.
@@ -113,6 +116,7 @@ impl Lane {
             source: None,
             destination: None,
             placement: place::Placement::default(),
+            store: None,
             has_lanes: None,
             has_opened: false,
             reader: read::Reader::default(),
@@ -329,6 +333,10 @@ impl Lane {
         (if side == self.queue.side { &self.source } else { &self.destination }).as_deref() == Some(address)
     }
 
+    pub const fn is_retired(&self) -> bool {
+        matches!(self.phase, Phase::Retired)
+    }
+
     pub const fn is_copying(&self) -> bool {
         matches!(self.phase, Phase::Copying)
     }
@@ -387,7 +395,7 @@ impl Lane {
         status.skipped += self.counts.skipped;
         status.dead_lettered += self.counts.dead_lettered;
         status.lost = status.lost.saturating_add(self.counts.lost);
-        if matches!(self.phase, Phase::Retired) {
+        if self.is_retired() {
             return;
         }
         if let Some(has_lanes) = self.has_lanes {

@@ -90,8 +90,8 @@ struct Choice<'a> {
 
 /// The reason why a lane cannot start.
 enum Blocked {
-    /// A route lookup has not succeeded yet. It is retried by itself.
-    Route(Option<Fault>),
+    /// A request for a route or the store ID has not succeeded yet. It is retried by itself.
+    Pending(Option<Fault>),
     Fault(Fault),
 }
 
@@ -107,7 +107,7 @@ impl Lane {
     pub(super) fn start(&mut self, cx: &mut Context) {
         match self.try_start(cx) {
             Ok(()) => {}
-            Err(Blocked::Route(fault)) => self.fault = fault.or(self.fault.take()),
+            Err(Blocked::Pending(fault)) => self.fault = fault.or(self.fault.take()),
             Err(Blocked::Fault(fault)) => {
                 self.fault = Some(fault.clone());
                 self.pause(cx, fault);
@@ -156,8 +156,21 @@ impl Lane {
         self.placement.target =
             Some(Target { queue_id: target.queue_id % self.placement.queue_count, ..target.clone() });
         self.destination = Some(master(cx, side, &target.broker)?);
+        self.store = match self.store_id(cx) {
+            Ok(store) => store,
+            // An outward lane must not wait for space in the log, because only its progress frees any.
+            Err(Some(fault)) if self.queue.side == Side::Local && fault.state == BridgeState::Paused => None,
+            Err(Some(fault)) if fault.state == BridgeState::Offline => return Err(Blocked::Fault(fault.clone())),
+            Err(fault) => return Err(Blocked::Pending(fault.cloned())),
+        };
         self.open(cx);
         Ok(())
+    }
+
+    /// Returns the store ID on the lane's local broker.
+    pub(super) fn store_id<'a>(&self, cx: &'a Context) -> Result<Option<u64>, Option<&'a Fault>> {
+        let target = self.placement.target.as_ref().filter(|_| self.queue.side == Side::Remote);
+        cx.saved.store_id(target.map_or(&self.queue.broker, |target| &target.broker))
     }
 
     /// Returns the local brokers that store the choice.
@@ -346,7 +359,7 @@ impl<'a> Choice<'a> {
 
 fn route<'a>(cx: &'a Context, side: Side, topic: &str) -> Result<&'a TopicRoute, Blocked> {
     let routes = &cx.cluster(side).routes;
-    routes.get(topic).ok_or_else(|| Blocked::Route(routes.fault(topic).cloned()))
+    routes.get(topic).ok_or_else(|| Blocked::Pending(routes.fault(topic).cloned()))
 }
 
 fn master(cx: &Context, side: Side, broker: &str) -> Result<Arc<str>, Blocked> {

@@ -102,6 +102,11 @@ impl Progress {
         self.first_start.get_or_insert(start);
     }
 
+    /// Returns whether the source had deleted nothing when the lane first saw it.
+    pub fn has_seen_start(&self) -> bool {
+        self.first_start == Some(0)
+    }
+
     /// Returns the number of retained records that the destination lacks, if it is known.
     pub fn lag(&self) -> Option<u64> {
         Some(self.end.saturating_sub(self.offset.filter(|_| self.has_bounds)?.max(self.start)))

@@ -55,7 +55,7 @@ pub struct Reader {
     pub has_bounds: bool,
     /// Whether the lane has been waiting at the end of the source since it last received a record.
     pub was_caught_up: bool,
-    /// The start of a gap in a lite topic. Its size is known only once the next record has arrived.
+    /// The start of a gap in a lite topic. The record after the gap shows whether the lite topic has started again.
     lite_gap: Option<u64>,
 }
 
@@ -317,12 +317,16 @@ impl Lane {
         let missing_to = next.saturating_sub(count).max(from);
         if self.names.light_queue().is_none() {
             self.record_gap(cx, from, Some(missing_to));
-        } else if let Some(first) = first {
-            let from = self.reader.lite_gap.take().unwrap_or(from);
+        } else if first.is_some() || next >= self.progress.end {
+            let start = self.reader.lite_gap.take().or(first.is_none().then_some(from));
+            let from = start.unwrap_or(from);
             // A lite topic that expired starts again at an unrelated offset.
-            let is_new = properties::get(first.record.properties, LITE_FIRST).is_some();
+            let is_new = first.is_some_and(|first| properties::get(first.record.properties, LITE_FIRST).is_some());
             if from > 0 && from < missing_to && !(is_new && self.reader.was_caught_up) {
                 self.record_gap(cx, from, Some(missing_to).filter(|_| !is_new));
+            } else if start == Some(0) && !is_new && self.progress.has_seen_start() {
+                // The first offset of a lite topic is unknown, so only the last missing message is certain.
+                self.record_gap(cx, missing_to.saturating_sub(1), Some(missing_to));
             }
         } else {
             self.reader.lite_gap.get_or_insert(from);
@@ -368,27 +372,30 @@ impl Lane {
         self.reader.long_poll.map(|(ticket, _)| ticket)
     }
 
-    fn pull(&self, cx: &mut Context, offset: u64, (count, bytes): (u64, usize), suspend_ms: i64) -> Option<Ticket> {
-        let pull = PullMessage {
-            group: READER_GROUP,
-            topic: &self.names.source_queue,
-            queue_id: self.queue.id,
-            offset: offset as i64,
-            max: count as i32,
-            max_bytes: Some(bytes as i32),
-            sys_flag: pull_flag::SUBSCRIPTION | if suspend_ms > 0 { pull_flag::SUSPEND } else { 0 },
-            commit_offset: 0,
-            suspend_ms,
-            subscription: Some("*"),
-            sub_version: 0,
-            last_read: None,
-            expression_type: Some("TAG"),
-            lite: None,
-        };
-        self.send_to_source(cx, &Request::Pull(pull))
+    fn pull(&self, cx: &mut Context, offset: u64, limits: (u64, usize), suspend_ms: i64) -> Option<Ticket> {
+        self.send_to_source(cx, &pull_request(self.source_queue(), offset, limits, suspend_ms))
     }
 
     pub(super) fn source_queue(&self) -> QueueRef<'_> {
         QueueRef { topic: &self.names.source_queue, queue_id: self.queue.id }
     }
+}
+
+pub fn pull_request(queue: QueueRef<'_>, offset: u64, (count, bytes): (u64, usize), suspend_ms: i64) -> Request<'_> {
+    Request::Pull(PullMessage {
+        group: READER_GROUP,
+        topic: queue.topic,
+        queue_id: queue.queue_id,
+        offset: offset as i64,
+        max: count as i32,
+        max_bytes: Some(bytes as i32),
+        sys_flag: pull_flag::SUBSCRIPTION | if suspend_ms > 0 { pull_flag::SUSPEND } else { 0 },
+        commit_offset: 0,
+        suspend_ms,
+        subscription: Some("*"),
+        sub_version: 0,
+        last_read: None,
+        expression_type: Some("TAG"),
+        lite: None,
+    })
 }

@@ -137,6 +137,7 @@ impl Writer {
 impl Lane {
     /// Sends as many of the records as the window allows. Returns the length of those that are dealt with.
     pub(super) fn forward(&mut self, cx: &mut Context, records: &[u8]) -> Result<usize, Fault> {
+        self.store = self.store_id(cx).unwrap_or(self.store);
         let mut at = 0;
         while at < records.len() && self.can_send(cx) {
             let first = SourceRecord::first(&records[at..], self.names.light_queue());
@@ -145,7 +146,7 @@ impl Lane {
                 return Err(self.malformed("a record without an offset"));
             };
             let (position, stored_at) = (first.position(self.writer.run), first.record.stored_at);
-            if first.has_passed(&cx.config.name) {
+            if first.has_passed(&self.copier(&cx.config.name, &self.names)) {
                 self.writer.pass_over(position, stored_at, 1, cx.now.mono.plus_ms(MARKER_DELAY_MS));
             } else if self.dead_letters.was_stored(position) {
                 self.writer.pass_over(position, stored_at, 0, cx.now.mono);
@@ -193,7 +194,7 @@ impl Lane {
         let (mut at, mut skipped) = (len, 0);
         while let Some(next) = SourceRecord::first(&records[at..], self.names.light_queue()) {
             at += next.record.size();
-            if next.has_passed(copier.bridge) {
+            if next.has_passed(&copier) {
                 skipped += 1;
                 continue;
             }
@@ -216,7 +217,7 @@ impl Lane {
         let (copier, first, header) = (self.copier(&cx.config.name, &self.names), &batch.first, &mut cx.scratch);
         header.clear();
         if batch.count == 1 {
-            copier.write_properties(first, header);
+            copier.write_properties(first, first.record.born_at, header);
         }
         if self.has_lanes == Some(true) {
             write_text(header, LANE, &self.placement.name);
@@ -246,8 +247,8 @@ impl Lane {
             let mut rest = records;
             while let Some(source) = SourceRecord::first(rest, self.names.light_queue()) {
                 rest = &rest[source.record.size()..];
-                if batch.skipped == 0 || !source.has_passed(copier.bridge) {
-                    copier.write_entry(&source, out);
+                if batch.skipped == 0 || !source.has_passed(&copier) {
+                    copier.write_entry(&source, first.record.born_at, out);
                 }
             }
         };
@@ -410,6 +411,8 @@ impl Lane {
 
     pub(super) fn copier<'a>(&self, bridge: &'a str, names: &'a Names) -> Copier<'a> {
         let run = if self.has_lanes == Some(true) { self.writer.run } else { 0 };
-        Copier { bridge, lane: self.placement.id, run, lite: &names.lite }
+        let (is_outward, mapping) = (names.side == Side::Local, &names.mapping);
+        let topics = (&*mapping.source.topic, &*mapping.destination.topic);
+        Copier { bridge, store: self.store, is_outward, topics, lane: self.placement.id, run, lite: &names.lite }
     }
 }

@@ -120,7 +120,9 @@ impl Bridge {
         let problem = match (dead_lettered, lost) {
             _ if !self.drain => return Ok(()),
             _ if !is_drained => {
-                "stopped before every message was copied; run the same command again to continue".into()
+                let error = status.topics.iter().find_map(|topic| topic.error.as_ref());
+                let cause = error.map(|error| format!(" ({error})")).unwrap_or_default();
+                format!("stopped before every message was copied{cause}; run the same command again to continue")
             }
             (0, 0) => return Ok(()),
             _ => format!(

@@ -3,7 +3,7 @@
 //! The simulator reads the log before retention deletes a segment, before a process ends, and after each recovery. A
 //! history therefore includes the records that have expired and those that a fault destroyed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skylark_core::ids::LogPos;
 use skylark_core::record::{self, Record, ScanResult, properties, sys_flag};
@@ -55,6 +55,8 @@ pub struct History {
     pub lost: Vec<Stored>,
     /// The number of lane markers that the broker appended on its own.
     pub carried_lanes: u64,
+    /// The store IDs that a bridge has saved here. There are several if a fault has removed one from the log.
+    pub(super) store_ids: BTreeSet<String>,
     /// The position up to which the log has been read.
     end: u64,
     /// The size of a segment, in bytes.
@@ -63,7 +65,7 @@ pub struct History {
 
 impl History {
     pub(super) fn new(segment: u64) -> Self {
-        Self { records: Vec::new(), lost: Vec::new(), carried_lanes: 0, end: 0, segment }
+        Self { records: Vec::new(), lost: Vec::new(), carried_lanes: 0, store_ids: BTreeSet::new(), end: 0, segment }
     }
 
     /// Adds the records that were appended to the log since the last call and that start before `until`.
@@ -79,6 +81,8 @@ impl History {
                     ScanResult::Record(record) => {
                         self.end += record.size() as u64;
                         self.carried_lanes += u64::from(is_carry_marker(&record));
+                        let position = properties::get(record.properties, properties::BRIDGE_AT);
+                        self.store_ids.extend(position.and_then(|text| text.strip_prefix("store ")).map(String::from));
                         self.records.extend(Stored::parse(&record));
                     }
                     ScanResult::Filler(_) => self.end = start + self.segment,

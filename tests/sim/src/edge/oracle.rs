@@ -98,8 +98,11 @@ impl World {
         let bridge = edge_node(&self.plan.cluster, hop.edge, EdgeNode::Bridge);
         let sources: Vec<_> = self.records_at(hop.from.0).filter(|at| at.record.topic == hop.from.1).collect();
         let mut crossings: BTreeMap<(u64, String), Crossing<'_>> = BTreeMap::new();
+        // A message may pass a bridge once for each store ID that its edge has had.
+        let histories = self.edges.histories.range(self.brokers_at(hop.edge + 1));
+        let max_passes = histories.map(|(_, history)| history.store_ids.len()).fold(1, usize::max);
         for source in &sources {
-            match path_after(source.record, hop) {
+            match path_after(source.record, hop, max_passes) {
                 Some(via) => crossings.entry((source.record.number, via)).or_default().sources.push(*source),
                 None => comparison.coverage.hit("loop ended"),
             }
@@ -122,7 +125,9 @@ impl World {
         let lost_sources: Vec<_> = sources.iter().filter(|source| source.is_lost).collect();
         for ((number, _), crossing) in &crossings {
             check_duplicates(hop, crossing, &lost_sources, &mut comparison.coverage)?;
-            self.check_copied(hop, crossing, dead_letters.contains(number), comparison)?;
+            if path_after(crossing.sources[0].record, hop, 1).is_some() {
+                self.check_copied(hop, crossing, dead_letters.contains(number), comparison)?;
+            }
         }
         check_order(hop, &sources, &crossings, &mut comparison.coverage)
     }
@@ -267,11 +272,11 @@ fn is_dead_letter(topic: &str) -> bool {
     topic.starts_with("%DLQ%")
 }
 
-/// Returns `BRIDGE_VIA` for a copy of `record`, or `None` if the record has passed the hop's bridge before.
-fn path_after(record: &Stored, hop: &Hop) -> Option<String> {
+/// Returns `BRIDGE_VIA` for a copy of `record`, or `None` if the record has passed the hop's bridge `max_passes` times.
+fn path_after(record: &Stored, hop: &Hop, max_passes: usize) -> Option<String> {
     match record.via.as_str() {
         "" => Some(hop.bridge.clone()),
-        via if via.split(',').any(|name| name == hop.bridge) => None,
+        via if via.split(',').filter(|name| *name == hop.bridge).count() >= max_passes => None,
         via => Some(format!("{via},{}", hop.bridge)),
     }
 }
@@ -313,7 +318,8 @@ fn check_order(
     let mut previous: BTreeMap<(usize, i32), Located<'_>> = BTreeMap::new();
     let mut copied_offsets = BTreeSet::new();
     for source in sources {
-        let Some(crossing) = path_after(source.record, hop).and_then(|via| crossings.get(&(source.record.number, via)))
+        let Some(crossing) =
+            path_after(source.record, hop, 1).and_then(|via| crossings.get(&(source.record.number, via)))
         else {
             continue;
         };

@@ -1,0 +1,121 @@
+//! Tests that a bridge accounts for source brokers that are down, and for messages that have expired.
+
+use skylark_bridge::BridgeConfig;
+use skylark_core::testing::address;
+use skylark_core::wire::body::bridge::BridgeState;
+use skylark_core::wire::request::Request;
+use skylark_core::wire::types::TopicConfig;
+
+use crate::harness::{Harness, Site, config, message, numbers};
+use crate::resume::one_way;
+
+/// Adds the source broker `second`, and runs a bridge until it has caught up. Returns that broker.
+fn drain_two_brokers(h: &mut Harness, source: Site, config: &BridgeConfig) -> usize {
+    let second = h.world.broker(&[source.namesrv], |config| config.name = "second".into());
+    h.set_topic(second, "T", 1, 6);
+    h.start(config.clone());
+    h.sync(1_000);
+    h.kill(0);
+    second
+}
+
+#[test]
+fn a_restarted_bridge_waits_for_a_source_broker_that_is_down() {
+    for (is_outward, standalone) in [(true, true), (false, true), (false, false)] {
+        let (mut h, source, destination, config) = one_way(is_outward);
+        let config = BridgeConfig { standalone, ..config };
+        let second = drain_two_brokers(&mut h, source, &config);
+        h.produce(source.broker, 0..2);
+        h.produce(second, 2..5);
+        h.world.isolate(second, &[0, source.namesrv]);
+        h.start(config);
+        h.run(20_000);
+        h.assert_error(1, BridgeState::Offline, "broker 'second'");
+        assert_eq!((h.status(1).lag, h.numbers(destination.broker)), (None, numbers(0..2)));
+        h.world.blocked.clear();
+        h.sync(60_000);
+        assert_eq!(h.numbers(destination.broker), numbers(0..5));
+    }
+}
+
+#[test]
+fn a_broker_that_returns_without_the_topic_is_forgotten() {
+    let (mut h, source, _, config) = one_way(false);
+    let second = drain_two_brokers(&mut h, source, &config);
+    h.world.kill(second);
+    let empty = h.world.broker(&[source.namesrv], |config| config.name = "second".into());
+    h.start(config.clone());
+    h.sync(30_000);
+    h.kill(1);
+    h.world.kill(empty);
+    h.start(config);
+    h.sync(1_000);
+}
+
+#[test]
+fn a_broker_that_is_renamed_is_not_absent() {
+    let (mut h, source, _, config) = one_way(false);
+    let second = drain_two_brokers(&mut h, source, &config);
+    h.world.kill(second);
+    let new = h.world.broker(&[source.namesrv], |config| config.host = address(second));
+    h.world.nodes.swap(second, new);
+    h.set_topic(second, "T", 1, 6);
+    h.start(config);
+    h.sync(10_000);
+}
+
+#[test]
+fn only_an_embedded_bridge_forgets_a_broker_after_a_week() {
+    for standalone in [true, false] {
+        let (mut h, source, _, config) = one_way(false);
+        let config = BridgeConfig { standalone, ..config };
+        let second = drain_two_brokers(&mut h, source, &config);
+        h.world.kill(second);
+        h.start(config.clone());
+        h.run(1_000);
+        h.kill(1);
+        h.clock_error_ms = 8 * 86_400_000;
+        h.start(config);
+        h.run(1_000);
+        assert_eq!(h.bridge(2).is_caught_up(), !standalone);
+    }
+}
+
+#[test]
+fn a_write_queue_that_cannot_be_read_is_reported() {
+    let (mut h, source, _, config) = one_way(false);
+    let topic = TopicConfig { write_queues: 2, ..skylark_core::testing::topic_config("T", 1) };
+    h.world.request(source.broker, Request::UpdateTopic { config: topic });
+    h.run(100);
+    h.start(config);
+    h.run(1_000);
+    h.assert_error(0, BridgeState::Paused, "raise readQueueNums to 2");
+}
+
+#[test]
+fn expired_messages_of_a_lite_topic_are_counted_without_a_next_message() {
+    for (copied, lost) in [(2, 3), (0, 1)] {
+        let (mut h, edge, center) = Harness::with_sites();
+        h.create_topic(center.broker, "T", ("reserve.time", "1"));
+        let store = |h: &mut Harness, count| {
+            // The messages expire a minute later.
+            for _ in 0..count {
+                h.store_at(center.broker, h.now().wall + -3_540_000, message("T", b"0", "__LITE_TOPIC\u{1}shop\u{2}"));
+            }
+        };
+        store(&mut h, copied);
+        h.start(config("shop", (edge, center), "", "T/shop:T"));
+        h.sync(1_000);
+        h.link.is_down = true;
+        h.cut();
+        store(&mut h, 3);
+        h.run(65_000);
+        h.link.is_down = false;
+        h.sync(60_000);
+        assert_eq!(h.status(0).lost, lost);
+        h.cut();
+        store(&mut h, 1);
+        h.sync(60_000);
+        assert_eq!((h.status(0).lost, h.events.len(), h.numbers(edge.broker).len()), (lost, 1, copied + 1));
+    }
+}
