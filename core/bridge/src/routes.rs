@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 use skylark_core::sorted::Map;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
-use skylark_core::wire::body::{ClusterInfo, TopicRoute};
+use skylark_core::wire::body::{ClusterInfo, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::response::Response;
 
@@ -79,7 +79,7 @@ impl Routes {
         self.lookups.get_or_insert_entry(topic, || (topic.into(), lookup));
     }
 
-    /// Returns a topic's route, or `None` if no NameServer has responded yet.
+    /// Returns a topic's route with its absent brokers, or `None` if no NameServer has responded yet.
     pub fn get(&self, topic: &str) -> Option<&TopicRoute> {
         self.lookups.get(topic)?.route.as_ref()
     }
@@ -140,8 +140,8 @@ impl Routes {
         let decoded = match response.code {
             Code::SUCCESS if topic == ALL_BROKERS => ClusterInfo::decode(response.body)
                 .map(|info| TopicRoute { brokers: info.brokers, ..TopicRoute::default() }),
-            Code::SUCCESS => TopicRoute::decode(response.body),
-            Code::TOPIC_NOT_EXIST => Ok(TopicRoute::default()),
+            Code::SUCCESS => placement::decode_route(response.body),
+            Code::TOPIC_NOT_EXIST => Ok(placement::decode_remark(response.remark).unwrap_or_default()),
             Code::NO_PERMISSION if topic == TEMPLATE_TOPIC => Ok(TopicRoute::default()),
             _ if topic == ALL_BROKERS && self.side == Side::Remote => Ok(TopicRoute::default()),
             _ => {

@@ -1,5 +1,5 @@
-//! The brokers on which a bridge has seen a source topic. A route omits a broker that is down, so only this list shows
-//! that queues are missing.
+//! The brokers on which a bridge has seen a source topic. The list shows that queues are missing even if the
+//! NameServer does not report a broker that is down, because it is Apache's or has restarted.
 //!
 //! The saved form is `CLUSTER;ADDRESS,DAY,NAME;...`, with hashes of the cluster's and each master's address.
 
@@ -23,7 +23,7 @@ pub struct Sources {
     brokers: Map<String, Source>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Source {
     address: u32,
     /// The day since which the route has omitted the broker, counted from the Unix epoch.
@@ -37,7 +37,7 @@ impl Sources {
         Self { cluster: mix_text(0, cluster) as u32, brokers: Map::new() }
     }
 
-    /// Adds the brokers of a saved list, unless it describes another cluster.
+    /// Adds the brokers of a saved list, unless it describes another cluster. [`Self::update`] must follow.
     pub fn restore(&mut self, text: &str) {
         let (mut entries, hash) = (text.split(';'), |text| u32::from_str_radix(text, 16).ok());
         if entries.next().and_then(hash) != Some(self.cluster) {
@@ -46,14 +46,16 @@ impl Sources {
         for entry in entries {
             let mut parts = entry.splitn(3, ',');
             if let (Some(address), Some(day), Some(name)) = (parts.next().and_then(hash), parts.next(), parts.next()) {
-                let source = Source { address, absent_since: day.parse().ok(), is_restored: true };
-                self.brokers.get_or_insert_with(name.into(), || source).is_restored = true;
+                self.brokers.insert(name.into(), Source { address, absent_since: day.parse().ok(), is_restored: true });
             }
         }
     }
 
     /// Records which brokers a route lists. A new name at the address of an absent broker replaces that broker.
     pub fn update(&mut self, route: &TopicRoute, now: Unix) {
+        for queues in &route.queues {
+            self.brokers.get_or_insert_with(queues.broker.clone(), Source::default);
+        }
         for source in self.brokers.values_mut() {
             source.absent_since.get_or_insert(day(now));
         }

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use skylark_core::sorted::Map;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic, Direction};
+use skylark_core::wire::body::placement::is_absent;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{QueueRef, Request};
 use skylark_core::wire::response::Response;
@@ -105,7 +106,7 @@ impl Topic {
         let (side, source) = (self.names.side, &self.names.mapping.source);
         let Some(route) = cx.cluster(side).routes.get(&source.topic) else { return };
         let mut problem = None;
-        for queues in &route.queues {
+        for queues in route.queues.iter().filter(|queues| !is_absent(route, &queues.broker)) {
             if queues.perm & READ == 0 {
                 problem = Some(format!("is not readable on broker '{}'; give it read permission", queues.broker));
                 continue;
@@ -180,7 +181,7 @@ impl Topic {
         for lane in self.lanes.iter().map(|index| &lanes[*index]).filter(|lane| lane.queue.id == 0 && lane.is_copying())
         {
             let mut queues = cluster.routes.get(&source.topic).into_iter().flat_map(|route| &route.queues);
-            let queues = queues.find(|queues| queues.broker == lane.queue.broker);
+            let queues = queues.find(|queues| queues.broker == lane.queue.broker && queues.read_queues > 0);
             let (Some(queues), Some(address)) = (queues, cluster.routes.master(&lane.queue.broker).cloned()) else {
                 continue;
             };

@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message;
 use skylark_core::broker::view::TopicView;
-use skylark_core::wire::body::{BrokerData, TopicRoute};
+use skylark_core::wire::body::placement::{is_absent, lite_broker};
+use skylark_core::wire::body::{BrokerData, QueueData, TopicRoute};
 
 use crate::{Code, Host, Method, Status};
 
@@ -32,6 +33,8 @@ pub(crate) struct Placement {
     pub(crate) local: Option<TopicView>,
     /// The topic's queues, sorted by broker name. The list is empty if the topic does not exist.
     pub(crate) shards: Vec<Shard>,
+    /// The broker that holds the topic's lite topics. It has no shard while it is down.
+    pub(crate) lite_broker: Option<String>,
 }
 
 impl Placement {
@@ -48,8 +51,11 @@ impl Placement {
     /// Combines a route with the state of this broker, which is newer: a topic that was just created or deleted here
     /// may not have reached the NameServers or the cache yet.
     pub(crate) fn merge(route: Option<&TopicRoute>, name: String, local: Option<TopicView>) -> Self {
+        let others = route.into_iter().flat_map(|route| &route.queues).filter(|queues| queues.broker != name).cloned();
+        let queues = others.chain(local.map(|_| QueueData { broker: name.clone(), ..QueueData::default() })).collect();
+        let lite_broker = lite_broker(&TopicRoute { queues, ..TopicRoute::default() }).map(String::from);
         let listed = route.into_iter().flat_map(|route| {
-            route.queues.iter().map(|queues| Shard {
+            route.queues.iter().filter(|queues| !is_absent(route, &queues.broker)).map(|queues| Shard {
                 broker: queues.broker.clone(),
                 master: master_of(&route.brokers, &queues.broker).map(String::from),
                 is_local: false,
@@ -72,7 +78,12 @@ impl Placement {
             });
         }
         shards.sort_unstable_by(|a, b| a.broker.cmp(&b.broker));
-        Self { local, shards }
+        Self { local, shards, lite_broker }
+    }
+
+    /// Returns the shard that holds the topic's lite topics, unless its broker is down.
+    pub(crate) fn lite_shard(&self) -> Option<&Shard> {
+        self.shards.iter().find(|shard| Some(&shard.broker) == self.lite_broker.as_ref())
     }
 
     /// Forwards a call to the first master of the topic that responds.
@@ -117,8 +128,8 @@ pub async fn on_broker<R: Message + Default>(
     forward(host, address, method, request).await.map(Some)
 }
 
-/// Forwards a call to the broker that holds the lite topics of the parent `topic`, which is the one whose name sorts
-/// first. Returns `None` if this broker must serve the call.
+/// Forwards a call to the broker that holds the lite topics of the parent `topic`. Returns `None` if
+/// this broker must serve the call.
 pub async fn on_lite_broker<R: Message + Default>(
     host: &impl Host,
     method: Method,
@@ -131,8 +142,11 @@ pub async fn on_lite_broker<R: Message + Default>(
         Err(_) if host.view(|view| view.topic(topic).is_some()) => return Ok(None),
         Err(status) => return Err(status),
     };
-    let Some(shard) = placement.shards.first().filter(|shard| !shard.is_local) else { return Ok(None) };
-    let address = shard.master.as_deref().ok_or_else(|| no_master(topic))?;
+    let shard = placement.lite_shard();
+    if placement.lite_broker.is_none() || shard.is_some_and(|shard| shard.is_local) {
+        return Ok(None);
+    }
+    let address = shard.and_then(|shard| shard.master.as_deref()).ok_or_else(|| no_master(topic))?;
     forward(host, address, method, request).await.map(Some)
 }
 

@@ -15,7 +15,7 @@ use super::namesrv::Attempt;
 use super::route_table::{DEFAULT_TOPIC, route_topic};
 use super::{Client, Purpose, refused};
 use crate::time::Now;
-use crate::wire::body::TopicRoute;
+use crate::wire::body::{TopicRoute, placement};
 use crate::wire::codes::Code;
 use crate::wire::light::is_light;
 use crate::wire::request::Request;
@@ -64,7 +64,7 @@ impl Client {
         response: &Response<'_>,
     ) {
         if response.code == Code::SUCCESS {
-            match TopicRoute::decode(response.body) {
+            match placement::decode_route(response.body) {
                 Ok(route) => self.on_route_found(now, &topic, &route, default),
                 Err(cause) => {
                     let message = format!("malformed route for topic '{topic}' from the NameServer: {cause}");
@@ -81,6 +81,11 @@ impl Client {
         }
         let entry = self.routes.topic(&topic);
         entry.has_response = true;
+        if (entry.lite_broker.is_none() || entry.from_default)
+            && let Some(route) = placement::decode_remark(response.remark)
+        {
+            entry.lite_broker = placement::lite_broker(&route).map(Arc::from);
+        }
         if response.code == Code::TOPIC_NOT_EXIST && !default && entry.write.is_empty() && !entry.waiting.is_empty() {
             // A send is waiting for a topic that does not exist. Use the route of the default topic (`TBW102`): the
             // brokers in that route create a topic when they receive its first message.

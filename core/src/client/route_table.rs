@@ -15,7 +15,7 @@ use super::error::ClientError;
 use super::message::MessageQueue;
 use crate::sorted::{self, Map, Set};
 use crate::time::Instant;
-use crate::wire::body::TopicRoute;
+use crate::wire::body::{TopicRoute, placement};
 use crate::wire::light::LiteTopic;
 
 /// The template topic from which brokers create topics automatically.
@@ -122,8 +122,12 @@ impl Routes {
             read.clear();
         }
         changed |= topic.read != read || topic.brokers != brokers;
-        let previous = topic.lite_broker.take().filter(|_| !topic.from_default);
-        topic.lite_broker = previous.into_iter().chain(brokers.iter().next().cloned()).min();
+        let (previous, listed) = (topic.lite_broker.take(), placement::lite_broker(route).map(Arc::from));
+        topic.lite_broker = if from_default {
+            previous.or(listed)
+        } else {
+            previous.filter(|_| !topic.from_default).into_iter().chain(listed).min()
+        };
         topic.read = read;
         topic.write = write;
         topic.brokers = brokers;

@@ -99,6 +99,10 @@ impl Departed {
         }
     }
 
+    pub fn has_name(&self, name: &str) -> bool {
+        self.0.iter().any(|entry| entry.identity.name == name)
+    }
+
     pub fn expire(&mut self, now: Instant) {
         self.0.retain(|entry| now < entry.expires_at);
     }

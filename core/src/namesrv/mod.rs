@@ -38,7 +38,7 @@ use crate::output::{Output, ServerEvent};
 use crate::store::table_writer::{TableWriter, not_saved};
 use crate::store::{StoreCompletion, StoreRequestKind};
 use crate::time::{Instant, Now};
-use crate::wire::body::{BrokerData, KeyValues, TopicList};
+use crate::wire::body::{BrokerData, KeyValues, TopicList, placement};
 use crate::wire::codes::Code;
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::{Namesrv, Request};
@@ -178,6 +178,7 @@ impl NameServer {
         let previous = self.live.get(&broker.address).map(|live| &live.identity).or(returned.as_ref());
         let identity = Identity::new(broker, previous);
         self.departed.remove_replaced(&identity, previous.is_none());
+        self.routes.prune_absent(&self.departed);
         identity
     }
 
@@ -214,12 +215,14 @@ impl NameServer {
 
     fn route(&self, conn: ConnId, topic: &str, standard_json: bool, zone: Option<&str>) -> HandlerResult {
         let options = RouteOptions { zone, acting_master: self.config.acting_master };
+        let absent = self.routes.absent_brokers(topic);
         let Some(mut route) = self.routes.route(topic, options) else {
             let topic = topic.escape_debug();
-            let remark = format!(
+            let mut remark = format!(
                 "No topic route info in name server for the topic: {topic}. No registered broker hosts this topic; \
                  start its broker, or create the topic with: skylark topic create {topic}"
             );
+            placement::extend_remark(&mut remark, &absent);
             return Err(Refusal::new(Code::TOPIC_NOT_EXIST, remark));
         };
         for broker in &mut route.brokers {
@@ -228,7 +231,7 @@ impl NameServer {
         if self.config.order_in_routes {
             route.order_conf = self.kv.get(kv::ORDER, topic).map(String::from);
         }
-        Ok(Some(Reply::Body(route.encode(standard_json && zone.is_none()))))
+        Ok(Some(Reply::Body(route.encode_with_absent(standard_json && zone.is_none(), &absent))))
     }
 
     fn cluster_info(&self, conn: ConnId) -> Vec<u8> {
@@ -367,6 +370,7 @@ impl Machine for NameServer {
             self.next_scan_at = now.mono.plus_ms(self.config.scan_interval);
             self.remove_brokers_if(now, Reason::Expired, |live| now.mono.ms_since(live.last_seen_at) > live.expiry_ms);
             self.departed.expire(now.mono);
+            self.routes.prune_absent(&self.departed);
             self.conflicts.retain(|_, conflict| now.mono < conflict.expires_at);
         }
     }

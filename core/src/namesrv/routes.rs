@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
+use super::departed::Departed;
 use crate::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
@@ -77,6 +78,8 @@ pub struct RouteOptions<'a> {
 pub struct Routes {
     brokers: BTreeMap<String, Broker>,
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
+    /// The topics of each broker name that has left the routes, until its master registers again.
+    absent: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Routes {
@@ -115,6 +118,9 @@ impl Routes {
         let entry = BrokerAddr { address: new.address.clone(), ha: new.ha_address.clone(), version: new.version };
         broker.addresses.insert(new.id, entry);
 
+        if new.id == 0 {
+            self.absent.remove(&new.name);
+        }
         let has_lowest_id = broker.addresses.keys().next() == Some(&new.id);
         let acting = has_lowest_id && new.id != 0 && broker.acting_master == Some(true);
         if new.id == 0 || has_lowest_id && broker.acting_master.is_some() {
@@ -226,8 +232,14 @@ impl Routes {
         if removed_names.is_empty() && masterless.is_empty() {
             return removed;
         }
-        self.topics.retain(|_, queues| {
+        let mut absent_count: usize = self.absent.values().map(BTreeSet::len).sum();
+        self.topics.retain(|topic, queues| {
             queues.retain(|name, data| {
+                // The default topic's route places new topics, which no absent broker has.
+                if removed_names.contains(name) && topic != "TBW102" && absent_count < super::MAX_TOPICS {
+                    self.absent.entry(name.clone()).or_default().insert(topic.clone());
+                    absent_count += 1;
+                }
                 if masterless.contains(name) {
                     data.perm &= !WRITE;
                 }
@@ -236,6 +248,18 @@ impl Routes {
             !queues.is_empty()
         });
         removed
+    }
+
+    /// Returns the brokers that had `topic` when they left the routes, sorted by name.
+    pub fn absent_brokers(&self, topic: &str) -> Vec<&str> {
+        let is_listed = |name: &str| self.topics.get(topic).is_some_and(|queues| queues.contains_key(name));
+        let absent = self.absent.iter().filter(|(name, topics)| topics.contains(topic) && !is_listed(name));
+        absent.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Forgets the absent brokers that have no registered replica and are no longer listed as departed.
+    pub(super) fn prune_absent(&mut self, departed: &Departed) {
+        self.absent.retain(|name, _| self.brokers.contains_key(name) || departed.has_name(name));
     }
 
     /// Returns the route of `topic`, or `None` if no live broker serves it.
@@ -311,8 +335,11 @@ impl Routes {
         queue_data.map(|data| data.perm = perm(data.perm)).count()
     }
 
-    /// Removes a topic from all brokers, or only from the brokers in `cluster`.
+    /// Removes a topic from all brokers, or only from the absent ones and those in `cluster`.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
+        for topics in self.absent.values_mut() {
+            topics.remove(topic);
+        }
         let Some(queues) = self.topics.get_mut(topic) else { return };
         let brokers = &self.brokers;
         queues.retain(|name, _| cluster.is_some_and(|c| brokers.get(name).is_some_and(|b| b.cluster != c)));

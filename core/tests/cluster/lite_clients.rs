@@ -177,6 +177,31 @@ fn lite_topic_is_written_and_read_in_order_through_a_raft_failover() {
     assert_eq!(reader.drain(&mut world), (0..40).map(|n| format!("a{n}@{n}")).collect::<Vec<_>>());
 }
 
+/// ORD-5
+#[test]
+fn clients_that_start_during_an_outage_wait_for_the_broker_of_a_lite_topic() {
+    for (other_name, has_parent) in [("a", false), ("z", false), ("z", true)] {
+        let mut world = cluster_with(|config| config.name = "home".into());
+        let other = world.broker(&[0], |config| config.name = other_name.into());
+        if has_parent {
+            let config = TopicConfig { name: "T".into(), ..replication::topic() };
+            world.request(other, Request::UpdateTopic { config });
+        }
+        send(&mut world, &["a0"]);
+        world.isolate(1, &[0]);
+        world.run(1_000);
+        let (producer, client) = (world.client_with(&[0], |config| config.send_timeout = 60_000), world.client(&[0]));
+        let now = world.now;
+        world.as_client(producer).send(now, "P", message("a1"), &SendOptions::default()).expect("accepted");
+        let reader = read(&mut world, client, "a", (StartFrom::First, None), "*");
+        world.run(5_000);
+        assert_eq!(crate::sent(&world).len(), 1);
+        world.blocked.clear();
+        world.run(60_000);
+        assert_eq!(reader.drain(&mut world), ["a0@0", "a1@1"]);
+    }
+}
+
 #[test]
 fn lite_group_is_ordered_per_lite_topic_and_concurrent_across_them() {
     let mut world = cluster();

@@ -65,6 +65,29 @@ fn requests_are_redirected_to_the_broker_that_clients_use() {
 }
 
 #[test]
+fn lite_topic_is_unavailable_while_its_broker_is_down() {
+    let cluster = Cluster::builder().start();
+    let namesrv = &cluster.namesrv.namesrv;
+    let [a, b] = ["a", "b"].map(|name| start_broker(&cluster, name, ""));
+    for (broker, topic) in [(&a, "only-a"), (&a, "both"), (&b, "both")] {
+        broker.connect().create_topic(topic, 1);
+    }
+    let statuses = || ["/topics/only-a", "/topics/both"].map(|path| get(namesrv, path, &[]).status);
+    wait_for("the routes", TIMEOUT, || (statuses() == [307, 409]).then_some(()));
+    a.kill();
+    wait_for("the departure", TIMEOUT, || (statuses() == [404, 307]).then_some(()));
+    for address in [namesrv, &b.broker] {
+        for path in ["/topics/only-a/alice", "/topics/both/alice"] {
+            post(address, path, &[], b"x").assert_error(503, "unavailable", "broker [a]");
+            get(address, path, &[]).assert_error(503, "unavailable", "broker [a]");
+        }
+    }
+    for path in ["/topics/both", "/topics/new/alice"] {
+        post(&b.broker, path, &[], b"x").ok();
+    }
+}
+
+#[test]
 fn stream_ends_when_its_leader_steps_down_and_resumes_on_the_next() {
     let mut group = Cluster::raft(3);
     let (namesrv, path) = (group.namesrv.namesrv.clone(), "/topics/inbox/alice");

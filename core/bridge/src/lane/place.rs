@@ -14,6 +14,7 @@ use skylark_core::record::java_hash;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::lane::{LaneState, decode_entries};
+use skylark_core::wire::body::placement::{is_absent, lite_broker};
 use skylark_core::wire::body::{QueueData, TopicRoute};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Lane as LaneRequest, Request};
@@ -193,23 +194,28 @@ impl Lane {
         if let Some(broker) = existing.brokers.iter().find(|broker| broker.master().is_none()) {
             return Err(away(side, &broker.name));
         }
+        let mut home = lite_broker(&existing);
+        if let Some(broker) = home.filter(|broker| destination.lite.is_some() && is_absent(&existing, broker)) {
+            return Err(away(side, broker));
+        }
         let mut candidates = existing.queues.clone();
+        candidates.retain(|queues| !is_absent(&existing, &queues.broker));
         self.placement.may_create_topic = candidates.is_empty();
         if self.placement.may_create_topic {
             cx.cluster_mut(side).routes.track(TEMPLATE_TOPIC);
-            candidates.clone_from(&route(cx, side, TEMPLATE_TOPIC)?.queues);
+            let template = route(cx, side, TEMPLATE_TOPIC)?;
+            home = lite_broker(template);
+            candidates.clone_from(&template.queues);
             for queues in &mut candidates {
                 queues.write_queues = queues.write_queues.min(source_queues);
             }
         }
-        // All lite topics of a parent are on its first broker.
-        candidates.truncate(if destination.lite.is_some() { 1 } else { usize::MAX });
-        candidates.retain(is_writable);
+        candidates.retain(|queues| is_writable(queues) && (destination.lite.is_none() || home == Some(&queues.broker)));
         let spread = mix_text(self.placement.origin.unwrap_or(0), &cx.config.name) >> 1;
         let Some(queues) = candidates.get(((spread + self.queue.id as u64) % candidates.len().max(1) as u64) as usize)
         else {
             let missing = "does not exist, and no broker creates topics automatically; create it, or start its broker";
-            let problem = if existing.queues.is_empty() { missing } else { "is read-only; give it write permission" };
+            let problem = if existing.brokers.is_empty() { missing } else { "is read-only; give it write permission" };
             return Err(paused(side, &destination.topic, problem));
         };
         let slot = match &destination.lite {
@@ -371,7 +377,7 @@ fn masters(route: &TopicRoute) -> Vec<(String, Arc<str>)> {
 }
 
 fn queues_on<'a>(route: &'a TopicRoute, broker: &str) -> Option<&'a QueueData> {
-    route.queues.iter().find(|queues| queues.broker == broker)
+    route.queues.iter().find(|queues| queues.broker == broker && !is_absent(route, broker))
 }
 
 fn is_writable(queues: &QueueData) -> bool {

@@ -19,6 +19,33 @@ fn drain_two_brokers(h: &mut Harness, source: Site, config: &BridgeConfig) -> us
     second
 }
 
+/// Replaces a NameServer with one that, like Apache's, does not know which brokers are down.
+fn restart_namesrv(h: &mut Harness, site: Site) {
+    h.world.kill(site.namesrv);
+    let new = h.world.namesrv();
+    h.world.nodes.swap(site.namesrv, new);
+    h.run(35_000);
+}
+
+#[test]
+fn a_new_bridge_waits_for_a_broker_that_the_name_server_reports_as_absent() {
+    let (mut h, edge, center) = Harness::with_sites();
+    let second = h.world.broker(&[center.namesrv], |config| config.name = "second".into());
+    h.set_topic(second, "T", 1, 6);
+    h.set_topic(second, "inbox", 1, 6);
+    h.produce(edge.broker, 0..2);
+    h.world.isolate(second, &[0, center.namesrv]);
+    h.start(config("in", (edge, center), "", "T"));
+    h.start(config("out", (edge, center), "T:inbox/shop", ""));
+    h.run(5_000);
+    for bridge in [0, 1] {
+        h.assert_error(bridge, BridgeState::Offline, "broker 'second'");
+    }
+    h.world.blocked.clear();
+    h.sync(60_000);
+    assert_eq!(h.numbers_in(second, "%LMQ%$inbox$shop", 0), [0, 1]);
+}
+
 #[test]
 fn a_restarted_bridge_waits_for_a_source_broker_that_is_down() {
     for (is_outward, standalone) in [(true, true), (false, true), (false, false)] {
@@ -28,6 +55,7 @@ fn a_restarted_bridge_waits_for_a_source_broker_that_is_down() {
         h.produce(source.broker, 0..2);
         h.produce(second, 2..5);
         h.world.isolate(second, &[0, source.namesrv]);
+        restart_namesrv(&mut h, source);
         h.start(config);
         h.run(20_000);
         h.assert_error(1, BridgeState::Offline, "broker 'second'");
@@ -71,6 +99,7 @@ fn only_an_embedded_bridge_forgets_a_broker_after_a_week() {
         let config = BridgeConfig { standalone, ..config };
         let second = drain_two_brokers(&mut h, source, &config);
         h.world.kill(second);
+        restart_namesrv(&mut h, source);
         h.start(config.clone());
         h.run(1_000);
         h.kill(1);

@@ -17,13 +17,14 @@ use skylark_core::wire::request::{Request, SendMessage};
 use super::transaction::TransactionId;
 use super::{durable, parse_send_request};
 use crate::message::Draft;
+use crate::placement::Placement;
 use crate::proto::{MessageType, SendMessageResponse, SendResultEntry};
 use crate::{Code, Host, Status};
 
 pub(crate) async fn send_message(host: &impl Host, request: &Bytes) -> Result<SendMessageResponse, Status> {
     let limits = host.view(|broker| broker.limits());
     let drafts = parse_send_request(request, &limits, host.now().wall)?;
-    let queues = prepare_topic(host, &drafts)?.write_queues;
+    let queues = prepare_topic(host, &drafts).await?.write_queues;
     if drafts.iter().any(|draft| draft.kind == MessageType::Transaction) {
         crate::session::ensure_producer(host, &drafts[0].topic).await;
     }
@@ -56,7 +57,7 @@ pub(crate) async fn send_message(host: &impl Host, request: &Bytes) -> Result<Se
 
 /// Returns the topic of `drafts`, which must not be empty. Creates a missing topic if the broker allows that, and checks
 /// that the topic accepts the type of each message.
-fn prepare_topic(host: &impl Host, drafts: &[Draft]) -> Result<TopicView, Status> {
+async fn prepare_topic(host: &impl Host, drafts: &[Draft]) -> Result<TopicView, Status> {
     let name = &drafts[0].topic;
     // The broker checks permissions when it stores a message. The other paths must not act or reveal anything first.
     let permit = || drafts.iter().try_for_each(|draft| host.permit(&Request::Send(to_send(draft, 1))));
@@ -65,6 +66,14 @@ fn prepare_topic(host: &impl Host, drafts: &[Draft]) -> Result<TopicView, Status
         topic
     } else {
         permit()?;
+        if drafts.iter().any(|draft| draft.kind == MessageType::Lite)
+            && let Some(broker) = Placement::of(host, name).await?.lite_broker
+        {
+            let broker = broker.escape_debug();
+            let message =
+                format!("the lite topics of [{name}] are on broker [{broker}]; send to it when it is running");
+            return Err(Status::new(Code::HaNotAvailable, message));
+        }
         host.create_topic(name)?;
         find().ok_or_else(|| {
             let message = format!("topic [{name}] does not exist; create it with: skylark topic create {name}");

@@ -8,6 +8,7 @@ use alloc::{format, vec};
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::broker::{BrokerConfig, FlushMode, Role};
 use skylark_core::store::StoreRequest;
+use skylark_core::wire::body::{QueueData, TopicRoute};
 
 use crate::proto::{
     Duration, EndTransactionRequest, EndTransactionResponse, Message, MessageType, RecallMessageRequest,
@@ -140,6 +141,15 @@ fn a_body_of_the_default_maximum_size_is_stored() {
     let host = with_topic(BrokerConfig::default());
     send_one(&host, Message { body: vec![7; 4 << 20].into(), ..message("T", "id", PLAIN) });
     assert_eq!(host.send([message("T", "next", PLAIN)]).entries[0].offset, 1);
+}
+
+#[test]
+fn a_lite_send_does_not_create_a_parent_that_another_broker_has() {
+    let host = TestHost::new();
+    let queues = vec![QueueData { broker: "other".into(), ..QueueData::default() }];
+    host.world.borrow_mut().routes.insert("T".into(), Arc::new(TopicRoute { queues, ..TopicRoute::default() }));
+    let lite: Edit = |system| system.lite_topic = Some("room".into());
+    assert_eq!(["T", "new"].map(|topic| code(&host, [message(topic, "id", lite)])), [Code::HaNotAvailable, Code::Ok]);
 }
 
 #[test]

@@ -158,8 +158,12 @@ fn masters<'a>(placement: &'a Placement, cluster: &ClusterInfo, caller: Caller<'
         let endpoints = caller.endpoints(shard, placement.shards.len(), cluster)?;
         Some((shard, Broker { name: shard.broker.clone(), id: 0, endpoints: Some(endpoints) }))
     };
-    // All lite topics of a parent are on its first broker.
-    placement.shards.iter().take(if is_lite { 1 } else { usize::MAX }).filter_map(with_broker).collect()
+    placement
+        .shards
+        .iter()
+        .filter(|shard| !is_lite || placement.lite_shard() == Some(shard))
+        .filter_map(with_broker)
+        .collect()
 }
 
 /// Returns the message types that a topic accepts. The list must be complete, because the Python client checks it

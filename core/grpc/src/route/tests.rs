@@ -64,6 +64,9 @@ fn route_omits_slaves_and_a_lite_parent_has_only_its_first_broker() {
     let headless = listed(&[("c", 0, "c:1"), ("b", 0, "b:1"), ("a", 1, "a:1")]);
     assert_eq!(addresses(queues(&headless, TOPIC, None)), ["b:1", "c:1"]);
     assert!(queues(&headless, lite, None).is_empty(), "lite topics must not move to another broker");
+    let absent = TopicRoute { brokers: masters.brokers[..2].into(), ..masters };
+    assert_eq!(addresses(queues(&absent, TOPIC, None)), ["b:1", "c:1"]);
+    assert!(queues(&absent, lite, None).is_empty());
 }
 
 /// Returns the id and the addresses of the assignment for broker `b`, whose master is the first of `members`. The client

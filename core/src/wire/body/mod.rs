@@ -20,6 +20,7 @@ pub mod lite;
 pub mod locks;
 pub mod losses;
 mod object;
+pub mod placement;
 pub mod pop;
 #[cfg(feature = "raft")]
 pub mod raft_health;

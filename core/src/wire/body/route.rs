@@ -128,8 +128,15 @@ impl TopicRoute {
     /// Encodes the route as JSON. With `standard`, broker ids are quoted. Otherwise they are unquoted, as older peers
     /// expect.
     pub fn encode(&self, standard: bool) -> Vec<u8> {
+        self.encode_with_absent(standard, &[])
+    }
+
+    pub(crate) fn encode_with_absent(&self, standard: bool, absent: &[&str]) -> Vec<u8> {
         let mut out = Vec::new();
         json::object(&mut out, |o| {
+            if !absent.is_empty() {
+                o.strings(super::placement::ABSENT_KEY, absent);
+            }
             o.list("brokerDatas", &self.brokers, |out, b| json::object(out, |o| b.write(o, standard)));
             o.object("filterServerTable", |_| {});
             if let Some(conf) = &self.order_conf {

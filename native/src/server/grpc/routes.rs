@@ -24,8 +24,8 @@ impl Routes {
     /// Returns a topic's route. The cache is not trusted for a missing topic, which may just have been created.
     pub(super) async fn route(&self, topic: &str) -> Result<Option<Arc<TopicRoute>>, Status> {
         match self.0.get(topic, MAX_AGE).await.map_err(unavailable)? {
-            None => self.0.get(topic, Duration::ZERO).await.map_err(unavailable),
-            route => Ok(route),
+            Some(route) if !route.brokers.is_empty() => Ok(Some(route)),
+            _ => self.0.get(topic, Duration::ZERO).await.map_err(unavailable),
         }
     }
 

@@ -27,6 +27,7 @@ use skylark_core::broker::{Broker, BrokerConfig, Role};
 use skylark_core::namesrv::NameServer;
 use skylark_core::output::ServerEvent;
 use skylark_core::wire::body::TopicRoute;
+use skylark_core::wire::body::placement::{decode_remark, decode_route};
 use skylark_core::wire::reply::Reply;
 use tokio::sync::watch;
 
@@ -119,6 +120,9 @@ impl Topics {
                 let access = Access::of(&target, &operation);
                 let mut session = Session::open(engine, peer.addrs, caller);
                 let mut route = lookup(&mut session, &target.topic).await;
+                if matches!(access, Access::Lite) {
+                    route = route.or_else(|error| decode_remark(&error.message).ok_or(error));
+                }
                 if matches!(operation, Operation::Send(_)) && route.as_ref().is_err_and(ApiError::is_not_found) {
                     route = lookup(&mut session, DEFAULT_TOPIC).await.or(route);
                 }
@@ -148,7 +152,7 @@ impl std::fmt::Debug for Topics {
 /// Gets a topic's route from the NameServer in this process.
 async fn lookup(session: &mut Session<NameServer>, topic: &str) -> Result<TopicRoute, ApiError> {
     match session.call(route_request(topic)).await? {
-        Reply::Body(body) => TopicRoute::decode(&body).map_err(|_| ApiError::unexpected_reply()),
+        Reply::Body(body) => decode_route(&body).map_err(|_| ApiError::unexpected_reply()),
         _ => Err(ApiError::unexpected_reply()),
     }
 }
@@ -245,7 +249,7 @@ impl BrokerTopics {
         access: Access<'_>,
         local: LocalState,
     ) -> Result<i32, ApiError> {
-        let Some(route) = route else {
+        let Some(route) = route.filter(|route| !route.brokers.is_empty() || matches!(access, Access::Lite)) else {
             // No NameServer lists the topic, so it is on this broker or nowhere.
             return match access {
                 _ if !local.is_master => Err(ApiError::not_master()),

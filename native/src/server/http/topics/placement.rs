@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use skylark_core::wire::body::TopicRoute;
+use skylark_core::wire::body::placement::{is_absent, lite_broker};
 
 use super::error::ApiError;
 use super::params::{Operation, Target};
@@ -16,7 +17,7 @@ const READ: i32 = 4;
 /// The part of a request that decides which broker serves it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Access<'a> {
-    /// A send or a stream for a lite topic, which is on the broker whose name sorts first.
+    /// A send or a stream for a lite topic.
     Lite,
     /// A send that any writable broker can store.
     AnyQueue,
@@ -54,9 +55,10 @@ pub(super) struct Choice {
 pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread: i32) -> Result<Choice, ApiError> {
     let any_queue = |broker: &str| Choice { broker: broker.into(), queue: -1 };
     let mut names: Vec<&str> = route.queues.iter().map(|queues| queues.broker.as_str()).collect();
+    names.retain(|name| !is_absent(route, name));
     names.sort_unstable();
     let choice = match access {
-        Access::Lite => names.first().copied().map(any_queue),
+        Access::Lite => lite_broker(route).map(any_queue),
         Access::AnyQueue => write_queue(route, spread).map(|choice| any_queue(&choice.broker)),
         Access::Keyed(hash) => write_queue(route, hash),
         Access::Read(Some(name)) if names.contains(&name) => Some(any_queue(name)),

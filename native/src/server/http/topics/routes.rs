@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use skylark_core::ids::RequestId;
 use skylark_core::wire::WireError;
-use skylark_core::wire::body::{ClusterInfo, TopicRoute};
+use skylark_core::wire::body::{ClusterInfo, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::{Frames, MAX_FRAME};
 use skylark_core::wire::request::{Namesrv, Request};
@@ -29,7 +29,7 @@ const MAX_LOOKUPS: usize = 32;
 /// Maximum number of cached routes. A full cache evicts an arbitrary route.
 const MAX_ROUTES: usize = 4096;
 
-/// A topic's route, or `None` if the NameServers do not know the topic.
+/// A topic's route with its absent brokers, or `None` if the NameServers do not know the topic.
 type Route = Option<Arc<TopicRoute>>;
 /// Decodes a NameServer's response. `None` means that the NameServer lacks the value.
 type Decode<T> = fn(&[u8]) -> Result<Option<T>, WireError>;
@@ -81,10 +81,13 @@ impl RouteCache {
         if let Some((_, route)) = self.routes().get(topic).filter(|_| stale.is_none()) {
             return Ok(route.clone());
         }
-        let decode = |body: &[u8]| TopicRoute::decode(body).map(Some);
+        let decode = |body: &[u8]| placement::decode_route(body).map(Some);
         let request = route_request(topic);
-        let result =
-            if permit.is_ok() { self.lookup(&request, decode, deadline).await } else { Err("timed out".into()) };
+        let result = if permit.is_ok() {
+            self.lookup(&request, decode, placement::decode_remark, deadline).await
+        } else {
+            Err("timed out".into())
+        };
         match result {
             Ok(route) => {
                 self.insert(topic, (now, route.clone()));
@@ -119,8 +122,11 @@ impl RouteCache {
         // A NameServer that has just restarted lists no brokers.
         let decode = |body: &[u8]| ClusterInfo::decode(body).map(|info| Some(info).filter(|it| !it.brokers.is_empty()));
         let request = Request::ClusterInfo;
-        let result =
-            if permit.is_ok() { self.lookup(&request, decode, deadline).await } else { Err("timed out".into()) };
+        let result = if permit.is_ok() {
+            self.lookup(&request, decode, |_| None, deadline).await
+        } else {
+            Err("timed out".into())
+        };
         match result {
             Ok(Some(cluster)) => Ok(Arc::clone(&cached().insert((now, cluster)).1)),
             Ok(None) => Ok(stale.unwrap_or_default()),
@@ -141,7 +147,7 @@ impl RouteCache {
         };
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let Ok(_permit) = timeout_at(deadline, self.lookups.acquire()).await else { return Vec::new() };
-        let names = self.lookup(&Request::Namesrv(Namesrv::Departed), decode, deadline).await;
+        let names = self.lookup(&Request::Namesrv(Namesrv::Departed), decode, |_| None, deadline).await;
         names.ok().flatten().map(Arc::unwrap_or_clone).unwrap_or_default()
     }
 
@@ -159,29 +165,37 @@ impl RouteCache {
         routes.insert(topic.into(), entry);
     }
 
-    /// Queries all NameServers at once, and returns the first value that one of them has.
+    /// Queries all NameServers at once, and returns the first value that one of them has. If none has it,
+    /// `fallback` may derive one from the remark of a response.
     async fn lookup<T>(
         &self,
         request: &Request<'_>,
         decode: Decode<T>,
+        fallback: fn(&str) -> Option<T>,
         deadline: Instant,
     ) -> Result<Option<Arc<T>>, String> {
         let mut responses = FuturesUnordered::new();
         for address in &self.namesrvs {
             responses.push(Box::pin(self.query(address, request, decode)));
         }
-        let mut result = Err("timed out".into());
+        let mut result: Result<_, String> = Err("timed out".into());
         while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
             match response {
-                Ok(Some(route)) => return Ok(Some(route)),
-                Ok(None) => result = Ok(None),
+                Ok((Some(value), _)) => return Ok(Some(Arc::new(value))),
+                Ok((None, remark)) => result = Ok(fallback(&remark).map(Arc::new).or(result.ok().flatten())),
                 Err(error) => result = result.map_err(|_| error.to_string()),
             }
         }
         result
     }
 
-    async fn query<T>(&self, address: &str, request: &Request<'_>, decode: Decode<T>) -> io::Result<Option<Arc<T>>> {
+    /// Returns the value and the remark of one NameServer's response.
+    async fn query<T>(
+        &self,
+        address: &str,
+        request: &Request<'_>,
+        decode: Decode<T>,
+    ) -> io::Result<(Option<T>, String)> {
         let (mut socket, _) = tls::dial(address, self.tls.as_ref()).await?;
         socket.write_all(&sign::request(request, RequestId(1), false, self.credentials.as_ref())).await?;
         socket.flush().await?;
@@ -194,8 +208,8 @@ impl RouteCache {
         }
         let response = Response::from_frame(frames.get(0, &bytes).ok_or(io::ErrorKind::InvalidData)?);
         match response.code {
-            Code::SUCCESS => Ok(decode(response.body).map_err(malformed)?.map(Arc::new)),
-            Code::TOPIC_NOT_EXIST => Ok(None),
+            Code::SUCCESS => Ok((decode(response.body).map_err(malformed)?, String::new())),
+            Code::TOPIC_NOT_EXIST => Ok((None, response.remark.into())),
             _ => Err(io::Error::other(response.remark)),
         }
     }
