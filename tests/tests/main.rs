@@ -36,6 +36,7 @@ mod java;
 mod kill9;
 mod lite;
 mod log_cap;
+mod log_output;
 mod malformed;
 mod many_queues;
 mod memory;

@@ -32,7 +32,7 @@ impl Confirmation {
                 "{effect} Nothing was changed; pass --yes to confirm, or --dry-run to preview it"
             )));
         }
-        eprint!("{effect}\nType {} to confirm: ", escape::line(name));
+        super::output::write_stderr(format!("{effect}\nType {} to confirm: ", escape::line(name)).as_bytes());
         let mut line = String::new();
         std::io::stdin().lock().read_line(&mut line)?;
         if line.trim() == name {

@@ -8,7 +8,7 @@
 /// Writes a line to stderr. Unlike `eprintln!`, does not panic if the pipe is closed, as with `2>&1 | head`.
 macro_rules! eprint_line {
     ($($words:tt)*) => {{
-        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($words)*)));
+        $crate::cli::output::write_stderr(format!("{}\n", format_args!($($words)*)).as_bytes());
     }};
 }
 
@@ -18,6 +18,7 @@ mod confirm;
 mod escape;
 mod hints;
 mod lines;
+mod output;
 #[cfg(test)]
 mod reference;
 mod serve;
@@ -117,6 +118,15 @@ enum Command {
     Bench(commands::bench::Bench),
     /// Print a shell completion script.
     Completions(commands::completions::Completions),
+}
+
+impl Command {
+    fn is_server(&self) -> bool {
+        matches!(
+            self,
+            Self::Up(_) | Self::Namesrv(_) | Self::Broker(_) | Self::Gateway(_) | Self::Bridge(_) | Self::Cluster(_)
+        )
+    }
 }
 
 /// The NameServer address that servers and clients use by default.
@@ -247,7 +257,7 @@ impl<E: std::error::Error> From<E> for CommandError {
 /// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
     let cli = parse_args(commands::admin::expand_output_flag(std::env::args_os()));
-    match run(cli.command, cli.log_format).and_then(|()| check_stdout()) {
+    let code = match run(cli.command, cli.log_format).and_then(|()| check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let style = clap::builder::styling::AnsiColor::Red.on_default().bold();
@@ -255,7 +265,9 @@ pub fn main() -> ExitCode {
             eprint_line!("{style}skylark:{style:#} {}", hints::for_cli(&error.to_string()));
             ExitCode::from(if matches!(error, CommandError::Usage(_)) { 2 } else { 1 })
         }
-    }
+    };
+    output::flush();
+    code
 }
 
 /// Parses the arguments, or exits with a usage error. Shows the help if the subcommand is missing. clap's
@@ -268,7 +280,7 @@ fn parse_args(mut args: Vec<OsString>) -> Cli {
     if error.kind() == ErrorKind::MissingSubcommand {
         args.push("--help".into());
         if let Err(help) = Cli::try_parse_from(args) {
-            eprint!("{help}");
+            output::write_stderr(help.to_string().as_bytes());
             std::process::exit(error.exit_code());
         }
     }
@@ -290,6 +302,10 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
     // The log is the only output of `skylark bridge`.
     init_logging(format, if matches!(command, Command::Bridge(_)) { LevelFilter::INFO } else { LevelFilter::WARN })?;
     raise_open_file_limit();
+    if command.is_server() {
+        output::start_writer_thread()?;
+        serve::enable_hangup_handling();
+    }
     let runtime = || {
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(std::thread::available_parallelism().map_or(2, usize::from).max(2))
@@ -340,7 +356,7 @@ fn init_logging(format: LogFormat, default: LevelFilter) -> Result<(), CommandEr
         })?,
         Err(_) => default,
     };
-    let log = tracing_subscriber::fmt().with_max_level(level).with_writer(std::io::stderr).with_target(false);
+    let log = tracing_subscriber::fmt().with_max_level(level).with_writer(|| output::LogWriter).with_target(false);
     match format {
         LogFormat::Text => log.with_ansi(use_stderr_color()).compact().fmt_fields(escape::log_fields()).init(),
         LogFormat::Json => log.json().flatten_event(true).with_current_span(false).with_span_list(false).init(),

@@ -1,10 +1,11 @@
 //! Code shared by the server commands: listen address checks, starting the NameServer and broker engines, event
 //! logging, signal handling and shutdown.
 
+use std::io::IsTerminal as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -120,7 +121,7 @@ pub(crate) fn playground_url(namesrv: SocketAddr, tls: TlsMode, token: &str) -> 
 /// Prints `values` and the process id as one line of JSON. The values are not escaped, so pass only addresses and URLs.
 pub(crate) fn print_ready_json(values: &[(&str, &str)]) {
     let values = values.iter().fold(String::new(), |out, (name, value)| out + "\"" + name + "\":\"" + value + "\",");
-    println!("{{{values}\"pid\":{}}}", std::process::id());
+    super::output::announce(format!("{{{values}\"pid\":{}}}", std::process::id()));
 }
 
 /// Creates the ACL for a server's listeners. If authentication is enabled, the ACL is initialized with `users`, so that
@@ -311,8 +312,17 @@ async fn wait_for_forced_stop() -> Result<(), CommandError> {
 
 /// Waits for SIGTERM or SIGINT.
 pub(crate) async fn wait_for_stop() -> Result<(), CommandError> {
-    ShutdownSignal::install()?.wait().await;
+    ShutdownSignal { hangup: None, ..ShutdownSignal::install()? }.wait().await;
     Ok(())
+}
+
+/// Whether SIGHUP shuts down this server. Unset in a client command, which keeps the signal's inherited action.
+static STOPS_ON_HANGUP: OnceLock<bool> = OnceLock::new();
+
+/// Makes [`ShutdownSignal`] catch SIGHUP. A server that writes to a terminal shuts down, because the terminal has closed.
+/// Any other server keeps running, as log rotation and `nohup` expect.
+pub(super) fn enable_hangup_handling() {
+    STOPS_ON_HANGUP.get_or_init(|| std::io::stdout().is_terminal() || std::io::stderr().is_terminal());
 }
 
 /// Catches SIGTERM and SIGINT from the moment it is created. Server commands create it before doing anything else, so
@@ -320,6 +330,7 @@ pub(crate) async fn wait_for_stop() -> Result<(), CommandError> {
 pub(crate) struct ShutdownSignal {
     term: Signal,
     int: Signal,
+    hangup: Option<Signal>,
     input: Option<pipe::Receiver>,
     received: bool,
 }
@@ -327,7 +338,8 @@ pub(crate) struct ShutdownSignal {
 impl ShutdownSignal {
     pub(crate) fn install() -> Result<Self, CommandError> {
         let (term, int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        Ok(Self { term, int, input: None, received: false })
+        let hangup = STOPS_ON_HANGUP.get().map(|_| signal(SignalKind::hangup())).transpose()?;
+        Ok(Self { term, int, hangup, input: None, received: false })
     }
 
     /// If `attached` is set, also treats the end of standard input as a shutdown signal.
@@ -342,10 +354,19 @@ impl ShutdownSignal {
             tokio::select! {
                 _ = self.term.recv() => {}
                 _ = self.int.recv() => {}
+                () = wait_for_hangup(&mut self.hangup) => {}
                 () = wait_for_eof(&mut self.input) => {}
             }
             self.received = true;
         }
+    }
+}
+
+/// Waits for a SIGHUP that shuts down the server.
+async fn wait_for_hangup(hangup: &mut Option<Signal>) {
+    let Some(hangup) = hangup else { return std::future::pending().await };
+    while hangup.recv().await.is_some() && STOPS_ON_HANGUP.get() == Some(&false) {
+        warn!("ignored SIGHUP; restart the server to reload its configuration, or send SIGTERM to stop it");
     }
 }
 

@@ -106,7 +106,10 @@ impl Broker {
         } else if self.server.json {
             serve::print_ready_json(&[("broker", &connect_address(address).to_string())]);
         } else {
-            println!("The broker is listening on {} ({summary}). Press Ctrl-C to stop.", connect_address(address));
+            crate::cli::output::announce(format!(
+                "The broker is listening on {} ({summary}). Press Ctrl-C to stop.",
+                connect_address(address)
+            ));
         }
         tokio::select! {
             () = shutdown.wait() => {}

@@ -84,10 +84,10 @@ impl Gateway {
         if self.server.json {
             serve::print_ready_json(&[("gateway", &connect_address(address).to_string()), ("playground", &url)]);
         } else {
-            println!(
+            crate::cli::output::announce(format!(
                 "The gateway is listening on {}. Press Ctrl-C to stop.\n  URL for browser clients and the playground: {url}",
                 connect_address(address)
-            );
+            ));
         }
         shutdown.wait().await;
         Ok(())

@@ -83,10 +83,10 @@ impl Namesrv {
         if self.server.json {
             serve::print_ready_json(&[("namesrv", &connect_address(address).to_string()), ("playground", &url)]);
         } else {
-            println!(
+            crate::cli::output::announce(format!(
                 "The NameServer is listening on {}. Press Ctrl-C to stop.\n  Playground  {url}",
                 connect_address(address)
-            );
+            ));
         }
         shutdown.wait().await;
         Ok(())

@@ -148,25 +148,24 @@ impl Up {
             values.extend(grpc.as_deref().filter(|_| self.grpc.is_explicit()).map(|address| ("grpc", address)));
             serve::print_ready_json(&values);
         } else {
-            println!("Skylark is running. Press Ctrl-C to stop.");
-            println!("  NameServer  {}", connect_address(namesrv));
-            println!("  Broker      {} ({summary})", connect_address(broker));
-            if let Some(address) = grpc {
-                println!("  gRPC        {address}");
-            }
-            if let Some(summary) = bridge_summary {
-                println!("  Bridge      {summary}");
-            }
-            println!("  Playground  {playground}");
-            println!("To send and receive a message, run in another terminal:");
+            let mut lines = vec![
+                "Skylark is running. Press Ctrl-C to stop.".to_owned(),
+                format!("  NameServer  {}", connect_address(namesrv)),
+                format!("  Broker      {} ({summary})", connect_address(broker)),
+            ];
+            lines.extend(grpc.map(|address| format!("  gRPC        {address}")));
+            lines.extend(bridge_summary.map(|summary| format!("  Bridge      {summary}")));
+            lines.push(format!("  Playground  {playground}"));
+            lines.push("To send and receive a message, run in another terminal:".to_owned());
             let program = std::env::args_os().next().unwrap_or_else(|| "skylark".into());
             let program = program.to_string_lossy();
             let namesrv = connect_address(namesrv).to_string();
             let namesrv_flag =
                 if namesrv == crate::cli::DEFAULT_NAMESRV { String::new() } else { format!(" --namesrv {namesrv}") };
             let flags = namesrv_flag + &security_flags;
-            println!("  {program} produce{flags} hello 'one apple'");
-            println!("  {program} consume{flags} hello --from earliest --count 1");
+            lines.push(format!("  {program} produce{flags} hello 'one apple'"));
+            lines.push(format!("  {program} consume{flags} hello --from earliest --count 1"));
+            crate::cli::output::announce(lines.join("\n"));
         }
         shutdown.wait().await;
         if let Some(bridge) = bridge {

@@ -172,6 +172,7 @@ impl LocalCluster {
         if !self.status && std::env::var_os("SKYLARK_WWW").is_none() {
             crate::server::http::assets::Assets::Embedded.warn_if_missing();
         }
+        crate::cli::output::flush();
         if self.json {
             print_line(&state.to_string());
             let _ = std::io::stdout().flush();
