@@ -31,6 +31,7 @@ mod grpc_clients;
 mod grpc_examples;
 mod grpc_kills;
 mod history;
+mod host_limits;
 mod http_topics;
 mod java;
 mod kill9;

@@ -17,6 +17,7 @@ use tracing::{debug, warn};
 use crate::server::acl::ConnAcl;
 use crate::server::budget::{Budgets, Reservation};
 use crate::server::conn::{Connection, IDLE_TIMEOUT};
+use crate::server::descriptors::check_unreserved;
 use crate::server::engine::Engine;
 use crate::server::grpc::{self, Grpc};
 use crate::server::http::connection::{HttpConnection, Upgraded};
@@ -39,6 +40,9 @@ const VIP_PORT: u16 = DEFAULT_BROKER_PORT - 2;
 const FREE_PAIR_ATTEMPTS: u32 = 100;
 /// Size of the buffer for a new connection's first read.
 const FIRST_READ_BYTES: usize = 4 << 10;
+/// Number of connections that may use reserved file descriptors, so that a store with many files cannot lock out
+/// operators and health checks.
+const MIN_CONNECTIONS: usize = 16;
 
 /// A bound socket that is not yet accepting connections.
 #[derive(Debug)]
@@ -265,7 +269,8 @@ pub(crate) async fn next_connection(
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                if let Some(reservation) = budgets.admit(peer.ip()) {
+                let has_descriptor = budgets.connections() < MIN_CONNECTIONS || check_unreserved(&stream).is_ok();
+                if has_descriptor && let Some(reservation) = budgets.admit(peer.ip()) {
                     configure_stream(&stream);
                     return (stream, peer, reservation);
                 }

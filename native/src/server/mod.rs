@@ -3,6 +3,7 @@
 pub mod acl;
 pub mod budget;
 pub(crate) mod conn;
+mod descriptors;
 pub mod engine;
 pub(crate) mod grpc;
 pub mod http;

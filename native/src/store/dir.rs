@@ -67,6 +67,9 @@ impl fmt::Display for OpenError {
                 "the store in {} has log segments of {actual} bytes, but the configured size is {configured}; omit --segment-size to keep the existing size, or choose another directory with --dir",
                 dir.display()
             ),
+            Self::Io { action, path, error } if super::Shortage::of(error).is_some() => {
+                write!(f, "cannot {action} {}: {error}", path.display())
+            }
             Self::Io { action, path, error } => {
                 let reason = match error.kind() {
                     io::ErrorKind::PermissionDenied => {

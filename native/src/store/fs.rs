@@ -50,6 +50,10 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     fn pid(&self) -> u32;
     /// Returns the offset of local time from UTC, in minutes.
     fn utc_offset(&self) -> i32;
+    /// Returns the maximum size of one cache of open files that the process's open file limit allows.
+    fn max_cached_files(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// An open file that can be shared between threads.

@@ -63,7 +63,7 @@ impl<F: FileSystem> LightFiles<F> {
                 self.fs.create_dir(&self.dir)?;
             }
             let file = self.fs.open(&self.dir.join(segment_name(base)), create)?;
-            if self.open.len() >= MAX_OPEN {
+            if self.open.len() >= MAX_OPEN.min(self.fs.max_cached_files()) {
                 self.open.pop_first();
             }
             self.open.insert(base, file);

@@ -43,6 +43,7 @@ mod queue_pages;
 pub mod resync;
 mod retention;
 mod segments;
+mod shortage;
 mod tables;
 #[cfg(all(test, feature = "server"))]
 mod tests;
@@ -78,6 +79,7 @@ pub use namesrv::NamesrvStore;
 pub(crate) use os::time_zone;
 #[cfg(feature = "server")]
 pub use os::{OsFile, OsFileSystem};
+pub use shortage::Shortage;
 
 /// Default size of a log segment, in bytes. Java: `mappedFileSizeCommitLog`.
 pub const SEGMENT: u64 = 1 << 30;
@@ -203,6 +205,9 @@ pub fn open<F: FileSystem>(
         .or_else(|e| if segments::is_disk_full(&e) { Ok(()) } else { Err(e) })
     {
         return Err(io_error("preallocate log space in", &log_dir)(error));
+    }
+    if let Some(shortage) = log.shortage() {
+        tracing::warn!(why = %shortage, "failed to preallocate log space");
     }
     let shared = Arc::new(Shared {
         log,
@@ -348,8 +353,13 @@ pub fn recovery_warnings(recovered: &RecoveredStore) -> Vec<String> {
     warnings
 }
 
+/// Converts an I/O error. A lack of inodes is not [`StoreError::Full`], which makes the broker delete unexpired messages.
 fn store_error(error: &io::Error) -> StoreError {
-    if segments::is_disk_full(error) { StoreError::Full } else { StoreError::Failed(error.to_string()) }
+    if segments::is_disk_full(error) && Shortage::of(error).is_none() {
+        StoreError::Full
+    } else {
+        StoreError::Failed(error.to_string())
+    }
 }
 
 impl<F: FileSystem> Store for LogReader<F> {
@@ -365,6 +375,10 @@ impl<F: FileSystem> Store for LogReader<F> {
 
     fn capacity(&self, end: LogPos) -> Capacity {
         if self.0.failed.load(Ordering::Acquire) { Capacity::Failed } else { self.0.log.capacity(end) }
+    }
+
+    fn full_message(&self) -> &'static str {
+        self.0.log.shortage().map_or("the disk is full; free up disk space and retry", Shortage::message)
     }
 }
 
@@ -389,26 +403,15 @@ impl<F: FileSystem> FileStore<F> {
                 let result = shared.unless_failed(|s| s.log.repair(at, &bytes)).map(|done| (!done).then_some(bytes));
                 StoreCompletion::Stored { kind: StoreRequestKind::Repair, result: shared.fail_on_error(result) }
             }
-            StoreRequest::Preallocate { end: upto } => {
-                let result = shared.unless_failed(|s| s.log.preallocate(upto)).map(|()| None);
-                if let Err(StoreError::Failed(reason)) = &result {
-                    tracing::warn!(why = %reason, upto = upto.0, "failed to preallocate log space");
-                }
-                let result = match result {
-                    // Preallocation that writes zeros also flushes the segment file. If that flush failed, earlier log
-                    // writes may be lost, so mark the store as failed (DUR-5).
-                    Err(StoreError::Failed(_)) if shared.log.writes_zeros() => shared.fail_on_error(result),
-                    other => other,
-                };
-                StoreCompletion::Stored { kind: StoreRequestKind::Preallocate, result }
-            }
+            StoreRequest::Preallocate { end: upto } => StoreCompletion::Stored {
+                kind: StoreRequestKind::Preallocate,
+                result: shared.preallocate(upto).map(|()| None),
+            },
             StoreRequest::WriteUnits { runs, light, flush } => {
                 let mut units = shared.units.lock().unwrap_or_else(PoisonError::into_inner);
                 let result = shared.unless_failed(|s| s.light().write(&light).and_then(|()| units.write(&runs)));
                 let result = match result {
-                    Ok(()) if flush => {
-                        shared.fail_on_error(shared.unless_failed(|s| units.flush().and_then(|()| s.light().flush())))
-                    }
+                    Ok(()) if flush => shared.flush_queues(&mut units),
                     other => other,
                 };
                 StoreCompletion::Stored { kind: StoreRequestKind::WriteUnits, result: result.map(|()| None) }
@@ -472,6 +475,11 @@ impl<F: FileSystem> FileStore<F> {
         }
     }
 
+    /// Returns the shortage that keeps the log from growing.
+    pub fn shortage(&self) -> Option<Shortage> {
+        self.0.log.shortage()
+    }
+
     /// Passes the table file's content and then its backup to `accept`, until `accept` returns `true`. Returns a
     /// warning if the newest version is corrupt (STO-2).
     pub fn table(&self, table: Table, accept: impl FnMut(&[u8]) -> bool) -> Result<Option<String>, OpenError> {
@@ -501,6 +509,28 @@ impl<F: FileSystem> Shared<F> {
             ));
         }
         action(self).map_err(|e| store_error(&e))
+    }
+
+    fn preallocate(&self, end: LogPos) -> Result<(), StoreError> {
+        let known_shortage = self.log.shortage();
+        let result = self.unless_failed(|s| s.log.preallocate(end));
+        let Err(StoreError::Failed(reason)) = &result else { return result };
+        let shortage = self.log.shortage();
+        if shortage.is_none() || shortage != known_shortage {
+            tracing::warn!(why = %reason, upto = end.0, "failed to preallocate log space");
+        }
+        // Preallocation that writes zeros also flushes the segment file. If that flush failed, earlier log writes may be
+        // lost, so mark the store as failed (DUR-5).
+        if shortage.is_none() && self.log.writes_zeros() { self.fail_on_error(result) } else { result }
+    }
+
+    fn flush_queues(&self, units: &mut consume_queue::ConsumeQueueFiles<F>) -> Result<(), StoreError> {
+        let mut shortage = None;
+        let result = self.unless_failed(|s| {
+            units.flush().and_then(|()| s.light().flush()).inspect_err(|error| shortage = Shortage::of(error))
+        });
+        // A file that could not be opened stays dirty, so the next flush covers it.
+        if shortage.is_some() { result } else { self.fail_on_error(result) }
     }
 
     fn index(&self) -> MutexGuard<'_, index::KeyIndex<F>> {

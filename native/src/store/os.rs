@@ -12,6 +12,7 @@ use std::time::UNIX_EPOCH;
 use skylark_core::store::retention::DiskSpace;
 use skylark_core::time::Unix;
 
+use super::Shortage;
 use super::fs::{DirEntry, File, FileSystem, write_zeros};
 use super::mmap::{FileSlice, MappedFile};
 
@@ -83,18 +84,25 @@ impl FileSystem for OsFileSystem {
         let secret = name.starts_with(b"users.json") || name.starts_with(b"replica.json");
         let mode = if secret { 0o600 } else { 0o666 };
         let mut options = OpenOptions::new();
-        let file = options.read(true).write(!self.read_only).create(create).truncate(false).mode(mode).open(path)?;
+        let file = options
+            .read(true)
+            .write(!self.read_only)
+            .create(create)
+            .truncate(false)
+            .mode(mode)
+            .open(path)
+            .map_err(diagnose(path))?;
         Ok(OsFile { file, map: OnceLock::new(), map_warning: Once::new() })
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         self.check_writable()?;
-        fs::create_dir_all(dir)
+        fs::create_dir_all(dir).map_err(diagnose(dir))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(dir)? {
+        for entry in fs::read_dir(dir).map_err(diagnose(dir))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             let metadata = match entry.metadata() {
@@ -121,12 +129,12 @@ impl FileSystem for OsFileSystem {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        fs::File::open(dir)?.sync_all()
+        fs::File::open(dir).map_err(diagnose(dir))?.sync_all()
     }
 
     fn sync_all(&self, dir: &Path) -> io::Result<()> {
         #[cfg(target_os = "linux")]
-        return nix::unistd::syncfs(fs::File::open(dir)?).map_err(Into::into);
+        return nix::unistd::syncfs(fs::File::open(dir).map_err(diagnose(dir))?).map_err(Into::into);
         #[cfg(not(target_os = "linux"))]
         Err(io::Error::new(io::ErrorKind::Unsupported, format!("{}: no syncfs", dir.display())))
     }
@@ -181,6 +189,31 @@ impl FileSystem for OsFileSystem {
     fn utc_offset(&self) -> i32 {
         let offset = time_zone().and_then(|zone| Ok(zone.find_current_local_time_type()?.ut_offset()));
         offset.map_or(0, |seconds| seconds / 60)
+    }
+
+    fn max_cached_files(&self) -> usize {
+        use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit};
+        getrlimit(RLIMIT_NOFILE).map_or(usize::MAX, |(limit, _)| (limit / 16) as usize)
+    }
+}
+
+/// Returns a function that attaches the [`Shortage`], if any, to an error from opening or creating `path`.
+fn diagnose(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| {
+        // A file system that allocates inodes on demand reports a total of 0, or runs out of them when it is full.
+        let lacks_inodes = || {
+            let stats = path.ancestors().find_map(|path| nix::sys::statvfs::statvfs(path).ok());
+            stats.is_some_and(|stats| {
+                stats.files() > 0 && stats.files_available() == 0 && stats.blocks_available() > stats.blocks() / 100
+            })
+        };
+        let shortage = match error.raw_os_error() {
+            Some(nix::libc::EMFILE) => Shortage::ProcessDescriptors,
+            Some(nix::libc::ENFILE) => Shortage::SystemDescriptors,
+            Some(nix::libc::ENOSPC) if lacks_inodes() => Shortage::Inodes,
+            _ => return error,
+        };
+        io::Error::new(error.kind(), shortage)
     }
 }
 

@@ -13,8 +13,8 @@ use skylark_core::store::UnitRun;
 use skylark_core::store::consume_queue::rebuild::{RebuildRange, rebuild};
 use skylark_core::store::consume_queue::{CqUnit, PAGE, UNIT, checksums};
 
-use super::Shared;
 use super::fs::FileSystem;
+use super::{Shared, Shortage};
 
 /// Loads `count` entries of one page, starting at offset `from`. `checksum` is their expected checksum, if known.
 pub fn load<F: FileSystem>(
@@ -35,6 +35,7 @@ pub fn load<F: FileSystem>(
             return Ok(bytes);
         }
         Ok(bytes) => bytes,
+        Err(error) if Shortage::of(&error).is_some() => return Err(error),
         // Treat an unreadable page as corrupt.
         Err(error) => {
             tracing::warn!(%error, topic, queue = queue_id, offset = from, "failed to read consume queue entries");

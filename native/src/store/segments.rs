@@ -22,6 +22,7 @@ use skylark_core::store::trailer::{self, TRAILER_LEN};
 use skylark_core::store::{CacheMiss, Capacity, ReadResult};
 use skylark_core::time::Unix;
 
+use super::Shortage;
 use super::fs::{self, File, FileSystem, ignore_not_found};
 
 /// Minimum size of a preallocation, in bytes.
@@ -74,6 +75,7 @@ pub struct Segments<F: FileSystem> {
     /// The log position up to which disk blocks are preallocated. Starts at the end of the recovered log.
     allocated: AtomicU64,
     full: AtomicBool,
+    shortage: Mutex<Option<Shortage>>,
     growing: Mutex<()>,
     flushing: Mutex<()>,
     /// The log position just after the highest byte written so far.
@@ -108,6 +110,7 @@ impl<F: FileSystem> Segments<F> {
             files: RwLock::new(segments),
             allocated: AtomicU64::new(0),
             full: AtomicBool::new(false),
+            shortage: Mutex::new(None),
             growing: Mutex::new(()),
             flushing: Mutex::new(()),
             write_end: Mutex::new(0),
@@ -337,6 +340,11 @@ impl<F: FileSystem> Segments<F> {
         }
     }
 
+    /// Returns the shortage that made the last preallocation fail.
+    pub fn shortage(&self) -> Option<Shortage> {
+        *unpoison(self.shortage.lock())
+    }
+
     /// Preallocates disk blocks at least up to log position `end`.
     pub fn preallocate(&self, end: LogPos) -> io::Result<()> {
         self.allocate(end, self.zero_fill)
@@ -350,6 +358,7 @@ impl<F: FileSystem> Segments<F> {
     fn allocate(&self, end: LogPos, zero_fill: bool) -> io::Result<()> {
         let _growing = unpoison(self.growing.lock());
         let result = self.grow(end.0, zero_fill);
+        *unpoison(self.shortage.lock()) = result.as_ref().err().and_then(Shortage::of);
         self.full.store(result.is_err(), Ordering::Release);
         result
     }

@@ -73,6 +73,7 @@ impl Relay {
     pub(crate) async fn dial(&self, address: &str, target: impl ToSocketAddrs) -> Result<Socket, String> {
         let connect = async {
             let stream = TcpStream::connect(target).await?;
+            super::descriptors::check_unreserved(&stream)?;
             stream.set_nodelay(true)?;
             match &self.tls {
                 Some(tls) => tls.connect(address, stream).await,
