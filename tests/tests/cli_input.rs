@@ -51,6 +51,20 @@ fn produce_reads_lines_in_any_encoding() {
 }
 
 #[test]
+fn produce_ends_a_line_at_a_lone_carriage_return() {
+    let tmp = TempDir::new();
+    let server = Server::start(&tmp, &Options::default());
+    let text = "\u{feff}a\r\u{d0d}\r\nb\nc\r";
+    let utf16 = |to: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to).collect::<Vec<u8>>();
+    for (topic, bytes) in [("utf8", text.into()), ("le", utf16(u16::to_le_bytes)), ("be", utf16(u16::to_be_bytes))] {
+        server.create_topic(topic, 1);
+        stdout_of(&["produce", topic, "--quiet", "-n", &server.namesrv], &bytes);
+        let bodies: Vec<_> = server.connect().pull_all(topic, 0, 0).into_iter().map(|record| record.body).collect();
+        assert_eq!(bodies, ["a", "\u{d0d}", "b", "c"].map(str::as_bytes), "{topic}");
+    }
+}
+
+#[test]
 fn message_content_is_escaped_in_terminal_output() {
     let tmp = TempDir::new();
     let server = Server::start(&tmp, &Options::default());

@@ -1,4 +1,4 @@
-//! Splits the input of `skylark produce` into lines, handling byte order marks and Windows line endings.
+//! Splits the input of `skylark produce` into lines, handling byte order marks. A line ends with LF, CRLF or CR.
 
 use std::io;
 
@@ -14,40 +14,51 @@ pub(super) struct Lines<R> {
     partial: Vec<u8>,
     /// The stream's encoding, once the first line has been read.
     encoding: Option<Encoding>,
+    /// Whether the previous line ended with CR, so that an LF directly after it belongs to the same line ending.
+    follows_cr: bool,
 }
 
 impl<R: AsyncBufRead + Unpin> Lines<R> {
     pub(super) fn new(input: R) -> Self {
-        Self { input, partial: Vec::new(), encoding: None }
+        Self { input, partial: Vec::new(), encoding: None, follows_cr: false }
     }
 
     /// Returns the next line without its line ending. This method is cancel safe.
     pub(super) async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
-            // A UTF-16LE newline is `\n` followed by a zero byte. If only the first byte of a code unit has been read,
-            // consume just one more byte, because that byte may end the line.
+            // A UTF-16LE line ends with CR or LF followed by a zero byte. If only the first byte of a code unit has been
+            // read, consume just one more byte, because that byte may end the line.
             let mid_code_unit = self.encoding == Some(Encoding::Utf16Le) && !self.partial.len().is_multiple_of(2);
             let available = self.input.fill_buf().await?;
             if available.is_empty() {
                 self.detect_encoding();
                 return Ok(if self.partial.is_empty() { None } else { Some(self.take_line()) });
             }
-            let end = available.iter().position(|byte| *byte == b'\n').map_or(available.len(), |at| at + 1);
+            let end =
+                available.iter().position(|byte| matches!(byte, b'\n' | b'\r')).map_or(available.len(), |at| at + 1);
             let len = if mid_code_unit { 1 } else { end };
             self.partial.extend_from_slice(&available[..len]);
             self.input.consume(len);
-            if self.partial.ends_with(b"\n") {
+            if matches!(self.partial.last(), Some(b'\n' | b'\r')) {
                 self.detect_encoding();
             }
             let even = self.partial.len().is_multiple_of(2);
-            let complete = match self.encoding {
-                None => false,
-                Some(Encoding::Utf8) => self.partial.ends_with(b"\n"),
-                Some(Encoding::Utf16Le) => even && self.partial.ends_with(b"\n\0"),
-                Some(Encoding::Utf16Be) => even && self.partial.ends_with(b"\0\n"),
+            let (text_len, last) = match (self.encoding, &self.partial[..]) {
+                (Some(Encoding::Utf8), [text @ .., last]) => (text.len(), *last),
+                (Some(Encoding::Utf16Le), [text @ .., last, 0]) | (Some(Encoding::Utf16Be), [text @ .., 0, last])
+                    if even =>
+                {
+                    (text.len(), *last)
+                }
+                _ => continue,
             };
-            if complete {
-                return Ok(Some(self.take_line()));
+            if matches!(last, b'\n' | b'\r') {
+                self.partial.truncate(text_len);
+                let completes_crlf = self.follows_cr && last == b'\n' && text_len == 0;
+                self.follows_cr = last == b'\r';
+                if !completes_crlf {
+                    return Ok(Some(self.take_line()));
+                }
             }
         }
     }
@@ -66,14 +77,10 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
 
     fn take_line(&mut self) -> Vec<u8> {
         let bytes = std::mem::take(&mut self.partial);
-        let mut line = match self.encoding {
+        match self.encoding {
             None | Some(Encoding::Utf8) => bytes,
             Some(encoding) => encoding.decode(&bytes).into_bytes(),
-        };
-        for end in [b'\n', b'\r'] {
-            line.pop_if(|last| *last == end);
         }
-        line
     }
 }
 
@@ -92,15 +99,16 @@ mod tests {
 
     #[tokio::test]
     async fn lines_are_independent_of_encoding() {
-        // In UTF-16, U+0A0A and U+010A contain the newline byte.
-        let text = "one \u{fc}\r\n\u{a0a}\u{10a}\r\n\r\nlast";
-        let expected = ["one \u{fc}", "\u{a0a}\u{10a}", "", "last"];
+        // In UTF-16, U+0A0A, U+010A and U+0D0D contain the byte of LF or CR.
+        let text = "cr\r\u{d0d}\r\rlf\n\none \u{fc}\r\n\u{a0a}\u{10a}\r\n\r\nlast";
+        let expected = ["cr", "\u{d0d}", "", "lf", "", "one \u{fc}", "\u{a0a}\u{10a}", "", "last"];
         let with_bom = format!("\u{feff}{text}");
         let utf16 = |to: fn(u16) -> [u8; 2]| with_bom.encode_utf16().flat_map(to).collect::<Vec<u8>>();
         let all = [text.into(), with_bom.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
         for (bytes, chunk_size) in all.iter().flat_map(|bytes| [1, 2, 3, 64].map(|chunk_size| (bytes, chunk_size))) {
             assert_eq!(read(bytes, chunk_size).await, expected, "{chunk_size}: {bytes:02x?}");
         }
+        assert_eq!(read(b"a\rb\r", 8).await, ["a", "b"]);
         assert_eq!(read(b"a\0b\0\n\xef\xbb\xbfc\n", 8).await, ["a\0b\0", "\u{feff}c"], "raw bytes must be unchanged");
         assert_eq!(read(b"\xef\xbb\xbf", 8).await, [""; 0]);
     }
