@@ -1,11 +1,12 @@
 //! Tests that this version opens stores from an earlier version without loss (STO-7): the store directories of a
-//! killed server and of a killed Raft group, and an export file. `golden/stores/README.md` describes their contents.
+//! killed server, Raft group and edge, and export files. `golden/stores/README.md` describes their contents.
 //!
 //! Also tests that an export file from a newer version is refused with an error that names the file and its format
 //! version, and that a store's format version rises only when it gets a light queue.
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, SystemTime};
@@ -17,6 +18,8 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// An archive of a single broker's data directory. It unpacks to a directory named `store`.
 const STORE: &str = "store-23ea6bf.tgz";
+/// An export of [`STORE`].
+const EXPORT: &str = "store-23ea6bf.skylark.gz";
 
 /// Delivery time of the messages in topic `later`, in Unix seconds.
 const DUE: u64 = 1_797_897_600;
@@ -103,18 +106,55 @@ fn old_store_replicates_to_slave() {
 #[test]
 fn old_export_imports_intact() {
     let tmp = TempDir::new();
-    let file = exported(&tmp);
-    let output = run(Command::new(binary()).args(["store", "import", "--dir"]).arg(tmp.join("store")).arg(&file));
-    assert!(output.status.success(), "{output:?}");
-    let mut server = Server::start(&tmp, &Options::default());
+    import(EXPORT, &tmp, "store");
+    let mut server = Server::start(&tmp, &Options::default().with(&["--file-reserved-time", "876000"]));
     assert_golden_data(&server);
     server.assert_healthy();
 }
 
 #[test]
+fn import_preserves_the_age_of_segments() {
+    let tmp = TempDir::new();
+    import(EXPORT, &tmp, "store");
+    assert!(Server::start(&tmp, &Options::default().with(&["--file-reserved-time", "876000"])).stop().success());
+    for start in [0, 262_144] {
+        let segment = fs::metadata(tmp.join(&format!("store/commitlog/{start:020}"))).expect("a segment");
+        // The messages were stored shortly before the timer messages were due.
+        let modified = segment.mtime().cast_unsigned();
+        assert!((DUE - 7 * 86_400..DUE).contains(&modified), "segment {start} was modified at {modified}");
+    }
+}
+
+#[test]
+fn old_edge_resumes_copying_to_old_center() {
+    let mut center = stopped_center();
+    unpack("edge-and-center-1e6fb9d.tgz", &center.dir);
+    center.start_all();
+    assert_center_data(&center, 1000);
+
+    let config = center.dir.join("edge.conf");
+    let settings = fs::read_to_string(&config).expect("the edge's settings");
+    fs::write(&config, settings.replace("127.0.0.1:28876", &center.namesrv.namesrv)).expect("write the settings");
+    let options = Options::sync().with(&["--config", &config.display().to_string()]);
+    let edge = Server::run(&center.dir, &mut Server::command(&center.dir.join("edge"), &options));
+    assert_orders(&edge, 1500);
+    assert_center_data(&center, 1500);
+    center.assert_healthy();
+}
+
+#[test]
+fn old_export_with_lite_topics_restores_raft_group() {
+    let mut center = stopped_center();
+    import("center-1e6fb9d.skylark.gz", &center.dir, "n0");
+    center.start_all();
+    assert_center_data(&center, 1000);
+    center.assert_healthy();
+}
+
+#[test]
 fn export_from_newer_version_is_refused() {
     let tmp = TempDir::new();
-    let file = exported(&tmp);
+    let file = exported(EXPORT, &tmp);
     let mut bytes = fs::read(&file).expect("the file");
     bytes[8..12].copy_from_slice(&1000_u32.to_be_bytes());
     fs::write(&file, &bytes).expect("the changed file");
@@ -163,9 +203,16 @@ fn golden(name: &str) -> PathBuf {
     Path::new("golden/stores").join(name)
 }
 
-/// Decompresses the golden export file and returns its path.
-fn exported(tmp: &TempDir) -> PathBuf {
-    let output = run(Command::new("gzip").arg("-dc").arg(golden("store-23ea6bf.skylark.gz")));
+/// Imports a golden export file into the directory `store` of `tmp`.
+fn import(name: &str, tmp: &TempDir, store: &str) {
+    let file = exported(name, tmp);
+    let output = run(Command::new(binary()).args(["store", "import", "--dir"]).arg(tmp.join(store)).arg(file));
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Decompresses a golden export file and returns its path.
+fn exported(name: &str, tmp: &TempDir) -> PathBuf {
+    let output = run(Command::new("gzip").arg("-dc").arg(golden(name)));
     assert!(output.status.success(), "gzip cannot unpack the file");
     let file = tmp.join("store.skylark");
     fs::write(&file, output.stdout).expect("write the file");
@@ -174,6 +221,43 @@ fn exported(tmp: &TempDir) -> PathBuf {
 
 fn run(command: &mut Command) -> Output {
     command.stdin(Stdio::null()).output().expect("run skylark")
+}
+
+/// Returns a Raft group with the settings of the golden center. Its nodes are not started.
+fn stopped_center() -> Cluster {
+    let settings = "mappedFileSizeCommitLog=262144\nfileReservedTime=876000\n";
+    let mut center = Cluster::builder().raft(3).settings(settings).start_namesrv();
+    center.name = "broker-a";
+    center
+}
+
+/// Asserts that the golden center has its consumer offsets, and that each node has the lite topics and `orders` orders.
+fn assert_center_data(center: &Cluster, orders: i64) {
+    for node in center.nodes.iter().flatten() {
+        assert_orders(node, orders);
+        let mut conn = node.connect();
+        for name in ["ann", "bob"] {
+            let queue = format!("%LMQ%$inbox${name}");
+            wait_for("the lite topic's messages", TIMEOUT, || (conn.max_offset(&queue, 0) >= 100).then_some(()));
+            let bodies: Vec<_> = conn.pull_all(&queue, 0, 0).into_iter().map(|record| record.body).collect();
+            assert_eq!(bodies, (1..=100).map(|n| format!("{name} {n}").into_bytes()).collect::<Vec<_>>());
+        }
+    }
+    let mut conn = center.node(center.leader()).connect();
+    assert_eq!((0..4).filter_map(|queue| conn.group_offset("billing", "orders", queue)).sum::<i64>(), 400);
+}
+
+/// Waits until `server` has `count` orders, and asserts that it has each of the first `count` exactly once.
+fn assert_orders(server: &Server, count: i64) {
+    let mut conn = server.connect();
+    wait_for("all orders", TIMEOUT, || {
+        conn.topics()["topicConfigTable"].get("orders")?;
+        ((0..4).map(|queue| conn.max_offset("orders", queue)).sum::<i64>() >= count).then_some(())
+    });
+    let records = (0..4).flat_map(|queue| conn.pull_all("orders", queue, 0));
+    let mut bodies: Vec<_> = records.map(|record| String::from_utf8(record.body).expect("UTF-8 text")).collect();
+    bodies.sort_by_cached_key(|body| (body.len(), body.clone()));
+    assert_eq!(bodies, (1..=count).map(|n| format!("order {n} 订单")).collect::<Vec<_>>());
 }
 
 /// Asserts that the server serves the expected messages and offsets after it opens test data written by an earlier

@@ -10,6 +10,7 @@ import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
+import { gunzipSync } from "node:zlib";
 import { connect, liteName } from "skylark-mq";
 import { openBroker } from "skylark-mq/server";
 import { WebSocket, WebSocketServer } from "ws";
@@ -185,6 +186,22 @@ test("a SQLite store of the first release opens intact (STO-9)", async (t) => {
   const { value: lite } = await client.consumer("inbox", { lite: "alice", broadcast: true, from: "first" }).next();
   assert.equal(lite.text(), "hello");
   assert.deepEqual(await read(client, "later", (message) => message.text(), 1), ["due"]);
+});
+
+test("a SQLite store of format 2 opens with its lite topics intact (STO-9)", async (t) => {
+  const storage = newPath();
+  writeFileSync(storage, gunzipSync(readFileSync(join(process.env.ROOT, "tests/golden/stores/sqlite-1e6fb9d.db.gz"))));
+  const broker = await closing(t, openBroker({ storage, settings: { fileReservedTime: 876_000 } }));
+  const client = await broker.connect();
+  for (const lite of ["ann", "bob"]) {
+    let count = 0;
+    for await (const message of client.consumer("inbox", { lite, broadcast: true, from: "first" })) {
+      count += 1;
+      assert.equal(message.text(), `${lite} ${count} 订单`);
+      if (count === 100) break;
+    }
+    assert.equal(count, 100);
+  }
 });
 
 /** Resolves with a broker or client, and closes it when the test ends. */

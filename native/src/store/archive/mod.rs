@@ -7,10 +7,12 @@
 mod checkpointed;
 mod online;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use skylark_core::broker::SavedTables;
 use skylark_core::ids::LogPos;
@@ -23,7 +25,8 @@ use skylark_core::store::checkpoint::Checkpoint;
 use skylark_core::store::consume_queue::{ConsumeQueues, CqUnit, UNIT};
 use skylark_core::store::light::{LightCheckpoint, LightQueues};
 use skylark_core::store::recovery::{RecoveredStore, RecoveryProgress};
-use skylark_core::store::{Table, UnitRun};
+use skylark_core::store::{StoreError, Table, UnitRun};
+use skylark_core::time::Unix;
 use skylark_core::wire::body::RaftMeta;
 
 pub use self::online::export_online;
@@ -79,7 +82,7 @@ impl fmt::Display for TransferError {
                 SEGMENT_RANGE.1 >> 30
             ),
             Self::File(error) => write!(f, "cannot read or write the archive file: {error}"),
-            Self::Store(error) if segments::is_disk_full(error) => {
+            Self::Store(error) if super::store_error(error) == StoreError::Full => {
                 write!(f, "not enough disk space for the store; free up space, or choose another directory with --dir")
             }
             Self::Store(error) => write!(f, "cannot read or write the store: {error}"),
@@ -347,6 +350,7 @@ fn build(
     reader.finish()?;
     let Some(mut importer) = importer else { return Err(ArchiveError::Truncated.into()) };
     let (ends, log) = (std::mem::take(&mut importer.ends), importer.header.end.0 - importer.header.first.0);
+    let segment_times = std::mem::take(&mut importer.segment_times);
     let on_scanned = |scanned| progress("checking", scanned, log);
     let mut recovered =
         if let Some(recovered) = importer.finish(&delay_levels, on_scanned).map_err(TransferError::Store)? {
@@ -358,6 +362,7 @@ fn build(
             backend.close().map_err(TransferError::Store)?;
             recovered
         };
+    restore_segment_times(dir, segment_times).map_err(TransferError::Store)?;
     recovered.report.rebuilt = false;
     let mut warnings = recovery_warnings(&recovered);
     for (topic, queue_id, end) in ends {
@@ -371,6 +376,14 @@ fn build(
     Ok(Imported { messages: recovered.report.messages, log, warnings })
 }
 
+/// Sets the modification time of each segment, from which retention calculates its age.
+fn restore_segment_times(dir: &Path, times: BTreeMap<u64, Unix>) -> io::Result<()> {
+    times.into_iter().filter(|(_, time)| time.0 > 0).try_for_each(|(start, time)| {
+        let file = fs::File::open(dir.join("commitlog").join(segments::segment_name(start)))?;
+        file.set_modified(UNIX_EPOCH + Duration::from_millis(time.0.cast_unsigned()))
+    })
+}
+
 /// Writes the sections of an archive into a new store directory.
 struct Importer {
     store_dir: StoreDir<OsFileSystem>,
@@ -379,6 +392,8 @@ struct Importer {
     light: LightFiles<OsFileSystem>,
     header: Header,
     written_end: LogPos,
+    /// The latest store time in each segment, by the segment's start position.
+    segment_times: BTreeMap<u64, Unix>,
     /// The end offset of each queue in the archive.
     ends: Vec<(String, u32, u64)>,
     /// The end of the last Raft entry in the log.
@@ -408,6 +423,7 @@ impl Importer {
             units,
             header,
             written_end: first,
+            segment_times: BTreeMap::new(),
             ends: Vec::new(),
             entries_end: first,
             checkpointed: first,
@@ -419,9 +435,11 @@ impl Importer {
             Section::Table(table, bytes) => tables::write(&self.store_dir.files, &self.store_dir.path, table, &bytes),
             Section::Log(at, mut bytes) => {
                 self.written_end = at.plus(bytes.len() as u64);
+                let latest = self.segment_times.entry(at.0 - at.0 % self.header.segment).or_insert(Unix(0));
                 let mut next = 0;
                 while let Ok((record, _)) = Record::parse(&bytes[next..]) {
                     next += record.size();
+                    *latest = record.stored_at.max(*latest);
                     if record.topic == RAFT_TOPIC {
                         self.entries_end = at.plus(next as u64);
                     }
