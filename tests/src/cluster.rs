@@ -1,6 +1,6 @@
 //! A NameServer and its brokers, each in its own process and all in one temporary directory.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -165,6 +165,11 @@ impl Cluster {
 
     /// Starts node `id`. Except in a deployed cluster, it gets a new client port.
     pub fn start(&mut self, id: usize) {
+        self.start_with(id, &binary());
+    }
+
+    /// Like [`Self::start`], but runs `program` instead of the binary under test.
+    pub fn start_with(&mut self, id: usize, program: &Path) {
         let role = if self.peers.is_empty() {
             format!("brokerName=broker-{id}\n")
         } else {
@@ -174,8 +179,8 @@ impl Cluster {
             )
         };
         let (command, ip) = match &self.network {
-            Some(network) => (network.command(id, &binary()), network.address(id)),
-            None => (Command::new(binary()), self.ips.get(id).copied().unwrap_or(LOOPBACK).to_owned()),
+            Some(network) => (network.command(id, program), network.address(id)),
+            None => (Command::new(program), self.ips.get(id).copied().unwrap_or(LOOPBACK).to_owned()),
         };
         let name = format!("n{id}");
         self.nodes[id] = Some(if self.is_deployed {

@@ -37,11 +37,18 @@ const SOAKS: &[(&str, &str)] = &[
 ];
 
 /// Name, description and test filter of each soak test that has no short form. Such a test is marked `#[ignore]`.
-const IGNORED_SOAKS: &[(&str, &str, &str)] = &[(
-    "grpc_proxy",
-    "the scenarios of the official gRPC clients against Apache RocketMQ 5.5.0 and its proxy",
-    "grpc_clients::apache::",
-)];
+const IGNORED_SOAKS: &[(&str, &str, &str)] = &[
+    (
+        "grpc_proxy",
+        "the scenarios of the official gRPC clients against Apache RocketMQ 5.5.0 and its proxy",
+        "grpc_clients::apache::",
+    ),
+    (
+        "upgrade",
+        "a Raft group under load: a rolling upgrade from the previous release, with a rollback halfway",
+        "failover::upgrade::",
+    ),
+];
 
 /// Name, description and arguments of each simulator soak test.
 const SIM_SOAKS: &[(&str, &str, &[&str])] = &[
