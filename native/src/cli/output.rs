@@ -108,7 +108,7 @@ fn write_queued_lines() {
     }
 }
 
-/// Writes a line, and reports earlier drops once the queue has room for the warning.
+/// Writes a line, and reports earlier drops once the queue is less than half full.
 fn write_now(line: &[u8]) {
     if io::stderr().write_all(line).is_err() {
         DROPPED.fetch_add(1, Ordering::Relaxed);
