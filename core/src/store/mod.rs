@@ -62,7 +62,12 @@ pub trait Store {
 
     /// Returns the error message that producers receive when storage is full.
     fn full_message(&self) -> &'static str {
-        "the disk is full; free up disk space and retry"
+        self.shortage().unwrap_or("the disk is full; free up disk space and retry")
+    }
+
+    /// Returns an error message if the log cannot grow for lack of a resource other than space, such as inodes.
+    fn shortage(&self) -> Option<&'static str> {
+        None
     }
 }
 

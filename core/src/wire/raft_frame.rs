@@ -126,7 +126,7 @@ pub enum RaftPayload<'a> {
     Retention(RetentionNotice),
 }
 
-/// What a node tells its peers about the start of the log. Since protocol version 4.
+/// A node's message to its peers about the start of the log. Since protocol version 4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetentionNotice {
     /// The start that would relieve the sender's disk, or 0 if the disk has enough space.

@@ -319,7 +319,7 @@ impl<M: ServerMachine> Engine<M> {
     /// Returns the body of the `/readyz` response, and whether the server is ready.
     pub(crate) fn readiness(&self) -> (String, bool) {
         let machine = &self.lock().machine;
-        let reason = machine.unready_reason().or_else(|| self.storage.as_ref()?.unready_reason());
+        let reason = machine.unready_reason();
         (format!("{}\n{}", reason.unwrap_or("ok"), machine.readiness_details()), reason.is_none())
     }
 

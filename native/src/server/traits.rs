@@ -50,18 +50,11 @@ pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
 pub trait StoreExecutor: Send + Sync + 'static {
     /// Executes one request, blocking until it completes. May be called from several threads at once.
     fn execute(&self, request: StoreRequest) -> StoreCompletion;
-    /// Returns a reason that the server is not ready, if only the store knows it. Does not block.
-    fn unready_reason(&self) -> Option<&'static str> {
-        None
-    }
 }
 
 impl<F: FileSystem> StoreExecutor for FileStore<F> {
     fn execute(&self, request: StoreRequest) -> StoreCompletion {
         FileStore::execute(self, request)
-    }
-    fn unready_reason(&self) -> Option<&'static str> {
-        self.shortage().map(crate::store::Shortage::message)
     }
 }
 

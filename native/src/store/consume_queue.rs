@@ -228,7 +228,7 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
 
     /// Caches an open file, evicting the least recently used one if necessary.
     fn cache(&mut self, path: &Path, file: F::File) -> Arc<F::File> {
-        if self.open.len() >= MAX_OPEN
+        if self.open.len() >= MAX_OPEN.min(self.fs.max_cached_files())
             && let Some(oldest) = self.open.iter().min_by_key(|(_, (_, used))| *used).map(|(path, _)| path.clone())
         {
             self.open.remove(&oldest);

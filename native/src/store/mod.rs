@@ -377,8 +377,8 @@ impl<F: FileSystem> Store for LogReader<F> {
         if self.0.failed.load(Ordering::Acquire) { Capacity::Failed } else { self.0.log.capacity(end) }
     }
 
-    fn full_message(&self) -> &'static str {
-        self.0.log.shortage().map_or("the disk is full; free up disk space and retry", Shortage::message)
+    fn shortage(&self) -> Option<&'static str> {
+        self.0.log.shortage().map(Shortage::message)
     }
 }
 
@@ -473,11 +473,6 @@ impl<F: FileSystem> FileStore<F> {
                 StoreCompletion::SegmentsDeleted { result }
             }
         }
-    }
-
-    /// Returns the shortage that keeps the log from growing.
-    pub fn shortage(&self) -> Option<Shortage> {
-        self.0.log.shortage()
     }
 
     /// Passes the table file's content and then its backup to `accept`, until `accept` returns `true`. Returns a

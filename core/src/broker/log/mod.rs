@@ -199,7 +199,6 @@ impl<S: Store, A> Log<S, A> {
         &mut self.store
     }
 
-    #[cfg(test)]
     pub fn store(&self) -> &S {
         &self.store
     }

@@ -14,7 +14,7 @@ use crate::time::Unix;
 use crate::wire::body::losses::{Loss, LossTable};
 use crate::wire::reply::Reply;
 
-/// Time for which a loss stays listed if nobody acknowledges it, in ms.
+/// Time for which a loss stays listed unless an operator acknowledges it, in ms.
 const LISTED_MS: i64 = 24 * 3_600_000;
 
 impl<S: Store> Broker<S> {

@@ -30,7 +30,7 @@ const SAVE_TIMEOUT_MS: u64 = 3000;
 /// Minimum interval between history events about dropped messages, in ms, so that they do not evict all other events.
 const DROP_EVENT_INTERVAL_MS: u64 = 600_000;
 
-/// What follows a stage of a run.
+/// The result of a stage.
 enum Next {
     Continue(Stage),
     Wait(Stage),

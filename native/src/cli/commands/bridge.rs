@@ -85,7 +85,7 @@ impl Bridge {
         } else {
             let metrics =
                 metrics.map(|address| format!(" Its metrics are at http://{address}/metrics.")).unwrap_or_default();
-            print_line(&format!("The bridge {summary} is running.{metrics} Press Ctrl-C to stop."));
+            crate::cli::output::announce(format!("The bridge {summary} is running.{metrics} Press Ctrl-C to stop."));
         }
 
         let is_drained = tokio::select! {

@@ -124,3 +124,26 @@ impl<S: Store> Broker<S> {
         node.peers.deadline().into_iter().chain([node.tick_at]).min()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::broker::BrokerConfig;
+    use crate::output::ServerEvent;
+    use crate::testing::{TestBroker, message};
+    use crate::wire::request::Request;
+
+    #[test]
+    fn node_halts_before_an_entry_with_an_unknown_change() {
+        let mut config = BrokerConfig::default();
+        (config.raft.enabled, config.raft.id, config.raft.members) = (true, 1, [(1, "10.0.0.1:1".into())].into());
+        let mut node = TestBroker::new(config);
+        (0..100).for_each(|_| node.advance(100));
+        let visible = node.broker.status().visible;
+        node.broker.leader_state().expect("a leader").payload = b"\xFF\x63\0\0\0\0".into();
+        node.request(Request::Send(message("T", "", b"x")));
+        let is_halt =
+            |event| matches!(event, ServerEvent::RaftError { reason } if reason.contains("upgrade this node"));
+        assert!(node.events.into_iter().any(is_halt));
+        assert_eq!(node.broker.status().visible, visible);
+    }
+}

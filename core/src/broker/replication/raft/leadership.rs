@@ -105,7 +105,8 @@ impl<S: Store> Broker<S> {
         let is_current = self.replication.raft.as_ref().is_some_and(|node| node.raw().is_some() && !node.is_lagging());
         let namesrvs = &self.links.namesrvs;
         let is_registered = namesrvs.is_empty() || namesrvs.iter().any(|namesrv| namesrv.conn().is_some());
-        is_current && is_registered && self.log.disk_full_state() != Some(false) && !self.stopping
+        let can_append = self.log.disk_full_state() != Some(false) && self.log.store().shortage().is_none();
+        is_current && is_registered && can_append && !self.stopping
     }
 
     /// Transfers leadership if this leader has been unable to serve clients for [`UNFIT_TIMEOUT_MS`] and a peer is able

@@ -95,7 +95,7 @@ async fn acknowledge_losses(prober: &Prober, survey: &Survey) -> Result<(), Comm
                 failure.reason()
             )))
         })?;
-        eprintln!("Acknowledged the losses at {}", escape::line(address));
+        eprint_line!("Acknowledged the losses at {}", escape::line(address));
     }
     Ok(())
 }
