@@ -1,6 +1,7 @@
 // The Overview and Brokers views, with real broker processes that are killed.
 
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { after, before, test } from "node:test";
 import { assertAccessible, goTo, openConsole, row, submitDialog } from "./console-support.mjs";
 import { expectText } from "./groups-support.mjs";
@@ -23,7 +24,6 @@ test("a dead Raft leader stays visible, and the charts continue through the fail
   t.after(() => client.close());
   const { page, close } = await openConsole(browser, cluster);
   t.after(close);
-  await client.admin.createTopic("orders", { readQueues: 2, writeQueues: 2 });
   const producer = client.producer();
   const send = (count) =>
     Promise.all(Array.from({ length: count }, () => producer.send({ topic: "orders", body: "x" })));
@@ -105,6 +105,22 @@ test("a dead master and a dead slave are reported, and a decommissioned broker c
   await page.getByRole("button", { name: "Remove from list" }).click();
   await row(page, master.address).waitFor();
   assert.equal(await row(page, slave.address).count(), 0);
+});
+
+test("messages that retention took from a group need attention", async (t) => {
+  const server = await startServer("--max-log-bytes", "10M");
+  t.after(() => server.stop());
+  const client = await connectHere(server);
+  const producer = client.producer();
+  await producer.send({ topic: "orders", body: "first" });
+  const consumer = client.consumer("orders", { group: "billing", from: "first" });
+  await consumer.next();
+  await consumer.close();
+  for (let n = 0; n < 12; n++) await producer.send({ topic: "orders", body: randomBytes(1 << 20) });
+  await client.close();
+  const { page, close } = await openConsole(browser, server);
+  t.after(close);
+  await expectText(page.locator("[data-kind=loss]"), /billing lost \d+ messages of orders.*reached maxLogBytes/s);
 });
 
 test("one broker with sample traffic", async (t) => {
