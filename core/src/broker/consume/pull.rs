@@ -88,12 +88,11 @@ impl<S: Store> Broker<S> {
         mut probes: Probes,
     ) -> HandlerResult<S::LogSlice> {
         let newer = Unix(stored.0.saturating_add(1));
-        let (max, found) = match &pull.source {
-            Source::Queue(topic, id) => {
-                (self.log.queues().bounds(*topic, *id).max, self.log.stored_at(*topic, *id, last))
-            }
+        let (OffsetRange { min, max }, found) = match &pull.source {
+            Source::Queue(topic, id) => (self.known_bounds(*topic, *id), self.log.stored_at(*topic, *id, last)),
             Source::Light(name) => {
-                (self.live_light_state(name).map_or(0, |state| state.max), self.light_stored_at(name, last))
+                let bounds = self.live_light_state(name).map(|state| OffsetRange { min: state.base, max: state.max });
+                (bounds.unwrap_or_default(), self.light_stored_at(name, last))
             }
         };
         let is_beyond_end = !self.is_slave() && last >= max.max(self.invisible_end(&pull.source));
@@ -110,7 +109,7 @@ impl<S: Store> Broker<S> {
                 code: Code::PULL_OFFSET_MOVED,
                 remark: "OFFSET_REUSED",
                 next: next.min(last as i64),
-                min: 0,
+                min: min as i64,
                 max: max as i64,
                 suggested_broker: 0,
                 slices: Vec::new(),
