@@ -179,6 +179,6 @@ fn only_a_majority_of_full_disks_moves_the_log_start_and_it_moves_on_every_node(
     world.kill(leader);
     world.run(40_000);
     assert_eq!(world.request(others[0], Request::MaxOffset(QUEUE)), Some(Reply::Offset(3)), "each arrives once");
-    world.server_events.retain(|event| matches!(event, ServerEvent::MessagesLost(_)));
+    world.server_events.retain(|event| matches!(event, ServerEvent::MessagesLost(loss) if loss.topic == "U"));
     assert!(matches!(&world.server_events[..], [ServerEvent::MessagesLost(loss)] if loss.messages == 20));
 }

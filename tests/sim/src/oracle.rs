@@ -165,8 +165,8 @@ struct BrokerModel {
     log_start: u64,
     /// The position at which the log will start once the segment deletion in progress has finished.
     pending_log_start: u64,
-    /// The consumer groups for which the broker has reported lost messages.
-    groups_with_losses: BTreeSet<String>,
+    /// The consumer groups for which the broker has reported lost messages, or the topics if it named no group.
+    reported_losses: BTreeSet<String>,
     /// The latest known consumer offsets since the broker last started. Each comes from a consumer's commit or from the
     /// broker's response to an offset query.
     offsets: Offsets,

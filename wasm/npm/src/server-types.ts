@@ -56,7 +56,7 @@ export type BrokerEvent =
   | { readonly kind: "full"; readonly full: boolean }
   /** With `bridge.whenFull: "dropOldest"`, the broker has deleted `count` unsent messages of `topic`. */
   | { readonly kind: "dropped"; readonly topic: string; readonly count: number }
-  /** `group` can no longer get `count` messages of `topic`. `group` is empty if the messages were not yet due. */
+  /** `group` can no longer get `count` messages of `topic`. `group` is empty if no group got the messages. */
   | {
       readonly kind: "lost";
       readonly group: string;

@@ -259,8 +259,7 @@ impl<S: Store> Broker<S> {
         plan: &DeliveryPlan,
     ) -> Result<Option<AppendResult>, PutError> {
         let get = |name| properties::get(record.properties, name);
-        let is_deleted = |topic| self.tables.deleted.was_deleted_after(topic, record.position);
-        if HOLDING_TOPICS.contains(&record.topic) && get(REAL_TOPIC).is_some_and(is_deleted) {
+        if self.is_for_deleted_topic(record) {
             return Ok(None);
         }
         let committed = record.topic == HALF_TOPIC && plan.topic.is_none();
@@ -323,6 +322,12 @@ impl<S: Store> Broker<S> {
             self.count_dead_letter(group, origin.map_or(record.topic, |(_, topic)| topic));
         }
         Ok(Some(stored))
+    }
+
+    /// Returns whether a record is a deferred message whose topic was deleted after it was stored.
+    pub(crate) fn is_for_deleted_topic(&self, record: &Record<'_>) -> bool {
+        let is_deleted = |topic| self.tables.deleted.was_deleted_after(topic, record.position);
+        HOLDING_TOPICS.contains(&record.topic) && properties::get(record.properties, REAL_TOPIC).is_some_and(is_deleted)
     }
 
     /// Counts an event in the topic's metrics, if the topic exists.

@@ -310,8 +310,7 @@ impl<S: Store> Broker<S> {
             let applies = if *is_hold {
                 self.has_hold(group, topic)
             } else {
-                self.log.forced_start() <= blocker.at
-                    && self.tables.offsets.groups_of_topic(topic).any(|name| name == group)
+                self.log.forced_start() <= blocker.at && !self.tables.offsets.topics(group).is_empty()
             };
             applies && self.claimed_from(group, source) <= *offset
         });

@@ -60,7 +60,7 @@ pub struct TopicCounts {
 /// A consumer group's claim on the messages of a topic that it has not committed.
 #[derive(Clone, Debug)]
 struct Claim {
-    /// Empty for the claim of deferred messages.
+    /// Empty for deferred messages, and for a topic that no group consumes yet.
     group: String,
     topic: String,
     is_hold: bool,

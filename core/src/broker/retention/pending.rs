@@ -106,6 +106,9 @@ impl<S: Store> Broker<S> {
 
     /// Carries a deferred message forward, unless it is finished. `due` is the due time of a delay-level message.
     fn release_deferred(&mut self, now: Now, run: &Run, record: &Record<'_>, due: i64) -> Outcome {
+        if !self.is_slave() && self.is_for_deleted_topic(record) {
+            return Outcome::Released;
+        }
         let (timer, offset, wall) = (&self.deferred.timer, record.queue_offset as QueueOffset, now.wall.0);
         let is_ready = match record.topic {
             TIMER_TOPIC => match timer.pending_until(wall, record, &self.deferred.progress) {

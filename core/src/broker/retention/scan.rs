@@ -12,6 +12,7 @@ use crate::broker::consume::source::Source;
 use crate::broker::deferred::HOLDING_TOPICS;
 use crate::broker::log::PlannedDeletion;
 use crate::broker::tables::offsets::light::Backlog;
+use crate::broker::tables::topics::RETRY;
 use crate::ids::{LogPos, QueueOffset};
 use crate::record::Record;
 use crate::store::consume_queue::CqUnit;
@@ -106,6 +107,7 @@ impl<S: Store> Broker<S> {
         let first_kept = if has_groups && offsets.light.count() > 0 { self.log.record_at(run.limit)? } else { None };
         let stored_at = first_kept.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at));
         let cutoff = stored_at.unwrap_or(Unix(i64::MAX));
+        let is_forced = has_groups && run.reason() == Reason::Forced;
         let mut add = |group: &str, topic: &str, is_hold, sources: Vec<(Source, QueueOffset)>| {
             let (claim, count) = (run.claims.len(), run.heads.len());
             for (source, end) in sources {
@@ -116,6 +118,14 @@ impl<S: Store> Broker<S> {
                 run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold });
             }
         };
+        // A full disk deletes messages early, so it can also overtake a group that the broker has not seen yet.
+        for topic in self.tables.topics.iter().take_while(|_| is_forced).map(|topic| &*topic.name) {
+            let is_claimed =
+                self.held_topic(topic, "").is_some() || !offsets.groups_of_topic(topic).all(is_system_group);
+            if !is_claimed && !self.is_system_topic(topic) {
+                add("", topic, false, self.held_queues(topic));
+            }
+        }
         for group in offsets.groups().filter(|group| has_groups && !is_system_group(group)) {
             for topic in offsets.topics(group).into_iter().filter(|topic| !self.has_hold(group, topic)) {
                 let mut sources =
@@ -125,6 +135,11 @@ impl<S: Store> Broker<S> {
                 let unheld = old.filter(|(name, _)| self.light_holds(name).all(|hold| hold.group != group));
                 sources.extend(unheld.map(|(name, _)| (Source::Light((&**name).into()), QueueOffset::MAX)));
                 add(group, topic, false, sources);
+            }
+            // A group can have retries before it has an offset in its retry topic.
+            let retry = [RETRY, group].concat();
+            if offsets.groups_of_topic(&retry).next().is_none() && !is_forced {
+                add(group, &retry, false, self.held_queues(&retry));
             }
         }
         // The scan starts with the last head, so an error names a hold rather than another group in the same segment.

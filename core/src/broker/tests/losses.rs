@@ -117,7 +117,7 @@ fn delayed_messages_that_fill_the_log_follow_when_log_full() {
     let lost = 180 - world.min_max("T").1;
     assert_eq!(
         world.losses(),
-        [format!("lost {lost} undelivered messages of topic T, because the log reached maxLogBytes")]
+        [format!("lost {lost} unconsumed messages of topic T, because the log reached maxLogBytes")]
     );
 }
 
@@ -167,6 +167,34 @@ fn a_loss_is_reported_once_and_listed_until_it_is_acknowledged_or_a_day_old() {
     assert_eq!(world.losses().len(), 1, "the operator has not seen the latest loss");
     world.advance(60 * MINUTE);
     assert!(world.losses().is_empty());
+}
+
+#[test]
+fn only_a_full_disk_counts_as_a_loss_in_a_topic_without_a_group() {
+    let mut world = capped();
+    world.send_large("T", 100);
+    world.run_retention(0, 89);
+    let expected =
+        "lost 60 unconsumed messages of topic T, because the disk was nearly full (latest: queue 0 offsets 20-79)";
+    assert_eq!(world.losses(), [expected]);
+}
+
+#[test]
+fn deleting_a_topic_frees_a_log_that_its_timer_messages_fill() {
+    let mut world = capped();
+    assert!((0..100).any(|_| world.offer_message("T", &DELAYS[1..]).is_err()));
+    world.request(Request::Admin(Admin::DeleteTopic { topic: "T" }));
+    world.run_seconds(11);
+    world.send_large("other", 100);
+}
+
+#[test]
+fn a_retry_counts_before_its_group_has_read_the_retry_topic() {
+    let mut world = capped();
+    world.commit_as_g("T", 0);
+    world.send_with("%RETRY%G", "a", &[]);
+    world.send_large("other", 100);
+    assert!(matches!(&world.losses()[..], [loss] if loss.starts_with("lost 1 message of topic %RETRY%G that group G")));
 }
 
 #[test]

@@ -21,7 +21,7 @@ objects! {
         at: i64 = "at",
         /// The name of a [`LossCause`].
         cause: String = "cause",
-        /// Empty if the messages were deferred, so that no group got them.
+        /// Empty if the messages were deferred, or no group consumes their topic.
         group: String = "group",
         messages: i64 = "messages",
         /// The log position of the first message, if the loss is only expected.
@@ -82,7 +82,7 @@ impl Loss {
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.group.is_empty() { "undelivered " } else { "" };
+        let kind = if self.group.is_empty() { "unconsumed " } else { "" };
         write!(f, "lost {} {kind}message{}", self.messages, if self.messages == 1 { "" } else { "s" })?;
         if !self.topic.is_empty() {
             write!(f, " of topic {}", self.topic)?;

@@ -8,7 +8,7 @@ use skylark_core::wire::body::OffsetTable;
 use super::{BrokerModel, CheckResult, MAX_RECORD_BYTES, Offsets, Oracle, QueuePosition};
 use crate::light;
 use crate::pop_consumer::retry_topic;
-use crate::workload::{RETRY, topic_name};
+use crate::workload::{RETRY, group_name, topic_name};
 
 impl Oracle {
     /// Records the start of a disk operation.
@@ -169,14 +169,15 @@ impl Oracle {
         broker.log_start = broker.log_start.max(log_start);
     }
 
-    pub fn on_loss_reported(&mut self, node: usize, group: &str) {
-        self.broker(node).groups_with_losses.insert(group.into());
+    pub fn on_loss_reported(&mut self, node: usize, group: &str, topic: &str) {
+        self.broker(node).reported_losses.insert(if group.is_empty() { topic } else { group }.into());
     }
 
     /// Returns whether retention has deleted the message at `position`, and has reported a loss for `group` (DUR-11).
     pub(super) fn is_reported_lost(&self, group: usize, queue_pos: QueuePosition, position: u64) -> bool {
         self.brokers.get(&queue_pos.broker).is_some_and(|broker| {
-            position < broker.log_start && broker.groups_with_losses.contains(&crate::workload::group_name(group))
+            let names = || [group_name(group), topic_name(queue_pos.topic)];
+            position < broker.log_start && names().iter().any(|name| broker.reported_losses.contains(name))
         })
     }
 

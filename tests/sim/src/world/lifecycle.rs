@@ -338,7 +338,7 @@ impl World {
             }
             ServerEvent::MessagesLost(loss) => {
                 self.cover("loss reported");
-                self.oracle.on_loss_reported(self.logical_broker(node).unwrap_or(node), &loss.group);
+                self.oracle.on_loss_reported(self.logical_broker(node).unwrap_or(node), &loss.group, &loss.topic);
             }
             ServerEvent::DiskFull { .. } => self.cover("disk usage blocked sends"),
             // The slave cannot resume replication on its own. Simulate an operator who resets its log, so that it

@@ -77,7 +77,7 @@ export interface Bridge {
 /** Messages of one topic that a consumer group can no longer get. */
 export interface Loss {
   readonly cause: "age" | "disk" | "cap" | "source" | "undeliverable";
-  /** Empty if the messages were not yet delivered to their topic. */
+  /** Empty if the messages were not yet due, or no group consumes their topic. */
   readonly group: string;
   /** Empty if it is unknown. */
   readonly topic: string;
