@@ -337,7 +337,9 @@ impl LightQueues {
             // The queue is new, has no entries left, or was removed and created again. If this broker may have missed
             // its first messages, a base of 0 makes readers report a gap.
             let has_whole_log = self.log_start.max(self.corrupt_end) == LogPos(0);
-            let is_complete = has_whole_log || offset <= floor || has_entries || max > 0 && !is_live;
+            // Only a lite topic marks its first record.
+            let may_be_first = offset <= floor && table::parent_name(&self.table[key].name).is_empty();
+            let is_complete = has_whole_log || may_be_first || has_entries || max > 0 && !is_live;
             let base = match () {
                 () if is_first => offset,
                 () if is_live && (offset <= max || follows_corruption) => base.min(offset),
