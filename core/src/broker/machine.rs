@@ -366,6 +366,10 @@ impl<S: Store> Broker<S> {
                 self.hold_checkpoint(write);
                 self.poll_store_request()
             }
+            Some(StoreRequest::DeleteSegments { new_start, mut queues }) => {
+                self.mark_deleted_queues(new_start, &mut queues);
+                Some(StoreRequest::DeleteSegments { new_start, queues })
+            }
             None if self.has_timer_wheel() => {
                 let end = if self.is_slave() { self.derived_end() } else { self.log.end() };
                 self.deferred.timer.poll(self.now, self.stopping, (self.durable_offset(), end))

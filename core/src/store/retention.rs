@@ -213,6 +213,13 @@ impl RetentionPolicy {
         input.start_without(self.excess(input).div_ceil(input.segment).max(1).min(self.deletable(input)))
     }
 
+    /// Returns a size up to which a log of `size` bytes keeps `disk` five points below the `forced` threshold. Queue files
+    /// and preallocation grow too, so one measurement grants only half of the remaining space.
+    pub fn safe_size(&self, size: u64, disk: DiskSpace) -> u64 {
+        let min_free = disk.total / 100 * u64::from(105 - self.forced.clamp(LIMITS[1].0, LIMITS[1].1));
+        (size + disk.free.saturating_sub(min_free) / 2).saturating_sub(min_free.saturating_sub(disk.free))
+    }
+
     /// Returns the number of segments that one run may delete. The newest segment, which holds the last byte, stays.
     fn deletable(&self, input: &RetentionInput<'_>) -> u64 {
         let newest = input.end.0.saturating_sub(1) / input.segment;
@@ -239,6 +246,8 @@ pub struct QueueToTrim {
     /// The offsets among which to search for the queue's new minimum offset. If no message in the range is retained,
     /// the result is `units.end`. An empty range means that the broker already knows the result.
     pub units: Range<QueueOffset>,
+    /// Whether the queue's topic is deleted and none of its records remain, so that only the queue's end is needed.
+    pub is_deleted: bool,
 }
 
 /// Returns the first queue offset in `units` whose message is at or after log position `log_start`, or `units.end` if

@@ -16,7 +16,8 @@ use skylark_core::store::recovery::{QueueInventory, StaleUnits};
 use skylark_core::store::{UnitRun, is_valid_topic};
 
 use super::fs::{self, File, FileSystem, ignore_not_found};
-use super::segments::{parse_base, segment_name};
+use super::queue_ends::{self, QueueEnds};
+use super::segments::{is_disk_full, parse_base, segment_name};
 
 /// Number of entries in a file.
 const PER_FILE: u64 = 300_000;
@@ -42,13 +43,14 @@ pub struct ConsumeQueueFiles<F: FileSystem> {
     /// Whether the previous process crashed. The files that it created may not be durable, so the first flush covers
     /// the whole file system.
     after_crash: bool,
+    ends: QueueEnds,
 }
 
 impl<F: FileSystem> ConsumeQueueFiles<F> {
     /// Creates a handle for the queue files under `dir` and the checksum files under `checksum_dir`.
     pub fn new(fs: F, dir: PathBuf, checksum_dir: PathBuf) -> Self {
         let (open, dirty, dirty_dirs) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { fs, dir, checksum_dir, open, clock: 0, dirty, dirty_dirs, after_crash: false }
+        Self { fs, dir, checksum_dir, open, clock: 0, dirty, dirty_dirs, after_crash: false, ends: QueueEnds::new() }
     }
 
     /// Sets whether the previous process may have crashed.
@@ -57,22 +59,66 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
         Self { after_crash, ..self }
     }
 
-    /// Lists the queues that have files. Names that are not valid topics or queue ids are ignored.
-    pub fn inventory(&self) -> io::Result<Vec<QueueInventory>> {
-        let mut queues = Vec::new();
+    /// Lists the queues that have files or a recorded end. Names that are not valid topics or queue ids are ignored.
+    pub fn inventory(&mut self) -> io::Result<Vec<QueueInventory>> {
+        let mut queues = BTreeMap::new();
         for topic in
             fs::list(&self.fs, &self.dir)?.into_iter().filter(|entry| entry.is_dir && is_valid_topic(&entry.name))
         {
             let topic_dir = self.dir.join(&topic.name);
-            for queue in self.fs.list(&topic_dir)?.into_iter().filter(|entry| entry.is_dir) {
+            for queue in fs::list(&self.fs, &topic_dir)?.into_iter().filter(|entry| entry.is_dir) {
                 let Ok(queue_id) = queue.name.parse() else { continue };
                 if let Some((start, end)) = self.extent(&topic_dir.join(&queue.name))? {
                     let units = start / UNIT as u64..end.div_ceil(UNIT as u64);
-                    queues.push(QueueInventory { topic: topic.name.clone(), queue_id, units });
+                    queues.insert((topic.name.clone(), queue_id), units);
                 }
             }
         }
-        Ok(queues)
+        self.ends = queue_ends::load(&self.fs, &self.dir)?;
+        for (queue, (last, _)) in &self.ends {
+            let units = queues.entry(queue.clone()).or_insert(*last..*last);
+            *units = units.start.min(*last)..units.end.max(last + 1);
+        }
+        Ok(queues.into_iter().map(|((topic, queue_id), units)| QueueInventory { topic, queue_id, units }).collect())
+    }
+
+    /// Removes the files of empty queues, each given by its topic, id and end offset. Skips a queue whose files do not
+    /// end at that offset.
+    pub fn free<'a>(&mut self, queues: impl Iterator<Item = (&'a str, u32, u64)>) -> io::Result<()> {
+        let topics: BTreeSet<String> = fs::list(&self.fs, &self.dir)?.into_iter().map(|entry| entry.name).collect();
+        let mut freed = Vec::new();
+        for (topic, id, end) in queues.filter(|(topic, _, end)| *end > 0 && topics.contains(*topic)) {
+            let from = (end - 1) / PAGE * PAGE;
+            let bytes = self.read(topic, id, from, (end + 1 - from) as usize)?;
+            if let Some(last) = bytes.strip_suffix(&[0; UNIT]).and_then(queue_ends::summarize) {
+                freed.push(((topic.to_owned(), id), (end - 1, last)));
+            }
+        }
+        if freed.is_empty() {
+            return Ok(());
+        }
+        self.ends.extend(freed.iter().cloned());
+        queue_ends::save(&self.fs, &self.dir, &self.ends)?;
+        for ((topic, id), _) in freed {
+            let dir = Self::queue_path(&self.dir, &topic, id)?;
+            for (base, _) in self.list_files(&dir)? {
+                self.remove(&dir.join(segment_name(base)))?;
+            }
+            self.remove(&Self::queue_path(&self.checksum_dir, &topic, id)?)?;
+            // A topic's directories are not empty before its last queue is freed.
+            for dir in [dir, self.dir.join(&topic), self.checksum_dir.join(&topic)] {
+                if self.fs.remove_dir(&dir).is_ok() {
+                    self.dirty_dirs.remove(&dir);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, path: &Path) -> io::Result<()> {
+        self.open.remove(path);
+        self.dirty.remove(path);
+        ignore_not_found(self.fs.remove(path)).map(drop)
     }
 
     /// Writes entries and their page checksums.
@@ -121,11 +167,24 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
             done += len;
             next += (len / UNIT) as u64;
         }
+        if let Some((last, unit)) = self.ends.get(&(topic.to_owned(), queue_id))
+            && let Some(slot) = last.checked_sub(from).and_then(|at| out.as_chunks_mut().0.get_mut(at as usize))
+            && *slot == [0; UNIT]
+        {
+            *slot = unit.encode();
+        }
         Ok(out)
     }
 
     /// Overwrites the ConsumeQueue entries in `stale` with zeros. The log has no records for these entries.
     pub fn clear(&mut self, stale: &StaleUnits) -> io::Result<()> {
+        let queue = (stale.topic.clone(), stale.queue_id);
+        if self.ends.get(&queue).is_some_and(|(last, _)| stale.units.contains(last)) {
+            self.ends.remove(&queue);
+            // A store must open on a full disk. A stale end only causes another rebuild.
+            queue_ends::save(&self.fs, &self.dir, &self.ends)
+                .or_else(|error| if is_disk_full(&error) { Ok(()) } else { Err(error) })?;
+        }
         let mut next = stale.units.start;
         while next < stale.units.end {
             let stop = stale.units.end.min((next / PER_FILE + 1) * PER_FILE);
@@ -166,10 +225,7 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
         files.pop();
         files.retain(|(base, _)| *base < first_retained);
         for (base, _) in &files {
-            let path = dir.join(segment_name(*base));
-            self.open.remove(&path);
-            self.dirty.remove(&path);
-            ignore_not_found(self.fs.remove(&path))?;
+            self.remove(&dir.join(segment_name(*base)))?;
         }
         if files.is_empty() { Ok(()) } else { self.fs.sync_dir(dir) }
     }

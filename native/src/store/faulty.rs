@@ -100,6 +100,10 @@ impl FileSystem for Faulty {
         self.os.remove(path)
     }
 
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.os.remove_dir(dir)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.faults.call()?;
         self.os.rename(from, to)

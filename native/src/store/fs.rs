@@ -35,6 +35,8 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
     /// Removes a file. Open handles remain readable.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Removes a directory. Fails unless it is empty.
+    fn remove_dir(&self, dir: &Path) -> io::Result<()>;
     /// Renames a file, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Makes the entries of a directory durable.

@@ -3,9 +3,11 @@
 //! ```text
 //! commitlog/<20 digits>                         log segments; full length, blocks preallocated ahead of the end
 //! consumequeue/<topic>/<queue>/<20 digits>      ConsumeQueue entries; sparse, rebuilt if missing
+//! consumequeue/deleted.ends                     the last entry of each queue whose files were freed
 //! index/<17 digits>                             key index; full length, sparse, rebuilt if missing
 //! skylark/index                                 how far the key index is valid
 //! skylark/light/<20 digits>                     the light index; rebuilt if missing
+//! skylark/reserve                               space that the store frees when the disk is full
 //! skylark/sums/<topic>/<queue>                  checksums of full ConsumeQueue pages, 4 bytes each
 //! config/topics.json, consumerOffset.json ...   tables; previous version in .bak, checksums in .crc
 //! timerlog/<20 digits>, timerwheel              pending timer messages; rebuilt if corrupt
@@ -39,6 +41,7 @@ mod namesrv;
 mod os;
 #[cfg(all(feature = "server", target_os = "linux"))]
 mod prefetch;
+mod queue_ends;
 mod queue_pages;
 pub mod resync;
 mod retention;
@@ -409,7 +412,9 @@ impl<F: FileSystem> FileStore<F> {
             },
             StoreRequest::WriteUnits { runs, light, flush } => {
                 let mut units = shared.units.lock().unwrap_or_else(PoisonError::into_inner);
-                let result = shared.unless_failed(|s| s.light().write(&light).and_then(|()| units.write(&runs)));
+                let result = shared.unless_failed(|s| {
+                    retention::with_reserve(s, || s.light().write(&light).and_then(|()| units.write(&runs)))
+                });
                 let result = match result {
                     Ok(()) if flush => shared.flush_queues(&mut units),
                     other => other,
@@ -545,7 +550,7 @@ impl<F: FileSystem> Shared<F> {
         if table == Table::Checkpoint && *is_upgraded {
             bytes = upgrade(&bytes, self.is_raft).unwrap_or(bytes);
         }
-        tables::write(&self.store_dir.files, &self.store_dir.path, table, &bytes)
+        retention::with_reserve(self, || tables::write(&self.store_dir.files, &self.store_dir.path, table, &bytes))
     }
 
     fn upgrade_format(&self) -> io::Result<()> {

@@ -123,6 +123,11 @@ impl FileSystem for OsFileSystem {
         fs::remove_file(path)
     }
 
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.check_writable()?;
+        fs::remove_dir(dir)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.check_writable()?;
         fs::rename(from, to)

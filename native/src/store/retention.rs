@@ -11,7 +11,33 @@ use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::store::retention::{DiskUsage, QueueToTrim, first_retained};
 
 use super::Shared;
-use super::fs::FileSystem;
+use super::dir::StoreDir;
+use super::fs::{File as _, FileSystem};
+use super::segments::is_disk_full;
+
+/// A file that only occupies space. Retention needs a checkpoint, and a Raft election needs a saved vote, so the store
+/// gives this space up if another program fills the disk.
+const RESERVE: &str = "skylark/reserve";
+const RESERVE_BYTES: u64 = 1 << 20;
+
+/// Runs `write`. If the disk is full, frees the reserve and runs it again.
+pub fn with_reserve<F: FileSystem>(shared: &Shared<F>, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    let StoreDir { files, path, .. } = &shared.store_dir;
+    match write() {
+        Err(error) if is_disk_full(&error) && files.remove(&path.join(RESERVE)).is_ok() => write(),
+        result => result,
+    }
+}
+
+fn restore_reserve<F: FileSystem>(StoreDir { files, path, .. }: &StoreDir<F>) -> io::Result<()> {
+    files.create_dir(&path.join("skylark"))?;
+    let file = files.open(&path.join(RESERVE), true)?;
+    if file.size()? == 0 {
+        file.set_len(RESERVE_BYTES)?;
+        file.allocate(0, RESERVE_BYTES).or_else(|_| file.set_len(0))?;
+    }
+    Ok(())
+}
 
 /// Measures disk usage and the modification times of the segments.
 pub fn measure<F: FileSystem>(shared: &Shared<F>) -> DiskUsage {
@@ -24,9 +50,14 @@ pub fn measure<F: FileSystem>(shared: &Shared<F>) -> DiskUsage {
             .map_err(|error| tracing::warn!(dir = %dir.display(), %error, "failed to measure disk usage"))
             .ok()
     };
+    let log = space("commitlog");
+    // The reserve must not be what pushes the disk over a threshold. The next measurement retries after an error.
+    if log.is_some_and(|space| space.free > space.total / 4 + RESERVE_BYTES) {
+        _ = restore_reserve(&shared.store_dir);
+    }
     DiskUsage {
         modified: shared.log.modified().unwrap_or_default(),
-        log: space("commitlog"),
+        log,
         queues: space("consumequeue"),
         utc_offset: shared.store_dir.files.utc_offset(),
     }
@@ -50,6 +81,10 @@ pub fn delete_below<F: FileSystem>(
     shared.timer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).delete_below(new_start)?;
     for (queue, min) in queues.iter().zip(&min_offsets) {
         units().delete_below(&queue.topic, queue.queue_id, *min)?;
+    }
+    let deleted = queues.iter().zip(&min_offsets).filter(|(queue, _)| queue.is_deleted);
+    if let Err(error) = units().free(deleted.map(|(queue, end)| (&*queue.topic, queue.queue_id, *end))) {
+        tracing::warn!(%error, "failed to delete the queue files of deleted topics; will retry");
     }
     if let Err(error) = shared.index().delete_below(new_start) {
         tracing::warn!(%error, "failed to delete obsolete index files; will retry");

@@ -475,7 +475,7 @@ impl PersistentStore {
     /// transaction. Also finds the new minimum offset of each queue.
     async fn delete_before(self, new_start: LogPos, queues: Vec<retention::QueueToTrim>) {
         let mut first = Vec::with_capacity(queues.len());
-        for retention::QueueToTrim { topic, queue_id, units } in &queues {
+        for retention::QueueToTrim { topic, queue_id, units, .. } in &queues {
             let mut loaded = BTreeMap::new();
             // `first_retained` is synchronous, so it cannot read from storage. When it reports missing ConsumeQueue
             // entries, read them here and call it again.

@@ -12,8 +12,9 @@ use crate::broker::tables::Tables;
 use crate::broker::tables::deleted::MAX_DELETED;
 use crate::broker::tables::topics::RETRY;
 use crate::broker::{Broker, HandlerResult};
-use crate::ids::Call;
+use crate::ids::{Call, LogPos};
 use crate::store::consume_queue::{CqUnit, OffsetRange, TopicKey};
+use crate::store::retention::QueueToTrim;
 use crate::store::{CacheMiss, Store, Table};
 use crate::time::Now;
 use crate::wire::codes::Code;
@@ -120,6 +121,16 @@ impl<S: Store> Broker<S> {
         for (topic, queue_id, min) in deleted.queues() {
             let Some(key) = self.log.queues().topic_key(topic) else { continue };
             self.log.trim(key, queue_id, min);
+        }
+    }
+
+    /// Marks the queues whose files the store may free once the log starts at `new_start`.
+    pub(crate) fn mark_deleted_queues(&self, new_start: LogPos, queues: &mut [QueueToTrim]) {
+        let Tables { topics, deleted, .. } = &self.tables;
+        for QueueToTrim { topic, is_deleted, .. } in queues {
+            *is_deleted = topics.get(topic).is_none()
+                && !self.is_system_topic(topic)
+                && !deleted.was_deleted_after(topic, new_start);
         }
     }
 

@@ -286,6 +286,9 @@ impl<S: Store> Broker<S> {
             Ok(start) => start,
             Err(missing) => return self.resume_pull_after(missing, pull),
         };
+        if pull.group != TOOLS_GROUP {
+            self.retention.on_pull(&pull.source, max.min(offset.max(0) as u64));
+        }
         // A slave may not yet have the messages that the group already read from the master. A replica can also show a
         // message before the master does, if the master's disk is slower.
         let is_ahead = offset > max as i64 && (self.is_slave() || offset as u64 <= self.invisible_end(&pull.source));

@@ -18,6 +18,8 @@ pub struct MinSearch {
     step: u64,
     /// The lowest known offset of a message that is not older than `cutoff`, with its store time.
     high: Option<(QueueOffset, Unix)>,
+    /// The offset below which the broker has reported the messages that expired unconsumed.
+    pub reported: QueueOffset,
 }
 
 impl MinSearch {

@@ -8,6 +8,7 @@ use crate::ids::{Call, QueueOffset};
 use crate::record::Record;
 use crate::store::consume_queue::{OffsetRange, TopicKey};
 use crate::store::{CacheMiss, Store};
+use crate::wire::body::losses::LossCause;
 
 impl<S: Store> Broker<S> {
     /// Returns whether a record is older than its topic's `reserve.time` and not held.
@@ -22,9 +23,12 @@ impl<S: Store> Broker<S> {
         let bounds = self.log.queues().bounds(topic, queue_id);
         let cutoff = self.tables.topics.cutoff(topic, self.now.wall);
         let Some(cutoff) = cutoff.filter(|_| bounds.min < bounds.max) else { return Ok(bounds) };
+        let held = self.held_from(topic, queue_id).unwrap_or(QueueOffset::MAX);
         let search = self.expiry.searches.entry((topic, queue_id)).or_default();
-        let min = search.run(bounds, cutoff, &|offset| self.log.stored_at(topic, queue_id, offset))?;
-        Ok(OffsetRange { min: self.held_from(topic, queue_id).map_or(min, |held| min.min(held)), ..bounds })
+        let min = search.run(bounds, cutoff, &|offset| self.log.stored_at(topic, queue_id, offset))?.min(held);
+        let reported = core::mem::replace(&mut search.reported, min);
+        self.report_uncommitted(LossCause::Expiry, (topic, queue_id), reported.max(bounds.min)..min);
+        Ok(OffsetRange { min, ..bounds })
     }
 
     /// Returns the bounds for a read at `offset`. If the message at `offset` is served, the minimum may be out of date.

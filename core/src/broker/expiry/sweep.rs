@@ -10,6 +10,7 @@ use crate::store::Store;
 use crate::store::consume_queue::TopicKey;
 use crate::store::light::LightState;
 use crate::time::{Now, Unix};
+use crate::wire::body::losses::{Loss, LossCause};
 use crate::wire::light::{self, LiteTopic};
 
 /// Minimum interval between the starts of two rounds over the light queues, in ms.
@@ -103,6 +104,16 @@ impl<S: Store> Broker<S> {
     pub(crate) fn remove_light_queue(&mut self, name: &str) -> bool {
         let is_removed = self.log.remove_light(name);
         if is_removed {
+            for group in self.tables.offsets.light.readers(name).to_vec() {
+                let messages = self.tables.offsets.light.get(&group, name).map_or(0, |position| position.lag as i64);
+                if let Some(lite) = LiteTopic::from_queue(name).filter(|_| messages > 0 && !self.is_slave()) {
+                    self.report_loss(Loss {
+                        messages,
+                        ranges: name.into(),
+                        ..Loss::new(LossCause::Expiry, &group, lite.parent)
+                    });
+                }
+            }
             self.on_light_removed(name);
         }
         is_removed

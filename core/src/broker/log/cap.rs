@@ -3,6 +3,8 @@
 //! The log does not refuse appends at the limit, because replication and the broker's own records must continue. The
 //! send path calls [`Log::fits_cap`] first. Whenever the log exceeds the limit, or a send waits for space, retention
 //! runs at once.
+//!
+//! A bridge's sends have a second limit, which keeps the disk below the usage at which retention deletes unread messages.
 
 use super::Log;
 use crate::ids::LogPos;
@@ -23,6 +25,9 @@ pub struct Cap {
     wanted_end: LogPos,
     /// Like `wanted_end`, but only for the sends that may displace unconsumed messages.
     forced_end: LogPos,
+    /// The size that bridges may give the log, or 0 for any, and the log end that a waiting bridge needs.
+    pub bridge_limit: u64,
+    bridge_end: LogPos,
     /// The log start at the time when a send first had to wait, and that time.
     waiting_since: Option<(LogPos, Instant)>,
     /// The log start and the time of the last retention run that had to delete segments for the limit.
@@ -37,6 +42,8 @@ impl Cap {
             limit,
             wanted_end: LogPos(0),
             forced_end: LogPos(0),
+            bridge_limit: 0,
+            bridge_end: LogPos(0),
             waiting_since: None,
             last_attempt: None,
             is_held: false,
@@ -57,7 +64,15 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns whether the log stays within the limit after an append of `len` bytes.
     pub fn fits_cap(&self, len: usize) -> bool {
-        self.cap.limit == 0 || self.start_for(self.end_after(len)) == self.start()
+        self.cap.limit == 0 || self.start_for(self.end_after(len), self.cap.limit) == self.start()
+    }
+
+    /// Returns whether the disk has space for a bridge's append of `len` bytes. If not, retention tries to free it.
+    pub fn admit_bridged(&mut self, len: usize) -> bool {
+        let end = self.end_after(len);
+        let fits = self.start_for(end, self.cap.bridge_limit) == self.start();
+        self.cap.bridge_end = if fits { LogPos(0) } else { end };
+        fits
     }
 
     /// Makes retention free the space for an append of `len` bytes. Returns `false` if sends have already waited too
@@ -76,7 +91,7 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns the position below which [`Self::force_space`] allows the deletion of unconsumed messages.
     pub fn forced_start(&self) -> LogPos {
-        self.start_for(self.cap.forced_end)
+        self.start_for(self.cap.forced_end, self.cap.limit)
     }
 
     fn end_after(&self, len: usize) -> LogPos {
@@ -86,9 +101,9 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns the lowest log start with which a log that ends at `end` is within the limit. The newest segment is
     /// always retained.
-    fn start_for(&self, end: LogPos) -> LogPos {
-        let (excess, segment) = (end.0.saturating_sub(self.cap.limit), self.segment_size());
-        if self.cap.limit == 0 || excess <= self.start().0 {
+    fn start_for(&self, end: LogPos, limit: u64) -> LogPos {
+        let (excess, segment) = (end.0.saturating_sub(limit), self.segment_size());
+        if limit == 0 || excess <= self.start().0 {
             return self.start();
         }
         let newest = self.end().0.saturating_sub(1) / segment * segment;
@@ -97,19 +112,21 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns the log start that the limit requires now.
     fn required_start(&self) -> LogPos {
-        self.start_for(self.end().max(self.cap.wanted_end))
+        let Cap { limit, wanted_end, bridge_limit, bridge_end, .. } = self.cap;
+        self.start_for(self.end().max(wanted_end), limit).max(self.start_for(bridge_end, bridge_limit))
     }
 
     /// Returns the log start that the limit requires, and records that a retention run is trying to reach it.
     pub(super) fn plan_for_cap(&mut self, now: Instant) -> LogPos {
         let required = self.required_start();
         self.cap.last_attempt = (required > self.start()).then_some((self.start(), now));
+        self.cap.waiting_since.take_if(|_| self.cap.last_attempt.is_none());
         required
     }
 
     /// Returns the time at which retention must run because of the limit.
     pub(super) fn cap_deadline(&self) -> Option<Instant> {
-        if self.cap.limit == 0 || self.cap.is_held || self.required_start() == self.start() {
+        if self.cap.is_held || self.required_start() == self.start() {
             return None;
         }
         let failed_attempt = self.cap.last_attempt.filter(|(start, _)| *start == self.start());

@@ -102,6 +102,7 @@ pub struct Retention {
     pub space: [Option<DiskSpace>; 2],
     /// Totals of the data deleted since startup, indexed by [`Reason`].
     pub deleted: [DeletedTotals; 5],
+    max_size: Option<u64>,
     op: RetentionOp,
     last_load_id: u64,
     /// The id of the pending disk usage query, if the query is only for status reports. Its result updates `space` but
@@ -135,6 +136,7 @@ impl Retention {
             full: false,
             space: [None; 2],
             deleted: [DeletedTotals::default(); 5],
+            max_size: None,
             op: RetentionOp::None,
             last_load_id: 0,
             status_measurement: None,
@@ -258,6 +260,11 @@ impl<S: Store, A> Log<S, A> {
         self.retention.space
     }
 
+    /// Returns the size at which the log fills its disk, unless that is unknown or the oldest messages always yield.
+    pub fn max_size(&self) -> Option<u64> {
+        self.retention.max_size
+    }
+
     /// Returns the totals deleted since startup, by reason.
     pub fn deleted_totals(&self) -> impl Iterator<Item = (&'static str, DeletedTotals)> {
         let [time, disk, forced, cap, leader] = self.retention.deleted;
@@ -306,6 +313,10 @@ impl<S: Store, A> Log<S, A> {
     /// for [`Self::delete_planned`].
     pub fn handle_measured(&mut self, now: Now, config: &BrokerConfig, load_id: LoadId, usage: &DiskUsage) {
         let space = [usage.log, usage.queues];
+        let disk = usage.log.filter(|_| config.when_log_full == WhenLogFull::Refuse);
+        self.retention.max_size = disk.map(|disk| self.size().saturating_add(disk.free));
+        let disk = disk.filter(|_| config.retention.clean_forcibly);
+        self.cap.bridge_limit = disk.map_or(0, |disk| config.retention.safe_size(self.size(), disk).max(1));
         if self.retention.status_measurement.take_if(|pending| *pending == load_id).is_some() {
             self.retention.space = space;
             return;

@@ -23,6 +23,7 @@ impl Losses {
         let is_same = |old: &Loss| (&old.group, &old.topic, &old.cause) == (&loss.group, &loss.topic, &loss.cause);
         let same = list.iter().position(is_same);
         if let Some(index) = same {
+            loss.is_minimum = loss.is_minimum.or(list[index].is_minimum);
             loss.messages = loss.messages.saturating_add(list.remove(index).messages);
         } else if list.len() >= MAX_LOSSES {
             list.remove(0);

@@ -5,13 +5,21 @@
 
 pub mod list;
 
+use alloc::format;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::config::Role;
 use super::history::events::EventKind;
 use super::{Broker, HandlerResult};
-use crate::ids::Call;
+use crate::ids::{Call, QueueOffset};
 use crate::output::{Output, ServerEvent};
+use crate::store::consume_queue::TopicKey;
 use crate::store::{Store, Table};
 use crate::time::Unix;
-use crate::wire::body::losses::{Loss, LossTable};
+use crate::wire::body::losses::{Loss, LossCause, LossTable};
+use crate::wire::ha::HAS_REPLICATION;
+use crate::wire::names::is_system_group;
 use crate::wire::reply::Reply;
 
 /// Time for which a loss stays listed unless an operator acknowledges it, in ms.
@@ -20,20 +28,57 @@ const LISTED_MS: i64 = 24 * 3_600_000;
 impl<S: Store> Broker<S> {
     pub(super) fn report_loss(&mut self, loss: Loss) {
         let loss = Loss { at: self.now.wall.0, position: None, ..loss };
-        if self.losses.add(loss.clone()) {
+        let is_new = self.losses.add(loss.clone());
+        if is_new {
             self.history.events.push(self.now.wall, EventKind::MessagesLost, &loss.topic, &loss.group);
         }
         self.writer.mark_changed(Table::Losses);
-        self.out.push_back(Output::Event(ServerEvent::MessagesLost(loss.into())));
+        // Messages expire one at a time, which would flood the log.
+        if is_new || loss.cause != LossCause::Expiry.name() {
+            self.out.push_back(Output::Event(ServerEvent::MessagesLost(loss.into())));
+        }
     }
 
-    /// Restores the list, and reports the losses of a deletion that a crash has interrupted.
+    /// Reports the messages in `range` of a queue as lost for each group that has not committed them.
+    pub(super) fn report_uncommitted(
+        &mut self,
+        cause: LossCause,
+        (key, id): (TopicKey, u32),
+        range: Range<QueueOffset>,
+    ) {
+        if range.is_empty() || self.is_slave() {
+            return;
+        }
+        let (offsets, topic, end) = (&self.tables.offsets, self.log.queues().topic_name(key), range.end as i64);
+        let start = range.start.max(self.tables.deleted.first_offset(topic, id)) as i64;
+        let losses = offsets.groups_of_topic(topic).filter(|group| !is_system_group(group)).filter_map(|group| {
+            let first = offsets.get(group, topic, id).filter(|first| *first < end)?.max(start).min(end);
+            let messages = end - first - offsets.acknowledged_in(group, topic, id, first..end) as i64;
+            let ranges = format!("queue {id} offsets {first}-{}", end - 1);
+            (messages > 0).then(|| Loss { messages, ranges, ..Loss::new(cause, group, topic) })
+        });
+        for loss in losses.collect::<Vec<_>>() {
+            self.report_loss(loss);
+        }
+    }
+
+    /// Restores the list, and reports the losses of a promotion or of a deletion that a crash has interrupted.
     pub(super) fn restore_losses(&mut self, saved: LossTable) {
         self.losses.table.losses = saved.losses;
+        self.losses.table.was_slave = self.config.role == Role::Slave && !self.config.raft.enabled;
+        if HAS_REPLICATION && saved.was_slave != self.losses.table.was_slave {
+            self.writer.mark_changed(Table::Losses);
+            let counts: Vec<u32> = self.log.queues().topics().map(|(_, count)| count).collect();
+            for (key, count) in (0..).map(TopicKey).zip(counts) {
+                for id in 0..count {
+                    self.report_uncommitted(LossCause::Promotion, (key, id), 0..self.log.queues().bounds(key, id).min);
+                }
+            }
+        }
         for loss in saved.expected {
             self.writer.mark_changed(Table::Losses);
             if loss.position < Some(self.log.start().0 as i64) {
-                self.report_loss(Loss { ranges: "unknown after a restart, so the count is a minimum".into(), ..loss });
+                self.report_loss(loss);
             }
         }
     }

@@ -161,6 +161,9 @@ impl<S: Store> Broker<S> {
             .then(|| self.divert_if_deferred(now, send, props, destination))
             .transpose()?;
         if let Some(diversion) = deferral.flatten() {
+            if !props.half && !send.properties.contains(properties::TIMER_DEL_UNIQKEY) {
+                self.check_delay_space(diversion.topic)?;
+            }
             let stored = self.append_deferred(now, born_host, send, props, &diversion, extra)?;
             if let TargetTopic::New(config) = &destination.topic {
                 self.set_topic(now, (**config).clone());

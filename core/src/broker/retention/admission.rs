@@ -12,6 +12,7 @@ use crate::broker::log::AppendError;
 use crate::broker::produce::types::{PutError, unavailable};
 use crate::broker::tables::topics::DLQ;
 use crate::output::{Output, ServerEvent};
+use crate::record::TIMER_TOPIC;
 use crate::store::Store;
 use crate::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE};
 use crate::wire::request::SendMessage;
@@ -49,7 +50,8 @@ impl<S: Store> Broker<S> {
     /// Checks that the log may grow by the `count` messages of a send.
     #[inline]
     pub(crate) fn check_log_space(&mut self, send: &SendMessage<'_>, count: usize) -> Result<(), PutError> {
-        if self.config.max_log_bytes == 0 && !self.has_holds() && self.retention.blocker.is_none() {
+        let is_limited = self.config.max_log_bytes > 0 || send.group.starts_with(BRIDGE_GROUP_PREFIX);
+        if !is_limited && !self.has_holds() && self.retention.blocker.is_none() {
             return Ok(());
         }
         self.check_limited_space(send, send.body.len() + send.properties.len() + count * RECORD_OVERHEAD)
@@ -65,9 +67,13 @@ impl<S: Store> Broker<S> {
         if self.is_dead_letter_of_hold(send) && self.check_reserved_space().is_ok() {
             return Ok(());
         }
-        if !self.log.fits_cap(len) {
-            // A bridge's messages can wait at their source.
-            if self.config.retention.clean_forcibly && !send.group.starts_with(BRIDGE_GROUP_PREFIX) {
+        // A bridge's messages can wait at their source.
+        let (is_bridged, fits_cap) = (send.group.starts_with(BRIDGE_GROUP_PREFIX), self.log.fits_cap(len));
+        if is_bridged {
+            self.retention.read_ends.get_or_insert_default();
+        }
+        if !fits_cap || is_bridged && !self.log.admit_bridged(len) {
+            if self.config.retention.clean_forcibly && !is_bridged {
                 self.log.force_space(len);
             }
             self.check_blocker();
@@ -75,6 +81,8 @@ impl<S: Store> Broker<S> {
             let is_held = self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
             return Err(if may_wait && !is_held {
                 PutError::WouldBlock
+            } else if fits_cap {
+                self.refuse_send(send, Shortage::Storage("the disk is nearly full; free up disk space"))
             } else {
                 self.refuse_send(send, Shortage::Cap)
             });
@@ -90,6 +98,35 @@ impl<S: Store> Broker<S> {
             Err(AppendError::Full(reason)) => Err(self.refuse_send(send, Shortage::Storage(reason))),
             other => Ok(other?),
         }
+    }
+
+    /// Refuses a message for the holding topic `topic` if its pending messages take half of the log's disk. Each delivery
+    /// is another append, which must fit before retention can delete the original.
+    pub(crate) fn check_delay_space(&mut self, topic: &str) -> Result<(), PutError> {
+        let limit = self.log.max_size().map_or(u64::MAX, |size| size / 2);
+        if self.log.size() <= limit {
+            return Ok(());
+        }
+        self.log.enable_topic_sizes();
+        let queues = self.log.queues();
+        let Some(key) = queues.topic_key(topic) else { return Ok(()) };
+        let Some(bytes) = self.log.topic_size(key).filter(|bytes| *bytes > limit) else { return Ok(()) };
+        let (mut stored, mut pending) = (0, 0);
+        for id in 0..queues.queue_count(key) {
+            let range = queues.range(key, id);
+            stored += range.end - range.start;
+            pending += match topic {
+                TIMER_TOPIC => self.deferred.timer.pending(range.end),
+                _ => {
+                    range.end.saturating_sub(self.deferred.levels.next_offset(id as usize, queues).unwrap_or(range.end))
+                }
+            };
+        }
+        if bytes / stored.max(1) * pending <= limit {
+            return Ok(());
+        }
+        let reason = "delayed messages take half of the broker's storage, and their delivery needs the rest; wait for their delivery, or free up space";
+        Err(unavailable(reason).into())
     }
 
     /// Checks that the log may grow by a record that a bridge needs to make progress: a dead letter or a lane marker.
@@ -141,6 +178,9 @@ impl<S: Store> Broker<S> {
                 format!("bridge [{name}] has not yet copied the oldest messages of topic [{topic}]"),
                 "restore or remove the bridge".into(),
             ),
+            (None, Some(_)) if group.is_empty() => {
+                (format!("no consumer has read the oldest messages of topic [{topic}]"), "consume them".into())
+            }
             (None, Some(_)) => (
                 format!("consumer group [{group}] has not yet committed the oldest messages of topic [{topic}]"),
                 if *is_hold {

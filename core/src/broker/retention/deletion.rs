@@ -57,7 +57,12 @@ impl Run {
         }
         let losses = oldest.into_iter().filter(|(_, at)| *at < self.limit).take(MAX_LOSSES);
         losses
-            .map(|((group, topic), at)| Loss { messages: 1, position: Some(at.0 as i64), ..self.loss(group, topic) })
+            .map(|((group, topic), at)| Loss {
+                messages: 1,
+                is_minimum: Some(true),
+                position: Some(at.0 as i64),
+                ..self.loss(group, topic)
+            })
             .collect()
     }
 }
@@ -233,7 +238,8 @@ impl<S: Store> Broker<S> {
     fn approve_deletion(&mut self, now: Now, run: &mut Run, new_start: LogPos) -> Next {
         (run.limit, self.retention.deadline, self.retention.awaited) = (new_start, None, None);
         let is_held = self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
-        self.log.delete_planned(now, new_start, run.reason(), is_held);
+        let is_for_bridge = run.reason() == Reason::Cap && self.config.max_log_bytes == 0;
+        self.log.delete_planned(now, new_start, if is_for_bridge { Reason::Forced } else { run.reason() }, is_held);
         if new_start <= run.old_start || run.lost_heads.is_empty() && run.lost_deferred.is_empty() {
             return Next::End;
         }
@@ -310,7 +316,12 @@ impl<S: Store> Broker<S> {
             let applies = if *is_hold {
                 self.has_hold(group, topic)
             } else {
-                self.log.forced_start() <= blocker.at && !self.tables.offsets.topics(group).is_empty()
+                let has_ended = if group.is_empty() {
+                    self.has_consumers(topic)
+                } else {
+                    self.tables.offsets.topics(group).is_empty()
+                };
+                self.log.forced_start() <= blocker.at && !has_ended
             };
             applies && self.claimed_from(group, source) <= *offset
         });

@@ -7,6 +7,7 @@
 //! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
 //! | A hold | Limits the deletion to the messages that its group has committed (`holds`) |
 //! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk and to producers |
+//! | Bridged messages that no one has read | The same, in a topic without a group |
 //! | A durable lane | It is renewed first |
 //!
 //! `scan` finds the claimed messages, `deletion` runs the stages of a run, and `admission` makes a send wait, or refuses
@@ -176,6 +177,8 @@ pub struct RetentionState {
     initial_size: u64,
     /// The earliest time at which dropped messages are added to the history again.
     next_drop_event: Instant,
+    /// The highest offset at which each queue was pulled, from the first send of a bridge on.
+    read_ends: Option<BTreeMap<(TopicKey, u32), QueueOffset>>,
     counts: HoldCounts,
 }
 
@@ -199,6 +202,14 @@ impl RetentionState {
     pub fn on_copied(&mut self, source: LogPos, end: LogPos, durable: LogPos) {
         let earlier = self.copied.filter(|(_, end)| *end > durable);
         self.copied = Some((earlier.map_or(source, |(oldest, _)| oldest.min(source)), end));
+    }
+
+    /// Records a pull at `offset`, which shows the progress of readers that commit no offsets.
+    pub fn on_pull(&mut self, source: &Source, offset: QueueOffset) {
+        if let (Some(ends), Source::Queue(topic, id)) = (&mut self.read_ends, source) {
+            let end = ends.entry((*topic, *id)).or_default();
+            *end = offset.max(*end);
+        }
     }
 
     /// Returns the position of a group's oldest held message as of the last retention run.

@@ -14,7 +14,7 @@ use crate::broker::log::PlannedDeletion;
 use crate::broker::tables::offsets::light::Backlog;
 use crate::broker::tables::topics::RETRY;
 use crate::ids::{LogPos, QueueOffset};
-use crate::record::Record;
+use crate::record::{Record, properties};
 use crate::store::consume_queue::CqUnit;
 use crate::store::retention::Reason;
 use crate::store::{CacheMiss, Store};
@@ -118,11 +118,10 @@ impl<S: Store> Broker<S> {
                 run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold });
             }
         };
-        // A full disk deletes messages early, so it can also overtake a group that the broker has not seen yet.
-        for topic in self.tables.topics.iter().take_while(|_| is_forced).map(|topic| &*topic.name) {
-            let is_claimed =
-                self.held_topic(topic, "").is_some() || !offsets.groups_of_topic(topic).all(is_system_group);
-            if !is_claimed && !self.is_system_topic(topic) {
+        // A full disk or a bridge's backlog can also overtake a group that the broker has not seen yet.
+        let is_early = is_forced || has_groups && run.plan.for_cap > run.old_start;
+        for topic in self.tables.topics.iter().take_while(|_| is_early).map(|topic| &*topic.name) {
+            if !self.has_consumers(topic) && !self.is_system_topic(topic) {
                 add("", topic, false, self.held_queues(topic));
             }
         }
@@ -154,10 +153,27 @@ impl<S: Store> Broker<S> {
         Ok(())
     }
 
-    /// Returns the first offset of a queue that a group has not committed and that is not past `reserve.time`.
+    pub(super) fn has_consumers(&self, topic: &str) -> bool {
+        self.held_topic(topic, "").is_some() || !self.tables.offsets.groups_of_topic(topic).all(is_system_group)
+    }
+
+    /// Returns the first offset of a queue that a group has not committed and that is not past `reserve.time`. The empty
+    /// group stands for readers without a group.
     pub(super) fn claimed_from(&self, group: &str, source: &Source) -> QueueOffset {
-        let expired = if let Source::Queue(topic, id) = source { self.expired_end(*topic, *id) } else { 0 };
-        self.uncommitted_from(group, source).max(expired)
+        let from = self.uncommitted_from(group, source);
+        let Source::Queue(topic, id) = *source else { return from };
+        let read =
+            self.retention.read_ends.as_ref().filter(|_| group.is_empty()).and_then(|ends| ends.get(&(topic, id)));
+        from.max(self.expired_end(topic, id)).max(read.copied().unwrap_or(0))
+    }
+
+    /// Returns whether an unread message in a topic without a group makes a bridge wait. `maxLogBytes` may rotate out
+    /// local messages, and a lite topic's readers do not read its parent's queues.
+    fn awaits_reader(&self, at: LogPos) -> Result<bool, CacheMiss> {
+        let slice = self.log.record_at(at)?;
+        let Some(Ok((record, _))) = slice.as_ref().map(|slice| Record::parse(slice.as_ref())) else { return Ok(false) };
+        let has = |name| properties::get(record.properties, name).is_some();
+        Ok(!has(properties::LITE_TOPIC) && (has(properties::BRIDGE_AT) || self.config.max_log_bytes == 0))
     }
 
     /// Runs one step of a scan. Returns `Ok` when the scan is complete.
@@ -172,6 +188,11 @@ impl<S: Store> Broker<S> {
                 head.offset = offset + 1;
                 continue;
             }
+            let is_optional = run.claims[head.claim].group.is_empty() && run.plan.reason(run.limit) != Reason::Forced;
+            let unit = match unit {
+                Some(unit) if is_optional && (unit.at >= run.limit || !self.awaits_reader(unit.at)?) => None,
+                unit => unit,
+            };
             let (Some(head), Some(CqUnit { at, .. })) = (run.heads.pop(), unit) else { continue };
             let claim = run.claims[head.claim].clone();
             let droppable = if claim.is_hold { run.droppable } else { unheld };

@@ -226,3 +226,50 @@ fn only_a_producer_with_forced_cleanup_displaces_uncommitted_messages() {
     world.send_large("T", 1);
     assert_eq!(world.broker.losses.messages(), 20);
 }
+
+#[test]
+fn a_bridge_waits_for_a_reader_at_the_cap_and_on_a_nearly_full_disk() {
+    let (body, text) = (vec![0; 50_000], properties::encode([(properties::BRIDGE_AT, "1")]));
+    let bridged = Request::Send(SendMessage { group: "SKYLARK_BRIDGE_shop", ..message("T", &text, &body) });
+    for (mut world, used) in [(capped(), 10), (World::with_topic(BrokerConfig::default(), &[]), 81)] {
+        assert!((0..80).all(|_| world.offer(&bridged).is_ok()));
+        world.run_retention(0, used);
+        _ = world.broker.handle_request(world.now, Call::new(ConnId(1), 1), bridged.clone());
+        world.run_retention(0, used);
+        assert!(world.offer(&bridged).is_err_and(|refusal| refusal.remark.contains("no consumer has read")));
+        assert_eq!((world.first_segment(), &*world.read("T", 80)), (0, "end 80"));
+        world.run_retention(0, used);
+        assert!(world.first_segment() > 0 && world.offer(&bridged).is_ok() && world.losses().is_empty());
+    }
+}
+
+#[test]
+fn delayed_messages_leave_space_for_their_delivery() {
+    for delay in DELAYS {
+        let mut world = World::with_topic(BrokerConfig::default(), &[]);
+        world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. });
+        world.broker.log.measure_disk_usage();
+        world.drain();
+        world.complete_measurement(0, 99);
+        let count = (0..200).take_while(|_| world.offer_message("T", &[delay]).is_ok()).count();
+        assert_eq!(count, 105, "half of the free 10 MiB");
+        world.run_seconds(150);
+        world.offer_message("T", &[delay]).expect("delivered messages do not count");
+    }
+}
+
+#[test]
+fn messages_that_expire_unconsumed_are_reported_once() {
+    let lite = [("message.type", "LITE"), ("lite.topic.expiration", "60")];
+    for (attributes, queue, range) in [(&[("reserve.time", "1")][..], "T", "queue 0 offsets 1-2"), (&lite, ANN, ANN)] {
+        let mut world = World::with_topic(BrokerConfig::default(), attributes);
+        for _ in 0..3 {
+            world.send_lite("ann", "x");
+        }
+        world.commit_as_g(queue, 1);
+        world.skip_wall(61 * MINUTE);
+        world.run_seconds(130);
+        let loss = "lost 2 messages of topic T that group G had not committed, because they expired";
+        assert_eq!(world.losses(), [format!("{loss} (latest: {range})")]);
+    }
+}

@@ -516,7 +516,12 @@ impl ConsumeQueues {
                 };
                 if units.end > 0 {
                     names.push((TopicKey(index as u32), id as u32));
-                    plans.push(QueueToTrim { topic: (&*topic.name).into(), queue_id: id as u32, units });
+                    plans.push(QueueToTrim {
+                        topic: (&*topic.name).into(),
+                        queue_id: id as u32,
+                        units,
+                        is_deleted: false,
+                    });
                 }
             }
         }

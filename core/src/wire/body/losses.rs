@@ -13,6 +13,8 @@ objects! {
         /// The losses that the deletion in progress causes if the log's start passes their `position`.
         expected: Vec<Loss> = "expected",
         losses: Vec<Loss> = "losses",
+        /// Whether the broker last ran as a slave, which reports nothing that its retention deletes.
+        was_slave: bool = "slave",
     }
 
     /// Messages of one topic that a consumer group can no longer get.
@@ -24,6 +26,8 @@ objects! {
         /// Empty if the messages were deferred, or no group consumes their topic.
         group: String = "group",
         messages: i64 = "messages",
+        /// Set if a restart interrupted the count.
+        is_minimum: Option<bool> = "minimum",
         /// The log position of the first message, if the loss is only expected.
         position: Option<i64> = "position",
         /// The offsets of the latest loss, as text for an operator.
@@ -38,6 +42,10 @@ pub enum LossCause {
     Age,
     Disk,
     Cap,
+    /// The topic's `reserve.time` or `lite.topic.expiration` ended.
+    Expiry,
+    /// A slave became the master without the messages.
+    Promotion,
     /// A bridge's remote cluster deleted the messages.
     Source,
     /// A stored message was unreadable or had no valid destination.
@@ -45,13 +53,16 @@ pub enum LossCause {
 }
 
 impl LossCause {
-    pub const ALL: [Self; 5] = [Self::Age, Self::Disk, Self::Cap, Self::Source, Self::Undeliverable];
+    pub const ALL: [Self; 7] =
+        [Self::Age, Self::Disk, Self::Cap, Self::Expiry, Self::Promotion, Self::Source, Self::Undeliverable];
 
     pub const fn name(self) -> &'static str {
         match self {
             Self::Age => "age",
             Self::Disk => "disk",
             Self::Cap => "cap",
+            Self::Expiry => "expiry",
+            Self::Promotion => "promotion",
             Self::Source => "source",
             Self::Undeliverable => "undeliverable",
         }
@@ -71,6 +82,11 @@ impl Loss {
             }
             Some(LossCause::Disk) => ("the disk was nearly full", "free disk space"),
             Some(LossCause::Cap) => ("the log reached maxLogBytes", "consume sooner, or raise maxLogBytes"),
+            Some(LossCause::Expiry) => ("they expired", "consume sooner, or raise the topic's retention or expiration"),
+            Some(LossCause::Promotion) => (
+                "retention had deleted them before this slave was promoted",
+                "give slaves enough disk space and retention time",
+            ),
             Some(LossCause::Source) => {
                 ("retention at the remote cluster overtook the bridge", "keep messages there for longer")
             }
@@ -83,7 +99,8 @@ impl Loss {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = if self.group.is_empty() { "unconsumed " } else { "" };
-        write!(f, "lost {} {kind}message{}", self.messages, if self.messages == 1 { "" } else { "s" })?;
+        let bound = if self.is_minimum.is_some() { "at least " } else { "" };
+        write!(f, "lost {bound}{} {kind}message{}", self.messages, if self.messages == 1 { "" } else { "s" })?;
         if !self.topic.is_empty() {
             write!(f, " of topic {}", self.topic)?;
         }

@@ -123,10 +123,35 @@ fn queue_files_without_retained_entries_are_deleted() {
         (per_file + 512, vec![1, 2, 3]),
         (9 * per_file, vec![3]),
     ] {
-        let queues =
-            vec![skylark_core::store::retention::QueueToTrim { topic: "T".into(), queue_id: 0, units: min..min }];
+        let queues = vec![skylark_core::store::retention::QueueToTrim {
+            topic: "T".into(),
+            queue_id: 0,
+            units: min..min,
+            is_deleted: false,
+        }];
         store.backend.execute(StoreRequest::DeleteSegments { new_start: LogPos(0), queues });
         assert_eq!(files(), left, "minimum {min}");
+    }
+}
+
+#[test]
+fn a_deleted_topic_frees_its_files_and_keeps_its_offsets() {
+    let dir = TempDir::new();
+    append(&open_with(&dir.0, SIZE), 0..1100, 10);
+    let store = open_with(&dir.0, SIZE);
+    let ends = [0, 1].map(|id| bounds(&store, id).1);
+    let (_, mut queues) = store.recovered.queues.plan_trim(store.recovered.end);
+    queues.iter_mut().for_each(|queue| (queue.is_deleted, queue.units.start) = (true, queue.units.end));
+    store.backend.execute(StoreRequest::DeleteSegments { new_start: LogPos(0), queues });
+    assert!(!dir.0.join("consumequeue/T").exists() && !dir.0.join("skylark/sums/T").exists());
+    drop(store);
+    let store = open_with(&dir.0, SIZE);
+    assert_eq!(([0, 1].map(|id| bounds(&store, id).1), store.recovered.report.rebuilt), (ends, false));
+    append(&store, 1100..1110, 10);
+    drop(store);
+    for _ in 0..2 {
+        let store = open_with(&dir.0, SIZE);
+        assert!(bounds(&store, 0).1 > ends[0] && !store.recovered.report.rebuilt);
     }
 }
 

@@ -37,6 +37,20 @@ impl Drop for SimLock {
     }
 }
 
+impl SimFs {
+    fn remove_entry(&self, path: &Path, is_dir: bool) -> io::Result<()> {
+        let path = normalize(path);
+        let mut state = self.state();
+        state.check_alive()?;
+        let inode = state.lookup(&path, is_dir)?;
+        state.start_operation("remove", |_| path.clone(), 0..0)?;
+        state.unlink(&path);
+        let dir = parent(&path).to_owned();
+        state.changes.push(DirChange { dir, removed: Some(path), added: None, inode });
+        state.check_alive()
+    }
+}
+
 impl FileSystem for SimFs {
     type File = SimFile;
     type Lock = SimLock;
@@ -102,15 +116,15 @@ impl FileSystem for SimFs {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let path = normalize(path);
-        let mut state = self.state();
-        state.check_alive()?;
-        let inode = state.lookup(&path, false)?;
-        state.start_operation("remove", |_| path.clone(), 0..0)?;
-        state.unlink(&path);
-        let dir = parent(&path).to_owned();
-        state.changes.push(DirChange { dir, removed: Some(path), added: None, inode });
-        state.check_alive()
+        self.remove_entry(path, false)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        if self.list(dir)?.is_empty() {
+            self.remove_entry(dir, true)
+        } else {
+            Err(io::ErrorKind::DirectoryNotEmpty.into())
+        }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

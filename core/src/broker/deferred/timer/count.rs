@@ -25,6 +25,11 @@ impl TimerWheel {
         self.version
     }
 
+    /// Returns the number of pending messages in a timer topic that ends at offset `end`.
+    pub fn pending(&self, end: u64) -> u64 {
+        self.wheel.values().map(|slot| slot.count.max(0) as u64).sum::<u64>() + end.saturating_sub(self.queue)
+    }
+
     /// Starts counting the pending timer messages per topic. Returns `None` while recovery is in progress.
     pub fn start_count(&self) -> Option<PendingCount> {
         let position = self.wheel.values().map(|slot| slot.first).min().unwrap_or(self.end());
