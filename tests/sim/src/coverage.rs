@@ -111,6 +111,8 @@ pub const REQUIRED: &[&str] = &[
     "lite topic created above offset 0",
     "lite topic popped",
     "lite topic popped in a Raft group",
+    "backup restored",
+    "loss reported",
 ];
 
 /// The events that must each occur at least once across 100 runs with edges.

@@ -34,10 +34,10 @@ use skylark_core::wire::request::Request;
 pub use topology::{EdgeNode, STREAMS, edge_node, remote_site};
 pub use workload::{APPLICATION, Publication, Style};
 
-use crate::disk::SimFs;
 use crate::net::ByteCut;
 use crate::node::{self, Machine, Role};
-use crate::world::World;
+use crate::workload::ScheduledAction;
+use crate::world::{Event, World};
 
 /// The state of an edge deployment that is not part of any node.
 #[derive(Default)]
@@ -50,17 +50,12 @@ pub struct Edges {
     pub cuts: BTreeMap<usize, ByteCut>,
     /// The edges whose bridges the operator has removed.
     removed: BTreeSet<usize>,
-    backups: BTreeMap<usize, SimFs>,
     /// The messages of each unanswered send of the application, by request id.
     publications: BTreeMap<i32, Vec<u64>>,
     /// The message of each unanswered send of a producer, by node, incarnation and send id.
     sends: BTreeMap<(usize, u64, SendId), u64>,
     /// The number of held messages that each broker's earlier incarnations reported as dropped.
     reported_drops: BTreeMap<usize, u64>,
-    /// The total time by which wrong clocks have set each node back, in ms.
-    set_back_ms: BTreeMap<usize, i64>,
-    /// The brokers that have refused a send because they hold an undelivered delayed message.
-    blocked_by_delay: BTreeSet<usize>,
 }
 
 impl World {
@@ -260,8 +255,12 @@ impl World {
             Reply::Refused(refusal) => {
                 self.coverage.hit_if(refusal.code == Code::LANE_CONFLICT, "conditional append refused");
                 self.coverage.hit_if(refusal.remark.contains("maxLogBytes"), "send refused at the cap");
-                if refusal.remark.contains("holds a delayed") {
-                    self.edges.blocked_by_delay.insert(node);
+                if let Some((_, rest)) =
+                    refusal.remark.split_once("no consumer has read the oldest messages of topic [")
+                {
+                    self.cover("bridge waited for a reader");
+                    let action = ScheduledAction::Read { topic: rest.split(']').next().unwrap_or_default().into() };
+                    self.push(self.time, Event::Work { node, incarnation: self.nodes[node].incarnation, action });
                 }
                 self.trace
                     .detail(self.time, || format!("node {node} refuses request {}: {}", call.code, refusal.remark));

@@ -175,7 +175,7 @@ impl Cluster {
         let step = Plan::parse(&format!("0 {line}")).ok().and_then(|plan| plan.steps.into_iter().next());
         let step = step.filter(|step| match step.kind {
             StepKind::SendLarge | StepKind::SendTimer => !self.world.has_edges(),
-            kind => !kind.is_light() && !kind.is_edge(),
+            kind => !kind.is_light() && !kind.is_operation() && !kind.is_edge(),
         });
         let step = step.ok_or_else(|| format!("invalid command [{line}]; usage:\n{COMMANDS}"))?;
         validate_step(&self.world, &step)?;

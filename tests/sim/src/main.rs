@@ -52,6 +52,9 @@ struct Args {
     /// Add light queues to every Nth seed: 1 for all seeds, and 0 for none.
     #[arg(long, value_name = "N", default_value_t = 4)]
     light: u64,
+    /// Add an operator to one in N seeds, except in storms and drills: 1 for all seeds, and 0 for none.
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    operator: u64,
     /// Run only this seed.
     #[arg(long, value_name = "SEED", conflicts_with = "plan")]
     replay: Option<u64>,
@@ -95,6 +98,7 @@ impl Args {
         let generate = match (self.storms, self.drills) {
             (true, _) => Plan::storm,
             (_, true) => Plan::drill,
+            _ if seed.checked_rem(self.operator) == Some(0) => |seed, seconds| Plan::new(seed, seconds).with_operator(),
             _ => Plan::new,
         };
         let plan = generate(seed, self.minutes * 60);
@@ -105,7 +109,7 @@ impl Args {
 fn main() -> ExitCode {
     let args = Args::parse();
     let result = if args.bench {
-        bench()
+        bench(&args)
     } else if args.lab {
         run_lab()
     } else if args.replay.is_some() || args.plan.is_some() {
@@ -136,29 +140,17 @@ fn run_lab() -> Result<(), String> {
     Ok(())
 }
 
-fn report(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
+/// Returns a run's violation with the command that replays it.
+fn report(args: &Args, seed: u64, outcome: &Outcome) -> Result<(), String> {
     let Some(violation) = &outcome.violation else { return Ok(()) };
-    let (id, description, at) = (violation.id, &violation.description, violation.at);
-    if plan.cluster.edges > 0 {
-        let (seed, minutes) = (plan.seed, plan.cluster.seconds.div_ceil(60));
-        return Err(format!(
-            "{id} at {at} ms: {description}\n  cargo xtask sim --edge --replay {seed} --minutes {minutes}"
-        ));
-    }
-    let minutes = plan.cluster.seconds / 60;
-    let is_from = |generate: fn(u64, u64) -> Plan| {
-        let generated = generate(plan.seed, plan.cluster.seconds);
-        *plan == generated || *plan == generated.with_light_queues()
+    let Args { minutes, light, operator, .. } = args;
+    let families = [(args.edge, " --edge"), (args.storms, " --storms"), (args.drills, " --drills")];
+    let family = families.into_iter().find_map(|(is_set, flag)| is_set.then_some(flag)).unwrap_or_default();
+    let flags = match &args.plan {
+        Some(path) => format!("--plan {}", path.display()),
+        None => format!("--replay {seed} --minutes {minutes} --light {light} --operator {operator}{family}"),
     };
-    let mode_flag = [(" --storms", is_from(Plan::storm)), (" --drills", is_from(Plan::drill))]
-        .into_iter()
-        .find_map(|(flag, is_match)| is_match.then_some(flag))
-        .unwrap_or_default();
-    let light = u8::from(plan.has_light_queues());
-    Err(format!(
-        "{id} at {at} ms: {description}\n  cargo xtask sim --replay {} --minutes {minutes} --light {light}{mode_flag}",
-        plan.seed
-    ))
+    Err(format!("{} at {} ms: {}\n  cargo xtask sim {flags}", violation.id, violation.at, violation.description))
 }
 
 fn run_one(args: &Args) -> Result<(), String> {
@@ -186,12 +178,7 @@ fn run_one(args: &Args) -> Result<(), String> {
     if !args.shrink {
         print_coverage(&outcome.coverage);
     }
-    match &args.plan {
-        Some(path) => report(&plan, &outcome).map_err(|error| {
-            format!("{}\n  cargo xtask sim --plan {}", error.lines().next().unwrap_or_default(), path.display())
-        }),
-        None => report(&plan, &outcome),
-    }
+    report(args, plan.seed, &outcome)
 }
 
 fn print_coverage(coverage: &Coverage) {
@@ -220,7 +207,7 @@ fn run_many(args: &Args) -> Result<(), String> {
                     *seeds += 1;
                     *seconds += outcome.seconds * (1 + u64::from(args.twice));
                     hashes.insert(seed, outcome.hash);
-                    if let Err(failure) = report(&plan, &outcome) {
+                    if let Err(failure) = report(args, seed, &outcome) {
                         eprintln!("seed {seed}: {failure}");
                         failures.push(seed);
                     } else if rerun.is_some_and(|rerun| rerun != outcome) {
@@ -293,7 +280,10 @@ fn detect_planted_bugs(args: &Args, name: &str) -> Result<(), String> {
         let light = u64::from(bug.name().starts_with("Light"));
         let edge = ["Bridge", "Lane", "Hold"].iter().any(|prefix| bug.name().starts_with(prefix));
         let found = kinds.iter().take(if edge { 1 } else { kinds.len() }).find_map(|(storms, drills)| {
-            find_detecting_seed(&Args { storms: *storms, drills: *drills, edge, light, ..args.clone() }, bug)
+            find_detecting_seed(
+                &Args { storms: *storms, drills: *drills, edge, light, operator: 0, ..args.clone() },
+                bug,
+            )
         });
         println!("{:<20} {}", bug.name(), found.as_deref().unwrap_or("not found"));
         undetected.extend(found.is_none().then(|| bug.name()));
@@ -373,14 +363,14 @@ fn cpu_ms() -> Option<u64> {
     Some((fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?) * 10)
 }
 
-fn bench() -> Result<(), String> {
+fn bench(args: &Args) -> Result<(), String> {
     let (started, plan) = (Instant::now(), Plan::bench(3600));
     let cpu_time = || cpu_ms().unwrap_or_else(|| started.elapsed().as_millis() as u64);
     let mut speeds = [0; 5];
     for speed in &mut speeds {
         let before = cpu_time();
         let outcome = run_plan(plan.clone(), false);
-        report(&plan, &outcome)?;
+        report(args, plan.seed, &outcome)?;
         *speed = outcome.seconds * 1000 / (cpu_time() - before).max(1);
     }
     speeds.sort_unstable();

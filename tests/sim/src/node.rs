@@ -116,6 +116,9 @@ pub struct Node {
     pub trailer_offsets: (u64, u64),
     /// Whether a request to remove this node from its Raft group is pending.
     pub removing: bool,
+    /// Whether the operator has retired this broker or not added it yet. It runs again for the final check.
+    pub is_retired: bool,
+    pub backup: Option<SimFs>,
     /// Highest commit log offset that any earlier incarnation of this node flushed.
     pub flushed: u64,
     /// Whether a byte of the log was corrupted. The corruption may still be undetected.
@@ -158,6 +161,8 @@ impl Node {
             resync: None,
             trailer_offsets: (0, 0),
             removing: false,
+            is_retired: false,
+            backup: None,
             flushed: 0,
             corrupted: false,
             messages: 0,

@@ -11,6 +11,7 @@
 mod deferred;
 mod final_check;
 mod leaders;
+mod ledger;
 mod light;
 mod locks;
 mod offsets;
@@ -165,8 +166,8 @@ struct BrokerModel {
     log_start: u64,
     /// The position at which the log will start once the segment deletion in progress has finished.
     pending_log_start: u64,
-    /// The consumer groups for which the broker has reported lost messages, or the topics if it named no group.
-    reported_losses: BTreeSet<String>,
+    /// The topics and groups that the operator has deleted, each with the end of the log at that time.
+    deletions: BTreeMap<String, u64>,
     /// The latest known consumer offsets since the broker last started. Each comes from a consumer's commit or from the
     /// broker's response to an offset query.
     offsets: Offsets,
@@ -200,8 +201,7 @@ struct GroupModel {
     /// Delivery count per message.
     delivered: BTreeMap<u64, u64>,
     consumed: BTreeSet<u64>,
-    /// The broker and time of the last nack, per message.
-    nacked: BTreeMap<u64, (usize, u64)>,
+    nacked: BTreeSet<u64>,
     /// Messages that were delivered but not yet acknowledged.
     unacked: BTreeSet<QueuePosition>,
     delivery_order: DeliveryOrder,
@@ -237,9 +237,7 @@ pub struct Oracle {
     /// Time at which each node's store failed.
     failed: BTreeMap<usize, u64>,
     audit: BTreeMap<QueuePosition, u64>,
-    /// The position of each acked delayed or half message, by message number. The position is in the internal topic
-    /// that stores the message until delivery.
-    deferred: BTreeMap<u64, ReportedPosition>,
+    ledger: ledger::Ledger,
     probes: BTreeMap<u64, usize>,
     probed: BTreeSet<usize>,
     /// The highest wall-clock time observed on each broker.
@@ -278,7 +276,7 @@ impl Oracle {
             leaders: Leaders::default(),
             failed: BTreeMap::new(),
             audit: BTreeMap::new(),
-            deferred: BTreeMap::new(),
+            ledger: ledger::Ledger::default(),
             probes: BTreeMap::new(),
             probed: BTreeSet::new(),
             max_clocks: vec![i64::MIN; plan.cluster.brokers as usize],
@@ -416,10 +414,10 @@ impl Oracle {
             }
             return Err(("DUR-3", format!("message {number} was acked at {reported:?}, but no broker sent that ack")));
         }
+        self.ledger.acked.extend((sent.topic < self.topics).then(|| (number, reported.clone())));
         if sent.delayed.is_some() || sent.half.is_some() {
             // The broker stores a delayed or half message in an internal topic first, so the message has no position in
             // its target topic yet.
-            self.deferred.insert(number, reported);
             return Ok(());
         }
         self.check_key_queue(number, queue)?;
@@ -539,7 +537,7 @@ impl Oracle {
         self.check_delivery_order(group, number, reported.queue_pos)?;
         let group_id = group;
         let group = &mut self.groups[group];
-        if !group.consumed.contains(&number) && !group.nacked.contains_key(&number) {
+        if !group.consumed.contains(&number) && !group.nacked.contains(&number) {
             group.unacked.insert(reported.queue_pos);
         }
         let count = group.delivered.entry(number).or_default();
@@ -551,11 +549,11 @@ impl Oracle {
     }
 
     /// Records that a consumer acked or nacked a message.
-    pub fn on_consumed(&mut self, time: u64, group: usize, number: u64, queue_pos: QueuePosition, nacked: bool) {
+    pub fn on_consumed(&mut self, group: usize, number: u64, queue_pos: QueuePosition, nacked: bool) {
         let group = &mut self.groups[group];
         group.unacked.remove(&queue_pos);
         if nacked {
-            group.nacked.insert(number, (queue_pos.broker, time));
+            group.nacked.insert(number);
         } else {
             group.consumed.insert(number);
         }

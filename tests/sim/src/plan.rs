@@ -8,6 +8,7 @@
 mod deployment;
 mod edge;
 mod light;
+mod operator;
 mod storms;
 #[cfg(test)]
 mod tests;
@@ -225,15 +226,27 @@ kinds! {
     SendLight "send-light",
     /// Deletes a topic that has lite topics on the broker with index `a`.
     DeleteParent "delete-parent",
+    /// Takes a snapshot of the disk of broker `a`, unless it has replicas.
+    Backup "backup",
+    /// Kills broker `a`, replaces its disk with its last snapshot, and restarts it after `b` ms.
+    Restore "restore",
+    /// Sets `fileReservedTime` of broker `a` to `b` hours, and requests the deletion of expired segments.
+    Retention "retention",
+    /// Creates or updates topic `b` on broker `a`, with the permission bits `c`.
+    SetTopic "set-topic",
+    /// Deletes topic `b` on broker `a`.
+    DeleteTopic "delete-topic",
+    /// Deletes consumer group `b` and its offsets on broker `a`. Its consumers create it again.
+    DeleteGroup "delete-group",
+    /// Shuts down all nodes of broker `a` until it is added again.
+    Retire "retire",
+    /// Starts all nodes of the retired broker `a`.
+    Add "add",
     /// Publishes `b` messages on broker `a`. `c` is the body size times 100, plus the style (see `edge::Style`) times 10,
     /// plus the stream.
     Publish "publish",
     /// Advances all wall clocks by `b` hours.
     Age "age",
-    /// Takes a snapshot of the disk of broker `a`.
-    Backup "backup",
-    /// Kills broker `a`, replaces its disk with its last snapshot, and restarts it after `b` ms.
-    Restore "restore",
     /// Partitions the bridge of edge `a` from its remote site for `b` ms.
     Offline "offline",
     /// Fails a connection of the uplink of edge `a` after `b` more bytes from the bridge, or toward it if `c` is odd.
@@ -256,6 +269,11 @@ impl StepKind {
     /// Returns whether the step belongs to the light queue workload.
     pub const fn is_light(self) -> bool {
         matches!(self, Self::SendLight | Self::DeleteParent)
+    }
+
+    /// Returns whether the step is an operator's change to a broker.
+    pub fn is_operation(self) -> bool {
+        (Self::Backup..=Self::Add).contains(&self)
     }
 
     /// Returns whether the step applies only to a plan with edges.

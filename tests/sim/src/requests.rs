@@ -14,7 +14,10 @@ use skylark_core::wire::body::{GroupConfig, GroupTable};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
 use skylark_core::wire::id::from_base64;
-use skylark_core::wire::request::{Admin, Auth, Body, Group, Pop, ProducerRequest, Request, SendMessage};
+use skylark_core::wire::names::READER_GROUP;
+use skylark_core::wire::request::{
+    Admin, Auth, Body, Group, Pop, ProducerRequest, PullMessage, Request, SendMessage, pull_flag,
+};
 use skylark_core::wire::response::Response;
 
 use crate::node::Role;
@@ -283,6 +286,26 @@ fn send_request<'a>(
         batch: false,
         body,
     })
+}
+
+/// Returns a pull of one message from queue 0 by a reader without a group.
+pub fn reader_pull(topic: &str, offset: i64) -> PullMessage<'_> {
+    PullMessage {
+        group: READER_GROUP,
+        topic,
+        queue_id: 0,
+        offset,
+        max: 1,
+        max_bytes: None,
+        sys_flag: pull_flag::SUBSCRIPTION,
+        commit_offset: 0,
+        suspend_ms: 0,
+        subscription: Some("*"),
+        sub_version: 0,
+        last_read: None,
+        expression_type: Some("TAG"),
+        lite: None,
+    }
 }
 
 fn user_name(user: u64) -> String {

@@ -40,6 +40,8 @@ pub enum ScheduledAction {
     Recall { broker: usize, number: u64, handle: String },
     /// Send a request to read the values of the admin settings of Raft group `broker`.
     ReadSettings { conn: ConnId, broker: usize, since: u64 },
+    /// Read a topic to its end without a group, as an application on the broker's host.
+    Read { topic: String },
     /// Restart the process, as an operator would.
     Restart,
 }
@@ -246,13 +248,7 @@ impl World {
             ScheduledAction::Finish { consumer, queue, offset, number, nack } => {
                 if let Role::Consumer { group } = self.nodes[node].role {
                     let is_redelivered = matches!(nack, NackMode::Once | NackMode::Always);
-                    self.oracle.on_consumed(
-                        self.time,
-                        group,
-                        number,
-                        Self::queue_position(&queue, offset),
-                        is_redelivered,
-                    );
+                    self.oracle.on_consumed(group, number, Self::queue_position(&queue, offset), is_redelivered);
                 }
                 self.stats.dead_lettered += u64::from(nack == NackMode::Last);
                 let policy = RetryPolicy { delay: Some(1_000), retries: Some(POISON_RETRIES) };
@@ -271,7 +267,7 @@ impl World {
             ScheduledAction::EndTransaction { conn, half } => self.end_transaction(conn, half),
             ScheduledAction::FinishPopped { popped, number, queue_pos, nack } => {
                 if let Role::PopConsumer { group } = self.nodes[node].role {
-                    self.oracle.on_consumed(self.time, group, number, queue_pos, nack);
+                    self.oracle.on_consumed(group, number, queue_pos, nack);
                 }
                 self.with(node, |machine, _| {
                     if let Machine::PopConsumer(consumer) = machine {
@@ -281,6 +277,7 @@ impl World {
             }
             ScheduledAction::Recall { broker, number, handle } => self.recall(node, broker, number, &handle),
             ScheduledAction::ReadSettings { conn, broker, since } => self.read_settings(conn, broker, since),
+            ScheduledAction::Read { topic } => self.read_to_end(node, &topic),
             ScheduledAction::Restart => {
                 self.cover("process restarted by operator");
                 self.kill(node, false, 100_000);

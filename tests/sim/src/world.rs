@@ -12,6 +12,7 @@ mod disks;
 mod end;
 mod lifecycle;
 mod lost_tail;
+mod operator;
 mod steps;
 
 use std::collections::BTreeMap;

@@ -101,7 +101,6 @@ impl World {
             hops.flat_map(|hop| self.brokers_at(hop.from.0).map(move |broker| (broker, hop.from.1.clone()))).collect();
         for attempt in 1..=40 {
             let first = self.next_message;
-            self.edges.blocked_by_delay.clear();
             for (broker, topic) in &pending {
                 self.publish_to(*broker, topic, 1, Publication { stream: 0, style: Style::Plain, size: 16 });
             }
@@ -111,21 +110,7 @@ impl World {
             if pending.is_empty() || self.violation.is_some() {
                 return Ok(());
             }
-            if attempt == 20 {
-                self.correct_blocking_clocks();
-            }
         }
         Err(("BRG-8", format!("the backlog is gone, but these brokers and topics accept no send: {pending:?}")))
-    }
-
-    /// Corrects the clock of each broker whose full log waits for a delayed message, if that clock was set back. Such a
-    /// clock postpones timer messages (DEL-5). All other clocks stay wrong, because bridges must not depend on them.
-    fn correct_blocking_clocks(&mut self) {
-        for node in std::mem::take(&mut self.edges.blocked_by_delay) {
-            if let Some(shift) = self.edges.set_back_ms.remove(&node) {
-                self.cover("clock corrected to release a held timer message");
-                self.nodes[node].skew += shift;
-            }
-        }
     }
 }

@@ -41,27 +41,10 @@ impl World {
                 for part in EdgeNode::ALL {
                     let (node, shift) = (edge_node(&self.plan.cluster, target, part), b as i64 * HOUR_MS);
                     self.nodes[node].skew += if c == 1 { -shift } else { shift };
-                    if c == 1 {
-                        *self.edges.set_back_ms.entry(node).or_default() += shift;
-                    }
                 }
             }
             _ if !self.all_brokers().contains(&target) => {}
             StepKind::Publish => self.publish(target, b, Publication::decode(c)),
-            // Replicas would have to be restored together.
-            _ if !self.is_edge_broker(target) && self.plan.cluster.extra_replicas() > 0 => {}
-            StepKind::Backup if self.nodes[target].machine.is_some() => {
-                let backup = self.nodes[target].disk.snapshot();
-                backup.kill();
-                backup.make_durable();
-                self.edges.backups.insert(target, backup);
-            }
-            StepKind::Restore => {
-                if let Some(backup) = self.edges.backups.get(&target).map(SimFs::snapshot) {
-                    self.cover("backup restored");
-                    self.replace_disk(target, backup, down);
-                }
-            }
             _ => {}
         }
     }
@@ -77,12 +60,12 @@ impl World {
     /// Restarts a broker that has no replicas with an empty disk, and discards its backup.
     pub fn wipe_with_backup(&mut self, node: usize, down: u64) {
         self.cover("broker lost its disk");
-        self.edges.backups.remove(&node);
+        self.nodes[node].backup = None;
         let disk = SimFs::new(self.nodes[node].random.next());
         self.replace_disk(node, disk, down);
     }
 
-    fn replace_disk(&mut self, node: usize, disk: SimFs, down: u64) {
+    pub fn replace_disk(&mut self, node: usize, disk: SimFs, down: u64) {
         self.kill(node, false, down);
         self.nodes[node].disk = disk;
         self.nodes[node].disk.crash_at(None);

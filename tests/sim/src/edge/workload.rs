@@ -12,11 +12,12 @@ use skylark_core::record::batch::{self, BatchEntry};
 use skylark_core::record::{MAX_PROPERTIES, properties, sys_flag};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
-use skylark_core::wire::request::{Request, SendMessage};
+use skylark_core::wire::request::{PullMessage, Request, SendMessage};
 
 use super::topology::{STREAMS, bridge_name};
 use crate::node::{Machine, Role};
 use crate::random::Random;
+use crate::requests::reader_pull;
 use crate::workload::{NackMode, ScheduledAction, group_name, tag};
 use crate::world::{self, World};
 
@@ -122,6 +123,14 @@ impl World {
             machine.connected(now, APPLICATION, ConnAddrs { peer, local });
             machine.request(now, Call::new(APPLICATION, id), request);
         });
+    }
+
+    /// Pulls every queue of `topic` at its end, like a reader that has caught up.
+    pub fn read_to_end(&mut self, node: usize, topic: &str) {
+        for queue_id in 0..8 {
+            let pull = PullMessage { queue_id, ..reader_pull(topic, i64::from(i32::MAX)) };
+            self.request_locally(node, 0, Request::Pull(pull));
+        }
     }
 
     fn properties_of(&self, number: u64, lite: &str, style: Style) -> String {

@@ -17,7 +17,6 @@ use skylark_core::record::{parse_offset_id, properties};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
-use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::request::{Admin, ProducerRequest, PullMessage, Request, SendMessage, pull_flag};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::types::TopicConfig;
@@ -26,6 +25,7 @@ use super::{CONSUMED, EXPIRATION_MINUTES, EXPIRING, Message, QUEUES, REQUEST_IDS
 use crate::node::named_address;
 use crate::plan::SendFlags;
 use crate::random::Random;
+use crate::requests::reader_pull;
 use crate::transactions::commits;
 use crate::workload::tag;
 use groups::Consumer;
@@ -207,20 +207,10 @@ impl LightClient {
             return;
         }
         let pull = PullMessage {
-            group: READER_GROUP,
-            topic: reader.queue,
-            queue_id: 0,
-            offset: reader.offset,
             max: if self.is_auditing { 32 } else { 1 << random.below(6) },
-            max_bytes: None,
             sys_flag: pull_flag::SUSPEND | pull_flag::SUBSCRIPTION,
-            commit_offset: 0,
             suspend_ms: if self.is_auditing { BACKOFF_MS } else { POLL_MS } as i64,
-            subscription: Some("*"),
-            sub_version: 0,
-            last_read: None,
-            expression_type: Some("TAG"),
-            lite: None,
+            ..reader_pull(reader.queue, reader.offset)
         };
         reader.due = None;
         let link = reader.link;

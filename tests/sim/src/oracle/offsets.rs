@@ -87,6 +87,10 @@ impl Oracle {
             return Ok(());
         };
         let queue = QueuePosition { broker: node, ..queue };
+        // A deletion removes offsets, and a crash can bring them back.
+        if self.was_deleted(node, &name) || self.was_deleted(node, &topic_name(queue.topic)) {
+            return Ok(());
+        }
         let broker = self.broker(node);
         let key = (name, queue);
         let current = broker.offsets.get(&key).copied();

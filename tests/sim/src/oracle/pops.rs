@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{CheckResult, Oracle};
+use crate::workload::group_name;
 
 /// Identifies a message or one of its copies in the pop retry topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,9 +25,14 @@ pub(super) struct Pops {
 }
 
 impl Oracle {
+    /// A group that is deleted starts again at the first message.
+    fn keeps_pop_state(&self, broker: usize) -> bool {
+        self.uses_raft && !self.was_deleted(broker, &group_name(self.groups.len() - 1))
+    }
+
     /// Checks message `number`, which a consumer popped from the record at `position`.
     pub fn on_popped(&mut self, number: u64, attempt: PopAttempt, position: u64) -> CheckResult {
-        if !self.uses_raft {
+        if !self.keeps_pop_state(attempt.broker) {
             return Ok(());
         }
         self.coverage.hit_if(attempt.retries > 0, "expired pop retried in a Raft group");
@@ -43,7 +49,7 @@ impl Oracle {
 
     /// Records an ack that was confirmed within the invisible time, and checks that the message has no later copy.
     pub fn on_pop_acked(&mut self, attempt: PopAttempt) -> CheckResult {
-        if !self.uses_raft {
+        if !self.keeps_pop_state(attempt.broker) {
             return Ok(());
         }
         self.coverage.hit("pop ack confirmed in a Raft group");

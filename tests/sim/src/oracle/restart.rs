@@ -8,7 +8,7 @@ use skylark_core::wire::body::OffsetTable;
 use super::{BrokerModel, CheckResult, MAX_RECORD_BYTES, Offsets, Oracle, QueuePosition};
 use crate::light;
 use crate::pop_consumer::retry_topic;
-use crate::workload::{RETRY, group_name, topic_name};
+use crate::workload::{RETRY, topic_name};
 
 impl Oracle {
     /// Records the start of a disk operation.
@@ -169,27 +169,17 @@ impl Oracle {
         broker.log_start = broker.log_start.max(log_start);
     }
 
-    pub fn on_loss_reported(&mut self, node: usize, group: &str, topic: &str) {
-        self.broker(node).reported_losses.insert(if group.is_empty() { topic } else { group }.into());
+    /// Returns whether the operator has ever deleted the topic or group `name`.
+    pub fn was_deleted(&self, broker: usize, name: &str) -> bool {
+        self.brokers.get(&broker).is_some_and(|broker| broker.deletions.contains_key(name))
     }
 
-    /// Returns whether retention has deleted the message at `position`, and has reported a loss for `group` (DUR-11).
-    pub(super) fn is_reported_lost(&self, group: usize, queue_pos: QueuePosition, position: u64) -> bool {
-        self.brokers.get(&queue_pos.broker).is_some_and(|broker| {
-            let names = || [group_name(group), topic_name(queue_pos.topic)];
-            position < broker.log_start && names().iter().any(|name| broker.reported_losses.contains(name))
-        })
-    }
-
-    /// Returns whether the message at `position` was deleted by retention or may be corrupt.
+    /// Returns whether the message at `position` was deleted by retention or with its topic, or may be corrupt.
     pub(super) fn is_deleted_or_corrupt(&self, queue_pos: QueuePosition, position: u64) -> bool {
-        self.brokers.get(&queue_pos.broker).is_some_and(|broker| position < broker.log_start)
-            || self.may_be_corrupt(queue_pos, position)
-    }
-
-    pub(super) fn may_be_corrupt(&self, queue_pos: QueuePosition, position: u64) -> bool {
         self.brokers.get(&queue_pos.broker).is_some_and(|broker| {
-            broker.corrupt_ranges.iter().any(|range| range.contains(&position))
+            position < broker.log_start
+                || broker.deletions.iter().any(|(name, end)| position < *end && *name == topic_name(queue_pos.topic))
+                || broker.corrupt_ranges.iter().any(|range| range.contains(&position))
                 || broker.corrupted.iter().any(|at| position <= *at && at - position < MAX_RECORD_BYTES)
         })
     }
@@ -207,6 +197,7 @@ impl Oracle {
     /// to lose. Records the queue offsets that may have been lost, because the broker may assign them again.
     pub fn check_recovery(&mut self, time: u64, node: usize, recovered: &RecoveredStore) -> CheckResult {
         let (sync, log_end) = (self.sync, recovered.end.0);
+        self.ledger.on_recovered(node, log_end);
         let (topics, groups) = (self.topics, self.groups.len() as u64);
         let broker = self.broker(node);
         broker.started_at = time;

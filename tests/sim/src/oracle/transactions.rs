@@ -1,7 +1,7 @@
 //! Checks transactions (DEL-5): a half message becomes visible only after its commit, never after a rollback, and is
 //! discarded if its outcome stays unknown.
 
-use super::{CheckResult, Oracle, ReportedPosition, SendRecord, SendState};
+use super::{CheckResult, Oracle, SendRecord, SendState};
 use crate::transactions::commits;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,13 +63,7 @@ impl Oracle {
         half.is_none_or(|half| commits(number) == Some(true) && !half.discarded)
     }
 
-    /// Returns a half message whose outcome is unknown and that has not been discarded.
-    pub(super) fn unresolved_half(&self) -> Option<(u64, &ReportedPosition)> {
-        let is_open =
-            |number: &u64| self.sent.get(number).and_then(|sent| sent.half).is_some_and(|half| !half.discarded);
-        // Retention may have deleted the discarded copy before the auditor could read it.
-        self.required_deferred()
-            .filter(|(_, at)| !self.is_deleted_or_corrupt(at.queue_pos, at.position))
-            .find(|(number, _)| commits(*number).is_none() && is_open(number))
+    pub(super) fn is_rolled_back(&self, number: u64) -> bool {
+        commits(number) == Some(false) && self.sent.get(&number).is_some_and(|sent| sent.half.is_some())
     }
 }

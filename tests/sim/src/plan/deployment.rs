@@ -111,7 +111,7 @@ impl Plan {
     }
 
     /// Returns a time between the creation of the topics and the end of the run, in ms.
-    fn random_time(&self, r: &mut Random) -> u64 {
+    pub(super) fn random_time(&self, r: &mut Random) -> u64 {
         r.between(20_000, self.cluster.seconds * 1000)
     }
 

@@ -14,6 +14,11 @@ impl World {
         let at = self.time + host.random.between(20, max_latency * factor) * host.disk_slowdown;
         let (incarnation, executes_at_completion) = (host.incarnation, host.random.once_in(2));
         self.oracle.on_disk_request(self.time, node, &request);
+        match (&request, self.logical_broker(node).filter(|_| !self.has_edges())) {
+            (StoreRequest::Write { bytes, .. }, Some(broker)) => self.oracle.on_log_write(broker, bytes),
+            (StoreRequest::DeleteSegments { new_start, .. }, Some(_)) => self.observe_log_start(node, new_start.0),
+            _ => {}
+        }
         if let StoreRequest::Load { .. } = request {
             self.cover("cache miss loaded from disk");
         }

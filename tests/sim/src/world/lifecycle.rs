@@ -2,12 +2,11 @@
 //! recovered stores.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use skylark::store::resync;
 use skylark_core::broker::Broker;
-use skylark_core::ids::{Call, ConnAddrs, LogPos};
+use skylark_core::ids::LogPos;
 use skylark_core::namesrv::{NameServer, NamesrvConfig};
 use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::store::{Capacity, Store};
@@ -17,7 +16,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Positions, Reply};
 use skylark_core::wire::request::Request;
 
-use super::{Event, OPERATOR, World};
+use super::{Event, World};
 use crate::disk::SimFs;
 use crate::edge::EdgeNode;
 use crate::light;
@@ -104,9 +103,7 @@ impl World {
         let slave = node::member(&self.plan.cluster, node, 1);
         let host = &self.nodes[slave];
         let is_replicating = host.machine.is_some() && host.started_at + 10_000_000 < self.time;
-        let is_trimmed = self.oracle.has_trimmed(node) || self.oracle.has_trimmed(slave);
         if !is_replicating
-            || is_trimmed
             || self.oracle.was_corrupted(node)
             || node::topics(&host.disk, self.plan.cluster.topics).len() < self.plan.cluster.topics as usize
         {
@@ -120,6 +117,9 @@ impl World {
         self.nodes[node].disk.crash_at(None);
         self.heal_disk(node);
         self.oracle.on_disk_replaced(node, &node::offset_table(&self.nodes[node].disk));
+        let start = node::log_segments(&self.nodes[node].disk).keys().find_map(|name| name.parse().ok()).unwrap_or(0);
+        self.oracle.on_trimmed(node, start);
+        self.observe_log_start(node, start);
     }
 
     /// Corrupts one flushed log byte on a random node of a Raft group.
@@ -191,12 +191,7 @@ impl World {
         self.push(self.time + 5_000_000, Event::Remove(node));
         let leader = self.members(of).into_iter().find(|member| self.oracle.is_leader(*member));
         let Some(leader) = leader.filter(|leader| *leader != node) else { return };
-        let (member, call) = (format!("n{id}"), Call::new(OPERATOR, node as i32));
-        self.with(leader, |machine, now| {
-            let own = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
-            machine.connected(now, OPERATOR, ConnAddrs::new(own, own));
-            machine.request(now, call, Request::RemoveMember { member: &member });
-        });
+        self.operate(leader, node as i32, Request::RemoveMember { member: &format!("n{id}") });
     }
 
     /// Handles the response to a request to remove `node` from its Raft group. On success, restarts the node with an
@@ -338,7 +333,7 @@ impl World {
             }
             ServerEvent::MessagesLost(loss) => {
                 self.cover("loss reported");
-                self.oracle.on_loss_reported(self.logical_broker(node).unwrap_or(node), &loss.group, &loss.topic);
+                self.oracle.on_loss_reported(self.logical_broker(node).unwrap_or(node), loss);
             }
             ServerEvent::DiskFull { .. } => self.cover("disk usage blocked sends"),
             // The slave cannot resume replication on its own. Simulate an operator who resets its log, so that it
@@ -392,7 +387,8 @@ impl World {
 
     /// Starts a node, unless it is already running.
     pub fn start(&mut self, node: usize) {
-        if self.nodes[node].machine.is_some() || self.violation.is_some() {
+        let is_absent = self.nodes[node].is_retired && !self.is_healing();
+        if self.nodes[node].machine.is_some() || is_absent || self.violation.is_some() {
             return;
         }
         let seed = self.nodes[node].random.next();

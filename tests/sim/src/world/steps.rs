@@ -19,6 +19,7 @@ impl World {
         }
         match kind {
             _ if kind.is_edge() => self.apply_edge_step(step),
+            _ if kind.is_operation() => self.apply_operation(step),
             StepKind::Send => self.send(node, b, c),
             StepKind::SendLarge => self.send_large(node, b, c),
             StepKind::SendTimer => (0..b).for_each(|_| self.send_timer(node, c)),
@@ -79,7 +80,7 @@ impl World {
             StepKind::Rot if self.has_edges() => {}
             _ if !self.brokers().contains(&node)
                 && !self.is_edge_broker(node)
-                && (kind != StepKind::Full || self.logical_broker(node).is_none()) => {}
+                && (kind != StepKind::Full || !self.replica_nodes().contains(&node)) => {}
             StepKind::Rot if self.nodes[node].machine.is_none() => {}
             // The oracle assumes that a corrupt byte destroys only a small record.
             StepKind::Rot if !self.large_bodies.is_empty() => {}

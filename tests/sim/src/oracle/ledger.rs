@@ -1,0 +1,163 @@
+//! The ledger accounts for every acknowledged message in every group (DEL-1, DUR-11).
+//!
+//! It reads the records that brokers write, so it knows each copy of a message: the original, its deliveries, its retries
+//! and the copies that retention carries forward. A group may miss a message only if one of those copies has a [`Fate`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC, properties};
+use skylark_core::wire::body::losses::Loss;
+
+use super::{Oracle, ReportedPosition};
+use crate::workload::{DISCARDED, group_name, subscribes_to, topic_name};
+
+/// The reason why a group does not have to consume a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    /// A half message was moved aside after its last check.
+    DeadLettered,
+    /// The operator deleted its topic or the group's retries.
+    Deleted,
+    /// It was beyond the end of the log after a restore, a promotion or a power failure. `check_recovery` decides which
+    /// records those may take.
+    Truncated,
+    Corrupt,
+    /// Retention deleted it while the group had no offset in its topic.
+    Unsubscribed,
+    Reported,
+}
+
+#[derive(Debug, PartialEq)]
+struct StoredCopy {
+    broker: usize,
+    range: Range<u64>,
+    /// The topic in which consumers find the copy, or will once it is due.
+    topic: String,
+    is_deferred: bool,
+    fate: Option<Fate>,
+    /// Set once retention has deleted the copy: the groups that had an offset in its topic.
+    trimmed_for: Option<BTreeSet<String>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    /// By message number.
+    pub acked: BTreeMap<u64, ReportedPosition>,
+    /// The start of each body, by `UNIQ_KEY`. A retry that a client sends itself has a new key.
+    bodies: BTreeMap<String, Vec<u8>>,
+    /// By the start of the body, oldest first.
+    copies: BTreeMap<Vec<u8>, Vec<StoredCopy>>,
+    reported: Reports,
+}
+
+/// The number of messages that were reported as lost, by broker, topic and group.
+type Reports = BTreeMap<(usize, String, String), i64>;
+
+impl Ledger {
+    fn copies_of(&self, acked: &ReportedPosition) -> &[StoredCopy] {
+        self.bodies.get(&acked.key).map_or(&[], |body| &self.copies[body])
+    }
+
+    fn copies_on(&mut self, broker: usize) -> impl Iterator<Item = &mut StoredCopy> {
+        self.copies.values_mut().flatten().filter(move |copy| copy.broker == broker)
+    }
+
+    pub fn on_recovered(&mut self, broker: usize, log_end: u64) {
+        for copy in self.copies_on(broker).filter(|copy| copy.range.start >= log_end) {
+            copy.fate.get_or_insert(Fate::Truncated);
+        }
+    }
+}
+
+/// Returns the group that owns a retry topic.
+fn retry_group(topic: &str) -> Option<&str> {
+    topic.strip_prefix("%RETRY%")?.split('_').next()
+}
+
+impl Oracle {
+    /// Records the messages in a log write of any node of `broker`.
+    pub fn on_log_write(&mut self, broker: usize, mut bytes: &[u8]) {
+        while let Ok((record, rest)) = Record::parse(bytes) {
+            bytes = rest;
+            let get = |name| properties::get(record.properties, name);
+            let Some(key) = get(properties::UNIQ_KEY) else { continue };
+            let is_deferred = [SCHEDULE_TOPIC, TIMER_TOPIC, "RMQ_SYS_TRANS_HALF_TOPIC"].contains(&record.topic);
+            let topic = get(properties::REAL_TOPIC).filter(|_| is_deferred).unwrap_or(record.topic).to_owned();
+            let range = record.position.0..record.position.0 + record.size() as u64;
+            let fate = (topic == topic_name(DISCARDED)).then_some(Fate::DeadLettered);
+            let copy = StoredCopy { broker, range, topic, is_deferred, fate, trimmed_for: None };
+            let body = record.body[..record.body.len().min(64)].to_vec();
+            self.ledger.bodies.insert(key.into(), body.clone());
+            let copies = self.ledger.copies.entry(body).or_default();
+            if !copies.contains(&copy) {
+                copies.push(copy);
+            }
+        }
+    }
+
+    /// Records that the log of `broker` starts at `start`. `subscriptions` has each group and topic with a saved offset.
+    pub fn on_log_start(&mut self, broker: usize, start: u64, subscriptions: &[(String, String)]) {
+        let deletions = &self.brokers.entry(broker).or_default().deletions;
+        for copy in self.ledger.copies_on(broker).filter(|copy| copy.range.start < start) {
+            // The saved offsets can predate a group's deletion.
+            let was_deleted = |group| deletions.get(group).is_some_and(|end| copy.range.start < *end);
+            let groups = subscriptions.iter().filter(|(group, topic)| *topic == copy.topic && !was_deleted(group));
+            copy.trimmed_for.get_or_insert_with(|| groups.map(|(group, _)| group.clone()).collect());
+        }
+    }
+
+    pub fn on_loss_reported(&mut self, broker: usize, loss: &Loss) {
+        let count = self.ledger.reported.entry((broker, loss.topic.clone(), loss.group.clone())).or_default();
+        *count = count.saturating_add(if loss.is_minimum.is_some() { i64::MAX } else { loss.messages });
+    }
+
+    /// Records a request to delete the topic or group `name` on a broker whose log ends at `log_end`.
+    pub fn on_deletion(&mut self, broker: usize, name: &str, log_end: u64) {
+        let end = self.broker(broker).deletions.entry(name.into()).or_default();
+        *end = log_end.max(*end);
+        for copy in self.ledger.copies_on(broker) {
+            if copy.topic.rsplit('_').next() == Some(name) || retry_group(&copy.topic) == Some(name) {
+                copy.fate = Some(Fate::Deleted);
+            }
+        }
+    }
+
+    /// Returns why `group` may miss a message. A reported loss uses up one of `reports`.
+    fn fate(&self, group: &str, acked: &ReportedPosition, reports: &mut Reports) -> Option<Fate> {
+        let copies = self.ledger.copies_of(acked).iter().rev();
+        let mut copies = copies.filter(|copy| retry_group(&copy.topic).is_none_or(|owner| owner == group));
+        let destroyed = copies.clone().find_map(|copy| {
+            let corrupted = &self.brokers.get(&copy.broker)?.corrupted;
+            // The broker repeats a truncated delivery, but no one repeats a producer's send or a consumer's send-back.
+            let is_from_client =
+                copy.range.start == acked.position || copy.is_deferred && retry_group(&copy.topic).is_some();
+            let fate = copy.fate.filter(|fate| *fate != Fate::Truncated || is_from_client);
+            fate.or(corrupted.iter().any(|at| copy.range.contains(at)).then_some(Fate::Corrupt))
+        });
+        destroyed.or_else(|| {
+            copies.find_map(|copy| {
+                if !copy.trimmed_for.as_ref()?.contains(group) && !copy.is_deferred {
+                    return Some(Fate::Unsubscribed);
+                }
+                let group = if copy.is_deferred { "" } else { group };
+                *reports.get_mut(&(copy.broker, copy.topic.clone(), group.into())).filter(|count| **count > 0)? -= 1;
+                Some(Fate::Reported)
+            })
+        })
+    }
+
+    /// Describes the first acknowledged message that is not accounted for. A transaction whose outcome stays unknown must
+    /// be dead-lettered.
+    pub(super) fn unaccounted(&self) -> Option<String> {
+        self.groups.iter().enumerate().find_map(|(index, group)| {
+            let (name, mut reports) = (group_name(index), self.ledger.reported.clone());
+            let (number, acked) = self.ledger.acked.iter().find(|(number, acked)| {
+                let is_due = !self.is_rolled_back(**number) && !self.may_be_recalled(**number);
+                !group.consumed.contains(number) && subscribes_to(index, **number) && is_due && self.fate(&name, acked, &mut reports).is_none()
+            })?;
+            let (count, copies) = (group.delivered.get(number).unwrap_or(&0), self.ledger.copies_of(acked));
+            Some(format!("group {index} never consumed message {number} at {:?} (delivered {count} times); its copies: {copies:?}", acked.queue_pos))
+        })
+    }
+}

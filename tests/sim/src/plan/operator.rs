@@ -1,0 +1,72 @@
+//! Adds an operator to a plan. It has its own random stream, so the plan's other steps stay the same.
+
+use super::{Plan, StepKind};
+use crate::node;
+use crate::random::Random;
+
+const READ_ONLY: u64 = 4;
+const READ_WRITE: u64 = 6;
+
+impl Plan {
+    /// Adds operations on brokers, each at a time when every kind of message is pending.
+    #[must_use]
+    pub fn with_operator(mut self) -> Self {
+        let r = &mut Random::salted(self.seed, "operator", 0);
+        (self.cluster.nack, self.cluster.body) = (20, self.cluster.body.max(1000));
+        let cluster = self.cluster.clone();
+        for _ in 0..r.between(2, 6) {
+            let (at, broker) = (self.random_time(r), cluster.namesrvs + r.below(cluster.brokers));
+            let (later, topic) = (at + r.between(100, 25_000), r.below(cluster.topics));
+            self.add_pending_messages(r, at, topic);
+            let set_topics = |plan: &mut Self, at, permission| {
+                (0..cluster.topics).for_each(|topic| plan.push(at, StepKind::SetTopic, broker, topic, permission));
+            };
+            match r.below(8) {
+                0 => {
+                    self.push(at, StepKind::DeleteTopic, broker, topic, 0);
+                    self.push(later, StepKind::SetTopic, broker, topic, READ_WRITE);
+                }
+                1 => self.push(at, StepKind::DeleteGroup, broker, r.below(cluster.groups + 1), 0),
+                2 | 3 if cluster.extra_replicas() == 0 => {
+                    self.push(at, StepKind::Backup, broker, 0, 0);
+                    self.add_pending_messages(r, later, topic);
+                    self.push(later, StepKind::Restore, broker, r.between(1, 3_000), 0);
+                    self.add_pending_messages(r, later + 8_000, topic);
+                }
+                4 if broker > cluster.namesrvs && r.once_in(2) => {
+                    self.push(0, StepKind::Retire, broker, 0, 0);
+                    self.push(at, StepKind::Add, broker, 0, 0);
+                    set_topics(&mut self, later, READ_WRITE);
+                }
+                4 if broker > cluster.namesrvs => {
+                    set_topics(&mut self, at, READ_ONLY);
+                    self.push(later, StepKind::Retire, broker, 0, 0);
+                }
+                // With 1,500 KiB free, a disk is between the thresholds for forced cleanup and for refusing sends.
+                2 | 5 => {
+                    let node = node::member(&cluster, broker as usize, r.below(cluster.extra_replicas() + 1));
+                    self.push(at, StepKind::Full, node as u64, later - at, r.below(2) * 1_500);
+                }
+                _ => {
+                    self.push(at, StepKind::Retention, broker, 0, 0);
+                    self.push(later, StepKind::Retention, broker, 72, 0);
+                }
+            }
+        }
+        self.steps.sort_by_key(|step| step.at);
+        self
+    }
+
+    /// Sends timer, delayed, transactional and plain messages shortly before `at`, while a consumer is down or paused.
+    fn add_pending_messages(&mut self, r: &mut Random, at: u64, topic: u64) {
+        let cluster = &self.cluster;
+        let consumer =
+            cluster.namesrvs + cluster.brokers + cluster.producers + r.below(cluster.consumers + cluster.poppers);
+        let fault = if r.once_in(2) { StepKind::Kill } else { StepKind::Pause };
+        self.push(at - r.below(4_000), fault, consumer, r.between(1, 15_000), 0);
+        self.push(at - 3_000, StepKind::SendTimer, 0, 4, r.between(1_000, 15_000));
+        for (flags, count) in [(0b1000, 8), (0b1100, 7), (0, r.between(10, 150))] {
+            self.push(at - r.below(3_000), StepKind::Send, 0, count, topic * 16 + flags);
+        }
+    }
+}

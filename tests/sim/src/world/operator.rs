@@ -1,0 +1,100 @@
+//! Executes the operator's steps. Its requests reach a broker at once, and are not retried.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use skylark_core::ids::{Call, ConnAddrs};
+use skylark_core::wire::request::{Admin, Body, Group, Request};
+use skylark_core::wire::types::TopicConfig;
+
+use super::{OPERATOR, World};
+use crate::disk::SimFs;
+use crate::node::{self, Machine};
+use crate::plan::{Step, StepKind};
+use crate::workload::{group_name, topic_name};
+
+impl World {
+    pub(super) fn apply_operation(&mut self, &Step { kind, a, b, c, .. }: &Step) {
+        let (broker, cluster) = (a as usize, &self.plan.cluster);
+        let replicas = match broker {
+            _ if self.brokers().contains(&broker) => cluster.extra_replicas(),
+            _ if broker < self.nodes.len() && self.is_edge_broker(broker) => 0,
+            _ => return,
+        };
+        let nodes: Vec<usize> = (0..=replicas).map(|id| node::member(cluster, broker, id)).collect();
+        let master = nodes.iter().copied().find(|node| self.oracle.is_leader(*node)).unwrap_or(broker);
+        let status = self.nodes[master].broker_status().filter(|_| self.nodes[master].paused_until <= self.time);
+        match (kind, status) {
+            (StepKind::Backup, Some(_)) if replicas == 0 => {
+                let backup = self.nodes[broker].disk.snapshot();
+                backup.kill();
+                backup.make_durable();
+                self.nodes[broker].backup = Some(backup);
+            }
+            (StepKind::Restore, _) => {
+                let Some(backup) = self.nodes[broker].backup.as_ref().map(SimFs::snapshot) else { return };
+                self.cover("backup restored");
+                self.replace_disk(broker, backup, b * 1000);
+                self.oracle.on_disk_replaced(broker, &node::offset_table(&self.nodes[broker].disk));
+            }
+            (StepKind::Retire, _) => {
+                for node in nodes {
+                    let host = &mut self.nodes[node];
+                    (host.is_retired, host.stopping) = (true, host.machine.is_some().then_some(self.time));
+                    self.with(node, Machine::stop);
+                }
+            }
+            (StepKind::Add, _) => {
+                for node in nodes {
+                    self.nodes[node].is_retired = false;
+                    self.start(node);
+                }
+            }
+            (StepKind::Retention, Some(_)) => {
+                let text = format!("fileReservedTime={b}");
+                self.operate(master, 0, Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) }));
+                self.operate(master, 0, Request::DeleteExpired);
+            }
+            (StepKind::SetTopic, Some(_)) => {
+                let (name, queues, perm) = (topic_name(b), cluster.queues as i32, c as i32);
+                let config = TopicConfig {
+                    name,
+                    read_queues: queues,
+                    write_queues: queues,
+                    perm,
+                    attributes: Vec::new(),
+                    sys_flag: 0,
+                    order: false,
+                    filter_type: "SINGLE_TAG".into(),
+                };
+                self.operate(master, 0, Request::UpdateTopic { config });
+            }
+            (StepKind::DeleteTopic, Some(status)) => {
+                let topic = &topic_name(b);
+                self.operate(master, 0, Request::Admin(Admin::DeleteTopic { topic }));
+                self.oracle.on_deletion(broker, topic, status.log.end.0);
+            }
+            (StepKind::DeleteGroup, Some(status)) => {
+                let group = &group_name(b as usize);
+                self.operate(master, 0, Request::Group(Group::Delete { group, clean_offset: true }));
+                self.oracle.on_deletion(broker, group, status.log.end.0);
+            }
+            _ => {}
+        }
+    }
+
+    /// Passes a request to `node`. `id` is the node that the request removes from its Raft group, or 0.
+    pub(super) fn operate(&mut self, node: usize, id: i32, request: Request<'_>) {
+        self.with(node, |machine, now| {
+            let own = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+            machine.connected(now, OPERATOR, ConnAddrs::new(own, own));
+            machine.request(now, Call::new(OPERATOR, id), request);
+        });
+    }
+
+    /// Tells the ledger that `node` keeps no record below `start`.
+    pub(super) fn observe_log_start(&mut self, node: usize, start: u64) {
+        let entries = node::offset_table(&self.nodes[node].disk).entries.into_iter();
+        let subscriptions: Vec<_> = entries.map(|entry| (entry.group, entry.topic)).collect();
+        self.oracle.on_log_start(self.logical_broker(node).unwrap_or(node), start, &subscriptions);
+    }
+}
