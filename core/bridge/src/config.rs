@@ -39,6 +39,8 @@ pub struct BridgeConfig {
     pub window_bytes: usize,
     /// Whether the bridge runs outside the local broker, and so must set its retention hold as a group attribute.
     pub standalone: bool,
+    /// Whether a mapping is `synced` only if the queues that were removed from its source have no messages.
+    pub drain: bool,
 }
 
 /// The addresses and credentials of one cluster.
@@ -88,6 +90,7 @@ impl BridgeConfig {
             inbound: Vec::new(),
             window_bytes: DEFAULT_WINDOW_BYTES,
             standalone: false,
+            drain: false,
         }
     }
 

@@ -31,6 +31,7 @@ mod pacer;
 mod path;
 mod position;
 mod record;
+mod removed;
 mod reports;
 mod routes;
 mod saved;

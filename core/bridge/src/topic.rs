@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::lane::{Lane, pull_request};
 use crate::position::mix_text;
 use crate::record::LiteRule;
+use crate::removed::Scan;
 use crate::routes::{ALL_BROKERS, READ};
 use crate::saved::Saved;
 use crate::sources::Sources;
@@ -65,6 +66,8 @@ pub struct Topic {
     checks: Vec<(Ticket, String)>,
     /// The last result of that check on each broker.
     unlisted_ends: Map<String, i64>,
+    /// During a drain, the scan for removed queues on each source broker.
+    scans: Vec<Scan>,
 }
 
 impl Names {
@@ -98,6 +101,7 @@ impl Topic {
             check_at: Instant(0),
             checks: Vec::new(),
             unlisted_ends: Map::new(),
+            scans: Vec::new(),
         }
     }
 
@@ -106,6 +110,9 @@ impl Topic {
         let (side, source) = (self.names.side, &self.names.mapping.source);
         let Some(route) = cx.cluster(side).routes.get(&source.topic) else { return };
         let mut problem = None;
+        self.scans.retain(|scan| {
+            route.queues.iter().any(|queues| queues.broker == scan.broker && queues.read_queues == scan.read_queues)
+        });
         for queues in route.queues.iter().filter(|queues| !is_absent(route, &queues.broker)) {
             if queues.perm & READ == 0 {
                 problem = Some(format!("is not readable on broker '{}'; give it read permission", queues.broker));
@@ -114,6 +121,9 @@ impl Topic {
             if source.lite.is_none() && queues.write_queues > queues.read_queues {
                 let (broker, count) = (&queues.broker, queues.write_queues);
                 problem = Some(format!("has unreadable queues on broker '{broker}'; raise readQueueNums to {count}"));
+            }
+            if cx.config.drain && source.lite.is_none() && self.scans.iter().all(|scan| scan.broker != queues.broker) {
+                self.scans.push(Scan::new(queues.broker.clone(), queues.read_queues));
             }
             let count = if source.lite.is_some() { 1 } else { queues.read_queues };
             let known = self.lanes.iter().filter(|index| lanes[**index].queue.broker == queues.broker).count();
@@ -168,9 +178,12 @@ impl Topic {
         if self.absence.is_some() && self.absence_check_at <= cx.now.mono {
             self.check_absent_brokers(index, cx, lanes);
         }
+        for scan in &mut self.scans {
+            scan.advance(cx, &self.names, Owner::Topic(index));
+        }
         let (now, source) = (cx.now, &self.names.mapping.source);
         let cluster = cx.cluster_mut(self.names.side);
-        if self.fault.is_some() || self.absence.is_some() {
+        if self.fault.is_some() || self.absence.is_some() || self.scan_fault().is_some() {
             cluster.routes.invalidate(&source.topic);
         }
         if self.queue_check_at().is_none_or(|at| now.mono < at) {
@@ -205,6 +218,9 @@ impl Topic {
     }
 
     pub fn on_response(&mut self, cx: &mut Context, lanes: &[Lane], ticket: Ticket, response: &Response<'_>) {
+        if let Some(scan) = self.scans.iter_mut().find(|scan| scan.ticket == Some(ticket)) {
+            return scan.on_response(&self.names, response);
+        }
         let absent = self.absence_checks.iter().find(|(_, check)| **check == ticket);
         if let Some((broker, _)) = absent.filter(|_| response.code == Code::TOPIC_NOT_EXIST) {
             self.sources.remove(broker);
@@ -218,7 +234,12 @@ impl Topic {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.queue_check_at().into_iter().chain(self.absence.as_ref().map(|_| self.absence_check_at)).min()
+        let scans = self.scans.iter().filter_map(|scan| scan.due_at);
+        scans.chain(self.queue_check_at()).chain(self.absence.as_ref().map(|_| self.absence_check_at)).min()
+    }
+
+    fn scan_fault(&self) -> Option<&Fault> {
+        self.scans.iter().find_map(|scan| scan.fault.as_ref())
     }
 
     fn queue_check_at(&self) -> Option<Instant> {
@@ -237,12 +258,14 @@ impl Topic {
             .filter(|_| self.lanes.is_empty())
             .or(self.absence.as_ref())
             .or(fault)
+            .or(self.scan_fault())
         {
             Some(fault) => (fault.state, Some(&fault.message)),
             None if is_empty && destinations.get(&mapping.destination.topic).is_some() => (BridgeState::Synced, None),
             None if self.lanes.is_empty() || self.saved_key.is_some_and(|key| !cx.saved.is_settled(key)) => {
                 (BridgeState::Connecting, None)
             }
+            None if self.scans.iter().any(|scan| scan.due_at.is_some()) => (BridgeState::Copying, None),
             None => (BridgeState::Synced, None),
         };
         let states = self.lanes.iter().map(|index| lanes[*index].state(cx.now.mono));

@@ -67,6 +67,26 @@ fn a_restarted_bridge_waits_for_a_source_broker_that_is_down() {
 }
 
 #[test]
+fn a_drain_waits_for_the_messages_in_removed_queues() {
+    for is_outward in [true, false] {
+        let (mut h, source, _, config) = one_way(is_outward);
+        h.set_topic(source.broker, "T", 8, 6);
+        h.produce(source.broker, 0..2);
+        h.produce_sized(source.broker, ("T", 3), 2..5, 0);
+        h.set_topic(source.broker, "T", 1, 6);
+        h.start(BridgeConfig { standalone: true, drain: true, ..config });
+        for _ in 0..2_500 {
+            h.run(10);
+            assert!(!h.bridge(0).is_caught_up());
+        }
+        h.assert_error(0, BridgeState::Paused, "(3 in total); raise readQueueNums to 4");
+        h.set_topic(source.broker, "T", 4, 6);
+        h.sync(60_000);
+        assert_eq!(h.status(0).copied, 5);
+    }
+}
+
+#[test]
 fn a_broker_that_returns_without_the_topic_is_forgotten() {
     let (mut h, source, _, config) = one_way(false);
     let second = drain_two_brokers(&mut h, source, &config);

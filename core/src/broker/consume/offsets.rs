@@ -68,6 +68,15 @@ impl<S: Store> Broker<S> {
         self.resolve_queue(queue).map(|(topic, id, _)| Source::Queue(topic, id))
     }
 
+    /// Like [`Self::resolve_source`], but also accepts a queue that was removed from its topic, as Apache's broker does.
+    fn resolve_stored(&self, queue: QueueRef<'_>) -> Result<Source, Refusal> {
+        let id = queue.queue_id as u32;
+        match self.tables.topics.get(queue.topic) {
+            Some(topic) if id < self.log.queues().queue_count(topic.key) => Ok(Source::Queue(topic.key, id)),
+            _ => self.resolve_source(queue),
+        }
+    }
+
     /// Returns the offset after a queue's last visible message, or `None` for a light queue that does not exist.
     fn source_end(&self, source: &Source) -> Option<i64> {
         match source {
@@ -77,11 +86,11 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn max_offset(&self, queue: QueueRef<'_>) -> HandlerResult<S::LogSlice> {
-        Ok(Some(Reply::Offset(self.source_end(&self.resolve_source(queue)?).unwrap_or(0))))
+        Ok(Some(Reply::Offset(self.source_end(&self.resolve_stored(queue)?).unwrap_or(0))))
     }
 
     pub(crate) fn min_offset(&mut self, call: Call, queue: QueueRef<'_>) -> HandlerResult<S::LogSlice> {
-        self.run_search(OffsetSearch::new(call, self.resolve_source(queue)?, SearchKind::MinOffset))
+        self.run_search(OffsetSearch::new(call, self.resolve_stored(queue)?, SearchKind::MinOffset))
     }
 
     pub(crate) fn query_offset(

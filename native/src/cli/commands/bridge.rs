@@ -74,7 +74,7 @@ impl Bridge {
         let local =
             Endpoint { namesrvs: client.namesrvs, credentials: client.credentials, uses_token: tokens.is_some() };
         let access = Access { dialer: Dialer::local(self.local.tls.connector()?, None), tokens };
-        let bridge = prepared.start(local, access, true)?;
+        let bridge = prepared.with_drain(self.drain).start(local, access, true)?;
 
         let metrics = listener.as_ref().map(|listener| connect_address(listener.address()).to_string());
         if let Some(listener) = listener {

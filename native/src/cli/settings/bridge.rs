@@ -171,6 +171,11 @@ impl PreparedBridge {
         format!("{} to {}", self.config.name, self.config.remote_label)
     }
 
+    pub(crate) fn with_drain(mut self, drain: bool) -> Self {
+        self.config.drain = drain;
+        self
+    }
+
     /// Starts the bridge. `standalone` means that the local broker runs in another process.
     pub(crate) fn start(
         self,
