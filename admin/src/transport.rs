@@ -47,7 +47,7 @@ pub struct AdminResponse {
     /// The command's result, if the response carries it in a header field such as `offset`. `FIELDS` lists the header
     /// fields that can hold a result.
     pub field: Option<String>,
-    error_message: String,
+    pub(crate) error_message: String,
 }
 
 impl AdminResponse {

@@ -136,6 +136,7 @@ fn registration_decodes_in_every_json_format() {
         id: 0,
         ha_address: String::new(),
         heartbeat_timeout_ms: None,
+        is_full: None,
         acting_master: None,
         zone: String::new(),
         version: VERSION,

@@ -148,6 +148,12 @@ fn old_export_with_lite_topics_restores_raft_group() {
     import("center-1e6fb9d.skylark.gz", &center.dir, "n0");
     center.start_all();
     assert_center_data(&center, 1000);
+    let namesrv = &center.namesrv.namesrv;
+    let earlier = Server::start_role(&center.dir, "broker", "a", &format!("namesrvAddr={namesrv}\nbrokerName=a"));
+    crate::cli_status::wait_for_status(namesrv, "--expect a", 0, &[]);
+    earlier.connect().create_topic("inbox", 1);
+    let output = run(Command::new(binary()).args(["topic", "lite", "inbox", "ann", "--namesrv", namesrv]));
+    assert!(output.status.success(), "the lite topics moved to the new broker: {output:?}");
     center.assert_healthy();
 }
 

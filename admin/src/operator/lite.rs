@@ -1,6 +1,4 @@
 //! Reads lite topics, and the lag of lite consumer groups.
-//!
-//! If a topic is on several brokers, its lite topics are on the one whose name sorts first, as they are for clients.
 
 use skylark_core::wire::body::lite::{LiteGroupInfo, LiteTopicInfo, LiteTopicPage};
 use skylark_core::wire::body::{GroupConfig, QueueStats};
@@ -26,15 +24,19 @@ pub(super) fn bound_topic(config: &GroupConfig) -> Option<&str> {
 
 impl<L: Transport> Cluster<L> {
     /// Returns the broker that holds the lite topics of the topic that this cluster was discovered for.
+    /// If the caller selected brokers, returns the first of them.
     pub fn lite_broker(&self) -> Result<&Broker> {
-        let failure = self.failures().into_iter().min_by(|a, b| a.server.cmp(&b.server));
-        match (self.brokers().first(), failure) {
-            (Some(broker), failure) if failure.as_ref().is_none_or(|failure| failure.server > broker.name) => {
-                Ok(broker)
-            }
-            (_, Some(failure)) => Err(CommandError::Failed(format!("{}: {}", failure.server, failure.error))),
-            (_, None) => Err(crate::no_brokers(None)),
+        let is_home = |name: &String| self.lite_home.as_ref().is_none_or(|home| home == name);
+        if let Some(broker) = self.brokers().into_iter().find(|broker| is_home(&broker.name)) {
+            return Ok(broker);
         }
+        Err(match (self.failures().iter().find(|failure| is_home(&failure.server)), &self.lite_home) {
+            (Some(failure), _) => CommandError::Failed(format!("{}: {}", failure.server, failure.error)),
+            (None, Some(home)) => {
+                CommandError::Failed(format!("broker {home} holds the lite topics, and is down or in another cluster"))
+            }
+            (None, None) => crate::no_brokers(None),
+        })
     }
 
     /// Reads up to `limit` lite topics whose names start with `prefix`.

@@ -17,7 +17,7 @@ mod topic;
 mod user;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 pub use dead_letters::{DeadLetter, DeadLetterQueue, RESEND_LOG, Selection, original_topic};
 use futures::future::{FutureExt as _, LocalBoxFuture};
@@ -25,7 +25,7 @@ pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
 pub use group_settings::GroupUpdate;
 pub use messages::parse_records;
 pub use resend::{ConsumerMode, ResendProgress, Unrecorded};
-use skylark_core::wire::body::{BrokerData, TopicRoute};
+use skylark_core::wire::body::{BrokerData, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
 pub use skylark_core::wire::names::{ONE_OFF_GROUP_PREFIX, is_system_group};
 use skylark_core::wire::request::{Admin, Namesrv, Request};
@@ -59,6 +59,8 @@ pub struct Cluster<L> {
     cmd: Invocation<L>,
     brokers: Vec<Broker>,
     failures: RefCell<Vec<Failure>>,
+    /// The home of the lite topics, if the brokers were found from a topic's route.
+    lite_home: Option<String>,
 }
 
 impl<L: Transport> Cluster<L> {
@@ -73,7 +75,7 @@ impl<L: Transport> Cluster<L> {
         }
         registered.retain(|broker| cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster));
         let is_named = |broker: &BrokerData, name: &String| broker.name == *name || broker.master() == Some(name);
-        let mut brokers = Vec::new();
+        let (mut brokers, mut lite_home) = (Vec::new(), None);
         for name in selected.iter().filter(|name| !registered.iter().any(|broker| is_named(broker, name))) {
             if !name.contains(':') {
                 let known: Vec<&str> = registered.iter().map(|broker| &*broker.name).collect();
@@ -87,8 +89,9 @@ impl<L: Transport> Cluster<L> {
         } else if registered.is_empty() {
             return Err(no_brokers(cmd.get("clusterName")));
         } else if let Some(topic) = topic {
-            let hosts = route_brokers(&cmd, &fan_out.namesrvs, topic).await;
-            registered.retain(|broker| hosts.is_empty() || hosts.contains(&broker.name));
+            let route = merged_route(&cmd, &fan_out.namesrvs, topic).await;
+            registered.retain(|broker| route.brokers.is_empty() || !placement::is_absent(&route, &broker.name));
+            lite_home = placement::lite_broker(&route).map(String::from);
         }
         let mut failures = Vec::new();
         for broker in registered {
@@ -99,12 +102,12 @@ impl<L: Transport> Cluster<L> {
                 failures.push(Failure { server: broker.name, error: CommandError::Failed(reason.into()) });
             }
         }
-        Ok(Self { cmd, brokers, failures: failures.into() })
+        Ok(Self { cmd, brokers, failures: failures.into(), lite_home })
     }
 
     /// Uses brokers that an earlier [`Self::discover`] found.
     pub fn with_brokers(cmd: Invocation<L>, brokers: Vec<Broker>) -> Self {
-        Self { cmd, brokers, failures: RefCell::default() }
+        Self { cmd, brokers, failures: RefCell::default(), lite_home: None }
     }
 
     /// Returns the selected brokers that have not failed.
@@ -191,7 +194,7 @@ impl<L: Transport> Cluster<L> {
 
     /// Returns whether a NameServer has a route for `topic`.
     pub async fn has_route(&self, topic: &str) -> bool {
-        !route_brokers(&self.cmd, &self.cmd.namesrvs, topic).await.is_empty()
+        !merged_route(&self.cmd, &self.cmd.namesrvs, topic).await.brokers.is_empty()
     }
 }
 
@@ -221,10 +224,18 @@ pub fn merge_attributes(attributes: &[(String, String)], changes: &[(String, Str
     merged.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
-/// Returns the names of the brokers that host `topic` according to any of `namesrvs`.
-async fn route_brokers(cmd: &Invocation<impl Transport>, namesrvs: &[String], topic: &str) -> BTreeSet<String> {
+/// Returns the concatenated routes of `topic` from all of `namesrvs`, including absent brokers.
+async fn merged_route(cmd: &Invocation<impl Transport>, namesrvs: &[String], topic: &str) -> TopicRoute {
     let request = Request::Route { topic, standard_json: true, zone: None };
-    let responses = join_all(namesrvs.iter().map(|address| cmd.request(address, &request))).await;
-    let routes = responses.into_iter().filter_map(|response| TopicRoute::decode(&response.ok()?.body).ok());
-    routes.flat_map(|route| route.queues).map(|queues| queues.broker).collect()
+    let mut merged = TopicRoute::default();
+    for response in
+        join_all(namesrvs.iter().map(|address| cmd.request_raw(address, &request))).await.into_iter().flatten()
+    {
+        let route = placement::decode_remark(&response.error_message)
+            .or_else(|| placement::decode_route(&response.body).ok())
+            .unwrap_or_default();
+        merged.brokers.extend(route.brokers);
+        merged.queues.extend(route.queues);
+    }
+    merged
 }

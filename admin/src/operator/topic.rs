@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skylark_core::wire::body::placement::{LITE_SINCE, lite_broker};
 use skylark_core::wire::body::{
     BrokerData, QueueStats, TopicConfigTable, TopicRoute, TopicStats, topic_configs, topic_groups,
 };
@@ -11,7 +12,7 @@ use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::{
-    Broker, Cluster, DLQ_PREFIX, RESEND_LOG, RETRY_PREFIX, Result, changed_attributes, merge_attributes, route_brokers,
+    Broker, Cluster, DLQ_PREFIX, RESEND_LOG, RETRY_PREFIX, Result, changed_attributes, merge_attributes, merged_route,
 };
 use crate::{CommandError, Transport};
 
@@ -67,6 +68,12 @@ impl TopicChange {
 
 fn is_lite(config: &TopicConfig) -> bool {
     config.attributes.iter().any(|(name, value)| name == "message.type" && value == "LITE")
+}
+
+/// Removes the attribute that the broker maintains, which is not a setting.
+fn settings_of(mut config: TopicConfig) -> TopicConfig {
+    config.attributes.retain(|(name, _)| name != LITE_SINCE);
+    config
 }
 
 pub(super) fn new_topic(name: &str, queues: i32) -> TopicConfig {
@@ -152,13 +159,13 @@ impl<L: Transport> Cluster<L> {
         updates
     }
 
-    /// Keeps the updates that do not move a topic's lite topics, which are on the first broker of its route.
+    /// Keeps the updates that leave a topic of type LITE on one broker.
     async fn place_lite_topic(&self, topic: &str, updates: &mut Vec<TopicUpdate>) {
         if updates.iter().any(|update| update.before.is_some()) {
             return updates.retain(|update| update.before.is_some());
         }
         updates.truncate(1);
-        if let Some(host) = route_brokers(&self.cmd, &self.cmd.namesrvs, topic).await.first()
+        if let Some(host) = lite_broker(&merged_route(&self.cmd, &self.cmd.namesrvs, topic).await)
             && let Some(update) = updates.pop()
         {
             let reason = format!("topic {topic} is already on {host}, and a topic of type LITE stays on one broker");
@@ -186,7 +193,7 @@ impl<L: Transport> Cluster<L> {
             Ok(None) => Ok(None),
             Ok(Some(response)) => {
                 let list = format!(r#"{{"topicConfigList":[{}]}}"#, response.text());
-                Ok(topic_configs(list.as_bytes())?.pop())
+                Ok(topic_configs(list.as_bytes())?.pop().map(settings_of))
             }
             // Apache RocketMQ 4 can only list all topics.
             Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _)) => {

@@ -51,8 +51,12 @@ impl Placement {
     /// Combines a route with the state of this broker, which is newer: a topic that was just created or deleted here
     /// may not have reached the NameServers or the cache yet.
     pub(crate) fn merge(route: Option<&TopicRoute>, name: String, local: Option<TopicView>) -> Self {
-        let others = route.into_iter().flat_map(|route| &route.queues).filter(|queues| queues.broker != name).cloned();
-        let queues = others.chain(local.map(|_| QueueData { broker: name.clone(), ..QueueData::default() })).collect();
+        let mut queues = route.map_or_else(Vec::new, |route| route.queues.clone());
+        if local.is_some() {
+            queues.push(QueueData { broker: name.clone(), ..QueueData::default() });
+        } else {
+            queues.retain(|queues| queues.broker != name);
+        }
         let lite_broker = lite_broker(&TopicRoute { queues, ..TopicRoute::default() }).map(String::from);
         let listed = route.into_iter().flat_map(|route| {
             route.queues.iter().filter(|queues| !is_absent(route, &queues.broker)).map(|queues| Shard {

@@ -222,6 +222,7 @@ fn check_namesrv(
         | Namesrv::UpdateConfig { .. }
         | Namesrv::WipeWrite { .. }
         | Namesrv::AddWrite { .. }
+        | Namesrv::ForgetBroker { .. }
         | Namesrv::DeleteTopic { .. }
         | Namesrv::RegisterTopic { .. }
         | Namesrv::MinIdChanged { .. } => (cluster, UPDATE),

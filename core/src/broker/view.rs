@@ -22,6 +22,9 @@ pub trait BrokerView {
     /// Returns a topic, or `None` if this broker does not have it. Does not allocate.
     fn topic(&self, name: &str) -> Option<TopicView>;
 
+    /// Returns whether this broker stores lite topics of `parent`.
+    fn has_lite_topics(&self, parent: &str) -> bool;
+
     /// Returns a consumer group, or `None` if this broker does not have it. A group that is created on first use gets
     /// the settings of [`GroupView::default`].
     fn group(&self, name: &str) -> Option<GroupView>;
@@ -114,6 +117,10 @@ impl<S: Store> BrokerView for Broker<S> {
             write_queues: topic.config.write_queues.max(0) as u32,
             perm: topic.config.perm,
         })
+    }
+
+    fn has_lite_topics(&self, parent: &str) -> bool {
+        self.log.light_count(Some(parent)) > 0
     }
 
     fn group(&self, name: &str) -> Option<GroupView> {

@@ -2,7 +2,7 @@
 //!
 //! A route is requested when it is first needed, every 30 s while it is in use, and after a failure that a stale route
 //! may have caused. The results are cached in the `route_table` module. A reader of a lite topic needs no periodic
-//! refresh, because its broker does not change and its pull fails when the master does.
+//! refresh once its home is recorded, because the home does not change and its pull fails with the master.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -185,7 +185,9 @@ impl Client {
         if is_light(topic) {
             // A reader that has fallen back to a replica must learn about the next master.
             let mut queues = self.routes.topics.get(topic).into_iter().flat_map(|route| &route.read);
-            return queues.any(|queue| self.routes.master(&queue.broker).is_none()) && self.is_consumed(topic);
+            let has_home = self.routes.topics.get(route_topic(topic)).is_some_and(|parent| parent.has_home);
+            return queues.any(|queue| !has_home || self.routes.master(&queue.broker).is_none())
+                && self.is_consumed(topic);
         }
         self.is_produced(topic) || self.is_consumed(topic) || topic == DEFAULT_TOPIC
     }

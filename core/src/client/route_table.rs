@@ -39,9 +39,11 @@ pub(super) struct CachedRoute {
     /// The readable queues, sorted.
     pub(super) read: Vec<MessageQueue>,
     pub(super) brokers: Set<Arc<str>>,
-    /// The broker that holds the topic's lite topics: the first one by name. It stays the same while that broker is
-    /// missing from the route, because another broker does not have its messages.
+    /// The broker that holds the topic's lite topics. It stays the same while that broker is missing from the route,
+    /// because another broker does not have its messages.
     pub(super) lite_broker: Option<Arc<str>>,
+    /// Whether the NameServer has recorded `lite_broker` as the home. Until then, another broker can become the home.
+    pub(super) has_home: bool,
     /// Whether this client has sent to a lite topic of the topic, so that `lite_broker` must survive an eviction.
     pub(super) has_lite_sends: bool,
     /// Whether the topic does not exist yet. If so, its queues are derived from the route of the default topic,
@@ -117,17 +119,20 @@ impl Routes {
         read.dedup();
         sorted::sort(&mut write);
         write.dedup();
+        let (previous, listed) = (self.topic(name).lite_broker.take(), placement::lite_broker(route));
+        let is_missing = previous.as_deref().is_some_and(|previous| {
+            let is_renamed =
+                listed.and_then(|listed| self.master(listed)).is_some_and(|at| self.master(previous) == Some(at));
+            !is_renamed && route.queues.iter().all(|queues| queues.broker != previous)
+        });
         let topic = self.topic(name);
         if from_default {
             read.clear();
         }
         changed |= topic.read != read || topic.brokers != brokers;
-        let (previous, listed) = (topic.lite_broker.take(), placement::lite_broker(route).map(Arc::from));
-        topic.lite_broker = if from_default {
-            previous.or(listed)
-        } else {
-            previous.filter(|_| !topic.from_default).into_iter().chain(listed).min()
-        };
+        let is_pinned = from_default || is_missing && !topic.from_default;
+        topic.lite_broker = previous.filter(|_| is_pinned).or_else(|| listed.map(Arc::from));
+        topic.has_home = placement::recorded_home(route) == topic.lite_broker.as_deref();
         topic.read = read;
         topic.write = write;
         topic.brokers = brokers;

@@ -82,6 +82,9 @@ impl NameServer {
             }
             Namesrv::DeleteTopic { topic, cluster } => {
                 self.routes.delete_topic(topic, cluster.filter(|cluster| !cluster.is_empty()));
+                if self.home(topic).is_none_or(|home| !self.routes.is_listed(topic, home)) {
+                    self.remove_home(topic);
+                }
                 Ok(Some(Reply::Done))
             }
             Namesrv::RegisterTopic { topic, route } => {
@@ -109,6 +112,16 @@ impl NameServer {
             Namesrv::Departed => {
                 let body = self.departed.encode(|name, address| self.localize_address(call.conn, name, address));
                 Ok(Some(Reply::Body(body)))
+            }
+            Namesrv::ForgetBroker { broker } => {
+                if self.routes.has_broker(broker) {
+                    let reason = format!("broker {} is registered; stop all its replicas first", broker.escape_debug());
+                    return Err(Refusal::new(Code::ILLEGAL_OPERATION, reason));
+                }
+                self.departed.remove_name(broker);
+                self.routes.prune_absent(&self.departed);
+                self.remove_homes(broker, &|_, _| true);
+                self.reply_when_persisted(call)
             }
             Namesrv::Members { cluster, name } => {
                 Ok(Some(Reply::Body(self.routes.members(cluster, name).encode_members())))

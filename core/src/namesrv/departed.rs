@@ -103,6 +103,10 @@ impl Departed {
         self.0.iter().any(|entry| entry.identity.name == name)
     }
 
+    pub fn remove_name(&mut self, name: &str) {
+        self.0.retain(|entry| entry.identity.name != name);
+    }
+
     pub fn expire(&mut self, now: Instant) {
         self.0.retain(|entry| now < entry.expires_at);
     }

@@ -4,7 +4,8 @@
 //!
 //! Like the broker, the NameServer is a sans-I/O state machine. This file handles connections, timeouts, registration
 //! and route requests. The route tables are in `routes`, the KV config in `kv`, the settings in `config`, name
-//! conflicts in `names`, former brokers in `departed`, and admin requests in `admin`.
+//! conflicts in `names`, former brokers in `departed`, the homes of lite topics in `homes`, and admin requests
+//! in `admin`.
 //!
 //! Invariants: a registration lasts no longer than the connection that it arrived on, and a route lists only live
 //! brokers.
@@ -12,6 +13,7 @@
 mod admin;
 pub mod config;
 mod departed;
+mod homes;
 pub mod kv;
 mod names;
 pub mod routes;
@@ -151,6 +153,7 @@ impl NameServer {
         let displaced = self.routes.holder(&broker.name, broker.id).filter(|holder| *holder != broker.address);
         let displaced = displaced.map(String::from);
         let outcome = self.routes.register(broker, self.config.delete_unregistered)?;
+        self.update_homes(broker);
         let identity = self.update_departed(now, broker, displaced.as_deref());
         let expiry_ms = broker.heartbeat_timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
         let live = LiveBroker { conn, last_seen_at: now.mono, expiry_ms: expiry_ms.unwrap_or(EXPIRY_MS), identity };
@@ -215,7 +218,11 @@ impl NameServer {
 
     fn route(&self, conn: ConnId, topic: &str, standard_json: bool, zone: Option<&str>) -> HandlerResult {
         let options = RouteOptions { zone, acting_master: self.config.acting_master };
-        let absent = self.routes.absent_brokers(topic);
+        let (mut absent, home) = (self.routes.absent_brokers(topic), self.home(topic));
+        if let Some(home) = home.filter(|home| !self.routes.is_listed(topic, home)) {
+            absent.retain(|name| *name != home);
+            absent.insert(0, home);
+        }
         let Some(mut route) = self.routes.route(topic, options) else {
             let topic = topic.escape_debug();
             let mut remark = format!(
@@ -231,7 +238,7 @@ impl NameServer {
         if self.config.order_in_routes {
             route.order_conf = self.kv.get(kv::ORDER, topic).map(String::from);
         }
-        Ok(Some(Reply::Body(route.encode_with_absent(standard_json && zone.is_none(), &absent))))
+        Ok(Some(Reply::Body(route.encode_with_placement(standard_json && zone.is_none(), &absent, home))))
     }
 
     fn cluster_info(&self, conn: ConnId) -> Vec<u8> {

@@ -80,6 +80,8 @@ pub struct Routes {
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
     /// The topics of each broker name that has left the routes, until its master registers again.
     absent: BTreeMap<String, BTreeSet<String>>,
+    /// The registered or absent brokers whose master does not report its lite topics.
+    legacy: BTreeSet<String>,
 }
 
 impl Routes {
@@ -120,6 +122,11 @@ impl Routes {
 
         if new.id == 0 {
             self.absent.remove(&new.name);
+            if new.is_full.is_some() {
+                self.legacy.remove(&new.name);
+            } else {
+                self.legacy.insert(new.name.clone());
+            }
         }
         let has_lowest_id = broker.addresses.keys().next() == Some(&new.id);
         let acting = has_lowest_id && new.id != 0 && broker.acting_master == Some(true);
@@ -252,14 +259,31 @@ impl Routes {
 
     /// Returns the brokers that had `topic` when they left the routes, sorted by name.
     pub fn absent_brokers(&self, topic: &str) -> Vec<&str> {
-        let is_listed = |name: &str| self.topics.get(topic).is_some_and(|queues| queues.contains_key(name));
-        let absent = self.absent.iter().filter(|(name, topics)| topics.contains(topic) && !is_listed(name));
+        let absent = self.absent.iter().filter(|(name, topics)| topics.contains(topic) && !self.is_listed(topic, name));
         absent.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Returns whether `broker` is in the route of `topic`.
+    pub(super) fn is_listed(&self, topic: &str, broker: &str) -> bool {
+        self.topics.get(topic).is_some_and(|queues| queues.contains_key(broker))
+    }
+
+    pub(super) fn has_broker(&self, name: &str) -> bool {
+        self.brokers.contains_key(name)
+    }
+
+    /// Returns the first broker by name that has `topic` and does not report its lite topics.
+    pub(super) fn first_legacy_broker(&self, topic: &str) -> Option<&str> {
+        let had_topic = |name: &str| self.absent.get(name).is_some_and(|topics| topics.contains(topic));
+        self.legacy.iter().map(String::as_str).find(|name| self.is_listed(topic, name) || had_topic(name))
     }
 
     /// Forgets the absent brokers that have no registered replica and are no longer listed as departed.
     pub(super) fn prune_absent(&mut self, departed: &Departed) {
         self.absent.retain(|name, _| self.brokers.contains_key(name) || departed.has_name(name));
+        if self.legacy.len() > self.brokers.len() + self.absent.len() {
+            self.legacy.retain(|name| self.brokers.contains_key(name) || self.absent.contains_key(name));
+        }
     }
 
     /// Returns the route of `topic`, or `None` if no live broker serves it.
@@ -421,6 +445,7 @@ mod tests {
             id,
             ha_address: alloc::format!("10.0.0.{id}:10912"),
             heartbeat_timeout_ms: None,
+            is_full: None,
             acting_master: None,
             zone: String::new(),
             version: DataVersion { state_version: 0, timestamp: 1, counter },

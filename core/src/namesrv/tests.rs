@@ -20,6 +20,7 @@ fn broker(name: &str, address: &str) -> RegisterBroker {
         id: 0,
         ha_address: String::new(),
         heartbeat_timeout_ms: None,
+        is_full: None,
         acting_master: None,
         zone: String::new(),
         version: DataVersion { state_version: 0, timestamp: 1, counter: 1 },
@@ -471,4 +472,56 @@ fn number_of_departed_brokers_is_limited() {
     }
     let listed = departed(&mut namesrv);
     assert_eq!((listed.len(), &*listed[0]), (departed::MAX_DEPARTED, "0 h:1 disconnected"));
+}
+
+/// Returns a full registration of a broker that has had lite topics of `T` since the given time.
+fn lite_host(name: &str, port: u16, since: Option<i64>) -> RegisterBroker {
+    let mut broker = RegisterBroker { is_full: Some(true), ..broker(name, &format!("10.0.0.1:{port}")) };
+    broker.topics[0].attributes.extend(since.map(|since| (placement::LITE_SINCE.into(), since.to_string())));
+    broker.topics[1].name = name.into();
+    broker
+}
+
+fn lite_broker(namesrv: &mut NameServer) -> String {
+    let route = match call_namesrv(namesrv, 99, &Request::Route { topic: "T", standard_json: true, zone: None }) {
+        Reply::Refused(refusal) => placement::decode_remark(&refusal.remark).unwrap_or_default(),
+        reply => placement::decode_route(body(reply).as_bytes()).unwrap(),
+    };
+    placement::lite_broker(&route).unwrap_or_default().into()
+}
+
+#[test]
+fn home_outlasts_a_restart_until_it_is_renamed_emptied_or_deleted() {
+    let mut old = NameServer::new(NamesrvConfig { persistent: true, ..NamesrvConfig::default() }, NOW);
+    register_at(&mut old, 0, lite_host("m", 1, Some(5))).unwrap();
+    let Some(Output::Store(StoreRequest::WriteTable { bytes, .. })) = old.poll_output() else { panic!("no save") };
+    let restart = || {
+        let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+        namesrv.restore(&bytes).unwrap();
+        assert_eq!(lite_broker(&mut namesrv), "m");
+        register_at(&mut namesrv, 0, lite_host("a", 2, Some(6))).unwrap();
+        namesrv
+    };
+    let renamed = RegisterBroker { name: "z".into(), ..lite_host("m", 3, Some(5)) };
+    for (new, home) in [(lite_host("z", 3, Some(5)), "m"), (renamed, "z"), (lite_host("m", 3, None), "a")] {
+        let mut namesrv = restart();
+        register_at(&mut namesrv, 0, new).unwrap();
+        assert_eq!(lite_broker(&mut namesrv), home);
+    }
+    let mut namesrv = restart();
+    admin_request(&mut namesrv, Namesrv::DeleteTopic { topic: "T", cluster: None });
+    assert_eq!(lite_broker(&mut namesrv), "");
+}
+
+#[test]
+fn home_stays_on_the_first_broker_through_a_rolling_upgrade() {
+    let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+    register_at(&mut namesrv, 0, broker("m", "10.0.0.1:1")).unwrap();
+    register_at(&mut namesrv, 0, lite_host("z", 2, Some(0))).unwrap();
+    assert_eq!(lite_broker(&mut namesrv), "m");
+    namesrv.handle_closed(NOW, ConnId(1));
+    assert_eq!(lite_broker(&mut namesrv), "m");
+    register_at(&mut namesrv, 0, lite_host("m", 1, Some(0))).unwrap();
+    register_at(&mut namesrv, 0, lite_host("a", 3, None)).unwrap();
+    assert_eq!(lite_broker(&mut namesrv), "m");
 }

@@ -213,6 +213,7 @@ requests! {
     CHANGE_DELIVERY = 190_013, "Skylark", "", Supported, "change the invisible time of a gRPC consumer's message";
     DEAD_LETTER_DELIVERY = 190_014, "Skylark", "", Supported, "move a gRPC consumer's message to the dead-letter topic";
     ACKNOWLEDGE_LOSSES = 190_015, "Skylark", "", Supported, "remove entries from a broker's list of lost messages";
+    FORGET_BROKER = 190_016, "Skylark", "", Supported, "remove a retired broker from a NameServer's absent brokers";
     POP_MESSAGE = 200_050, "client", "5.0", Supported, "receive (pop) messages and hide them from other consumers until a timeout";
     ACK_MESSAGE = 200_051, "client", "5.0", Supported, "acknowledge a popped message";
     PEEK_MESSAGE = 200_052, "mqadmin, proxy", "5.0", Supported, "read messages without consuming them";

@@ -441,5 +441,6 @@ fn register(frame: &Frame<'_>) -> Result<RegisterBroker, Refusal> {
         zone: frame.opt_str("__ZONE_NAME")?.unwrap_or_default().to_owned(),
         version: table.version,
         topics: table.topics,
+        is_full: frame.opt_bool("fullTopicTable"),
     })
 }

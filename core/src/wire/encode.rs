@@ -563,6 +563,9 @@ fn register_fields(w: &mut Writer<'_>, broker: &RegisterBroker, body: &[u8]) {
     w.str("brokerName", &broker.name);
     w.str("clusterName", &broker.cluster);
     w.bool("compressed", false);
+    if let Some(is_full) = broker.is_full {
+        w.bool("fullTopicTable", is_full);
+    }
     if let Some(acting) = broker.acting_master {
         w.bool("enableActingMaster", acting);
     }

@@ -108,4 +108,6 @@ pub struct RegisterBroker {
     /// Version of the topic table.
     pub version: DataVersion,
     pub topics: Vec<TopicConfig>,
+    /// Whether `topics` is the whole table. Only brokers that report their lite topics send this.
+    pub is_full: Option<bool>,
 }

@@ -177,17 +177,64 @@ fn lite_topic_is_written_and_read_in_order_through_a_raft_failover() {
     assert_eq!(reader.drain(&mut world), (0..40).map(|n| format!("a{n}@{n}")).collect::<Vec<_>>());
 }
 
+fn add_parent(world: &mut World, broker: usize) {
+    world.request(broker, Request::UpdateTopic { config: TopicConfig { name: "T".into(), ..replication::topic() } });
+    world.run(1_000);
+}
+
+/// ORD-5
+#[test]
+fn a_broker_with_an_earlier_name_does_not_move_lite_topics() {
+    let mut world = cluster_with(|config| config.name = "home".into());
+    send(&mut world, &["a0"]);
+    let earlier = world.broker(&[0], |config| config.name = "a".into());
+    // A tool copies the topic with its attributes, and a client that ignores the home sends to the copy.
+    let config = world.as_broker(1).topic_config("T").expect("the parent").clone();
+    world.request(earlier, Request::UpdateTopic { config });
+    let stray = skylark_core::testing::message("T", "__LITE_TOPIC\u{1}a\u{2}", b"stray");
+    assert!(matches!(world.request(earlier, Request::Send(stray)), Some(Reply::Sent(_))));
+    world.run(35_000);
+    send(&mut world, &["a1"]);
+
+    // A running client keeps the home while a NameServer without a data directory does not know it.
+    world.isolate(1, &[0]);
+    world.kill(0);
+    world.restart_namesrv(0);
+    world.run(45_000);
+    send(&mut world, &["ax"]);
+    world.run(10_000);
+    assert!(world.events.iter().any(|(_, event)| matches!(event, Event::Sent { result: Err(_), .. })));
+
+    world.blocked.clear();
+    world.run(15_000);
+    let client = world.client(&[0]);
+    let reader = read(&mut world, client, "a", (StartFrom::First, None), "*");
+    assert_eq!(reader.drain(&mut world), ["a0@0", "a1@1"]);
+}
+
+#[test]
+fn a_reader_follows_the_route_until_the_home_is_recorded() {
+    let mut world = cluster_with(|config| config.name = "z".into());
+    let client = world.client(&[0]);
+    let starts = [(StartFrom::First, None), (StartFrom::Last, None), (StartFrom::Last, Some(0))];
+    let readers = starts.map(|start| read(&mut world, client, "a", start, "*"));
+    let earlier = world.broker(&[0], |config| config.name = "a".into());
+    add_parent(&mut world, earlier);
+    send(&mut world, &["a0"]);
+    world.run(35_000);
+    assert_eq!(readers.map(|reader| reader.drain(&mut world)), [["a0@0"]; 3]);
+}
+
 /// ORD-5
 #[test]
 fn clients_that_start_during_an_outage_wait_for_the_broker_of_a_lite_topic() {
-    for (other_name, has_parent) in [("a", false), ("z", false), ("z", true)] {
+    for (other_name, has_parent) in [("a", false), ("a", true), ("z", false), ("z", true)] {
         let mut world = cluster_with(|config| config.name = "home".into());
         let other = world.broker(&[0], |config| config.name = other_name.into());
-        if has_parent {
-            let config = TopicConfig { name: "T".into(), ..replication::topic() };
-            world.request(other, Request::UpdateTopic { config });
-        }
         send(&mut world, &["a0"]);
+        if has_parent {
+            add_parent(&mut world, other);
+        }
         world.isolate(1, &[0]);
         world.run(1_000);
         let (producer, client) = (world.client_with(&[0], |config| config.send_timeout = 60_000), world.client(&[0]));

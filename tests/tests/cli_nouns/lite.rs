@@ -58,4 +58,10 @@ pub fn check_lite_topics(cli: Cli<'_>) {
     let attributes = json!({ "lite.bind.topic": "inbox", "lite.sub.client.quota": "5" });
     assert_eq!(updated["brokers"][1]["after"]["attributes"], attributes);
     cli.text("group delete workers --yes");
+
+    cli.text("topic create feed --broker broker-b");
+    cli.text("produce feed hello --lite alice");
+    assert_eq!(cli.json("topic create feed")["brokers"][1]["after"]["attributes"], json!({}));
+    assert_eq!(cli.json("topic lite feed")["broker"], "broker-b");
+    cli.text("topic delete feed --yes");
 }

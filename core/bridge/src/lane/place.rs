@@ -14,7 +14,7 @@ use skylark_core::record::java_hash;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::lane::{LaneState, decode_entries};
-use skylark_core::wire::body::placement::{is_absent, lite_broker};
+use skylark_core::wire::body::placement::{is_absent, lite_broker, recorded_home};
 use skylark_core::wire::body::{QueueData, TopicRoute};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Lane as LaneRequest, Request};
@@ -25,6 +25,7 @@ use crate::cluster::Fault;
 use crate::config::Side;
 use crate::context::Context;
 use crate::position::{mix, mix_text};
+use crate::record::LiteRule;
 use crate::routes::{ALL_BROKERS, TEMPLATE_TOPIC, WRITE};
 
 /// In a saved choice, the name of the broker that stores the choice. A restored backup can give a broker a new name.
@@ -195,7 +196,9 @@ impl Lane {
             return Err(away(side, &broker.name));
         }
         let mut home = lite_broker(&existing);
-        if let Some(broker) = home.filter(|broker| destination.lite.is_some() && is_absent(&existing, broker)) {
+        let keeps_lite = matches!(self.names.lite, LiteRule::Keep) && !existing.brokers.is_empty();
+        let is_lite = destination.lite.is_some() || keeps_lite && recorded_home(&existing).is_some();
+        if let Some(broker) = home.filter(|broker| is_lite && is_absent(&existing, broker)) {
             return Err(away(side, broker));
         }
         let mut candidates = existing.queues.clone();
@@ -210,7 +213,7 @@ impl Lane {
                 queues.write_queues = queues.write_queues.min(source_queues);
             }
         }
-        candidates.retain(|queues| is_writable(queues) && (destination.lite.is_none() || home == Some(&queues.broker)));
+        candidates.retain(|queues| is_writable(queues) && (!is_lite || home == Some(&queues.broker)));
         let spread = mix_text(self.placement.origin.unwrap_or(0), &cx.config.name) >> 1;
         let Some(queues) = candidates.get(((spread + self.queue.id as u64) % candidates.len().max(1) as u64) as usize)
         else {

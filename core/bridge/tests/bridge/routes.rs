@@ -296,3 +296,19 @@ fn a_standalone_bridge_sets_its_hold_and_removes_it_with_its_last_outbound_topic
         );
     }
 }
+
+#[test]
+fn copies_of_lite_messages_go_to_the_recorded_home() {
+    let (mut h, edge, center) = Harness::with_sites();
+    let earlier = h.world.broker(&[center.namesrv], |config| config.name = "a".into());
+    let lite = crate::harness::message("T", b"0", "__LITE_TOPIC\u{1}ann\u{2}");
+    h.store(center.broker, lite);
+    h.set_topic(earlier, "T", 2, 6);
+    h.set_topic(edge.broker, "T", 2, 6);
+    for queue_id in 0..2 {
+        h.store(edge.broker, skylark_core::wire::request::SendMessage { queue_id, ..lite });
+    }
+    h.start(config("shop", (edge, center), "T", ""));
+    h.sync(5_000);
+    assert_eq!(h.read(center.broker, "%LMQ%$T$ann", 0).len(), 3);
+}

@@ -62,18 +62,19 @@ async fn prepare_topic(host: &impl Host, drafts: &[Draft]) -> Result<TopicView, 
     // The broker checks permissions when it stores a message. The other paths must not act or reveal anything first.
     let permit = || drafts.iter().try_for_each(|draft| host.permit(&Request::Send(to_send(draft, 1))));
     let find = || host.view(|broker| broker.topic(name));
+    if drafts.iter().any(|draft| draft.kind == MessageType::Lite) && !host.view(|broker| broker.has_lite_topics(name)) {
+        permit()?;
+        let home = Placement::of(host, name).await?.lite_broker;
+        if let Some(home) = home.filter(|home| host.view(|broker| broker.name() != home)) {
+            let home = home.escape_debug();
+            let message = format!("the lite topics of [{name}] are on broker [{home}]; send to it when it is running");
+            return Err(Status::new(Code::HaNotAvailable, message));
+        }
+    }
     let topic = if let Some(topic) = find() {
         topic
     } else {
         permit()?;
-        if drafts.iter().any(|draft| draft.kind == MessageType::Lite)
-            && let Some(broker) = Placement::of(host, name).await?.lite_broker
-        {
-            let broker = broker.escape_debug();
-            let message =
-                format!("the lite topics of [{name}] are on broker [{broker}]; send to it when it is running");
-            return Err(Status::new(Code::HaNotAvailable, message));
-        }
         host.create_topic(name)?;
         find().ok_or_else(|| {
             let message = format!("topic [{name}] does not exist; create it with: skylark topic create {name}");

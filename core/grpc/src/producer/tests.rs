@@ -8,6 +8,7 @@ use alloc::{format, vec};
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::broker::{BrokerConfig, FlushMode, Role};
 use skylark_core::store::StoreRequest;
+use skylark_core::wire::body::placement::decode_route;
 use skylark_core::wire::body::{QueueData, TopicRoute};
 
 use crate::proto::{
@@ -150,6 +151,16 @@ fn a_lite_send_does_not_create_a_parent_that_another_broker_has() {
     host.world.borrow_mut().routes.insert("T".into(), Arc::new(TopicRoute { queues, ..TopicRoute::default() }));
     let lite: Edit = |system| system.lite_topic = Some("room".into());
     assert_eq!(["T", "new"].map(|topic| code(&host, [message(topic, "id", lite)])), [Code::HaNotAvailable, Code::Ok]);
+}
+
+#[test]
+fn only_the_recorded_home_accepts_the_first_lite_send() {
+    let host = with_topic(BrokerConfig { name: "m".into(), ..BrokerConfig::default() });
+    for (other, home, expected) in [("z", "z", Code::HaNotAvailable), ("a", "m", Code::Ok)] {
+        let route = format!(r#"{{"absentBrokers":["m","{other}"],"liteBroker":"{home}"}}"#);
+        host.world.borrow_mut().routes.insert("T".into(), Arc::new(decode_route(route.as_bytes()).unwrap()));
+        assert_eq!(code(&host, [message("T", "id", |system| system.lite_topic = Some("room".into()))]), expected);
+    }
 }
 
 #[test]

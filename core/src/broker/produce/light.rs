@@ -18,6 +18,7 @@ use super::types::{Destination, PutError, illegal};
 use crate::broker::Broker;
 use crate::broker::log::AppendResult;
 use crate::broker::metrics::counters::MessageKind;
+use crate::broker::tables::topic_attributes::set_lite_since;
 use crate::broker::tables::topics::{DLQ, RETRY};
 use crate::ids::QueueOffset;
 use crate::output::{Output, ServerEvent};
@@ -27,7 +28,7 @@ use crate::record::properties::{
 use crate::record::{MAX_PROPERTIES, NewRecord, tag_code};
 use crate::store::Store;
 use crate::wire::codes::Code;
-use crate::wire::light::{self, MAX_LITE_NAME, MAX_NAME, MAX_PER_MESSAGE, PREFIX};
+use crate::wire::light::{self, LiteTopic, MAX_LITE_NAME, MAX_NAME, MAX_PER_MESSAGE, PREFIX};
 use crate::wire::names::BROKER_ONLY;
 use crate::wire::reply::Refusal;
 
@@ -239,6 +240,9 @@ impl<S: Store> Broker<S> {
                 Some(state) => self.is_light_expired(name, state, self.now.wall) && self.remove_light_queue(name),
                 None => !self.log.has_invisible_light(name),
             };
+            if is_new && let Some(lite) = LiteTopic::from_queue(name) {
+                self.record_lite_since(lite.parent);
+            }
             new += usize::from(is_new);
         }
         if new == 0 || self.log.allocated_light_count() + new <= limit {
@@ -250,6 +254,16 @@ impl<S: Store> Broker<S> {
             "the broker has reached its limit of {limit} light queues; set lite.topic.expiration on their topics, or raise {setting}"
         );
         Err(Refusal::new(Code::LMQ_QUOTA_EXCEEDED, remark))
+    }
+
+    /// Records and registers the time of a parent's first lite topic, from which the NameServers choose its home.
+    fn record_lite_since(&mut self, parent: &str) {
+        let Some(topic) = self.tables.topics.get(parent).filter(|topic| !topic.policy.has_lite_since) else { return };
+        let (mut config, key) = (topic.config.clone(), topic.key);
+        let since = if self.log.light_count(Some(parent)) > 0 { 0 } else { self.now.wall.0 };
+        set_lite_since(&mut config.attributes, since);
+        self.tables.topics.set(self.now.wall, config, key);
+        self.poll_register();
     }
 
     /// Appends the [`ASSIGNED`] properties to `out`. `earlier` counts, by queue, the messages that precede this one in

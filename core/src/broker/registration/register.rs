@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use super::{NamesrvConn, NamesrvLink, PendingRegistration, TopicWaiter};
 use crate::broker::Broker;
 use crate::broker::metrics::counters::CREATE_LATENCIES;
+use crate::broker::tables::topic_attributes::set_lite_since;
 use crate::broker::tables::topics::{READ, WRITE};
 use crate::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
 use crate::machine::LinkState;
@@ -177,6 +178,10 @@ impl<S: Store> Broker<S> {
         let denied = !self.config.permission & (READ | WRITE);
         for topic in &mut topics {
             topic.perm &= !denied;
+            // An earlier release recorded no time. A slave may just not have copied it yet.
+            if !self.is_slave() && self.log.light_count(Some(&topic.name)) > 0 {
+                set_lite_since(&mut topic.attributes, 0);
+            }
         }
         RegisterBroker {
             cluster: self.config.cluster.clone(),
@@ -194,6 +199,7 @@ impl<S: Store> Broker<S> {
             zone: String::new(),
             version: DataVersion { state_version: self.raft_term(), ..self.tables.topics.version() },
             topics,
+            is_full: Some(changed_since.is_none()),
         }
     }
 

@@ -8,6 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::sorted::sort;
+use crate::wire::body::placement::LITE_SINCE;
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
@@ -89,6 +90,8 @@ pub struct TopicPolicy {
     pub lite_expiration_ms: Option<i64>,
     /// The age at which a message is no longer served.
     pub reserve_ms: Option<i64>,
+    /// Whether the broker has recorded when it accepted the first lite topic.
+    pub has_lite_since: bool,
 }
 
 impl TopicPolicy {
@@ -102,6 +105,7 @@ impl TopicPolicy {
             message_type: get(MESSAGE_TYPE).and_then(TopicType::parse),
             lite_expiration_ms: duration(LITE_EXPIRATION, MINUTE_MS),
             reserve_ms: duration(RESERVE_TIME, 60 * MINUTE_MS),
+            has_lite_since: get(LITE_SINCE).is_some(),
         }
     }
 
@@ -116,14 +120,22 @@ impl TopicPolicy {
     }
 }
 
+/// Sets [`LITE_SINCE`], unless it is set.
+pub fn set_lite_since(attributes: &mut Vec<(String, String)>, since: i64) {
+    if attributes.iter().all(|(name, _)| name != LITE_SINCE) {
+        attributes.push((LITE_SINCE.into(), format!("{since}")));
+        sort(attributes);
+    }
+}
+
 /// Applies attribute changes to a topic's attributes. Attributes that are not named stay unchanged, and an empty value
-/// removes an attribute.
+/// removes an attribute. [`LITE_SINCE`] is ignored, because a tool may have copied it from another broker.
 pub fn apply_changes(
     current: &[(String, String)],
     changes: &[(String, String)],
 ) -> Result<Vec<(String, String)>, Refusal> {
     let mut updated = current.to_vec();
-    for (name, value) in changes {
+    for (name, value) in changes.iter().filter(|(name, _)| name != LITE_SINCE) {
         let keeps_or_removes = current.iter().any(|(key, old)| key == name && (old == value || value.is_empty()));
         if !keeps_or_removes {
             check_attribute(name, value).map_err(|error| Refusal::new(Code::SYSTEM_ERROR, error))?;
@@ -167,6 +179,7 @@ mod tests {
             message_type: Some(TopicType::Lite),
             lite_expiration_ms: Some(2_592_000_000),
             reserve_ms: Some(7_200_000),
+            has_lite_since: false,
         };
         assert_eq!(policy, expected);
         for off in ["-1", "0"] {

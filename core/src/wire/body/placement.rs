@@ -1,8 +1,9 @@
 //! The placement of lite topics, and the *absent brokers* of a route: those that had the topic when they went down.
 //!
-//! A Skylark NameServer lists absent brokers in the route's member `absentBrokers`, which other clients ignore. If the
-//! topic has no other broker, the list ends the remark of `TOPIC_NOT_EXIST`. [`TopicRoute`] is a public type that cannot
-//! gain a field, so a decoded route shows an absent broker as an empty entry of `queues` that `brokers` lacks.
+//! A Skylark NameServer adds the members `absentBrokers` and `liteBroker` to a route, which other clients ignore. If the
+//! topic has only absent brokers, their list ends the remark of `TOPIC_NOT_EXIST`, and starts with the home of the lite
+//! topics. [`TopicRoute`] is a public type that cannot gain a field, so a decoded route shows an absent broker as an
+//! empty entry of `queues` that `brokers` lacks, and the home as a bit of `sys_flag`.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,12 +12,32 @@ use super::{QueueData, TopicRoute, try_push};
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 
+/// The topic attribute in which a broker records when it accepted the parent's first lite topic, in Unix ms. The value
+/// is 0 if an earlier release accepted it.
+pub const LITE_SINCE: &str = "lite.since";
+/// The namespace of a NameServer's KV config that maps each parent topic to its home, as `SINCE:BROKER`.
+pub const HOMES: &str = "LITE_TOPIC_HOME";
+
+pub(super) const HOME_KEY: &str = "liteBroker";
+const HOME_FLAG: i32 = 1 << 30;
 pub(super) const ABSENT_KEY: &str = "absentBrokers";
 const ABSENT_REMARK: &str = ". These brokers had the topic and are down: ";
 
-/// Returns the broker that holds a parent's lite topics: the first by name, even if it is absent.
+/// Returns the broker that holds a parent's lite topics, even if it is absent: the recorded home, or else the first by
+/// name.
 pub fn lite_broker(route: &TopicRoute) -> Option<&str> {
-    route.queues.iter().map(|queues| &*queues.broker).min()
+    recorded_home(route).or_else(|| route.queues.iter().map(|queues| &*queues.broker).min())
+}
+
+/// Returns the home that the NameServer has recorded for a parent's lite topics.
+pub fn recorded_home(route: &TopicRoute) -> Option<&str> {
+    route.queues.iter().find(|queues| queues.sys_flag & HOME_FLAG != 0).map(|queues| &*queues.broker)
+}
+
+/// Parses a value in [`HOMES`].
+pub fn parse_home(value: &str) -> Option<(i64, &str)> {
+    let (since, broker) = value.split_once(':')?;
+    Some((since.parse().ok()?, broker))
 }
 
 /// Returns whether a broker in the route's `queues` is absent.
@@ -24,10 +45,18 @@ pub fn is_absent(route: &TopicRoute, broker: &str) -> bool {
     route.brokers.iter().all(|listed| listed.name != broker)
 }
 
-/// Decodes a route together with its absent brokers.
+/// Decodes a route together with its absent brokers and its recorded home.
 pub fn decode_route(body: &[u8]) -> Result<TopicRoute, WireError> {
     let mut route = TopicRoute::decode(body)?;
-    Reader::new(body).object(|r, key| if &*key == ABSENT_KEY { read_absent(r, &mut route) } else { r.skip() })?;
+    let mut home = String::new();
+    Reader::new(body).object(|r, key| match &*key {
+        ABSENT_KEY => read_absent(r, &mut route),
+        HOME_KEY => r.string().map(|name| home = name),
+        _ => r.skip(),
+    })?;
+    for queues in &mut route.queues {
+        queues.sys_flag = queues.sys_flag & !HOME_FLAG | if queues.broker == home { HOME_FLAG } else { 0 };
+    }
     Ok(route)
 }
 
@@ -35,6 +64,7 @@ pub fn decode_route(body: &[u8]) -> Result<TopicRoute, WireError> {
 pub fn decode_remark(remark: &str) -> Option<TopicRoute> {
     let mut route = TopicRoute::default();
     read_absent(&mut Reader::new(remark.split_once(ABSENT_REMARK)?.1.as_bytes()), &mut route).ok()?;
+    route.queues.first_mut()?.sys_flag = HOME_FLAG;
     Some(route)
 }
 

@@ -128,10 +128,10 @@ impl TopicRoute {
     /// Encodes the route as JSON. With `standard`, broker ids are quoted. Otherwise they are unquoted, as older peers
     /// expect.
     pub fn encode(&self, standard: bool) -> Vec<u8> {
-        self.encode_with_absent(standard, &[])
+        self.encode_with_placement(standard, &[], None)
     }
 
-    pub(crate) fn encode_with_absent(&self, standard: bool, absent: &[&str]) -> Vec<u8> {
+    pub(crate) fn encode_with_placement(&self, standard: bool, absent: &[&str], home: Option<&str>) -> Vec<u8> {
         let mut out = Vec::new();
         json::object(&mut out, |o| {
             if !absent.is_empty() {
@@ -139,6 +139,9 @@ impl TopicRoute {
             }
             o.list("brokerDatas", &self.brokers, |out, b| json::object(out, |o| b.write(o, standard)));
             o.object("filterServerTable", |_| {});
+            if let Some(home) = home {
+                o.str(super::placement::HOME_KEY, home);
+            }
             if let Some(conf) = &self.order_conf {
                 o.str("orderTopicConf", conf);
             }

@@ -93,6 +93,10 @@ family! {
         },
         /// Lists the brokers that were registered recently and are not now (Skylark's own code 190004).
         Departed = GET_DEPARTED_BROKERS,
+        /// Removes what the NameServer remembers of a retired broker (Skylark's own code 190016).
+        ForgetBroker = FORGET_BROKER {
+            broker: &'a str = "brokerName",
+        },
         /// Notifies the master and slaves of a broker name that the lowest broker id among them changed (code 905).
         MinIdChanged = NOTIFY_MIN_BROKER_ID_CHANGE {
             /// The new lowest broker id.

@@ -1,0 +1,63 @@
+//! The home of each parent's lite topics: the broker that registers the lowest [`LITE_SINCE`], and then the first by name.
+//!
+//! The rule does not depend on the order of registrations, so NameServers agree. The result is stored in the KV config,
+//! so that it outlasts a restart while the home is down.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::NameServer;
+use crate::store::Table;
+use crate::wire::body::placement::{HOMES, LITE_SINCE, parse_home};
+use crate::wire::types::RegisterBroker;
+
+impl NameServer {
+    /// Returns the home of a topic's lite topics. A broker of an earlier release does not report its lite topics, so
+    /// the home is unknown while such a broker has the topic and an earlier name.
+    pub(super) fn home(&self, topic: &str) -> Option<&str> {
+        let (_, home) = parse_home(self.kv.get(HOMES, topic)?)?;
+        self.routes.first_legacy_broker(topic).is_none_or(|legacy| home <= legacy).then_some(home)
+    }
+
+    pub(super) fn update_homes(&mut self, broker: &RegisterBroker) {
+        let mut reported = BTreeMap::new();
+        for topic in &broker.topics {
+            let since = topic.attributes.iter().find(|(name, _)| name == LITE_SINCE);
+            reported.extend(since.and_then(|(_, since)| Some((&*topic.name, since.parse::<i64>().ok()?))));
+        }
+        if broker.id == 0 && broker.is_full == Some(true) {
+            self.remove_homes(&broker.name, &|topic, since| reported.get(topic) != Some(&since));
+        }
+        for (topic, since) in reported {
+            let is_home = self.kv.get(HOMES, topic).and_then(parse_home).is_none_or(|(home_since, home)| {
+                // A renamed broker still has the system topic with its former name.
+                let is_renamed =
+                    since == home_since && !self.routes.has_broker(home) && self.routes.is_listed(home, &broker.name);
+                is_renamed || (since, &*broker.name) < (home_since, home)
+            });
+            if is_home && self.kv.put(HOMES, topic, &format!("{since}:{}", broker.name)).is_ok() {
+                self.table_writer.mark_changed(Table::KvConfig);
+            }
+        }
+    }
+
+    /// Removes the homes on `broker` whose topic and time match `is_stale`.
+    pub(super) fn remove_homes(&mut self, broker: &str, is_stale: &dyn Fn(&str, i64) -> bool) {
+        let homes = self.kv.namespace(HOMES).into_iter().flatten();
+        let stale = homes.filter(|(topic, value)| {
+            parse_home(value).is_some_and(|(since, home)| home == broker && is_stale(topic, since))
+        });
+        let topics: Vec<String> = stale.map(|(topic, _)| topic.clone()).collect();
+        for topic in topics {
+            self.remove_home(&topic);
+        }
+    }
+
+    pub(super) fn remove_home(&mut self, topic: &str) {
+        if self.kv.delete(HOMES, topic) {
+            self.table_writer.mark_changed(Table::KvConfig);
+        }
+    }
+}
