@@ -91,7 +91,7 @@ pub(super) fn diagnose(survey: &Survey, expected_names: &[String]) -> Diagnosis 
 fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
     let (brokers, topics) = (all_brokers(namesrvs), all_topics(namesrvs));
     let are_all_down = namesrvs.iter().all(|namesrv| matches!(namesrv.brokers, Err(Failure::Unreachable(_))));
-    for Namesrv { address, brokers: own_brokers, topics: own_topics } in namesrvs {
+    for Namesrv { address, brokers: own_brokers, topics: own_topics, .. } in namesrvs {
         let server = format!("NameServer {address}");
         let own_brokers = match own_brokers {
             Ok(own_brokers) => own_brokers,
@@ -158,13 +158,14 @@ fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec
         let problem = Problem::degraded("no-brokers", "", "no broker is registered".into(), REMEDY);
         problems.push(problem.with_health(Health::Unavailable));
     }
-    let expected_names: BTreeSet<&str> = expected_names.iter().map(|name| name.trim()).collect();
+    let remembered = survey.namesrvs.iter().flat_map(|namesrv| &namesrv.remembered);
+    let expected_names: BTreeSet<&str> = expected_names.iter().chain(remembered).map(|name| name.trim()).collect();
     for name in expected_names.into_iter().filter(|name| survey.sets.iter().all(|set| set.name != *name)) {
         problems.push(Problem::degraded(
             "broker-missing",
             name,
             format!("no broker named {name} is registered"),
-            REMEDY,
+            format!("{REMEDY}; if it is retired, run: skylark status --forget {name}"),
         ));
     }
     let mut clusters: BTreeMap<&str, bool> = BTreeMap::new();

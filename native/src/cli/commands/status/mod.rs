@@ -3,8 +3,8 @@
 //! `survey` asks the servers, `diagnosis`, `replication` and `bridges` turn their responses into a list of problems,
 //! `summary` totals the lag and the dead letters, and `output` prints the result.
 //!
-//! Invariant: without `--acknowledge`, the command changes nothing. In particular, it never asks for one consumer
-//! group's settings, because a broker creates a missing group for that request.
+//! Invariant: without `--acknowledge` or `--forget`, the command changes nothing. In particular, it never asks for one
+//! consumer group's settings, because a broker creates a missing group for that request.
 
 mod bridges;
 mod diagnosis;
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use clap::Args;
 use skylark_core::time::Unix;
-use skylark_core::wire::request::{Admin, Request};
+use skylark_core::wire::request::{Admin, Namesrv, Request};
 
 use self::diagnosis::Health;
 use self::probe::Prober;
@@ -39,8 +39,8 @@ use crate::cli::{ClusterArgs, CommandError, escape, print_line};
 pub(crate) struct Status {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Broker names that must be registered, separated by commas. NameServers forget a name when its last broker stops,
-    /// so only this option detects that case.
+    /// Broker names that must be registered, separated by commas. Without this option, a stopped broker is reported
+    /// only while a NameServer remembers it.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
     expect: Vec<String>,
     /// Time to wait for each response, from 1ms to 10s.
@@ -49,6 +49,9 @@ pub(crate) struct Status {
     /// Acknowledge the lost messages that this run reports, so that later runs omit them.
     #[arg(long)]
     acknowledge: bool,
+    /// Make the NameServers forget a retired broker before the check. Its lite topics start again on another broker.
+    #[arg(long, value_name = "NAME")]
+    forget: Option<String>,
     /// Print the result as one line of JSON.
     #[arg(long)]
     json: bool,
@@ -64,6 +67,9 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 impl Status {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         let prober = Prober::new(self.cluster.tls.connector()?, self.cluster.auth.credentials()?, self.timeout);
+        if let Some(broker) = &self.forget {
+            forget_broker(&prober, &self.cluster.namesrv, broker).await?;
+        }
         let survey = survey::collect(&prober, &self.cluster.namesrv).await;
         let diagnosis = diagnosis::diagnose(&survey, &self.expect);
         let summary = summary::collect(&prober, &survey).await;
@@ -82,6 +88,16 @@ impl Status {
             Health::Unavailable => 4,
         })
     }
+}
+
+async fn forget_broker(prober: &Prober, namesrvs: &str, broker: &str) -> Result<(), CommandError> {
+    for address in namesrvs.split(';') {
+        let result = prober.request(address, Request::Namesrv(Namesrv::ForgetBroker { broker })).await;
+        result.map_err(|failure| {
+            CommandError::Failed(escape::line(&format!("cannot forget {broker} at {address}: {}", failure.reason())))
+        })?;
+    }
+    Ok(())
 }
 
 async fn acknowledge_losses(prober: &Prober, survey: &Survey) -> Result<(), CommandError> {

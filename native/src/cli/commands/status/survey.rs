@@ -11,8 +11,8 @@ use serde_json::Value;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
 use skylark_core::wire::body::losses::{Loss, LossTable};
-use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute};
-use skylark_core::wire::request::{Admin, Request};
+use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute, placement};
+use skylark_core::wire::request::{Admin, Namesrv as NamesrvRequest, Request};
 
 use super::probe::{Failure, Prober};
 
@@ -32,6 +32,8 @@ pub(super) struct Namesrv {
     pub address: String,
     pub brokers: Result<BTreeSet<Registration>, Failure>,
     pub topics: Result<BTreeSet<String>, Failure>,
+    /// The names of the brokers that have left recently or hold lite topics.
+    pub remembered: Vec<String>,
 }
 
 /// One broker, as a NameServer lists it.
@@ -100,8 +102,11 @@ pub(super) async fn collect(prober: &Prober, namesrvs: &str) -> Survey {
 }
 
 async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {
-    let (brokers, topics) =
-        tokio::join!(prober.request(address, Request::ClusterInfo), prober.request(address, Request::TopicList));
+    let (brokers, topics, remembered) = tokio::join!(
+        prober.request(address, Request::ClusterInfo),
+        prober.request(address, Request::TopicList),
+        remembered_brokers(prober, address)
+    );
     let brokers = brokers.and_then(|response| ClusterInfo::decode(&response.body).map_err(Failure::malformed));
     let topics = topics.and_then(|response| TopicList::decode(&response.body).map_err(Failure::malformed));
     let registrations = |info: ClusterInfo| {
@@ -117,7 +122,20 @@ async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {
         address: address.to_owned(),
         brokers: brokers.map(registrations),
         topics: topics.map(|list| list.topics.into_iter().collect()),
+        remembered,
     }
+}
+
+/// Returns no names for Apache's NameServer, which refuses both requests.
+async fn remembered_brokers(prober: &Prober, address: &str) -> Vec<String> {
+    let ask = async |request| prober.request(address, Request::Namesrv(request)).await.ok();
+    let (departed, homes) =
+        tokio::join!(ask(NamesrvRequest::Departed), ask(NamesrvRequest::ListKv { namespace: placement::HOMES }));
+    let departed = departed.and_then(|response| response.json().ok()).unwrap_or_default();
+    let departed = departed.as_array().into_iter().flatten().filter_map(|broker| broker["name"].as_str());
+    let homes = homes.and_then(|response| KeyValues::decode(&response.body).ok());
+    let homes = homes.iter().flat_map(|homes| &homes.entries).filter_map(|(_, home)| placement::parse_home(home));
+    departed.chain(homes.map(|(_, name)| name)).map(String::from).collect()
 }
 
 async fn ask_broker(prober: &Prober, address: &str) -> Result<Details, Failure> {
