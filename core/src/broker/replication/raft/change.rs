@@ -2,8 +2,8 @@
 //!
 //! The payload of an entry marker is the byte `0xFF`, followed by changes. Each change is a kind byte, a four-byte
 //! length and a body. Integers in a body have eight bytes, and strings have a four-byte length. All are big-endian. A
-//! decoder ignores extra bytes at the end of a body. A node halts at a change that it cannot read, so a leader may use a
-//! new kind only once every node has announced a protocol version that has it.
+//! decoder ignores extra bytes at the end of a body. A node halts at a change that it cannot read, so a leader writes only
+//! the kinds that the oldest accepted protocol version has (see `last_kind`).
 //!
 //! Invariant: a change states the new value of a row, never an operation on the old value. Applying the entries after a
 //! checkpoint to tables that already include some of them therefore gives the right result.
@@ -21,12 +21,22 @@ use crate::time::Unix;
 use crate::wire::body::pop::ConsumeMode;
 use crate::wire::body::tables::InFlightRange;
 use crate::wire::body::{GroupConfig, LogKey, OffsetTable, TopicConfigTable};
+use crate::wire::raft_frame::MIN_VERSION;
 use crate::wire::types::{DataVersion, TopicConfig};
 
 /// The first byte of a payload. A payload of store format 3 starts with a length instead, whose first byte is lower.
 const MAGIC: u8 = 0xFF;
 /// The kind of [`Change::User`].
 const USER: u8 = 13;
+
+/// Returns the highest kind that a node of protocol `version` can read. A new kind needs a new version: one release
+/// learns to read it, and a later one raises [`MIN_VERSION`] and writes it.
+const fn last_kind(version: u8) -> u8 {
+    match version {
+        3 | 4 => 18,
+        _ => 0,
+    }
+}
 
 /// A change to the state that all nodes of a Raft group share.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,6 +124,10 @@ impl Change {
                 (18, w.bytes(group).bytes(queue).int(offset.map_or(-1, |at| at as i64)))
             }
         };
+        debug_assert!(
+            kind <= last_kind(MIN_VERSION),
+            "a node of the oldest accepted version would not read kind {kind}"
+        );
         out.extend(out.is_empty().then_some(MAGIC));
         out.push(kind);
         out.extend_from_slice(&(body.0.len() as u32).to_be_bytes());
@@ -300,6 +314,12 @@ mod tests {
     #[test]
     fn every_kind_round_trips() {
         assert_eq!(Change::decode_all(&encode(&every_kind()), &[LogKey([0; 32]), KEY]), Ok(every_kind()));
+    }
+
+    #[test]
+    fn written_kinds_are_those_of_the_oldest_accepted_version() {
+        let kinds: alloc::collections::BTreeSet<u8> = every_kind().chunks(1).map(|change| encode(change)[1]).collect();
+        assert!(kinds.into_iter().eq(1..=last_kind(MIN_VERSION)));
     }
 
     #[test]
