@@ -23,7 +23,13 @@ pub fn start_group_with(world: &mut World, count: usize, edit: impl Fn(&mut Brok
 
 /// Starts Raft node `n` of `count` with an empty store. Nodes must be started in order, because a node's address
 /// derives from its index in the `World`.
-fn start_member(world: &mut World, names: &[usize], n: usize, count: usize, edit: impl Fn(&mut BrokerConfig)) -> usize {
+pub fn start_member(
+    world: &mut World,
+    names: &[usize],
+    n: usize,
+    count: usize,
+    edit: impl Fn(&mut BrokerConfig),
+) -> usize {
     let first = names.len();
     world.broker(names, |config| {
         config.name = "g".into();

@@ -6,13 +6,13 @@ use std::net::Ipv4Addr;
 use skylark_core::broker::metrics::prometheus::Metrics;
 use skylark_core::machine::Admission;
 use skylark_core::output::ServerEvent;
-use skylark_core::testing::World;
+use skylark_core::testing::{World, address};
 use skylark_core::wire::body::{LockRequest, MessageQueue, consumers};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Body, Group, Request, SendMessage};
 
-use crate::raft::{send, start_group, start_group_with};
+use crate::raft::{send, start_group, start_group_with, start_member};
 use crate::replication::{message, read};
 
 /// Waits for the first election and returns the leader, which then has one message in topic `T`.
@@ -243,4 +243,84 @@ fn node_is_not_ready_until_it_has_caught_up() {
     world.stalled_flush = Some(absent);
     world.run(3000);
     assert_eq!(world.as_broker(absent).unhealthy_reason(), Some("this node is catching up with the Raft leader"));
+}
+
+fn tolerated_failures(world: &mut World, node: usize) -> u64 {
+    world.as_broker(node).raft_health().expect("a Raft node").tolerated_failures
+}
+
+fn has_error(world: &World, text: &str) -> bool {
+    world.server_events.iter().any(|event| matches!(event, ServerEvent::RaftError { reason } if reason.contains(text)))
+}
+
+#[test]
+fn follower_that_is_far_behind_does_not_count_toward_tolerated_failures() {
+    let mut world = World::new();
+    let members = start_group_with(&mut world, 3, |config| config.max_gap = 1000);
+    let leader = elect(&mut world, &members);
+    assert_eq!(tolerated_failures(&mut world, leader), 1);
+    world.stalled_flush = Some(followers(&members, leader)[0]);
+    send(&mut world, &[leader], &[7; 1000]).expect("two nodes are a majority");
+    assert_eq!(tolerated_failures(&mut world, leader), 0);
+}
+
+/// Restarts a node with an empty store and the first `count` nodes in its `dLegerPeers`.
+fn wipe(world: &mut World, node: usize, count: usize) {
+    world.kill(node);
+    let mut scratch = World::new();
+    scratch.now = world.now;
+    let names = [scratch.namesrv()];
+    scratch.kill(0);
+    let new = start_member(&mut scratch, &names, node - 1, count, |config| config.host = address(node));
+    world.nodes[node] = scratch.nodes[new].take();
+}
+
+#[test]
+fn empty_node_with_the_peer_list_from_before_a_shrink_rejoins_or_names_the_obstacle() {
+    let mut world = World::new();
+    let members = start_group(&mut world, 5);
+    let leader = elect(&mut world, &members);
+    let others = followers(&members, leader);
+    for node in &others[2..] {
+        world.kill(*node);
+        world.request(leader, Request::RemoveMember { member: &format!("n{}", node - 1) });
+        world.run(1000);
+        assert_eq!(world.response(), Some(Reply::Done));
+    }
+    for node in [others[0], leader] {
+        wipe(&mut world, node, 5);
+        world.run(15_000);
+        assert_eq!((tolerated_failures(&mut world, node), read(&mut world, node, "T").len()), (1, 1));
+    }
+    assert!(!has_error(&world, ""));
+    // Two empty nodes leave the group without a leader, so they need a response from every listed node.
+    for node in &others[..2] {
+        wipe(&mut world, *node, 5);
+    }
+    world.run(15_000);
+    assert!(has_error(&world, &format!("n{}, which is not a member", others[2] - 1)));
+}
+
+#[test]
+fn node_halts_if_the_leader_contradicts_its_committed_entries() {
+    // After an election the terms differ, as if a majority had lost an entry. Otherwise only the positions do, as in
+    // another group's store.
+    for has_election in [true, false] {
+        let [(mut world, members, leader), (mut twin, ..)] = [(); 2].map(|()| {
+            let mut world = World::new();
+            let members = start_group(&mut world, 3);
+            let leader = elect(&mut world, &members);
+            (world, members, leader)
+        });
+        let node = if has_election { leader } else { followers(&members, leader)[0] };
+        send(&mut twin, &members, b"only in the twin").expect("a leader");
+        twin.run(1000);
+        twin.isolate(node, &[0, 1, 2, 3]);
+        world.kill(node);
+        world.run(5000);
+        send(&mut world, &members, b"other").expect("a leader");
+        world.nodes[node] = twin.nodes[node].take();
+        world.run(10_000);
+        assert!(has_error(&world, "the leader lacks entries"), "{:?}", world.server_events);
+    }
 }

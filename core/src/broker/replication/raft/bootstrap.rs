@@ -283,6 +283,18 @@ impl<S: Store> RaftContext<'_, S> {
                 ..node.meta.clone()
             }
         } else {
+            // A removed node usually never responds, so without a leader this node would wait forever.
+            let newest = statuses.values().filter(includes_self).max_by_key(|status| status.last_entry);
+            let is_obstacle = |id: &u64| {
+                newest.is_some_and(|status| status.members.iter().all(|member| member.id != *id))
+                    && node.peers.0.get(id).is_some_and(|peer| peer.is_reachable == Some(false))
+            };
+            if let Some(name) = others.map(|(id, _)| *id).find(is_obstacle).map(member_name) {
+                self.report_error(&alloc::format!(
+                    "cannot join the Raft group: it has no leader, so this node waits for every node in dLegerPeers, \
+                     including {name}, which is not a member; list only the current members and restart this broker"
+                ));
+            }
             return;
         };
         node.peers.set(&meta.members, config.id, self.now.mono);

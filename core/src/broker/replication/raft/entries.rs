@@ -154,6 +154,19 @@ impl<S: Store> RaftContext<'_, S> {
                     return self.start_catch_up(message, ends.first().copied().unwrap_or_default(), log);
                 }
             }
+            // A catch-up can bring entries from a later term than this node's own.
+            MessageType::MsgAppend
+                if is_current
+                    && message.term >= node.meta.min_vote_entry.0
+                    && contradicts_commit(entries, &message, at, ends) =>
+            {
+                self.halt(
+                    "the leader lacks entries that this node has committed: either other nodes have lost acknowledged \
+                     messages, or a store belongs to another Raft group; keep this store directory, which may have the only \
+                     copy, and restart with an empty one",
+                );
+                return Admission::Accepted;
+            }
             MessageType::MsgAppend if is_current && message.index >= raw.raft.raft_log.committed => {
                 let previous = entries.get(message.index).filter(|meta| meta.term == message.log_term);
                 let is_new = |entry: &&Entry| entries.get(entry.index).is_none_or(|meta| meta.term != entry.term);
@@ -219,4 +232,16 @@ impl<S: Store> RaftContext<'_, S> {
         }
         Ok(())
     }
+}
+
+/// Returns whether an append gives a committed entry another term or end position than the local log does.
+fn contradicts_commit(entries: &RaftStorage, message: &Message, at: LogPos, ends: &[LogPos]) -> bool {
+    // A leader that has just compacted the entries no longer knows their positions.
+    let has_positions = ends.first().is_some_and(|end| *end > at);
+    let sent = message.entries.iter().zip(ends).map(|(entry, end)| (entry.index, entry.term, *end));
+    sent.chain([(message.index, message.log_term, at)]).any(|(index, term, end)| {
+        (1..=entries.commit_index).contains(&index)
+            && term != 0
+            && entries.get(index).is_some_and(|meta| meta.term != term || has_positions && meta.end != end)
+    })
 }

@@ -25,7 +25,7 @@ impl RaftNode {
         self.raw().is_some() && !self.is_lagging()
     }
 
-    fn state_of(&self, member: &RaftMember) -> MemberState {
+    fn state_of(&self, member: &RaftMember, is_far_behind: bool) -> MemberState {
         let (is_reachable, is_current) = match self.peers.0.get(&member.id) {
             // On a slow link, the leader's first response to a ping waits behind its log data.
             Some(peer) => (peer.is_reachable.unwrap_or(self.leader() == Some(member.id)), peer.is_current),
@@ -35,7 +35,7 @@ impl RaftNode {
             () if !is_reachable => MemberState::Unreachable,
             () if self.leader() == Some(member.id) => MemberState::Leader,
             () if member.is_learner => MemberState::Learner,
-            () if is_current => MemberState::Follower,
+            () if is_current && !is_far_behind => MemberState::Follower,
             () => MemberState::Recovering,
         }
     }
@@ -50,12 +50,13 @@ impl<S: Store> Broker<S> {
         let health = |member: &RaftMember| {
             let peer = node.peers.0.get(&member.id);
             let acked = peer.and(node.matched(member.id)).zip(node.entries());
+            let lag_bytes = acked.map(|(index, entries)| self.log.end().0.saturating_sub(entries.end_of(index).0));
             MemberHealth {
                 id: member_name(member.id),
                 address: member.address.clone(),
-                state: node.state_of(member),
+                state: node.state_of(member, lag_bytes >= Some(self.config.max_gap)),
                 last_contact_ms: peer.map(|peer| self.now.mono.ms_since(peer.last_contact)),
-                lag_bytes: acked.map(|(index, entries)| self.log.end().0.saturating_sub(entries.end_of(index).0)),
+                lag_bytes,
             }
         };
         let quorum = members.iter().filter(|member| !member.is_learner).count() / 2 + 1;

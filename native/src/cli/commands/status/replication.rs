@@ -62,9 +62,8 @@ impl RaftGroup {
             Some(members) => members.iter().map(reported_member).collect(),
             None => configured_members(view, leader.as_deref()),
         };
-        let voting = |members: &[Member]| members.iter().filter(|member| member.is_voting()).count() as u64;
         let tolerated = raft["toleratedFailures"].as_u64().unwrap_or(members.len().saturating_sub(1) as u64 / 2);
-        let reported_voting = voting(&members);
+        let reported_voting = members.iter().filter(|member| member.is_voting()).count() as u64;
         let may_vote: Vec<bool> = members.iter().map(|member| member.state != "learner").collect();
         // The nodes notice a failed peer only after several seconds. A broker that denied the request could be any
         // member, so no member counts as missing in that case.
@@ -75,6 +74,22 @@ impl RaftGroup {
                 }
             }
         }
+        let unready_reason = |member: &Member| {
+            let (_, details) = set.responding().find(|(_, details)| member_id(details).as_ref() == Some(&member.id))?;
+            details.unready_reason.as_deref()
+        };
+        // A follower can know before its leader does that it is cut off.
+        if members.iter().any(|member| member.state == "leader") {
+            for member in members.iter_mut().filter(|member| member.state == "follower") {
+                if unready_reason(member).is_some_and(|reason| reason.contains("no Raft leader")) {
+                    member.state = "unreachable".into();
+                }
+            }
+        }
+        let is_available = |member: &&Member| {
+            member.is_voting() && member.lag_bytes < Some(max_lag(view)) && unready_reason(member).is_none()
+        };
+        let available = members.iter().filter(is_available).count() as u64;
         let voters = || members.iter().zip(&may_vote).filter_map(|(member, may_vote)| may_vote.then_some(member));
         let (up, all) = (voters().filter(|member| !member.is_down()).count(), voters().count());
         // An unreachable member may be a learner. In a tie, a leader that knows of every failure is therefore trusted.
@@ -85,7 +100,7 @@ impl RaftGroup {
             attendance: (up, all),
             leader,
             term: term(view),
-            tolerated_failures: tolerated.saturating_sub(reported_voting - voting(&members)),
+            tolerated_failures: tolerated.saturating_sub(reported_voting - available),
             members,
             is_leader_unchecked: set.brokers.iter().any(|broker| broker.is_master() && is_unchecked(broker)),
             max_lag: max_lag(view),

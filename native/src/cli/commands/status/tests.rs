@@ -132,3 +132,26 @@ fn a_bridge_that_does_not_copy_and_a_full_log_are_reported() {
     let survey = survey(vec![with(0, "", &[Stopped]), with(1, "", &[Synced])]);
     assert!(matches!(&super::bridges::collect(&survey)[..], [bridge] if bridge.topics[0].state == Synced));
 }
+
+#[test]
+fn follower_that_is_cut_off_or_far_behind_does_not_count_toward_tolerated_failures() {
+    for (lag, reason, expected) in [
+        (0, None, (Health::Healthy, 1)),
+        (256 << 20, None, (Health::Degraded, 0)),
+        (0, Some("this node knows of no Raft leader"), (Health::Degraded, 0)),
+        (0, Some("the store failed"), (Health::Degraded, 0)),
+    ] {
+        let members = json!([
+            { "id": "n0", "state": "leader" },
+            { "id": "n1", "state": "follower" },
+            { "id": "n2", "state": "follower", "lagBytes": lag },
+        ]);
+        let view = json!({ "raft": { "term": 2, "toleratedFailures": 1, "members": members } });
+        let mut nodes =
+            [0, 1, 2].map(|id| broker(id, &format!("enableDLegerCommitLog=true dLegerSelfId=n{id}"), view.clone()));
+        nodes[2].details.as_mut().expect("responding").unready_reason = reason.map(String::from);
+        let survey = survey(nodes.into());
+        let group = super::replication::RaftGroup::from_set(&survey.sets[0]).expect("a Raft group");
+        assert_eq!((diagnose(&survey, &[]).health, group.tolerated_failures), expected, "{reason:?}");
+    }
+}
