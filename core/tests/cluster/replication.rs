@@ -5,6 +5,7 @@ use skylark_core::client::{Event, StartFrom, SubscribeOptions};
 use skylark_core::ids::LogPos;
 use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::record::Record;
+use skylark_core::store::Table;
 use skylark_core::store::memory::ChunkSlice;
 use skylark_core::testing::{self, Node, World};
 use skylark_core::wire::codes::Code;
@@ -280,6 +281,7 @@ fn slave_truncates_a_filler_that_its_master_replaced_with_a_record() {
     world.nodes[master] = twin.nodes[master].take();
     world.run(30_000);
     assert_eq!(world.resyncs, [(slave, Resync::TruncateAfter(LogPos(filler)))]);
+    assert_eq!(losses(&world), 0);
 }
 
 #[test]
@@ -373,6 +375,7 @@ fn slave_behind_retention_resyncs_from_master_start() {
         panic!("{:?}, {:?}", world.resyncs, world.server_events)
     };
     assert!(reopened == slave && start > LogPos(0));
+    assert_eq!(losses(&world), 0);
     let Some(Reply::Body(runtime_info)) = world.request(master, Request::BrokerInfo) else { panic!("no runtime info") };
     let expected = format!("\"commitLogMinOffset\":\"{}\"", start.0);
     assert!(String::from_utf8_lossy(&runtime_info).contains(&expected), "{expected}");
@@ -428,4 +431,28 @@ fn offset_committed_on_slave_does_not_undo_a_reset() {
         world.run(20_000);
         assert_offsets(&mut world, [master, slave], target);
     }
+}
+
+#[test]
+fn slave_saves_a_loss_report_before_it_follows_a_restored_master() {
+    for new in [0, 9] {
+        let [(mut world, master, slave), (mut restored, ..)] = [5, 2].map(|before| pair(Role::AsyncMaster, before));
+        restored.kill(slave);
+        for _ in 0..new {
+            send(&mut restored, master, "T", b"8 bytes.");
+        }
+        restored.disconnect_node(master);
+        world.kill(master);
+        world.nodes[master] = restored.nodes[master].take();
+        world.run(30_000);
+        assert_eq!((world.resyncs.len(), losses(&world)), (1, 1));
+        let saved = world.as_broker(slave).store_mut().table(Table::Losses).expect("a saved list");
+        assert!(String::from_utf8_lossy(saved).contains("diverged"));
+    }
+}
+
+fn losses(world: &World) -> usize {
+    let is_diverged =
+        |event: &&ServerEvent| matches!(event, ServerEvent::MessagesLost(loss) if loss.cause == "diverged");
+    world.server_events.iter().filter(is_diverged).count()
 }

@@ -50,11 +50,21 @@ pub enum LossCause {
     Source,
     /// A stored message was unreadable or had no valid destination.
     Undeliverable,
+    /// A slave removed records that its master lacks.
+    Diverged,
 }
 
 impl LossCause {
-    pub const ALL: [Self; 7] =
-        [Self::Age, Self::Disk, Self::Cap, Self::Expiry, Self::Promotion, Self::Source, Self::Undeliverable];
+    pub const ALL: [Self; 8] = [
+        Self::Age,
+        Self::Disk,
+        Self::Cap,
+        Self::Expiry,
+        Self::Promotion,
+        Self::Source,
+        Self::Undeliverable,
+        Self::Diverged,
+    ];
 
     pub const fn name(self) -> &'static str {
         match self {
@@ -65,6 +75,7 @@ impl LossCause {
             Self::Promotion => "promotion",
             Self::Source => "source",
             Self::Undeliverable => "undeliverable",
+            Self::Diverged => "diverged",
         }
     }
 }
@@ -91,6 +102,10 @@ impl Loss {
                 ("retention at the remote cluster overtook the bridge", "keep messages there for longer")
             }
             Some(LossCause::Undeliverable) => ("the stored record is unreadable or invalid", "check the disk"),
+            Some(LossCause::Diverged) => (
+                "the master lacks the end of its slave's log",
+                "recover the messages from the slave's parted-N directory",
+            ),
             None => (&self.cause, "read the broker's log"),
         }
     }

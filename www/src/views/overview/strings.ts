@@ -68,6 +68,8 @@ export const s = defineStrings({
         promotion: (broker: string): string => `Retention had deleted them before ${broker} was promoted.`,
         source: (broker: string): string => `The remote cluster deleted them before they reached ${broker}.`,
         undeliverable: (broker: string): string => `A record on ${broker} is unreadable or invalid.`,
+        diverged: (broker: string): string =>
+          `A slave of ${broker} moved messages that its master lacks to a parted-N directory. The count is a minimum.`,
       },
       lossText: "This entry stays for a day, or until you run skylark status --acknowledge.",
       noBrokers: "No broker is registered",
@@ -154,6 +156,7 @@ export const s = defineStrings({
         promotion: (broker) => `消息在 ${broker} 提升为主节点之前已被清理。`,
         source: (broker) => `消息在复制到 ${broker} 之前已被远端集群删除。`,
         undeliverable: (broker) => `${broker} 上的记录无法读取或无效。`,
+        diverged: (broker) => `${broker} 的从节点已将主节点缺少的消息移至 parted-N 目录。实际数量可能更多。`,
       },
       lossText: "此提示保留一天，运行 skylark status --acknowledge 可提前清除。",
       noBrokers: "没有已注册的 Broker",

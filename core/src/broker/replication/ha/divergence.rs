@@ -12,6 +12,7 @@
 //! the filler's place. A master that lost its unflushed data may since have written a smaller record that fits there.
 //!
 //! Truncation removes messages that consumers may have seen, so the driver reopens the store ([`Output::Reopen`]).
+//! The slave first reports a loss, because it cannot tell whether those messages were acknowledged.
 //!
 //! Invariant: a corrupt record on the master never causes truncation by itself, because the slave may have the only
 //! intact copy. If the master's copy of the slave's last record is corrupt, replication resumes after that record. The
@@ -21,15 +22,16 @@
 use alloc::format;
 
 use super::fetch_log::STREAM_REFUSED;
-use super::master_link::{EMPTY_LOG_REPORT, FetchState};
+use super::master_link::{EMPTY_LOG_REPORT, FetchState, WRITE_POLL_MS};
 use super::sync_tables::log_range;
 use crate::broker::Broker;
 use crate::ids::LogPos;
 use crate::output::{Output, Resync};
 use crate::planted::{Bug, planted};
 use crate::record::Record;
-use crate::store::Store;
+use crate::store::{Store, Table};
 use crate::time::Now;
+use crate::wire::body::losses::{Loss, LossCause};
 use crate::wire::codes::Code;
 use crate::wire::response::Response;
 
@@ -54,7 +56,7 @@ impl<S: Store> Broker<S> {
             return self.fail_replication(now, reason);
         }
         if let Some(master) = &mut self.replication.master {
-            master.is_shorter = false;
+            (master.is_shorter, master.lacks_last) = (false, false);
         }
         let was_refused = self.replication.master.as_ref().is_some_and(|master| master.last_error == STREAM_REFUSED);
         match (self.log.last_record(), self.log.end()) {
@@ -89,6 +91,9 @@ impl<S: Store> Broker<S> {
         let is_corrupt = response.code == RECORD_CORRUPT || response.is_success() && !is_intact;
         let is_last = Some(at) == self.log.last_record();
         let diverged = self.replication.master.as_ref().is_some_and(|master| master.diverged);
+        if let Some(master) = self.replication.master.as_mut().filter(|_| is_last) {
+            master.lacks_last = local.as_ref().zip(remote).map_or(diverged, |(local, remote)| local.as_ref() != remote);
+        }
         match (local, remote) {
             (None, Some(_)) if self.log.is_filler_at(at) => self.reopen_store(now, Resync::TruncateAfter(at)),
             (None, None) if self.log.is_filler_at(at) => self.dial_replication(self.log.end()),
@@ -138,6 +143,7 @@ impl<S: Store> Broker<S> {
         let end = self.log.end();
         if let Some(master) = &mut self.replication.master {
             master.is_shorter = remote.end < end;
+            master.lacks_last = last.is_some_and(|(at, is_corrupt)| !is_corrupt && at >= remote.start);
         }
         match last {
             // The master's copy of this slave's last record is corrupt, so the two copies cannot be compared. Resume
@@ -158,6 +164,17 @@ impl<S: Store> Broker<S> {
 
     /// Stops replication and requests that the driver resynchronize and reopen the store.
     pub(crate) fn reopen_store(&mut self, now: Now, resync: Resync) {
+        if let Some(master) = self.replication.master.as_mut().filter(|master| master.lacks_last) {
+            if !core::mem::replace(&mut master.is_loss_reported, true) {
+                let ranges = format!("the records before log position {}; the count is a minimum", self.log.end().0);
+                self.report_loss(Loss { messages: 1, ranges, ..Loss::new(LossCause::Diverged, "", "") });
+            }
+            // The report must survive the reopening, unless the disk is too full for it.
+            let is_saved = self.writer.saved_version(Table::Losses) == self.writer.version(Table::Losses);
+            if !is_saved && !self.writer.is_backing_off(now.mono) {
+                return self.pause_fetch(now, WRITE_POLL_MS);
+            }
+        }
         self.out.push_back(Output::Reopen(resync));
         self.pause_fetch(now, u64::from(u32::MAX));
     }

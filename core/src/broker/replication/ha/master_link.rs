@@ -167,6 +167,10 @@ pub struct MasterLink {
     pub diverged: bool,
     /// Whether the master's log ends before the local log.
     pub is_shorter: bool,
+    /// Whether the master has lost or replaced the last local record.
+    pub lacks_last: bool,
+    /// Whether this slave has reported the records that it is about to remove.
+    pub is_loss_reported: bool,
     /// The position of the last record that this slave read from its own storage to compare with the master's copy.
     pub loaded_record: Option<LogPos>,
     /// The last replication error, kept so that a repeated error is reported only once.
@@ -204,6 +208,8 @@ impl MasterLink {
             fetch: FetchState::Down(now),
             diverged: false,
             is_shorter: false,
+            lacks_last: false,
+            is_loss_reported: false,
             loaded_record: None,
             last_error: String::new(),
             tables: Vec::new(),
