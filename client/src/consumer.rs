@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use skylark_core::client::{
-    Allocation, ClientError, ConsumerId, ErrorKind, Gap, MessageQueue, QueuePosition, Source, StartFrom,
+    Allocation, ClientError, ConsumerId, Cursor, ErrorKind, Gap, MessageQueue, QueuePosition, Source, StartFrom,
     SubscribeOptions,
 };
 
@@ -27,7 +27,7 @@ pub struct ConsumerBuilder {
     topic: String,
     options: SubscribeOptions,
     source: Source,
-    offset: Option<u64>,
+    offset: Option<Cursor>,
     notices: NoticeHandlers,
     allocator: Option<AllocateFn>,
     retries: Option<u32>,
@@ -75,10 +75,15 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Starts a reader of a [lite topic](Self::lite) at this offset. To resume, pass the last processed message's
-    /// `offset` plus 1.
-    pub fn from_offset(mut self, offset: u64) -> Self {
-        self.offset = Some(offset);
+    /// Starts a reader of a [lite topic](Self::lite) at this offset. To resume, prefer [`Self::from_cursor`].
+    pub fn from_offset(self, offset: u64) -> Self {
+        self.from_cursor(offset.into())
+    }
+
+    /// Resumes a reader of a [lite topic](Self::lite) at the last processed message's [cursor](crate::Message::cursor).
+    /// If a restore has removed that message, the reader gets a [`Gap`] and then all newer messages.
+    pub fn from_cursor(mut self, cursor: Cursor) -> Self {
+        self.offset = Some(cursor);
         self
     }
 
@@ -196,7 +201,8 @@ impl ConsumerBuilder {
                 return Err(ClientError { kind: ErrorKind::Usage, message });
             }
             _ if self.offset.is_some() => {
-                let message = "from_offset() needs lite(); in other queues, use Consumer::seek".to_owned();
+                let message =
+                    "from_cursor() or from_offset() needs lite(); in other queues, use Consumer::seek".to_owned();
                 return Err(ClientError { kind: ErrorKind::Usage, message });
             }
             _ => {}

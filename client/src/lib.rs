@@ -56,7 +56,7 @@ pub use events::{ConnectionEvent, ConnectionEvents};
 pub use producer::{Producer, Transaction};
 pub use run::{HandlerError, HandlerFailure, RunOptions};
 pub use skylark_core::client::{
-    Allocation, BodyError, BodyErrorKind, ClientConfig, ClientError, ErrorKind, Gap, GroupMembers, Message,
+    Allocation, BodyError, BodyErrorKind, ClientConfig, ClientError, Cursor, ErrorKind, Gap, GroupMembers, Message,
     MessageQueue, OutgoingMessage, Properties, QueuePosition, QueueProgress, QueueRange, SendOptions, SendResult,
     SendStatus, StartFrom, SubscribeOptions,
 };

@@ -17,6 +17,7 @@ use core::net::SocketAddr;
 use super::bridges::reports::BridgeReports;
 use super::clients::Clients;
 use super::config::{BrokerConfig, Role};
+use super::consume::restart::Restart;
 use super::deferred::Deferred;
 use super::deferred::progress::DeliveryProgress;
 use super::deferred::timer::TimerWheel;
@@ -112,6 +113,8 @@ pub struct Broker<S: Store> {
     pub(super) expiry: Expiry,
     pub(super) retention: RetentionState,
     pub(super) losses: Losses,
+    /// `None` if this broker copies records from another one.
+    pub(super) restart: Option<Restart>,
     pub(super) clients: Clients,
     pub(super) lite: LiteState,
     pub(super) lanes: Lanes,
@@ -180,6 +183,11 @@ impl<S: Store> Broker<S> {
                 as i64
         };
         let offsets = ConsumerOffsets::restore(saved.offsets, now, queue_end);
+        let is_writer = config.role != Role::Slave;
+        // A Raft node that has a log but no Raft state founds a group from that log.
+        #[cfg(feature = "raft")]
+        let is_writer =
+            if config.raft.enabled { saved.replica.is_none() && recovered.end > log_start } else { is_writer };
         #[cfg(feature = "raft")]
         let node = config.raft.enabled.then(|| RaftNode::new(&config, saved.replica, seed, now.mono));
         let mut broker = Self {
@@ -203,6 +211,7 @@ impl<S: Store> Broker<S> {
                 raft: node,
             },
             history: History::new(now, recovered.end),
+            restart: is_writer.then(|| Restart::new(now, recovered.end)),
             losses: Losses::default(),
             retention: RetentionState::new(recovered.end.0.saturating_sub(log_start.0)),
             log: Log::new(&config, store, recovered, now),

@@ -161,8 +161,8 @@ pub enum Source {
     /// One lite topic, read by offset and without a consumer group. Requires [`SubscribeOptions::broadcast`].
     Lite {
         name: String,
-        /// The offset to start at. It takes precedence over [`SubscribeOptions::from`].
-        offset: Option<u64>,
+        /// The position to start at. It takes precedence over [`SubscribeOptions::from`].
+        offset: Option<super::Cursor>,
     },
     /// These lite topics, as a member of a lite group. The broker tracks the group's position in each lite topic, and
     /// [`SubscribeOptions::from`] has no effect.

@@ -338,7 +338,7 @@ impl core::error::Error for BodyError {}
 ///
 /// If `to` is greater than `from`, the messages in between expired before the consumer read them. If `to` is 0 in a
 /// lite topic, the whole lite topic has expired, with any unread messages, and its next message may have any offset.
-/// Otherwise the position was beyond the end of the queue, for example because the topic was recreated.
+/// Otherwise the broker has lost the messages before the position, for example in a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gap {

@@ -16,6 +16,7 @@ mod close;
 mod config;
 mod connections;
 mod consumer;
+mod cursor;
 mod error;
 mod heartbeat;
 mod idempotency;
@@ -48,6 +49,7 @@ pub use config::{Allocation, ClientConfig, SendOptions, Source, StartFrom, Subsc
 pub use consumer::process_queue::QueuePosition;
 pub use consumer::process_queue::RetryPolicy;
 pub use consumer::received::{Envelope, Received};
+pub use cursor::Cursor;
 pub use error::{ClientError, ErrorKind};
 pub use message::is_reserved_property;
 pub use message::{

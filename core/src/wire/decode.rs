@@ -17,8 +17,8 @@ use super::id::crc;
 use super::raft_frame::{ADD_MEMBER, REMOVE_MEMBER};
 use super::reply::Refusal;
 use super::request::{
-    Admin, Auth, Body, Boundary, BridgeRequest, Claim, Group, Lane, Lite, Namesrv, Pop, ProducerRequest, PullMessage,
-    QueryMessage, QueueRef, Request, SendMessage,
+    Admin, Auth, Body, Boundary, BridgeRequest, Claim, Group, Lane, LastRead, Lite, Namesrv, Pop, ProducerRequest,
+    PullMessage, QueryMessage, QueueRef, Request, SendMessage,
 };
 use super::types::{RegisterBroker, TopicConfig};
 use crate::sorted;
@@ -354,7 +354,13 @@ fn pull<'a>(frame: &Frame<'a>) -> Result<PullMessage<'a>, Refusal> {
         suspend_ms: frame.long("suspendTimeoutMillis")?,
         subscription: frame.opt_str("subscription")?,
         sub_version: frame.long("subVersion")?,
-        last_read: frame.opt_long("lastOffset")?.zip(frame.opt_long("lastStoreTimestamp")?.map(Unix)),
+        last_read: match frame.opt_long("offsetAge")? {
+            Some(age) => Some(LastRead {
+                age_ms: age.max(0) as u64,
+                message: frame.opt_long("lastOffset")?.zip(frame.opt_long("lastStoreTimestamp")?.map(Unix)),
+            }),
+            None => None,
+        },
         expression_type: frame.opt_str("expressionType")?,
         lite: frame.lite_topic()?,
     })

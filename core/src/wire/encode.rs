@@ -526,7 +526,9 @@ fn pull_fields(w: &mut Writer<'_>, pull: &PullMessage<'_>) {
     if let Some(bytes) = pull.max_bytes {
         w.int("maxMsgBytes", bytes);
     }
-    if let Some((offset, stored)) = pull.last_read {
+    let Some(last) = pull.last_read else { return };
+    w.int("offsetAge", last.age_ms as i64);
+    if let Some((offset, stored)) = last.message {
         w.int("lastOffset", offset);
         w.int("lastStoreTimestamp", stored.0);
     }

@@ -26,7 +26,10 @@ fn cluster() -> World {
 }
 
 fn cluster_with(edit: impl FnOnce(&mut BrokerConfig)) -> World {
-    let mut world = World::new();
+    start_cluster(World::new(), edit)
+}
+
+fn start_cluster(mut world: World, edit: impl FnOnce(&mut BrokerConfig)) -> World {
     let names = [world.namesrv()];
     let broker = world.broker(&names, edit);
     world.as_broker(broker).handle_authenticated(TEST, &Principal::Operator);
@@ -62,7 +65,7 @@ fn subscribe(world: &mut World, client: usize, options: SubscribeOptions, source
 
 fn read(world: &mut World, client: usize, name: &str, (from, offset): (StartFrom, Option<u64>), tags: &str) -> Member {
     let options = SubscribeOptions { broadcast: true, from, tags: tags.into(), ..SubscribeOptions::default() };
-    subscribe(world, client, options, Source::Lite { name: name.into(), offset })
+    subscribe(world, client, options, Source::Lite { name: name.into(), offset: offset.map(Into::into) })
 }
 
 fn join(world: &mut World, names: &[&str]) -> Member {
@@ -418,4 +421,32 @@ fn consumers_that_run_across_a_restore_get_every_new_message() {
         assert_eq!(bodies, new, "lite: {is_lite}");
         assert!(world.events.iter().any(|(_, event)| matches!(event, Event::Gap { .. })));
     }
+}
+
+#[test]
+fn saved_cursors_and_consumers_without_a_message_get_every_message_after_a_restore() {
+    // This test covers guarantee ORD-1.
+    let mut world = cluster();
+    send(&mut world, &["a0", "a1"]);
+    let client = world.client(&[0]);
+    let saved = read(&mut world, client, "a", (StartFrom::First, None), "*").take(&mut world)[0].cursor().to_string();
+    let resume = |world: &mut World| {
+        let options = SubscribeOptions { broadcast: true, ..SubscribeOptions::default() };
+        subscribe(world, client, options, Source::Lite { name: "a".into(), offset: saved.parse().ok() })
+    };
+    assert_eq!(resume(&mut world).take(&mut world).len(), 1);
+    let reader = read(&mut world, client, "a", (StartFrom::Last, None), "*");
+    let member = subscribe(&mut world, client, SubscribeOptions::default(), Source::Topic);
+    world.run(5000);
+    world.kill(1);
+
+    let mut restored = World::new();
+    restored.now = world.now;
+    let mut restored = start_cluster(restored, |_| {});
+    send(&mut restored, &["ax", "ay", "az"]);
+    restored.isolate(1, &[0, 2]);
+    world.run(restored.now.mono.ms_since(world.now.mono));
+    world.nodes[1] = restored.nodes[1].take();
+    world.run(60_000);
+    assert_eq!([reader, member, resume(&mut world)].map(|consumer| consumer.take(&mut world).len()), [3; 3]);
 }

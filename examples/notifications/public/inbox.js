@@ -21,7 +21,7 @@ export async function readInbox(client, show) {
   let { entries } = saved;
   show(entries);
 
-  /** @type {(entry: Entry, next: bigint) => void} */
+  /** @type {(entry: Entry, next: string | bigint) => void} */
   const add = (entry, next) => {
     entries = [entry, ...entries].slice(0, MAX_ENTRIES);
     // One write saves both, so a reload neither skips nor repeats an entry.
@@ -32,18 +32,18 @@ export async function readInbox(client, show) {
   const inbox = client.consumer(TOPIC, {
     lite: subject,
     broadcast: true,
-    from: saved.next === undefined ? "first" : BigInt(saved.next),
+    from: saved.next ?? "first",
     gap({ queue, from, to }) {
       if (to > from) return add({ notice: "Some notifications expired before this device received them." }, to);
       // The whole inbox has expired. The server no longer knows whether this device had read all of it.
       if (to === 0n) return add({ notice: "Notifications may have expired before this device received them." }, to);
-      // The saved position is beyond the end, so the server has lost or replaced its data.
+      // The server has lost or replaced its data.
       entries = [];
       add({ notice: "The inbox was reset on the server." }, 0n);
       inbox.seek(queue, "first");
     },
   });
-  for await (const message of inbox) add(entryOf(message), message.offset + 1n);
+  for await (const message of inbox) add(entryOf(message), message.cursor);
 }
 
 /** Removes the last user's messages from this device. */

@@ -24,6 +24,8 @@ export interface Source {
   readonly from: string | number;
   /** The start offset in a lite topic. It overrides `from`. */
   readonly offset: number | undefined;
+  /** The store time of the message before `offset`, in ms since 1970. */
+  readonly stored?: number | undefined;
 }
 
 export function parseSource(topic: string, options: ConsumerFields): Source {
@@ -37,8 +39,8 @@ export function parseSource(topic: string, options: ConsumerFields): Source {
   if (group !== undefined && typeof group !== "string") throw missingGroup();
   if (lite === "*" || Array.isArray(lite)) return parseLiteGroup(options);
   rejectOptions(options, ["revoked"], "a consumer outside a lite group");
-  const offset = typeof from === "bigint" ? parseOffset(from) : undefined;
-  const start = { from: offset === undefined ? (time(from) as string | number) : "first", offset };
+  const { offset, stored } = parseCursor(from);
+  const start = { from: offset === undefined ? (time(from) as string | number) : "first", offset, stored };
   if (lite === undefined) {
     if (group === undefined && !broadcast) throw missingGroup();
     // Reading the whole topic instead would deliver every user's messages.
@@ -52,8 +54,11 @@ export function parseSource(topic: string, options: ConsumerFields): Source {
     throw invalid(`lite names one lite topic; add broadcast: true to read it, or pass lite: ["${name}"] with a group`);
   }
   // A number would be taken as a time, and an offset is always a time before the first message.
-  if (typeof from === "number" || (typeof from === "string" && /^\d+$/.test(from))) {
-    throw invalid(`from is a ${typeof from}; pass BigInt(from) for an offset, or a Date for a time`);
+  if (typeof from === "number") {
+    throw invalid("from is a number; pass BigInt(from) for an offset, or a Date for a time");
+  }
+  if (typeof start.from === "string" && start.from !== "first" && start.from !== "last") {
+    throw invalid(`from is "${from}"; pass "first", "last" or a message's cursor`);
   }
   rejectOptions(options, ["ordered", "allocate"], "a reader of a lite topic");
   return { kind: "lite", group: group ?? READER_GROUP, names: [name], ...start };
@@ -67,6 +72,13 @@ function parseLiteGroup(options: ConsumerFields): Source {
   rejectOptions(options, ["tags", "sql", "from", "ordered", "allocate", "prefetchBytes", "gap"], "a lite group");
   const names = lite === "*" ? [] : parseLiteNames(lite);
   return { kind: lite === "*" ? "liteWildcard" : "liteGroup", group, names, from: "last", offset: undefined };
+}
+
+/** Parses an offset or a cursor, which is "OFFSET" or "OFFSET@STORED". Applications store this format. */
+function parseCursor(from: unknown): Pick<Source, "offset" | "stored"> {
+  if (typeof from === "bigint") return { offset: parseOffset(from) };
+  const [, offset, stored] = (typeof from === "string" && /^(\d+)(?:@(\d+))?$/.exec(from)) || [];
+  return { offset: offset ? parseOffset(BigInt(offset)) : undefined, stored: stored ? Number(stored) : undefined };
 }
 
 function parseOffset(offset: bigint): number {

@@ -100,7 +100,7 @@ export class WasmConsumer implements Consumer, Lessee {
 
   /** `others` are the client's consumers that have not closed. */
   constructor(client: WasmClient, topic: string, options: ConsumerFields, others: readonly WasmConsumer[]) {
-    const { kind, group, names, from, offset } = parseSource(topic, options);
+    const { kind, group, names, from, offset, stored } = parseSource(topic, options);
     const { tags = "*", sql, prefetch, broadcast = false, ordered = false, retries, allocate = "average", signal } = options;
     warnUnknown("consumer", options, CONSUMER_OPTIONS);
     signal?.throwIfAborted();
@@ -128,7 +128,7 @@ export class WasmConsumer implements Consumer, Lessee {
     const limits = [maybe(whole, prefetch, "prefetch"), maybe(whole, options.prefetchBytes, "prefetchBytes")] as const;
     const subscribe = (): void => {
       const id = client.run((driver) => driver.subscribe(
-        group, topic, filter, sql !== undefined, from, ...limits, Boolean(broadcast), Boolean(ordered), allocation, kind, [...this.#liteTopics], offset,
+        group, topic, filter, sql !== undefined, from, ...limits, Boolean(broadcast), Boolean(ordered), allocation, kind, [...this.#liteTopics], offset, stored,
       ));
       client.subscribed((this.#id = id), this);
       if (this.#paused) this.pause();

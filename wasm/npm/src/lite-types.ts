@@ -28,9 +28,9 @@ export interface LiteReaderOptions extends ReadOptions {
   group?: string | undefined;
   /**
    * The start position: after the last message (default), at the first retained message, at a time, or at an offset. To
-   * resume, save `message.offset + 1n` and pass it here.
+   * resume, save `message.cursor` and pass it here. A string of digits is an offset.
    */
-  from?: "last" | "first" | Date | bigint | undefined;
+  from?: "last" | "first" | Date | bigint | (string & {}) | undefined;
 }
 
 /**

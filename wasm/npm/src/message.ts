@@ -273,6 +273,10 @@ export class ReceivedMessage implements Delivery {
     return this.properties["KEYS"]?.split(" ").filter((key) => key !== "") ?? [];
   }
 
+  get cursor(): string {
+    return `${this.#offset + 1}@${this.#stored}`;
+  }
+
   get bornAt(): Date {
     return new Date(this.#born);
   }

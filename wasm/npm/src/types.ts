@@ -344,6 +344,11 @@ export interface NackOptions {
 /** A message that a consumer received, and what becomes of it. What was settled once is settled. */
 export interface Delivery extends Message {
   /**
+   * The position after this message, which a reader of a lite topic saves and passes as `from` to resume. If a restore has removed the
+   * message, the reader gets a gap and then all newer messages.
+   */
+  readonly cursor: string;
+  /**
    * Aborts when processing of this message should stop: at the handler's time limit, when the consumer loses the message's queue, or when a
    * shutdown times out. The message is then redelivered.
    */

@@ -11,6 +11,7 @@ export async function valid(token: string | undefined): Promise<void> {
   await connect(url, { token });
   await client.producer().send({ topic: "inbox", lite: await liteName("ann"), body: "x" });
   client.consumer("inbox", { lite: client.subject, broadcast: true, from: 5n, gap: ({ from, to }) => to - from });
+  client.consumer("inbox", { lite: client.subject, broadcast: true, from: String(5n) });
   client.consumer("news", { broadcast: true });
   const member = client.consumer("sessions", { group: "g", lite: ["a"], revoked: (name) => name.length });
   member.setLiteTopics([...member.liteTopics, "b"]);

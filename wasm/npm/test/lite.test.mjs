@@ -70,6 +70,15 @@ test("a position beyond the end is reported as a gap before the next message", a
   assert.deepEqual(seen, [[topic, "restored", 9n, 1n], "new"]);
 });
 
+test("a cursor resumes after its message, or at the first newer one if that message is gone", async () => {
+  for (const body of ["a", "b"]) await send("cursor", body);
+  const [first] = await take(read("cursor", { from: "first" }), 1);
+  const gaps = [];
+  const resume = async (from) => texts(await take(read("cursor", { from, gap: ({ to }) => gaps.push(to) }), 1));
+  assert.deepEqual([await resume(first.cursor), await resume("1"), gaps], [["b"], ["b"], []]);
+  assert.deepEqual([await resume(`1@${first.storedAt - 1}`), gaps], [["a"], [0n]]);
+});
+
 test("removed messages are reported as a gap, after the buffered messages", async () => {
   const lite = { topic: "removed", lite: "ann" };
   await client.admin.createTopic(lite.topic);
@@ -157,7 +166,8 @@ test("invalid options name the cause and the remedy", async () => {
     [{ lite: "a" }, /add broadcast: true/],
     [{ lite: "a@b", broadcast: true }, /liteName\(\)/],
     [{ lite: undefined, broadcast: true }, /lite is undefined/],
-    [{ lite: "a", broadcast: true, from: "5" }, /BigInt\(from\)/],
+    [{ lite: "a", broadcast: true, from: 5 }, /BigInt\(from\)/],
+    [{ lite: "a", broadcast: true, from: "5@" }, /cursor/],
     [{ lite: "a", broadcast: true, from: -1n }, /offset from 0/],
     [{ lite: "a", broadcast: true, gap: true }, /gap: expected a function/],
     [{ broadcast: true, from: 5n }, /requires lite/],

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 
 use js_sys::Uint8Array;
 use skylark_core::client::{
-    Allocation, Client, ClientConfig, ClientError, ConsumerId, ErrorKind, LaneStep, MessageQueue, OutgoingMessage,
-    QueuePosition, RetryPolicy, SendId, SendOptions, Source, StartFrom, SubscribeOptions,
+    Allocation, Client, ClientConfig, ClientError, ConsumerId, Cursor, ErrorKind, LaneStep, MessageQueue,
+    OutgoingMessage, QueuePosition, RetryPolicy, SendId, SendOptions, Source, StartFrom, SubscribeOptions,
 };
 use skylark_core::time::{Now, Unix};
 use wasm_bindgen::prelude::*;
@@ -249,9 +249,11 @@ impl Driver {
         source: &str,
         mut lite: Vec<String>,
         offset: Option<f64>,
+        stored: Option<f64>,
     ) -> Result<u32, JsValue> {
+        let offset = offset.map(|offset| Cursor { offset: offset as u64, stored: stored.map(|ms| Unix(ms as i64)) });
         let source = match source {
-            "lite" => Source::Lite { name: lite.pop().unwrap_or_default(), offset: offset.map(|offset| offset as u64) },
+            "lite" => Source::Lite { name: lite.pop().unwrap_or_default(), offset },
             "liteGroup" => Source::LiteGroup(lite),
             "liteWildcard" => Source::LiteWildcard,
             _ => Source::Topic,

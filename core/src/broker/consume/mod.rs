@@ -9,6 +9,7 @@ pub mod pop;
 pub mod pop_requests;
 pub mod priority;
 pub mod pull;
+pub mod restart;
 pub mod revive;
 pub mod scan;
 pub mod send_back;

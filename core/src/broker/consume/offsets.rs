@@ -78,7 +78,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the offset after a queue's last visible message, or `None` for a light queue that does not exist.
-    fn source_end(&self, source: &Source) -> Option<i64> {
+    pub(super) fn source_end(&self, source: &Source) -> Option<i64> {
         match source {
             Source::Queue(topic, id) => Some(self.log.queues().bounds(*topic, *id).max as i64),
             Source::Light(name) => self.live_light_state(name).map(|state| state.max as i64),
@@ -105,6 +105,10 @@ impl<S: Store> Broker<S> {
             Source::Queue(_, id) => self.tables.offsets.get(group, queue.topic, *id),
             Source::Light(name) => self.tables.offsets.light.get(group, name).map(|position| position.offset as i64),
         };
+        if committed.is_none() {
+            // The consumer now chooses its start, which may be the end of the queue.
+            self.mark_verified(group, &source);
+        }
         match committed {
             Some(offset) => Ok(Some(Reply::Offset(offset))),
             None if zero_if_none => self.run_search(OffsetSearch::new(call, source, SearchKind::InitialOffset)),
@@ -170,7 +174,10 @@ impl<S: Store> Broker<S> {
                 format!("invalid offset {offset}: must not be negative; commit the next offset to consume"),
             ));
         }
-        self.commit_offset(group, queue.topic, &source, offset)?;
+        // Consumers commit their progress one-way, whereas a tool that sets an offset waits for the response.
+        if !(call.oneway && self.is_stale_commit(group, &source, offset as u64)) {
+            self.commit_offset(group, queue.topic, &source, offset)?;
+        }
         self.reply_when_committed(call, Reply::Done)
     }
 

@@ -4,10 +4,12 @@
 //! Invariants:
 //! - A pull at an offset that is not served gets `PULL_OFFSET_MOVED`, so that the consumer learns of the gap.
 //! - So does a pull whose last received message was lost, as in a restore. It moves to the first newer message.
+//!   `restart` covers the consumers that name no such message.
 //! - A pull of a light queue creates no consumer group. A pull by [`READER_GROUP`] stores nothing at all.
 
 use alloc::format;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::offsets::Probes;
 use super::scan::PullBatch;
@@ -66,15 +68,44 @@ impl<S: Store> Broker<S> {
         // The offsets of a Raft follower come only from the log.
         let commit =
             pull.sys_flag & pull_flag::COMMIT != 0 && pull.commit_offset >= 0 && !reset && !self.is_raft_follower();
+        let unverified = self.unverified_by_pull(pull, &held.source);
         // A consumer that lost the queue's lock may still pull, but its commit is ignored.
-        if commit && held.group != READER_GROUP && self.check_can_commit(call, pull.group, topic, &held.source).is_ok()
+        if commit
+            && held.group != READER_GROUP
+            && self.check_can_commit(call, pull.group, topic, &held.source).is_ok()
+            && (unverified.is_empty() || !self.is_stale_commit(pull.group, &held.source, pull.commit_offset as u64))
         {
             self.commit_offset(pull.group, topic, &held.source, pull.commit_offset)?;
         }
-        match pull.last_read.filter(|_| !reset) {
-            Some((offset @ 0.., stored)) => self.verify_position(now, held, offset as u64, stored, Probes::new()),
-            _ => self.run_pull(now, held),
+        match pull.last_read.and_then(|last| last.message) {
+            _ if reset => self.run_pull(now, held),
+            Some((offset @ 0.., stored)) => {
+                self.verify_position(now, held, (offset as u64, stored), unverified, Probes::new())
+            }
+            _ => self.verify_restart(now, held, unverified, if commit { pull.commit_offset } else { i64::MAX }),
         }
+    }
+
+    /// Runs a pull if all offsets in `unverified` existed when the broker started. Otherwise the consumer moves back to
+    /// the first new one, or to `unacked` if that is lower, because Apache's clients then drop their buffered messages.
+    fn verify_restart(
+        &mut self,
+        now: Now,
+        pull: HeldPull,
+        mut unverified: Range<u64>,
+        unacked: i64,
+    ) -> HandlerResult<S::LogSlice> {
+        if let Err(missing) = self.search_restart(&pull.source, &mut unverified) {
+            self.park_load(missing, pull.call, move |broker, now, _| {
+                broker.verify_restart(now, pull, unverified, unacked)
+            });
+            return Ok(None);
+        }
+        if (unverified.start as i64) < pull.offset {
+            return Ok(Some(self.offset_reused(&pull.source, unacked.min(unverified.start as i64))));
+        }
+        self.mark_verified(&pull.group, &pull.source);
+        self.run_pull(now, pull)
     }
 
     /// Runs a pull if the queue still has the message at `last` that was stored at `stored`. Otherwise new messages have
@@ -83,18 +114,16 @@ impl<S: Store> Broker<S> {
         &mut self,
         now: Now,
         pull: HeldPull,
-        last: u64,
-        stored: Unix,
+        (last, stored): (u64, Unix),
+        unverified: Range<u64>,
         mut probes: Probes,
     ) -> HandlerResult<S::LogSlice> {
         let newer = Unix(stored.0.saturating_add(1));
-        let (OffsetRange { min, max }, found) = match &pull.source {
-            Source::Queue(topic, id) => (self.known_bounds(*topic, *id), self.log.stored_at(*topic, *id, last)),
-            Source::Light(name) => {
-                let bounds = self.live_light_state(name).map(|state| OffsetRange { min: state.base, max: state.max });
-                (bounds.unwrap_or_default(), self.light_stored_at(name, last))
-            }
+        let found = match &pull.source {
+            Source::Queue(topic, id) => self.log.stored_at(*topic, *id, last),
+            Source::Light(name) => self.light_stored_at(name, last),
         };
+        let max = self.source_end(&pull.source).unwrap_or(0) as u64;
         let is_beyond_end = !self.is_slave() && last >= max.max(self.invisible_end(&pull.source));
         let next = found.and_then(|found| match &pull.source {
             _ if !is_beyond_end && found.is_none_or(|found| found == stored) => Ok(None),
@@ -104,23 +133,27 @@ impl<S: Store> Broker<S> {
             Source::Light(name) => self.search_light(name, newer, Boundary::Lower).map(|next| Some(next as i64)),
         });
         match next {
-            Ok(None) => self.run_pull(now, pull),
-            Ok(Some(next)) => Ok(Some(Reply::Pulled(PullResponse {
-                code: Code::PULL_OFFSET_MOVED,
-                remark: "OFFSET_REUSED",
-                next: next.min(last as i64),
-                min: min as i64,
-                max: max as i64,
-                suggested_broker: 0,
-                slices: Vec::new(),
-            }))),
+            Ok(None) => self.verify_restart(now, pull, unverified, i64::MAX),
+            Ok(Some(next)) => Ok(Some(self.offset_reused(&pull.source, next.min(last as i64)))),
             Err(missing) => {
                 self.park_load(missing, pull.call, move |broker, now, _| {
-                    broker.verify_position(now, pull, last, stored, probes)
+                    broker.verify_position(now, pull, (last, stored), unverified, probes)
                 });
                 Ok(None)
             }
         }
+    }
+
+    fn offset_reused(&self, source: &Source, next: i64) -> Reply<S::LogSlice> {
+        let OffsetRange { min, max } = match source {
+            Source::Queue(topic, id) => self.known_bounds(*topic, *id),
+            Source::Light(name) => self
+                .live_light_state(name)
+                .map(|state| OffsetRange { min: state.base, max: state.max })
+                .unwrap_or_default(),
+        };
+        let (code, remark, min, max) = (Code::PULL_OFFSET_MOVED, "OFFSET_REUSED", min as i64, max as i64);
+        Reply::Pulled(PullResponse { code, remark, next, min, max, suggested_broker: 0, slices: Vec::new() })
     }
 
     /// Returns the id of the broker that the consumer should pull from next. Suggests a slave if the consumer lags so

@@ -193,3 +193,35 @@ fn deleting_group_with_offsets_drops_its_pop_retries() {
     assert!(world.broker.tables.topics.get("%RETRY%G_T").is_none());
     assert_eq!(world.pop_bodies("G", "T"), ["old"], "delivered once, from the original topic");
 }
+
+#[test]
+fn push_group_that_runs_across_a_restore_moves_back_unless_it_chose_its_position() {
+    // This test covers guarantee ORD-1.
+    let commit = |offset| Request::UpdateOffset { group: "G", queue: QUEUE, offset };
+    let query = Request::QueryOffset { group: "G", queue: QUEUE, zero_if_none: false };
+    // The archive has two messages, and four more follow the restore.
+    for (kind, before, (offset, commit_offset), expected) in [
+        ("CONSUME_PASSIVELY", None, (4, 4), (2, None)),
+        ("CONSUME_PASSIVELY", None, (9, 9), (2, None)),
+        ("CONSUME_PASSIVELY", None, (4, 1), (1, Some(1))),
+        ("CONSUME_PASSIVELY", None, (2, 2), (6, Some(2))),
+        ("CONSUME_PASSIVELY", Some(query), (6, 6), (6, Some(6))),
+        ("CONSUME_PASSIVELY", Some(commit(4)), (4, 4), (6, Some(4))),
+        ("CONSUME_ACTIVELY", None, (4, 4), (6, Some(4))),
+    ] {
+        let mut world = World::plain().restart_with_log(2, 0);
+        for _ in 0..4 {
+            world.send_ok("T", "", b"new");
+        }
+        before.and_then(|request| world.request(request));
+        let call = Call { oneway: true, ..world.call() };
+        let _ = world.broker.handle_request(world.now, call, commit(commit_offset));
+        let consumers = vec![ConsumerData { group: "G".into(), consume_type: kind.into(), ..ConsumerData::default() }];
+        world.request(Request::Heartbeat(Heartbeat { client_id: "c".into(), consumers, ..Heartbeat::default() }));
+        let sys_flag = pull_flag::SUBSCRIPTION | pull_flag::COMMIT;
+        let next = world.expect_pull(Request::Pull(PullMessage { sys_flag, commit_offset, ..pull("T", offset) })).next;
+        assert_eq!((next, world.broker.tables.offsets.get("G", "T", 0)), expected, "{kind} at {offset}");
+        assert_eq!(world.expect_pull(Request::Pull(pull("T", next.max(2)))).next, 6);
+        assert_eq!(world.expect_pull(Request::Pull(pull("T", 6))).code, Code::PULL_NOT_FOUND);
+    }
+}

@@ -60,7 +60,7 @@ pub(super) struct TopicSubscription {
     /// The lite topics, if the consumer is a member of a lite group.
     lite: Option<LiteSet>,
     /// The offset at which a reader of a lite topic starts, until its queue is assigned.
-    start_offset: Option<u64>,
+    start_offset: Option<super::Cursor>,
     pub(super) tags: Vec<String>,
     pub(super) version: i64,
     pub(super) paused: bool,

@@ -8,6 +8,7 @@ use super::lite_group::LiteSync;
 use super::received::Received;
 use crate::client::GroupId;
 use crate::client::config::StartFrom;
+use crate::client::cursor::Cursor;
 use crate::client::message::MessageQueue;
 use crate::ids::RequestId;
 use crate::time::{Instant, Now};
@@ -52,8 +53,12 @@ pub(crate) struct ProcessQueue {
     pub(super) suggested: i64,
     pub(crate) in_flight: Option<RequestId>,
     pub(super) pulled_at: Instant,
-    /// The time at which a broker last served a pull.
+    /// The time at which a broker last served a pull, or at which the position was set.
     pub(super) served_at: Instant,
+    /// Whether a broker has served a pull since the position was set.
+    pub(super) is_served: bool,
+    /// The position at which a reader resumes, until it has started.
+    pub(super) resume_at: Option<Cursor>,
     /// The position requested by `Client::seek`, until it has been resolved to an offset.
     pub(super) seek_to: Option<QueuePosition>,
     /// Whether the last pull failed because the broker did not know the consumer group's current subscription yet.
@@ -103,6 +108,8 @@ impl ProcessQueue {
             in_flight: None,
             pulled_at: Instant(0),
             served_at: Instant(0),
+            is_served: false,
+            resume_at: None,
             seek_to: None,
             unregistered: false,
             moved_in_place: false,

@@ -19,7 +19,7 @@ use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, Event, Gap, Purpose, refused};
 use crate::time::Now;
 use crate::wire::codes::Code;
-use crate::wire::request::{PullMessage, QueueRef, Request, pull_flag};
+use crate::wire::request::{LastRead, PullMessage, QueueRef, Request, pull_flag};
 use crate::wire::response::Response;
 
 /// Pulling pauses when the next offset to pull is more than this far ahead of the oldest unacked offset. Apache's
@@ -130,6 +130,7 @@ impl Client {
         let subscription = if is_reader { pull_flag::SUBSCRIPTION } else { 0 };
         let is_long = is_reader && !assigned.is_failing;
         let extra_ms = if is_long { READER_POLL_MS.saturating_sub(self.config.pull_suspend) } else { 0 };
+        let last_read = LastRead { age_ms: now.mono.ms_since(assigned.served_at), message: window.last_read };
         let request = Request::Pull(PullMessage {
             group: &group.name,
             topic: &queue.topic,
@@ -142,7 +143,7 @@ impl Client {
             suspend_ms: (self.config.pull_suspend + extra_ms) as i64,
             subscription: is_reader.then_some(&sub.options.tags),
             sub_version: sub.version,
-            last_read: window.last_read.filter(|_| now.mono.ms_since(assigned.served_at) >= VERIFY_AFTER_MS),
+            last_read: (!assigned.is_served || last_read.age_ms >= VERIFY_AFTER_MS).then_some(last_read),
             expression_type: Some(sub.options.expression_type()),
             lite: None,
         });
@@ -216,7 +217,7 @@ impl Client {
         let seeks_first = assigned.seeks_first;
         assigned.seeks_first &= is_redirect;
         if !is_redirect {
-            assigned.served_at = now.mono;
+            (assigned.served_at, assigned.is_served) = (now.mono, true);
         }
         match response.code {
             Code::SUCCESS => {

@@ -9,7 +9,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::MemberQuery;
-use super::process_queue::{ANY_QUEUE, ProcessQueue, QueuePosition};
+use super::process_queue::{ANY_QUEUE, ProcessQueue};
 use crate::client::config::Allocation;
 use crate::client::connections::Urgency;
 use crate::client::error::{ClientError, ErrorKind};
@@ -217,7 +217,7 @@ impl Client {
             let existed = sub.initial_queues.as_ref().is_none_or(|initial| initial.iter().any(is_same));
             sub.assigned.insert(queue.clone(), assign);
             let mut assigned = ProcessQueue::new(id, queue, existed, skips_commits, ordered);
-            assigned.seek_to = sub.start_offset.take().map(QueuePosition::Offset);
+            assigned.resume_at = sub.start_offset.take();
             self.consumers.assigned.insert(assign, assigned);
             // Normally the consumer waits `handover` ms, so that the queue's previous owner can commit its offset. An
             // ordered queue needs no wait, because the previous owner holds the queue lock until it has committed.

@@ -35,7 +35,7 @@ impl Client {
             let description = format!("cannot seek in queue {queue}: it is not assigned to this consumer");
             return Err(ClientError::usage(description));
         };
-        (assigned.window, assigned.seek_to) = (None, Some(position));
+        (assigned.window, assigned.seek_to, assigned.resume_at) = (None, Some(position), None);
         let (group, request_id) = (assigned.group, assigned.in_flight.take());
         if let Some(request_id) = request_id {
             self.connections.cancel(request_id);
@@ -54,6 +54,9 @@ impl Client {
     pub(crate) fn find_start(&mut self, now: Now, assign: AssignId) {
         if self.consumers.assigned.get(&assign).is_some_and(|assigned| assigned.lock == Some(Lock::Wanted)) {
             return self.lock(now, assign);
+        }
+        if let Some(cursor) = self.consumers.assigned.get(&assign).and_then(|assigned| assigned.resume_at) {
+            return self.start_and_commit(now, assign, cursor.offset);
         }
         match self.consumers.assigned.get(&assign).and_then(|assigned| assigned.seek_to) {
             Some(QueuePosition::Offset(offset)) => return self.start_and_commit(now, assign, offset),
@@ -116,7 +119,7 @@ impl Client {
         match (response.code, response.offset()) {
             (Code::SUCCESS, Ok(offset @ 0..)) => {
                 assigned.committed = Some(offset as u64);
-                self.start_at(assign, offset as u64);
+                self.start_at(now, assign, offset as u64);
                 self.pull_next(now, assign);
             }
             (Code::SUCCESS, Ok(_)) | (Code::QUERY_NOT_FOUND, _) => self.start_without_offset(now, assign),
@@ -198,14 +201,16 @@ impl Client {
         if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
             assigned.committed = None;
         }
-        self.start_at(assign, offset);
+        self.start_at(now, assign, offset);
         // Commit now, so that the queue's next owner starts at the same offset.
         self.commit_and_pull(now, assign);
     }
 
-    fn start_at(&mut self, assign: AssignId, offset: u64) {
+    fn start_at(&mut self, now: Now, assign: AssignId, offset: u64) {
         if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
-            (assigned.window, assigned.seek_to) = (Some(AckWindow::new(offset)), None);
+            let window = assigned.window.insert(AckWindow::new(offset));
+            window.last_read = assigned.resume_at.take().and_then(|cursor| Some((offset as i64 - 1, cursor.stored?)));
+            (assigned.seek_to, assigned.served_at, assigned.is_served) = (None, now.mono, false);
             (assigned.undecoded, assigned.highest_acked, assigned.waiting_since) = (None, 0, None);
             (assigned.is_failing, assigned.seeks_first) = (false, false);
             let (group, topic) = (assigned.group, assigned.queue.topic.clone());

@@ -66,7 +66,7 @@ impl Client {
             Source::LiteGroup(names) => lite = Some(LiteSet { names: normalize(names)?, is_wildcard: false }),
             Source::LiteWildcard => lite = Some(LiteSet { names: Vec::new(), is_wildcard: true }),
         }
-        if start_offset.is_some_and(|offset| i64::try_from(offset).is_err()) {
+        if start_offset.is_some_and(|start| i64::try_from(start.offset).is_err()) {
             return Err(ClientError::usage("the start offset is too large; use the offset of a message"));
         }
         if !is_member && !options.broadcast {

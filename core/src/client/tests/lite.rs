@@ -96,7 +96,7 @@ fn invalid_lite_sends_and_subscriptions_are_refused() {
     ] {
         assert!(result.unwrap_err().message.contains(part), "{part}");
     }
-    let lite = |name: &str, offset| Source::Lite { name: name.into(), offset };
+    let lite = |name: &str, offset: Option<u64>| Source::Lite { name: name.into(), offset: offset.map(Into::into) };
     for (options, source, part) in [
         (SubscribeOptions::default(), lite("a", None), "must use `broadcast`"),
         (broadcast(StartFrom::Last), lite("a$b", None), "invalid lite topic"),

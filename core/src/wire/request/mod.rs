@@ -91,9 +91,17 @@ pub struct PullMessage<'a> {
     pub expression_type: Option<&'a str>,
     /// The lite topic of `topic` to read instead of the topic's own queue.
     pub lite: Option<&'a str>,
-    /// The offset and store time of the last message that the consumer received. A Skylark extension, with which the
-    /// broker detects a position from before a restore.
-    pub last_read: Option<(i64, Unix)>,
+    /// A Skylark extension, with which the broker detects a position from before a restore.
+    pub last_read: Option<LastRead>,
+}
+
+/// The origin of a pull's offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastRead {
+    /// The time since the consumer set its position or a broker last served it, in ms.
+    pub age_ms: u64,
+    /// The offset and store time of the last message that the consumer received.
+    pub message: Option<(i64, Unix)>,
 }
 
 /// Bits of a pull request's `sysFlag`.

@@ -144,7 +144,7 @@ export class Driver {
   subscribe(
     group: string, topic: string, tags: string, sql: boolean, from: string | number, prefetch: number | undefined,
     prefetchBytes: number | undefined, broadcast: boolean, ordered: boolean, allocation: string,
-    source: "topic" | "lite" | "liteGroup" | "liteWildcard", lite: string[], offset: number | undefined,
+    source: "topic" | "lite" | "liteGroup" | "liteWildcard", lite: string[], offset: number | undefined, stored: number | undefined,
   ): number;
   /** Replaces the lite topics that a member of a lite group subscribes to. */
   setLiteTopics(consumer: number, names: string[]): void;

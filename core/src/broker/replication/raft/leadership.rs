@@ -79,6 +79,7 @@ impl<S: Store> Broker<S> {
         (node.repair_request, node.corrupt_record) = (None, None);
         (self.config.role, self.config.id) = (Role::Slave, node.id as i64);
         self.out.push_back(Output::Event(ServerEvent::BecameFollower { term: node.meta.term }));
+        self.restart = None;
         self.lanes.on_leadership_lost();
         self.deferred.timer.roll_back();
         self.deferred.request_rescan();
