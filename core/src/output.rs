@@ -199,6 +199,8 @@ pub enum ServerEvent {
         /// The subscription of each member.
         subscriptions: [String; 2],
     },
+    /// A broker has stored lite messages of a parent whose readers use another broker.
+    LiteHomeBypassed { topic: String, broker: String, home: String },
     /// A topic's read queue count was reduced, and the excluded queues contain messages that no consumer group has
     /// read.
     QueuesUnreadable {

@@ -291,7 +291,12 @@ proptest! {
 fn extreme_offsets_and_queue_ids_do_not_panic() {
     let mut out = Vec::new();
     let queue = QueueRef { topic: "T", queue_id: i32::MIN };
-    encode::request(&Request::UpdateOffset { group: "G", queue, offset: i64::MIN }, RequestId(1), true, &mut out);
+    encode::request(
+        &Request::UpdateOffset { group: "G", queue, offset: i64::MIN, last_read: None },
+        RequestId(1),
+        true,
+        &mut out,
+    );
     read_frames(out);
 }
 

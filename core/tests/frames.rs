@@ -217,7 +217,7 @@ fn every_request_round_trips() {
         lite: None,
     }));
     round_trip(&Request::QueryOffset { group: "G", queue, zero_if_none: false });
-    round_trip(&Request::UpdateOffset { group: "G", queue, offset: i64::MAX });
+    round_trip(&Request::UpdateOffset { group: "G", queue, offset: i64::MAX, last_read: None });
     round_trip(&Request::SearchOffset { queue, timestamp: Unix(-5), boundary: Boundary::Upper, lite: Some("a") });
     round_trip(&Request::MaxOffset(queue));
     round_trip(&Request::MinOffset(queue));

@@ -9,6 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::NameServer;
+use crate::output::{Output, ServerEvent};
 use crate::store::Table;
 use crate::wire::body::placement::{HOMES, LITE_SINCE, parse_home};
 use crate::wire::types::RegisterBroker;
@@ -37,6 +38,14 @@ impl NameServer {
                     since == home_since && !self.routes.has_broker(home) && self.routes.is_listed(home, &broker.name);
                 is_renamed || (since, &*broker.name) < (home_since, home)
             });
+            if let Some(home) =
+                self.home(topic).filter(|home| *home != broker.name && (is_home || broker.is_full == Some(false)))
+            {
+                let (broker, home) = if is_home { (home, &*broker.name) } else { (&*broker.name, home) };
+                let event =
+                    ServerEvent::LiteHomeBypassed { topic: topic.into(), broker: broker.into(), home: home.into() };
+                self.out.extend(self.routes.has_broker(broker).then_some(Output::Event(event)));
+            }
             if is_home && self.kv.put(HOMES, topic, &format!("{since}:{}", broker.name)).is_ok() {
                 self.table_writer.mark_changed(Table::KvConfig);
             }

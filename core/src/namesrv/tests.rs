@@ -525,3 +525,16 @@ fn home_stays_on_the_first_broker_through_a_rolling_upgrade() {
     register_at(&mut namesrv, 0, lite_host("a", 3, None)).unwrap();
     assert_eq!(lite_broker(&mut namesrv), "m");
 }
+
+#[test]
+fn lite_messages_outside_their_home_are_reported() {
+    let stray = || RegisterBroker { is_full: Some(false), ..lite_host("a", 2, Some(6)) };
+    for [first, second] in [[lite_host("m", 1, Some(5)), stray()], [stray(), lite_host("m", 1, Some(5))]] {
+        let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+        register_at(&mut namesrv, 0, lite_host("a", 2, None)).unwrap();
+        register_at(&mut namesrv, 0, first).unwrap();
+        namesrv.update_homes(&second);
+        let expected = ServerEvent::LiteHomeBypassed { topic: "T".into(), broker: "a".into(), home: "m".into() };
+        assert!(namesrv.out.iter().any(|output| matches!(output, Output::Event(event) if *event == expected)));
+    }
+}

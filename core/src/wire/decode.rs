@@ -182,6 +182,7 @@ impl<'a> Request<'a> {
                 group: frame.str("consumerGroup")?,
                 queue: frame.queue()?,
                 offset: frame.long("commitOffset")?,
+                last_read: last_read(frame)?,
             },
             rc::SEARCH_OFFSET_BY_TIMESTAMP => Self::SearchOffset {
                 queue: frame.queue()?,
@@ -354,16 +355,16 @@ fn pull<'a>(frame: &Frame<'a>) -> Result<PullMessage<'a>, Refusal> {
         suspend_ms: frame.long("suspendTimeoutMillis")?,
         subscription: frame.opt_str("subscription")?,
         sub_version: frame.long("subVersion")?,
-        last_read: match frame.opt_long("offsetAge")? {
-            Some(age) => Some(LastRead {
-                age_ms: age.max(0) as u64,
-                message: frame.opt_long("lastOffset")?.zip(frame.opt_long("lastStoreTimestamp")?.map(Unix)),
-            }),
-            None => None,
-        },
+        last_read: last_read(frame)?,
         expression_type: frame.opt_str("expressionType")?,
         lite: frame.lite_topic()?,
     })
+}
+
+fn last_read(frame: &Frame<'_>) -> Result<Option<LastRead>, Refusal> {
+    let message = frame.opt_long("lastOffset")?.zip(frame.opt_long("lastStoreTimestamp")?.map(Unix));
+    let age = frame.opt_long("offsetAge")?.or(message.map(|_| 0));
+    Ok(age.map(|age| LastRead { age_ms: age.max(0) as u64, message }))
 }
 
 /// Decodes a message query. As in Apache's broker with its file index, an unknown `indexType` selects keys, and

@@ -14,7 +14,7 @@ use super::raft_frame::{ADD_MEMBER, REMOVE_MEMBER};
 use super::reply::{GenericResponse, Positions, Reply, SendResponse};
 #[cfg(not(feature = "all-requests"))]
 use super::request::Group;
-use super::request::{Admin, Boundary, PullMessage, QueueRef, Request, SendMessage};
+use super::request::{Admin, Boundary, LastRead, PullMessage, QueueRef, Request, SendMessage};
 use super::types::{RegisterBroker, TopicConfig};
 use super::{body, json};
 use crate::ids::{Call, RequestId};
@@ -401,10 +401,11 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
             w.bool("setZeroIfNotFound", false);
             w.str("claim", claim.name());
         }
-        Request::UpdateOffset { group, queue, offset } => {
+        Request::UpdateOffset { group, queue, offset, last_read } => {
             w.str("consumerGroup", group);
             w.queue(queue);
             w.int("commitOffset", *offset);
+            last_read_fields(&mut w, *last_read);
         }
         Request::SearchOffset { queue, timestamp, boundary, lite } => {
             w.native_opt_str("liteTopic", *lite);
@@ -526,7 +527,11 @@ fn pull_fields(w: &mut Writer<'_>, pull: &PullMessage<'_>) {
     if let Some(bytes) = pull.max_bytes {
         w.int("maxMsgBytes", bytes);
     }
-    let Some(last) = pull.last_read else { return };
+    last_read_fields(w, pull.last_read);
+}
+
+fn last_read_fields(w: &mut Writer<'_>, last: Option<LastRead>) {
+    let Some(last) = last else { return };
     w.int("offsetAge", last.age_ms as i64);
     if let Some((offset, stored)) = last.message {
         w.int("lastOffset", offset);

@@ -34,7 +34,7 @@ fn run_traffic(world: &mut World, master: usize, sent: &mut i64, seconds: u64) {
         *sent += 1;
         world.run(100);
         let (queue, offset) = (QueueRef { topic: "T", queue_id: 0 }, (*sent - 2).max(0));
-        world.request(master, Request::UpdateOffset { group: "G", queue, offset });
+        world.request(master, Request::UpdateOffset { group: "G", queue, offset, last_read: None });
         world.run(900);
     }
 }

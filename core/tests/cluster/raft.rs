@@ -83,7 +83,7 @@ fn acked_offset_commit_survives_leader_failure() {
     }
     let (leader, _) = send(&mut world, &members, b"last").expect("a leader is elected");
     let queue = QueueRef { topic: "T", queue_id: 0 };
-    world.request(leader, Request::UpdateOffset { group: "G", queue, offset: 7 });
+    world.request(leader, Request::UpdateOffset { group: "G", queue, offset: 7, last_read: None });
     world.run(100);
     assert_eq!(world.response(), Some(Reply::Done));
     world.kill(leader);
@@ -93,7 +93,7 @@ fn acked_offset_commit_survives_leader_failure() {
     assert_eq!(world.response(), Some(Reply::Offset(7)));
     let last = members.iter().copied().find(|member| ![leader, next].contains(member));
     world.kill(last.expect("a third node"));
-    world.request(next, Request::UpdateOffset { group: "G", queue, offset: 8 });
+    world.request(next, Request::UpdateOffset { group: "G", queue, offset: 8, last_read: None });
     assert_eq!(world.response(), None, "the commit has no quorum");
 }
 

@@ -162,7 +162,7 @@ fn only_a_majority_of_full_disks_moves_the_log_start_and_it_moves_on_every_node(
         world.request(leader, Request::Send(message("U", &vec![0; 100_000])));
     }
     let queue = QueueRef { topic: "U", queue_id: 0 };
-    world.request(leader, Request::UpdateOffset { group: "G", queue, offset: 0 });
+    world.request(leader, Request::UpdateOffset { group: "G", queue, offset: 0, last_read: None });
     world.run(60_000);
     let others = followers(&members, leader);
     for (full, min) in [(&others[..1], 0), (&[leader], 0), (&others[..], 20)] {

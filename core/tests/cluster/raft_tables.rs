@@ -64,7 +64,7 @@ fn create_old_rows(world: &mut World, leader: usize) {
     create_topic(world, leader, "old");
     set_retries(world, leader, "old", 1);
     let queue = QueueRef { topic: "T", queue_id: 0 };
-    change(world, leader, Request::UpdateOffset { group: "old", queue, offset: 1 });
+    change(world, leader, Request::UpdateOffset { group: "old", queue, offset: 1, last_read: None });
     change(world, leader, Request::Auth(Auth::CreateUser { name: "old", user: BOB }));
 }
 
@@ -77,7 +77,7 @@ fn change_everything(world: &mut World, leader: usize) {
         Request::Group(Group::Forbidden { group: "G", topic: "new", readable: Some(false) }),
         Request::Group(Group::Delete { group: "old", clean_offset: true }),
         Request::Pop(Pop::SetMode { mode: Body(br#"{"topic":"T","consumerGroup":"G","mode":"POP"}"#) }),
-        Request::UpdateOffset { group: "G", queue: QueueRef { topic: "T", queue_id: 0 }, offset: 1 },
+        Request::UpdateOffset { group: "G", queue: QueueRef { topic: "T", queue_id: 0 }, offset: 1, last_read: None },
         Request::Admin(Admin::DeleteTopic { topic: "old" }),
         Request::Auth(Auth::DeleteUser { name: "old" }),
         Request::Auth(Auth::CreateUser { name: "bob", user: BOB }),

@@ -91,7 +91,7 @@ fn slave_replicates_everything_and_serves_reads_without_master() {
         send(&mut world, master, "T", &n.to_be_bytes());
     }
     let queue = QueueRef { topic: "T", queue_id: 0 };
-    world.request(master, Request::UpdateOffset { group: "G", queue, offset: 700 });
+    world.request(master, Request::UpdateOffset { group: "G", queue, offset: 700, last_read: None });
     let settings = br#"{"groupName":"G","retryMaxTimes":3}"#;
     world.request(master, Request::Group(Group::Update { config: Body(settings) }));
     let mode = br#"{"topic":"T","consumerGroup":"G","mode":"POP","popShareQueueNum":2}"#;
@@ -384,7 +384,10 @@ fn slave_behind_retention_resyncs_from_master_start() {
 /// Commits the offset of group `G` in queue 0 of topic `T`.
 fn commit(world: &mut World, broker: usize, offset: i64) {
     let queue = QueueRef { topic: "T", queue_id: 0 };
-    assert_eq!(world.request(broker, Request::UpdateOffset { group: "G", queue, offset }), Some(Reply::Done));
+    assert_eq!(
+        world.request(broker, Request::UpdateOffset { group: "G", queue, offset, last_read: None }),
+        Some(Reply::Done)
+    );
 }
 
 fn assert_offsets(world: &mut World, brokers: [usize; 2], expected: i64) {

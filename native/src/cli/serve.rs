@@ -243,6 +243,9 @@ fn log_event(event: &ServerEvent) {
             %other,
             "two running clients have the same client ID, so they consume the same queues and can receive each other's replies; give each client a unique ID"
         ),
+        ServerEvent::LiteHomeBypassed { topic, broker, home } => {
+            warn!(%topic, %broker, %home, "lite messages are stored outside their home, where Skylark's readers miss them; keep the topic on its home only");
+        }
         ServerEvent::SubscriptionConflict { group, members: [one, other], subscriptions: [first, second] } => warn!(
             %group,
             ?one,

@@ -347,6 +347,9 @@ pub fn recovery_warnings(recovered: &RecoveredStore) -> Vec<String> {
             recovered.queues.unsaved()
         ));
     }
+    if report.rebuilt && recovered.queues.topics().any(|(name, _)| name.starts_with("rmq_sys_REVIVE_LOG_")) {
+        warnings.push("this store has pop records of Apache RocketMQ; Skylark does not redeliver messages that were popped there and not acknowledged, so reset the pop groups' offsets if there were any".into());
+    }
     if report.invalid_records > 0 {
         warnings.push(format!(
             "{} records have an invalid topic, queue id or queue offset; they remain in the log but are not in any queue",

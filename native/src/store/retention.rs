@@ -51,8 +51,8 @@ pub fn measure<F: FileSystem>(shared: &Shared<F>) -> DiskUsage {
             .ok()
     };
     let log = space("commitlog");
-    // The reserve must not be what pushes the disk over a threshold. The next measurement retries after an error.
-    if log.is_some_and(|space| space.free > space.total / 4 + RESERVE_BYTES) {
+    // The reserve must not be what pushes a small disk over a threshold. The next measurement retries after an error.
+    if log.is_some_and(|space| space.free > (space.total / 4).min(64 << 20) + RESERVE_BYTES) {
         _ = restore_reserve(&shared.store_dir);
     }
     DiskUsage {

@@ -152,7 +152,8 @@ impl Lane {
             return;
         };
         let group = cx.group.clone();
-        let request = Request::UpdateOffset { group: &group, queue: self.source_queue(), offset: offset as i64 };
+        let request =
+            Request::UpdateOffset { group: &group, queue: self.source_queue(), offset: offset as i64, last_read: None };
         self.progress.commit = self.send_to_source(cx, &request);
         (self.progress.committed, self.progress.commit_at) = (Some(offset), cx.now.mono.plus_ms(COMMIT_INTERVAL_MS));
     }

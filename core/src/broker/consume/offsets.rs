@@ -1,7 +1,9 @@
 //! Offset requests: a queue's minimum and maximum offset, offset lookup by time, and committed consumer offsets.
 
 use alloc::format;
+use alloc::string::String;
 
+use super::restart::PositionCheck;
 use super::source::Source;
 use crate::broker::machine::not_master;
 use crate::broker::{Broker, HandlerResult};
@@ -13,7 +15,7 @@ use crate::time::Unix;
 use crate::wire::codes::Code;
 use crate::wire::light::addressed_topic;
 use crate::wire::reply::{Refusal, Reply};
-use crate::wire::request::{Boundary, Claim, QueueRef};
+use crate::wire::request::{Boundary, Claim, LastRead, QueueRef};
 
 /// An offset or timestamp lookup in one queue. After a cache miss, the lookup is retried once the data is loaded from
 /// storage.
@@ -155,7 +157,7 @@ impl<S: Store> Broker<S> {
         call: Call,
         group: &str,
         queue: QueueRef<'_>,
-        offset: i64,
+        (offset, last_read): (i64, Option<LastRead>),
     ) -> HandlerResult<S::LogSlice> {
         if self.is_raft_follower() {
             return Err(not_master());
@@ -175,8 +177,36 @@ impl<S: Store> Broker<S> {
             ));
         }
         // Consumers commit their progress one-way, whereas a tool that sets an offset waits for the response.
-        if !(call.oneway && self.is_stale_commit(group, &source, offset as u64)) {
-            self.commit_offset(group, queue.topic, &source, offset)?;
+        let check =
+            self.position_check(group, &source, offset, last_read, || call.oneway && self.may_be_push_group(group));
+        self.commit_if_valid(call, group, source, check)
+    }
+
+    fn commit_if_valid(
+        &mut self,
+        call: Call,
+        group: &str,
+        source: Source,
+        mut check: PositionCheck,
+    ) -> HandlerResult<S::LogSlice> {
+        match self.first_reused(&source, &mut check) {
+            Ok(None) => {
+                let topic = String::from(source.topic_name(self.log.queues()));
+                self.commit_offset(group, &topic, &source, check.offset)?;
+            }
+            // The consumer's next pull moves it back.
+            Ok(Some(_)) => {}
+            Err(missing) => {
+                let group = String::from(group);
+                self.park_load(missing, call, move |broker, _, _| {
+                    if broker.is_raft_follower() {
+                        Err(not_master())
+                    } else {
+                        broker.commit_if_valid(call, &group, source, check)
+                    }
+                });
+                return Ok(None);
+            }
         }
         self.reply_when_committed(call, Reply::Done)
     }

@@ -3,15 +3,14 @@
 //!
 //! Invariants:
 //! - A pull at an offset that is not served gets `PULL_OFFSET_MOVED`, so that the consumer learns of the gap.
-//! - So does a pull whose last received message was lost, as in a restore. It moves to the first newer message.
-//!   `restart` covers the consumers that name no such message.
+//! - So does a pull at a position from before a restore (`restart`).
 //! - A pull of a light queue creates no consumer group. A pull by [`READER_GROUP`] stores nothing at all.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::Range;
 
-use super::offsets::Probes;
+use super::restart::PositionCheck;
 use super::scan::PullBatch;
 use super::source::Source;
 use crate::broker::clients::filter::Filter;
@@ -27,13 +26,13 @@ use crate::planted::{Bug, planted};
 use crate::record::Record;
 use crate::store::consume_queue::OffsetRange;
 use crate::store::{CacheMiss, Store};
-use crate::time::{Instant, Now, Unix};
+use crate::time::{Instant, Now};
 use crate::wire::codes::Code;
 use crate::wire::ha::HAS_REPLICATION;
 use crate::wire::light;
 use crate::wire::names::{READER_GROUP, TOOLS_GROUP};
 use crate::wire::reply::{PullResponse, Refusal, Reply};
-use crate::wire::request::{Boundary, PullMessage, QueueRef, pull_flag};
+use crate::wire::request::{PullMessage, QueueRef, pull_flag};
 
 /// Maximum long-polling time in milliseconds.
 const MAX_HOLD_MS: i64 = 60_000;
@@ -65,83 +64,44 @@ impl<S: Store> Broker<S> {
         let topic = &*light::addressed_topic(pull.topic, pull.lite);
         let held = self.validate_pull(now, call, pull, topic)?;
         let reset = self.tables.offsets.has_pending_reset(pull.group, topic, held.source.queue_id());
-        // The offsets of a Raft follower come only from the log.
-        let commit =
-            pull.sys_flag & pull_flag::COMMIT != 0 && pull.commit_offset >= 0 && !reset && !self.is_raft_follower();
-        let unverified = self.unverified_by_pull(pull, &held.source);
-        // A consumer that lost the queue's lock may still pull, but its commit is ignored.
-        if commit
-            && held.group != READER_GROUP
-            && self.check_can_commit(call, pull.group, topic, &held.source).is_ok()
-            && (unverified.is_empty() || !self.is_stale_commit(pull.group, &held.source, pull.commit_offset as u64))
-        {
-            self.commit_offset(pull.group, topic, &held.source, pull.commit_offset)?;
+        let commit = pull.sys_flag & pull_flag::COMMIT != 0 && pull.commit_offset >= 0;
+        if reset {
+            return self.run_pull(now, held);
         }
-        match pull.last_read.and_then(|last| last.message) {
-            _ if reset => self.run_pull(now, held),
-            Some((offset @ 0.., stored)) => {
-                self.verify_position(now, held, (offset as u64, stored), unverified, Probes::new())
-            }
-            _ => self.verify_restart(now, held, unverified, if commit { pull.commit_offset } else { i64::MAX }),
-        }
+        let is_push = || self.is_push_group(pull.group) == Some(true);
+        let check = self.position_check(pull.group, &held.source, pull.offset, pull.last_read, is_push);
+        self.pull_if_valid(now, held, topic, commit.then_some(pull.commit_offset), check)
     }
 
-    /// Runs a pull if all offsets in `unverified` existed when the broker started. Otherwise the consumer moves back to
-    /// the first new one, or to `unacked` if that is lower, because Apache's clients then drop their buffered messages.
-    fn verify_restart(
+    /// Runs a pull and its commit, unless its position belongs to another history. The consumer then moves back, at
+    /// least to its commit, because Apache's clients drop their buffered messages.
+    fn pull_if_valid(
         &mut self,
         now: Now,
         pull: HeldPull,
-        mut unverified: Range<u64>,
-        unacked: i64,
+        topic: &str,
+        commit: Option<i64>,
+        mut check: PositionCheck,
     ) -> HandlerResult<S::LogSlice> {
-        if let Err(missing) = self.search_restart(&pull.source, &mut unverified) {
-            self.park_load(missing, pull.call, move |broker, now, _| {
-                broker.verify_restart(now, pull, unverified, unacked)
-            });
-            return Ok(None);
-        }
-        if (unverified.start as i64) < pull.offset {
-            return Ok(Some(self.offset_reused(&pull.source, unacked.min(unverified.start as i64))));
-        }
-        self.mark_verified(&pull.group, &pull.source);
-        self.run_pull(now, pull)
-    }
-
-    /// Runs a pull if the queue still has the message at `last` that was stored at `stored`. Otherwise new messages have
-    /// reused its offset, or will, so the consumer moves back to the first of them.
-    fn verify_position(
-        &mut self,
-        now: Now,
-        pull: HeldPull,
-        (last, stored): (u64, Unix),
-        unverified: Range<u64>,
-        mut probes: Probes,
-    ) -> HandlerResult<S::LogSlice> {
-        let newer = Unix(stored.0.saturating_add(1));
-        let found = match &pull.source {
-            Source::Queue(topic, id) => self.log.stored_at(*topic, *id, last),
-            Source::Light(name) => self.light_stored_at(name, last),
-        };
-        let max = self.source_end(&pull.source).unwrap_or(0) as u64;
-        let is_beyond_end = !self.is_slave() && last >= max.max(self.invisible_end(&pull.source));
-        let next = found.and_then(|found| match &pull.source {
-            _ if !is_beyond_end && found.is_none_or(|found| found == stored) => Ok(None),
-            Source::Queue(topic, id) => {
-                self.log.offset_at((*topic, *id), newer, Boundary::Lower, &mut probes).map(Some)
-            }
-            Source::Light(name) => self.search_light(name, newer, Boundary::Lower).map(|next| Some(next as i64)),
-        });
-        match next {
-            Ok(None) => self.verify_restart(now, pull, unverified, i64::MAX),
-            Ok(Some(next)) => Ok(Some(self.offset_reused(&pull.source, next.min(last as i64)))),
+        match self.first_reused(&pull.source, &mut check) {
+            Ok(None) => self.mark_verified(&pull.group, &pull.source),
+            Ok(Some(next)) => return Ok(Some(self.offset_reused(&pull.source, next.min(commit.unwrap_or(next))))),
             Err(missing) => {
+                let topic = String::from(topic);
                 self.park_load(missing, pull.call, move |broker, now, _| {
-                    broker.verify_position(now, pull, (last, stored), unverified, probes)
+                    broker.pull_if_valid(now, pull, &topic, commit, check)
                 });
-                Ok(None)
+                return Ok(None);
             }
         }
+        // The offsets of a Raft follower come only from the log. A consumer that lost the queue's lock may still pull,
+        // but its commit is ignored.
+        if let Some(offset) = commit.filter(|_| pull.group != READER_GROUP && !self.is_raft_follower())
+            && self.check_can_commit(pull.call, &pull.group, topic, &pull.source).is_ok()
+        {
+            self.commit_offset(&pull.group, topic, &pull.source, offset)?;
+        }
+        self.run_pull(now, pull)
     }
 
     fn offset_reused(&self, source: &Source, next: i64) -> Reply<S::LogSlice> {
@@ -401,7 +361,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the offset after a queue's last record, counting those that are not visible yet. Returns 0 for a light
     /// queue without such records.
-    fn invisible_end(&self, source: &Source) -> u64 {
+    pub(super) fn invisible_end(&self, source: &Source) -> u64 {
         match source {
             Source::Queue(topic, id) => self.log.queues().next_offset(*topic, *id),
             Source::Light(name) if self.log.has_invisible_light(name) => self.log.light_next_offset(name),

@@ -1,8 +1,8 @@
 //! Moves a consumer back if it kept its position across a restart that shortened the log, such as a restore (ORD-1).
 //!
 //! A position from before the restart cannot lie beyond a message that was stored after it. The broker recognizes such a
-//! position in two ways:
-//! - Skylark's clients send the age of their position.
+//! position in pulls and commits, in two ways:
+//! - Skylark's clients send the age of their position, and the store time of their last message.
 //! - A push consumer in clustering mode cannot seek. If its group's first pull or periodic commit in a queue is beyond the
 //!   committed offset, the consumer has kept that position.
 
@@ -10,15 +10,16 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::offsets::Probes;
 use super::source::Source;
 use crate::broker::Broker;
 use crate::ids::LogPos;
 use crate::store::consume_queue::TopicKey;
 use crate::store::consume_queue::checksums::hash_topic;
 use crate::store::{CacheMiss, Store};
-use crate::time::Now;
+use crate::time::{Now, Unix};
 use crate::wire::names::READER_GROUP;
-use crate::wire::request::PullMessage;
+use crate::wire::request::{Boundary, LastRead};
 
 /// Time after a restart by which every running consumer has sent a heartbeat, in ms.
 const REJOIN_MS: u64 = 60_000;
@@ -43,25 +44,64 @@ impl Restart {
     }
 }
 
+/// The state of the check of one position, which continues after a cache miss.
+pub(super) struct PositionCheck {
+    pub offset: i64,
+    /// The offset and store time of the consumer's last message.
+    last: Option<(i64, Unix)>,
+    /// The offsets that the position skips if their messages were stored after the restart.
+    unverified: Range<u64>,
+    probes: Probes,
+}
+
 impl<S: Store> Broker<S> {
-    /// Returns the offsets that a pull would skip if their messages were stored after the restart.
-    pub(super) fn unverified_by_pull(&self, pull: &PullMessage<'_>, source: &Source) -> Range<u64> {
-        let predates = |age_ms| self.restart.as_ref().is_some_and(|restart| age_ms > restart.elapsed_ms(self.now));
-        let end = pull.offset.max(0) as u64;
-        let start = match pull.last_read {
-            // `verify_position` checks the offsets up to the last received message.
-            Some(last) => predates(last.age_ms).then(|| last.message.map_or(0, |(offset, _)| offset.max(0) as u64 + 1)),
-            None => self.unverified_from(pull.group, source).filter(|_| self.is_push_group(pull.group) == Some(true)),
+    /// Prepares to check a position. `cannot_seek` describes a consumer that sends no `last_read`.
+    pub(super) fn position_check(
+        &self,
+        group: &str,
+        source: &Source,
+        offset: i64,
+        last_read: Option<LastRead>,
+        cannot_seek: impl Fn() -> bool,
+    ) -> PositionCheck {
+        let start = match last_read {
+            Some(last) => self.restart.as_ref().filter(|restart| last.age_ms > restart.elapsed_ms(self.now)).map(|_| 0),
+            None => self.unverified_from(group, source).filter(|_| cannot_seek()),
         };
-        start.unwrap_or(end).min(end)..end
+        let (end, last) = (offset.max(0) as u64, last_read.and_then(|last| last.message));
+        PositionCheck { offset, last, unverified: start.unwrap_or(end).min(end)..end, probes: Probes::new() }
     }
 
-    /// Returns whether a periodic commit would skip messages that were stored after the restart.
-    pub(super) fn is_stale_commit(&self, group: &str, source: &Source, offset: u64) -> bool {
-        let (Some(start), Some(restart)) = (self.unverified_from(group, source), &self.restart) else { return false };
-        self.is_push_group(group).unwrap_or(restart.elapsed_ms(self.now) < REJOIN_MS)
-            && start < offset
-            && self.is_after_restart(source, offset - 1).unwrap_or(true)
+    /// Returns the first offset below a position that new messages have reused, or will.
+    pub(super) fn first_reused(&self, source: &Source, check: &mut PositionCheck) -> Result<Option<i64>, CacheMiss> {
+        self.search_restart(source, &mut check.unverified)?;
+        let since_restart = Some(check.unverified.start as i64).filter(|first| *first < check.offset);
+        let Some((last @ 0.., stored)) = check.last else { return Ok(since_restart) };
+        let found = match source {
+            Source::Queue(topic, id) => {
+                // A replica may still truncate its invisible messages.
+                let invisible =
+                    || self.log.undispatched_stored_at(*topic, *id, last as u64).filter(|_| !self.is_slave());
+                self.log.stored_at(*topic, *id, last as u64)?.or_else(invisible)
+            }
+            Source::Light(name) => self.light_stored_at(name, last as u64)?,
+        };
+        let end = self.source_end(source).unwrap_or(0).max(self.invisible_end(source) as i64);
+        if (self.is_slave() || last < end) && found.is_none_or(|found| found == stored) {
+            return Ok(since_restart);
+        }
+        let newer = Unix(stored.0.saturating_add(1));
+        let first_newer = match source {
+            Source::Queue(topic, id) => self.log.offset_at((*topic, *id), newer, Boundary::Lower, &mut check.probes)?,
+            Source::Light(name) => self.search_light(name, newer, Boundary::Lower)? as i64,
+        };
+        Ok(Some(first_newer.min(last).min(since_restart.unwrap_or(last))))
+    }
+
+    /// Returns whether a group consists of push consumers, or may not have sent its heartbeat yet.
+    pub(super) fn may_be_push_group(&self, group: &str) -> bool {
+        let is_recent = self.restart.as_ref().is_some_and(|restart| restart.elapsed_ms(self.now) < REJOIN_MS);
+        self.is_push_group(group).unwrap_or(is_recent)
     }
 
     /// Stops checking a group's positions in a queue.
@@ -75,7 +115,7 @@ impl<S: Store> Broker<S> {
 
     /// Narrows `range` until it is empty, and starts at its first offset that did not exist at the restart, if any.
     /// After a cache miss, the search continues with the narrowed range.
-    pub(super) fn search_restart(&self, source: &Source, range: &mut Range<u64>) -> Result<(), CacheMiss> {
+    fn search_restart(&self, source: &Source, range: &mut Range<u64>) -> Result<(), CacheMiss> {
         // Most positions are valid, which the last offset proves.
         let mut probe = range.end.saturating_sub(1);
         while !range.is_empty() {
@@ -119,7 +159,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns whether a group consists of push consumers in clustering mode, or `None` if it has no members.
-    fn is_push_group(&self, group: &str) -> Option<bool> {
+    pub(super) fn is_push_group(&self, group: &str) -> Option<bool> {
         let group = self.clients.groups.consumers(group)?;
         Some(!group.is_broadcasting() && group.consume_settings().0 == "CONSUME_PASSIVELY")
     }

@@ -13,6 +13,7 @@ use crate::store::commit_log::FILLER_LEN;
 use crate::store::consume_queue::{CqUnit, TopicKey};
 use crate::store::recovery::{Probe, QueueSlot, Undispatched, probe};
 use crate::store::{CacheMiss, ReadResult, Store, StoreError, StoreRequest};
+use crate::time::Unix;
 
 /// The reason why replicated bytes were not appended. Records before the failing one were appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +111,14 @@ impl<S: Store, A> Log<S, A> {
             .range(self.dispatched..)
             .filter(move |pending| pending.topic == topic && pending.queue_id == 0);
         pending.map(|pending| (pending.offset, pending.unit))
+    }
+
+    /// Returns the store time of a message that is appended but not yet visible to consumers.
+    pub fn undispatched_stored_at(&self, topic: TopicKey, queue_id: u32, offset: QueueOffset) -> Option<Unix> {
+        let mut pending = self.entries.range(self.dispatched..);
+        pending
+            .find(|entry| (entry.topic, entry.queue_id, entry.offset) == (topic, queue_id, offset))
+            .map(|entry| entry.stored)
     }
 
     /// Compares this log, record by record, with another broker's bytes that start at `at`. Returns the position up to

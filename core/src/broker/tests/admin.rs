@@ -48,7 +48,7 @@ impl World {
 
     fn commit_offset(&mut self, offset: i64) {
         let queue = QueueRef { topic: "T", queue_id: 0 };
-        self.request(Request::UpdateOffset { group: "G", queue, offset });
+        self.request(Request::UpdateOffset { group: "G", queue, offset, last_read: None });
     }
 
     fn committed_offset(&self) -> Option<i64> {

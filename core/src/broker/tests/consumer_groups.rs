@@ -64,7 +64,12 @@ fn group_is_auto_created_persisted_updated_and_deleted() {
     let Some(Reply::Body(all)) = world.request(Request::Group(Group::Configs)) else { panic!("no table") };
     assert_eq!(GroupTable::decode(&all), Ok(world.saved_groups()));
 
-    world.request(Request::UpdateOffset { group: "G", queue: QueueRef { topic: "T", queue_id: 0 }, offset: 1 });
+    world.request(Request::UpdateOffset {
+        group: "G",
+        queue: QueueRef { topic: "T", queue_id: 0 },
+        offset: 1,
+        last_read: None,
+    });
     assert_eq!(world.request(Request::Group(Group::Delete { group: "G", clean_offset: true })), Some(Reply::Done));
     assert!(!world.saved_groups().groups.iter().any(|group| group.name == "G"));
     assert_eq!(world.broker.tables.offsets.get("G", "T", 0), None);

@@ -29,7 +29,12 @@ fn shutdown_waits_for_table_saves() {
     let mut world = World::plain();
     world.send_ok("T", "a", b"1");
     world.hold = |request| matches!(request, StoreRequest::WriteTable { table: Table::ConsumerOffsets, .. });
-    world.request(Request::UpdateOffset { group: "G", queue: QueueRef { topic: "T", queue_id: 0 }, offset: 1 });
+    world.request(Request::UpdateOffset {
+        group: "G",
+        queue: QueueRef { topic: "T", queue_id: 0 },
+        offset: 1,
+        last_read: None,
+    });
     world.broker.handle_stop(world.now);
     world.drain();
     let Some(StoreRequest::WriteTable { .. }) = world.held.pop() else {
@@ -78,7 +83,10 @@ fn offset_commit_is_clamped_to_queue_end() {
     world.send_ok("T", "a", b"1");
     let queue = QueueRef { topic: "T", queue_id: 0 };
     let query = Request::QueryOffset { group: "G", queue, zero_if_none: false };
-    assert_eq!(world.request(Request::UpdateOffset { group: "G", queue, offset: 9 }), Some(Reply::Done));
+    assert_eq!(
+        world.request(Request::UpdateOffset { group: "G", queue, offset: 9, last_read: None }),
+        Some(Reply::Done)
+    );
     assert_eq!(world.request(query.clone()), Some(Reply::Offset(1)));
     world.send_ok("T", "a", b"2");
     let flags = pull_flag::SUBSCRIPTION | pull_flag::COMMIT;

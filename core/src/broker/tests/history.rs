@@ -46,7 +46,10 @@ impl World {
     }
 
     fn commit_to(&mut self, group: &str, offset: i64) {
-        assert_eq!(self.request(Request::UpdateOffset { group, queue: QUEUE, offset }), Some(Reply::Done));
+        assert_eq!(
+            self.request(Request::UpdateOffset { group, queue: QUEUE, offset, last_read: None }),
+            Some(Reply::Done)
+        );
     }
 
     fn reported_lag(&mut self, group: &str) -> i64 {
@@ -115,7 +118,12 @@ fn lag_matches_consumer_progress() {
     world.request(Request::Send(SendMessage { queue_id: 1, ..message("T", "", b"no offset is committed here") }));
     world.send_many("%RETRY%G", 2);
     world.commit_to("G", 2);
-    world.request(Request::UpdateOffset { group: "G", queue: QueueRef { topic: "%RETRY%G", ..QUEUE }, offset: 0 });
+    world.request(Request::UpdateOffset {
+        group: "G",
+        queue: QueueRef { topic: "%RETRY%G", ..QUEUE },
+        offset: 0,
+        last_read: None,
+    });
     assert_eq!(world.pop_bodies("pops", "T").len(), 6);
     let assert_lag = |world: &mut World, expected: i64| {
         let sample = world.next_sample();

@@ -62,7 +62,7 @@ impl World {
 
     fn commit(&mut self, topic: &str, offset: i64) {
         assert_eq!(
-            self.request(Request::UpdateOffset { group: GROUP, queue: queue(topic), offset }),
+            self.request(Request::UpdateOffset { group: GROUP, queue: queue(topic), offset, last_read: None }),
             Some(Reply::Done)
         );
     }

@@ -118,7 +118,7 @@ fn recreated_topic_is_read_from_its_new_start() {
     for n in 0..3_u8 {
         world.send_ok("T", "a", &[b'0' + n]);
     }
-    world.request(Request::UpdateOffset { group: "was-here", queue: QUEUE, offset: 2 });
+    world.request(Request::UpdateOffset { group: "was-here", queue: QUEUE, offset: 2, last_read: None });
     world.delete_topic_ok("T");
     assert_eq!(world.send_ok("T", "a", b"new").queue_offset, 3);
     assert_eq!((world.query_initial_offset("was-here"), world.query_initial_offset("is-new")), (Some(3), Some(3)));
@@ -197,7 +197,7 @@ fn deleting_group_with_offsets_drops_its_pop_retries() {
 #[test]
 fn push_group_that_runs_across_a_restore_moves_back_unless_it_chose_its_position() {
     // This test covers guarantee ORD-1.
-    let commit = |offset| Request::UpdateOffset { group: "G", queue: QUEUE, offset };
+    let commit = |offset| Request::UpdateOffset { group: "G", queue: QUEUE, offset, last_read: None };
     let query = Request::QueryOffset { group: "G", queue: QUEUE, zero_if_none: false };
     // The archive has two messages, and four more follow the restore.
     for (kind, before, (offset, commit_offset), expected) in [

@@ -21,7 +21,10 @@ impl World {
     }
 
     fn commit_as_g(&mut self, topic: &str, offset: i64) {
-        assert_eq!(self.request(Request::UpdateOffset { group: "G", queue: queue(topic), offset }), Some(Reply::Done));
+        assert_eq!(
+            self.request(Request::UpdateOffset { group: "G", queue: queue(topic), offset, last_read: None }),
+            Some(Reply::Done)
+        );
     }
 
     fn run_seconds(&mut self, seconds: usize) {

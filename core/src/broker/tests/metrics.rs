@@ -30,7 +30,7 @@ fn metrics_use_apache_names_and_labels() {
     world.send_ok("%RETRY%G", "", b"tried again, and counted before");
     assert!(in_queue_0 > 0);
     let queue = QueueRef { topic: "T", queue_id: 0 };
-    world.request(Request::UpdateOffset { group: "G", queue, offset: 0 });
+    world.request(Request::UpdateOffset { group: "G", queue, offset: 0, last_read: None });
     world.advance(1500);
     let text = scrape(&mut world.broker, world.now);
     let labels = "consumer_group=\"G\",topic=\"T\",is_retry=\"false\",is_system=\"false\"";

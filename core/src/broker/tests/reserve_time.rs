@@ -16,7 +16,7 @@ fn with_old_messages() -> World {
     let mut world = World::with_topic(BrokerConfig::default(), &ONE_HOUR);
     world.send_with("T", "a", &[(LITE_TOPIC, "ann"), ("KEYS", "k")]);
     world.send_with("T", "b", &[(LITE_TOPIC, "bob"), ("KEYS", "k")]);
-    world.request(Request::UpdateOffset { group: "G", queue: queue("T"), offset: 1 });
+    world.request(Request::UpdateOffset { group: "G", queue: queue("T"), offset: 1, last_read: None });
     world.skip_wall(60 * MINUTE);
     world.send_with("T", "c", &[(LITE_TOPIC, "ann"), ("KEYS", "k")]);
     assert_eq!(world.read("T", 0), "0:a 1:b 2:c");

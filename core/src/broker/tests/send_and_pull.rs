@@ -328,7 +328,12 @@ fn view_message_requires_exact_position() {
 fn shutdown_flushes_log_and_saves_tables() {
     let mut world = World::new(BrokerConfig::default());
     world.send_ok("T", "a", b"1");
-    world.request(Request::UpdateOffset { group: "G", queue: QueueRef { topic: "T", queue_id: 0 }, offset: 1 });
+    world.request(Request::UpdateOffset {
+        group: "G",
+        queue: QueueRef { topic: "T", queue_id: 0 },
+        offset: 1,
+        last_read: None,
+    });
     world.broker.handle_stop(world.now);
     world.drain();
     assert!(world.broker.is_stopped());

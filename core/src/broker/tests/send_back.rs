@@ -191,7 +191,7 @@ fn queue_lock_is_exclusive_and_fences_previous_holder() {
     );
     assert_eq!(lock(&mut world, "b", &[("T", 0), ("T", 2)]), [2], "only the free queue is locked");
     let queue = QueueRef { topic: "T", queue_id: 0 };
-    let commit = |offset| Request::UpdateOffset { group: "G", queue, offset };
+    let commit = |offset| Request::UpdateOffset { group: "G", queue, offset, last_read: None };
     assert_eq!(world.request(commit(1)), Some(Reply::Done), "the holder can commit");
 
     // The group holds queue locks, so it consumes in order. A retry would break the order, so the message is
@@ -225,7 +225,7 @@ fn group_keeps_offsets_after_switch_to_concurrent_consumption() {
     }
     let send_on = |world: &mut World, conn, request: Request<'_>| world.request_on(ConnId(conn), request);
     let queue = QueueRef { topic: "T", queue_id: 0 };
-    let commit = |offset| Request::UpdateOffset { group: "G", queue, offset };
+    let commit = |offset| Request::UpdateOffset { group: "G", queue, offset, last_read: None };
     let body = lock_body("orderly", &[("T", 0)]);
     send_on(&mut world, 2, Request::Heartbeat(consumer_heartbeat("orderly", "G", vec![])));
     send_on(&mut world, 2, Request::Group(Group::Lock { queues: Body(&body) }));

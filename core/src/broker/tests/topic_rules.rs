@@ -101,7 +101,12 @@ fn removing_queues_with_unread_messages_is_reported() {
         ));
     }
     world.expect_pull(Request::Pull(pull("T", 0)));
-    world.request(Request::UpdateOffset { group: "G", queue: QueueRef { topic: "T", queue_id: 3 }, offset: 1 });
+    world.request(Request::UpdateOffset {
+        group: "G",
+        queue: QueueRef { topic: "T", queue_id: 3 },
+        offset: 1,
+        last_read: None,
+    });
     // Deleting a consumer group without `clean_offset` keeps its offsets.
     let delete = Group::Delete { group: "G", clean_offset: false };
     assert_eq!(world.request(Request::Group(delete)), Some(Reply::Done));

@@ -87,7 +87,7 @@ fn the_reader_group_has_no_members_settings_or_offsets() {
     let (group, origin_id, origin_topic, max_reconsume_times) = (READER_GROUP, "", "T", None);
     for request in [
         Request::ConsumerList { group },
-        Request::UpdateOffset { group, queue: queue("T"), offset: 1 },
+        Request::UpdateOffset { group, queue: queue("T"), offset: 1, last_read: None },
         Request::SendBack { position, group, delay_level: 0, origin_id, origin_topic, max_reconsume_times },
         Request::Pop(Pop::Peek { group, queue: queue("T"), max: 1 }),
     ] {

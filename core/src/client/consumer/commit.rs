@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 use super::ack_window::AckWindow;
 use super::process_queue::{LOCK_RETRY_MS, ProcessQueue};
 use crate::client::connections::Urgency;
-use crate::client::message::MessageQueue;
 use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, ConsumerId, Purpose};
 use crate::time::Now;
@@ -32,7 +31,7 @@ impl Client {
             return;
         }
         assigned.committed = Some(offset);
-        let request = commit_request(&group.name, &assigned.queue, offset);
+        let request = commit_request(now, &group.name, assigned, offset);
         self.connections.send_request(
             now.mono,
             &mut self.timers,
@@ -56,7 +55,7 @@ impl Client {
         else {
             return self.pull_next(now, assign);
         };
-        let request = commit_request(&group.name, &assigned.queue, offset);
+        let request = commit_request(now, &group.name, assigned, offset);
         let (timers, timeout, purpose) = (&mut self.timers, self.config.request_timeout, Purpose::CommitStart(assign));
         let request_id = self.connections.send_request(
             now.mono,
@@ -88,6 +87,7 @@ impl Client {
     /// queues. The broker may have missed the last commits, and it may have lost the locks in a restart.
     pub(crate) fn on_broker_disconnected(&mut self, now: Now, address: &str) {
         for (assign, assigned) in &mut self.consumers.assigned {
+            assigned.is_served = false;
             if self.routes.master_or_any(&assigned.queue.broker) == Some(address) {
                 assigned.committed = None;
                 if assigned.claimed_on.take().is_some() {
@@ -114,7 +114,7 @@ impl Client {
             return;
         };
         let Some(address) = self.routes.master_or_any(&assigned.queue.broker).map(ToString::to_string) else { return };
-        let request = commit_request(group_name, &assigned.queue, offset);
+        let request = commit_request(now, group_name, assigned, offset);
         match leaving {
             Some(consumer) => self.send_leave_request(now, &address, &request, consumer),
             None => {
@@ -133,7 +133,7 @@ impl Client {
     }
 }
 
-fn commit_request<'a>(group: &'a str, queue: &'a MessageQueue, offset: u64) -> Request<'a> {
-    let queue = QueueRef { topic: &queue.topic, queue_id: queue.id };
-    Request::UpdateOffset { group, queue, offset: offset as i64 }
+fn commit_request<'a>(now: Now, group: &'a str, assigned: &'a ProcessQueue, offset: u64) -> Request<'a> {
+    let queue = QueueRef { topic: &assigned.queue.topic, queue_id: assigned.queue.id };
+    Request::UpdateOffset { group, queue, offset: offset as i64, last_read: assigned.last_read(now) }
 }

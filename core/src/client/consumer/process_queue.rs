@@ -12,6 +12,7 @@ use crate::client::cursor::Cursor;
 use crate::client::message::MessageQueue;
 use crate::ids::RequestId;
 use crate::time::{Instant, Now};
+use crate::wire::request::LastRead;
 
 /// Time after its last renewal for which a lock is considered valid, in ms. Java:
 /// `rocketmq.client.rebalance.lockMaxLiveTime`.
@@ -55,8 +56,10 @@ pub(crate) struct ProcessQueue {
     pub(super) pulled_at: Instant,
     /// The time at which a broker last served a pull, or at which the position was set.
     pub(super) served_at: Instant,
-    /// Whether a broker has served a pull since the position was set.
+    /// Whether a broker has served a pull since the position was set or a connection was lost.
     pub(super) is_served: bool,
+    /// Whether the last pull went to a slave, which can have messages that its master has lost.
+    pub(super) is_on_slave: bool,
     /// The position at which a reader resumes, until it has started.
     pub(super) resume_at: Option<Cursor>,
     /// The position requested by `Client::seek`, until it has been resolved to an offset.
@@ -93,7 +96,16 @@ pub(crate) struct ProcessQueue {
     pub(super) lite: LiteSync,
 }
 
+/// A pause between pulls after which the broker must verify the position, because it may have restarted, in ms.
+const VERIFY_AFTER_MS: u64 = 100;
+
 impl ProcessQueue {
+    /// Returns what the broker needs to verify the position, unless it has just served it.
+    pub(super) fn last_read(&self, now: Now) -> Option<LastRead> {
+        let (age_ms, message) = (now.mono.ms_since(self.served_at), self.window.as_ref()?.last_read);
+        (!self.is_served || self.is_on_slave || age_ms >= VERIFY_AFTER_MS).then_some(LastRead { age_ms, message })
+    }
+
     pub(crate) fn new(group: GroupId, queue: MessageQueue, existed: bool, skips_commits: bool, ordered: bool) -> Self {
         Self {
             group,
@@ -109,6 +121,7 @@ impl ProcessQueue {
             pulled_at: Instant(0),
             served_at: Instant(0),
             is_served: false,
+            is_on_slave: false,
             resume_at: None,
             seek_to: None,
             unregistered: false,

@@ -19,7 +19,7 @@ use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, Event, Gap, Purpose, refused};
 use crate::time::Now;
 use crate::wire::codes::Code;
-use crate::wire::request::{LastRead, PullMessage, QueueRef, Request, pull_flag};
+use crate::wire::request::{PullMessage, QueueRef, Request, pull_flag};
 use crate::wire::response::Response;
 
 /// Pulling pauses when the next offset to pull is more than this far ahead of the oldest unacked offset. Apache's
@@ -37,8 +37,6 @@ const IDLE_MS: u64 = 100;
 /// Minimum duration of a long poll by a consumer without a group, in ms. The poll is such a consumer's only traffic, so
 /// it must end before proxies close an idle connection, which many do after 60 s.
 const READER_POLL_MS: u64 = 55_000;
-/// A pause between pulls after which the broker must verify the position, because it may have restarted, in ms.
-const VERIFY_AFTER_MS: u64 = 100;
 
 impl TopicSubscription {
     /// Returns `true` if a queue has reached a prefetch limit.
@@ -130,7 +128,6 @@ impl Client {
         let subscription = if is_reader { pull_flag::SUBSCRIPTION } else { 0 };
         let is_long = is_reader && !assigned.is_failing;
         let extra_ms = if is_long { READER_POLL_MS.saturating_sub(self.config.pull_suspend) } else { 0 };
-        let last_read = LastRead { age_ms: now.mono.ms_since(assigned.served_at), message: window.last_read };
         let request = Request::Pull(PullMessage {
             group: &group.name,
             topic: &queue.topic,
@@ -143,10 +140,11 @@ impl Client {
             suspend_ms: (self.config.pull_suspend + extra_ms) as i64,
             subscription: is_reader.then_some(&sub.options.tags),
             sub_version: sub.version,
-            last_read: (!assigned.is_served || last_read.age_ms >= VERIFY_AFTER_MS).then_some(last_read),
+            last_read: assigned.last_read(now),
             expression_type: Some(sub.options.expression_type()),
             lite: None,
         });
+        assigned.is_on_slave = !master;
         assigned.pulled_at = now.mono;
         let request_id = self.connections.send_request(
             now.mono,

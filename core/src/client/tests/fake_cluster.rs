@@ -203,7 +203,7 @@ impl Cluster {
                     None => Self::refuse(Code::QUERY_NOT_FOUND, "none"),
                 }
             }
-            Request::UpdateOffset { group, queue, offset } => {
+            Request::UpdateOffset { group, queue, offset, .. } => {
                 let key = ((*group).to_owned(), queue.topic.to_owned(), address.to_owned(), queue.queue_id);
                 self.offsets.insert(key, *offset);
                 Reply::Done

@@ -95,7 +95,7 @@ pub struct PullMessage<'a> {
     pub last_read: Option<LastRead>,
 }
 
-/// The origin of a pull's offset.
+/// The origin of the offset in a pull or a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastRead {
     /// The time since the consumer set its position or a broker last served it, in ms.
@@ -210,6 +210,7 @@ pub enum Request<'a> {
         queue: QueueRef<'a>,
         /// The next offset to consume.
         offset: i64,
+        last_read: Option<LastRead>,
     },
     /// Finds a queue offset by timestamp (code 29).
     SearchOffset {

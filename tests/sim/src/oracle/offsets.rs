@@ -18,7 +18,7 @@ impl Oracle {
             Request::QueryOffset { group, queue, .. } | Request::ClaimQueue { group, queue, .. } => {
                 Some(OffsetRequest::Query((*group).into(), queue_pos(queue.topic, queue.queue_id)?))
             }
-            Request::UpdateOffset { group, queue, offset } => {
+            Request::UpdateOffset { group, queue, offset, .. } => {
                 Some(OffsetRequest::Commit((*group).into(), queue_pos(queue.topic, queue.queue_id)?, *offset))
             }
             Request::Pull(pull) if pull.sys_flag & pull_flag::COMMIT != 0 => Some(OffsetRequest::Commit(
@@ -33,7 +33,7 @@ impl Oracle {
 
     /// Records a request that a broker accepted. If the request commits an offset, checks that the commit skips no
     /// unacknowledged message.
-    pub fn on_request(&mut self, _: u64, node: usize, call: &Call, request: OffsetRequest) -> CheckResult {
+    pub fn on_request(&mut self, time: u64, node: usize, call: &Call, request: OffsetRequest) -> CheckResult {
         if let OffsetRequest::Commit(name, queue, offset) = &request {
             let queue = QueuePosition { broker: node, ..*queue };
             // DEL-4: no delivered but unacknowledged message may be below the committed offset.
@@ -53,7 +53,11 @@ impl Oracle {
                     ),
                 ));
             }
-            let may_be_ignored = group.is_some_and(|group| group < self.orderly_groups);
+            // After a restart, a commit waits until the broker has read the message that validates it.
+            let started_at = self.broker(node).started_at;
+            let may_be_ignored = group.is_some_and(|group| group < self.orderly_groups)
+                || started_at > 1_000_000 && time < started_at + 60_000_000
+                || self.loss_windows.iter().any(|(lossy, ..)| *lossy == queue);
             let broker = self.broker(node);
             let key = (name.clone(), queue);
             let before = broker.offsets.insert(key.clone(), *offset);

@@ -3,10 +3,11 @@
 
 use crate::history::{Expected, QUEUES, STORE, StoreWriter, TIME, open, read_all};
 use skylark_core::broker::{Broker, BrokerConfig, SavedTables};
+use skylark_core::ids::LoadId;
 use skylark_core::machine::Machine;
 use skylark_core::output::Output;
 use skylark_core::store::retention::RetentionPolicy;
-use skylark_core::store::{StoreRequest, Table};
+use skylark_core::store::{StoreCompletion, StoreRequest, Table};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_sim::disk::SimFs;
 
@@ -70,4 +71,17 @@ fn store_on_full_disk_serves_messages_and_persists_queues_later() {
         "the queues were persisted"
     );
     assert!(read_all(&store, &expected, 1).missing.is_empty());
+}
+
+#[test]
+fn tables_are_saved_after_another_program_fills_the_disk() {
+    let disk = SimFs::new(3);
+    let store = open(&disk).expect("a new store opens");
+    for table in [Table::Checkpoint, Table::Replica] {
+        disk.set_capacity(u64::MAX);
+        store.backend.execute(StoreRequest::MeasureUsage { id: LoadId(1) });
+        disk.set_capacity(disk.used());
+        let completion = store.backend.execute(StoreRequest::WriteTable { table, bytes: vec![0; 4096] });
+        assert!(matches!(completion, StoreCompletion::Stored { result: Ok(_), .. }), "{completion:?}");
+    }
 }

@@ -166,8 +166,13 @@ impl<S: Store> Broker<S> {
     pub(crate) fn reopen_store(&mut self, now: Now, resync: Resync) {
         if let Some(master) = self.replication.master.as_mut().filter(|master| master.lacks_last) {
             if !core::mem::replace(&mut master.is_loss_reported, true) {
-                let ranges = format!("the records before log position {}; the count is a minimum", self.log.end().0);
-                self.report_loss(Loss { messages: 1, ranges, ..Loss::new(LossCause::Diverged, "", "") });
+                let ranges = format!("the records before log position {}", self.log.end().0);
+                self.report_loss(Loss {
+                    messages: 1,
+                    is_minimum: Some(true),
+                    ranges,
+                    ..Loss::new(LossCause::Diverged, "", "")
+                });
             }
             // The report must survive the reopening, unless the disk is too full for it.
             let is_saved = self.writer.saved_version(Table::Losses) == self.writer.version(Table::Losses);

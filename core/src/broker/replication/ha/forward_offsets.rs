@@ -12,7 +12,7 @@ use crate::store::Store;
 use crate::time::Now;
 use crate::wire::body::OffsetTable;
 use crate::wire::ha::HAS_REPLICATION;
-use crate::wire::request::{QueueRef, Request};
+use crate::wire::request::{LastRead, QueueRef, Request};
 
 /// Maximum number of commits forwarded in one synchronization. The rest follow in the next ones.
 const MAX_FORWARDED: usize = 4096;
@@ -31,10 +31,16 @@ impl<S: Store> Broker<S> {
         let Ok(table) = OffsetTable::decode(body) else { return };
         let mut commits = master.offsets.missing_commits(&self.tables.offsets.table(self.now, 0), &table);
         commits.truncate(MAX_FORWARDED);
-        for ((group, topic, id), offset) in &commits {
+        commits.retain(|((group, topic, id), offset)| {
+            // The master may have lost the last committed message, and reused its offset.
+            let key = self.log.queues().topic_key(topic).filter(|_| *offset > 0);
+            let stored = key.map_or(Ok(None), |key| self.log.stored_at(key, *id, *offset as u64 - 1));
+            let Ok(stored) = stored.map_err(|missing| self.load_ahead(missing)) else { return false };
+            let last_read = Some(LastRead { age_ms: 0, message: stored.map(|stored| (offset - 1, stored)) });
             let queue = QueueRef { topic, queue_id: *id as i32 };
-            self.send_oneway(conn, &Request::UpdateOffset { group, queue, offset: *offset });
-        }
+            self.send_oneway(conn, &Request::UpdateOffset { group, queue, offset: *offset, last_read });
+            true
+        });
         if let Some(master) = &mut self.replication.master {
             master.offsets.forwarded = commits;
         }

@@ -139,7 +139,7 @@ fn a_committed_offset_survives_a_restart() {
     }
     for name in [ANN, BOB] {
         assert_eq!(
-            node.request(Request::UpdateOffset { group: "G", queue: queue(name), offset: 9 }),
+            node.request(Request::UpdateOffset { group: "G", queue: queue(name), offset: 9, last_read: None }),
             Some(Reply::Done)
         );
     }

@@ -100,7 +100,12 @@ fn a_full_offset_table_is_reported_and_loses_nothing() {
     assert!(refusal.remark.contains("maxLiteOffsets"), "{}", refusal.remark);
     lite.send("a1");
     assert_eq!(lite.consume(ONE), "a1");
-    let commit = |topic| Request::UpdateOffset { group: "H", queue: QueueRef { topic, queue_id: 0 }, offset: 1 };
+    let commit = |topic| Request::UpdateOffset {
+        group: "H",
+        queue: QueueRef { topic, queue_id: 0 },
+        offset: 1,
+        last_read: None,
+    };
     assert_eq!(lite.request(ConnId(1), commit("%LMQ%$T$a")).code(), Code::SYSTEM_BUSY);
     assert_eq!(lite.request(ConnId(1), commit("T")), Reply::Done, "ordinary groups have their own limit");
     lite.world.broker.config.max_lite_offsets = 3;

@@ -102,7 +102,7 @@ fn only_an_unused_group_becomes_a_lite_group_by_subscribing() {
     assert_eq!(lite.change(ONE, Add, "a", None), Code::INVALID_PARAMETER);
 
     let mut lite = unbound();
-    lite.world.request(Request::UpdateOffset { group: "G", queue: PARENT, offset: 0 });
+    lite.world.request(Request::UpdateOffset { group: "G", queue: PARENT, offset: 0, last_read: None });
     assert_eq!(lite.change(ONE, Add, "a", None), Code::INVALID_PARAMETER);
 
     let mut lite = unbound();

@@ -116,7 +116,7 @@ impl Scene {
         world.send(ALICE, "inbox", &[(LITE_TOPIC, "alice"), key], b"own");
         world.send(OPERATOR, "news", &[key], b"public");
         let queue = QueueRef { topic: BOBS_INBOX, queue_id: 0 };
-        world.ok(BOB, Request::UpdateOffset { group: "shared", queue, offset: 1 });
+        world.ok(BOB, Request::UpdateOffset { group: "shared", queue, offset: 1, last_read: None });
         world.ok(BOB, producer_heartbeat("client"));
         world.ok(BOB, Request::Lane(Lane::Open { topic: "requests", lane: "x", writer: "bob", durable: true }));
         world.ok(BOB, Request::Lane(Lane::Mark { topic: "requests", lane: "x", end: 0, position: SECRET }));
