@@ -254,6 +254,7 @@ impl<S: Store> Broker<S> {
         if broker.replication.master.is_some() || broker.config.raft.enabled {
             broker.log.enable_repairs();
         }
+        broker.log.awaits_offsets = broker.tables.offsets.is_dirty() && is_writer && !broker.config.raft.enabled;
         broker.restore_locks(saved.locks);
         broker.restore_losses(saved.losses);
         broker.record_synced_offsets();
@@ -340,6 +341,9 @@ impl<S: Store> Broker<S> {
         self.dispatch_and_ack(now);
         self.send_log_to_slaves(now);
         self.resume_fetch(now);
+        while HAS_REPLICATION && let Some(at) = self.log.unindexed.pop() {
+            self.skip_undeliverable(at);
+        }
         self.deliver_due(now);
         self.drive_lanes(now);
         self.drive_retention(now);

@@ -133,6 +133,11 @@ pub struct Log<S: Store, A> {
     repairs: repair::Repairs,
     requests: VecDeque<StoreRequest>,
     events: VecDeque<ServerEvent>,
+    /// Whether appends wait for a save of the consumer offsets. The saved ones lie beyond the recovered queues, so after
+    /// another crash they would skip the new messages.
+    pub awaits_offsets: bool,
+    /// Replicated records whose queue offset is taken, because their master has lost the earlier record to corruption.
+    pub unindexed: Vec<LogPos>,
     failed: bool,
     stopping: bool,
 }
@@ -189,6 +194,8 @@ impl<S: Store, A> Log<S, A> {
             repairs: repair::Repairs::default(),
             requests: VecDeque::new(),
             events: VecDeque::new(),
+            awaits_offsets: false,
+            unindexed: Vec::new(),
             failed: false,
             stopping: false,
         }

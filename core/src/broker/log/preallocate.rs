@@ -72,7 +72,7 @@ impl<S: Store, A> Log<S, A> {
     pub(super) fn check_appendable(&self, len: usize) -> Result<(), AppendError> {
         match () {
             () if len as u64 > self.commit_log.max_append_len() => Err(AppendError::TooLong(len)),
-            () if self.truncation.requested.is_some() => Err(AppendError::Preallocating),
+            () if self.truncation.requested.is_some() || self.awaits_offsets => Err(AppendError::Preallocating),
             () => Ok(()),
         }
     }

@@ -108,6 +108,11 @@ impl Oracle {
     }
 
     pub fn on_loss_reported(&mut self, broker: usize, loss: &Loss) {
+        if let Some(at) = loss.ranges.strip_prefix("physical offset ").and_then(|at| at.parse::<u64>().ok()) {
+            for copy in self.ledger.copies_on(broker).filter(|copy| copy.range.start == at) {
+                copy.fate = Some(Fate::Reported);
+            }
+        }
         let count = self.ledger.reported.entry((broker, loss.topic.clone(), loss.group.clone())).or_default();
         *count = count.saturating_add(if loss.is_minimum.is_some() { i64::MAX } else { loss.messages });
     }

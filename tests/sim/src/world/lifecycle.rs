@@ -333,7 +333,9 @@ impl World {
             }
             ServerEvent::MessagesLost(loss) => {
                 self.cover("loss reported");
-                self.oracle.on_loss_reported(self.logical_broker(node).unwrap_or(node), loss);
+                let broker =
+                    if let Role::Slave { of } | Role::Member { of, .. } = self.nodes[node].role { of } else { node };
+                self.oracle.on_loss_reported(broker, loss);
             }
             ServerEvent::DiskFull { .. } => self.cover("disk usage blocked sends"),
             // The slave cannot resume replication on its own. Simulate an operator who resets its log, so that it
