@@ -98,6 +98,8 @@ impl<S: Store> Broker<S> {
                 // of waiting for another timeout.
                 let corrupt: Vec<LogPos> = self.log.corrupt_ranges().iter().map(|range| range.at).collect();
                 corrupt.into_iter().chain([at]).for_each(|at| self.log.mark_lost(at));
+                // A later repair clears the corrupt range, but does not deliver the skipped message.
+                self.skip_undeliverable(at);
             }
             for LoadWaiter { call, resume, .. } in parked {
                 let result: HandlerResult<S::LogSlice> = resume(self, now, &[]);
@@ -125,6 +127,7 @@ impl<S: Store> Broker<S> {
         let is_wanted =
             |at: LogPos| corrupt == Some(at) || self.log.is_known_corrupt(at) || self.log.is_repairable(at, 1);
         let retry = pending.map(|request| (request.at, request.peer_id)).filter(|(at, _)| is_wanted(*at));
+        let unanswered = retry.and(pending).map_or(0, |request| request.unanswered);
         let next = || corrupt.or_else(|| self.next_repair_target(now)).map(|at| (at, 0));
         let Some((at, last_peer_id)) = retry.or_else(next) else { return };
         let Some(node) = &mut self.replication.raft else { return };
@@ -132,14 +135,20 @@ impl<S: Store> Broker<S> {
         if let Some(id) = next.map(|(id, _)| *id) {
             let frame = node.encode_frame(RaftPayload::FetchLog(at));
             node.peers.enqueue_control(id, frame);
-            node.repair_request = Some(RepairRequest { at, peer_id: id, deadline: now.mono.plus_ms(PEER_TIMEOUT_MS) });
+            node.repair_request = Some(RepairRequest {
+                unanswered: unanswered + 1,
+                at,
+                peer_id: id,
+                deadline: now.mono.plus_ms(PEER_TIMEOUT_MS),
+            });
             return self.send_to_peers();
         }
-        let is_peer_down = node.peers.0.values().any(|peer| !matches!(peer.state, LinkState::Up(_)));
+        let is_peer_down = unanswered > 0 || node.peers.0.values().any(|peer| !matches!(peer.state, LinkState::Up(_)));
         if is_peer_down && self.parked.loads.first_awaited_repair() == Some(at) {
             // A disconnected peer may have an intact copy of the record. Retry later, and let the reads of that record
             // keep waiting.
-            node.repair_request = Some(RepairRequest { at, peer_id: 0, deadline: now.mono.plus_ms(RETRY_MS) });
+            node.repair_request =
+                Some(RepairRequest { unanswered: 0, at, peer_id: 0, deadline: now.mono.plus_ms(RETRY_MS) });
             return;
         }
         // Give up for now. If a peer still needs this record, its next request starts another repair.
@@ -178,6 +187,7 @@ impl<S: Store> Broker<S> {
             (node.repair_request, node.corrupt_record) = (None, node.corrupt_record.filter(|corrupt| *corrupt != at));
         } else if let Some(request) = &mut node.repair_request {
             request.deadline = self.now.mono;
+            request.unanswered = request.unanswered.saturating_sub(1);
         }
         self.request_peer_repair();
     }

@@ -57,7 +57,9 @@ impl<S: Store> Broker<S> {
         let queues = self.log.queues();
         let light_end = |name: &str| self.log.light_state(name).map_or(0, |state| state.max);
         let end = |topic: &str, id| {
-            queues.topic_key(topic).map_or_else(|| light_end(topic), |key| queues.bounds(key, id).max) as i64
+            let range = queues.topic_key(topic).map_or_else(|| 0..light_end(topic), |key| queues.range(key, id));
+            // A slave that joined late does not know the end of a queue that retention had emptied.
+            if range.is_empty() && self.log.start().0 > 0 { i64::MAX } else { range.end as i64 }
         };
         self.tables.offsets.replace_with(table, now, end);
         // The master has since responded to later requests on the same connection, so it has received the forwarded

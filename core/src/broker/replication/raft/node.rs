@@ -101,6 +101,8 @@ pub struct ForwardedRequest {
 /// A request to a peer for an intact copy of a corrupt record.
 #[derive(Clone, Copy, Debug)]
 pub struct RepairRequest {
+    /// The number of peers that were asked in this round and have not responded.
+    pub unanswered: usize,
     /// The position of the record.
     pub at: LogPos,
     /// The peer that the request was sent to, or 0 while this node waits to retry. A retry starts again with the first
