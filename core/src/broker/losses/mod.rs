@@ -53,7 +53,7 @@ impl<S: Store> Broker<S> {
         let start = range.start.max(self.tables.deleted.first_offset(topic, id)) as i64;
         let losses = offsets.groups_of_topic(topic).filter(|group| !is_system_group(group)).filter_map(|group| {
             let first = offsets.get(group, topic, id).filter(|first| *first < end)?.max(start).min(end);
-            let messages = end - first - offsets.acknowledged_in(group, topic, id, first..end) as i64;
+            let messages = end - first - offsets.acknowledged_in(group, topic, id, first..end);
             let ranges = format!("queue {id} offsets {first}-{}", end - 1);
             (messages > 0).then(|| Loss { messages, ranges, ..Loss::new(cause, group, topic) })
         });
