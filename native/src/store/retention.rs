@@ -51,8 +51,9 @@ pub fn measure<F: FileSystem>(shared: &Shared<F>) -> DiskUsage {
             .ok()
     };
     let log = space("commitlog");
-    // The reserve must not be what pushes a small disk over a threshold. The next measurement retries after an error.
-    if log.is_some_and(|space| space.free > (space.total / 4).min(64 << 20) + RESERVE_BYTES) {
+    // The reserve must not push a small disk over a threshold, or take the space that retention has freed for the log
+    // under a quota. The next measurement retries after an error.
+    if !shared.log.is_full() && log.is_some_and(|space| space.free > (space.total / 4).min(64 << 20) + RESERVE_BYTES) {
         _ = restore_reserve(&shared.store_dir);
     }
     DiskUsage {

@@ -333,11 +333,16 @@ impl<F: FileSystem> Segments<F> {
     pub fn capacity(&self, end: LogPos) -> Capacity {
         if end.0 <= self.allocated.load(Ordering::Acquire) {
             Capacity::Ready
-        } else if self.full.load(Ordering::Acquire) {
+        } else if self.is_full() {
             Capacity::Full
         } else {
             Capacity::Preallocating
         }
+    }
+
+    /// Returns whether the last preallocation failed.
+    pub fn is_full(&self) -> bool {
+        self.full.load(Ordering::Acquire)
     }
 
     /// Returns the shortage that made the last preallocation fail.
