@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 
 use super::Broker;
+use super::consume::source::Source;
 use super::log::{AckOutcome, Dispatched, Watermark};
 use crate::store::Store;
 use crate::time::Now;
@@ -21,16 +22,15 @@ impl<S: Store> Broker<S> {
             let is_replicated = self.is_slave() || at < self.history.own_from;
             self.history.record_message(topic, now.wall, is_replicated.then_some(stored));
             self.deferred.on_message(topic);
-            if self.parked.pulls.has_waiters(topic, queue_id) {
-                pulls.append(&mut self.parked.pulls.on_message(now.mono, topic, queue_id, tags));
-            }
+            self.parked.pulls.on_message(now.mono, &Source::Queue(topic, queue_id), tags, &mut pulls);
             self.expiry.log_time = stored;
             for key in light.into_iter().flatten() {
-                pulls.append(&mut self.parked.pulls.on_light_message(now.mono, self.log.light_name(key), tags));
+                let source = Source::Light(self.log.light_name(key).into());
+                self.parked.pulls.on_message(now.mono, &source, tags, &mut pulls);
                 self.on_light_message(key);
             }
             if self.parked.pops.len() > 0 {
-                pops.append(&mut self.parked.pops.take_matching(topic, queue_id, None, Some(tags)));
+                pops.append(&mut self.parked.pops.take_matching((topic, queue_id), None, Some(tags)));
             }
         }
         self.record_deliveries();

@@ -438,7 +438,7 @@ impl<S: Store> Machine for Broker<S> {
         self.clients.addrs.remove(&conn);
         self.clients.principals.remove(&conn);
         self.clients.subjects.revoked.remove(&conn);
-        self.parked.pulls.on_closed(conn);
+        self.parked.pulls.take_selected(Some(conn), &|_| true);
         self.cancel_pops(conn, None);
         self.clients.claims.on_closed(conn);
         self.on_bridge_closed(conn);
@@ -541,10 +541,10 @@ impl<S: Store> Machine for Broker<S> {
 
     fn handle_timeout(&mut self, now: Now) {
         self.set_time(now);
-        while let Some(pull) = self.parked.pulls.pop_due(now.mono) {
+        while let Some(pull) = self.parked.pulls.take_due(now.mono) {
             self.wake_pulls(now, alloc::vec![pull]);
         }
-        while let Some(pop) = self.parked.pops.pop_due(now.mono) {
+        while let Some(pop) = self.parked.pops.take_due(now.mono) {
             self.wake_pops(now, alloc::vec![pop]);
         }
         #[cfg(feature = "replication")]

@@ -280,7 +280,7 @@ impl<S: Store> Broker<S> {
             None if batch.has_more || pop.deadline <= now.mono => Code::POLLING_TIMEOUT,
             None if self.parked.pops.len() >= self.config.max_held_pulls => Code::POLLING_FULL,
             None => {
-                self.parked.pops.park(pop);
+                self.parked.pops.park(pop.deadline, pop);
                 return Ok(None);
             }
         };
@@ -345,7 +345,7 @@ impl<S: Store> Broker<S> {
     /// Wakes a consumer group's suspended pop requests once in-flight messages no longer block the given queue.
     pub(crate) fn on_queue_unblocked(&mut self, now: Now, (group, topic, id): &GroupQueue) {
         if let Some(key) = self.log.queues().topic_key(topic) {
-            let woken = self.parked.pops.take_matching(key, *id, Some(group), None);
+            let woken = self.parked.pops.take_matching((key, *id), Some(group), None);
             self.wake_pops(now, woken);
         }
     }
@@ -365,7 +365,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn cancel_pops(&mut self, conn: ConnId, group: Option<&str>) {
         #[cfg(feature = "grpc")]
         self.end_deliveries(conn, group);
-        self.parked.pops.take_of_conn(conn, |pop| group.is_none_or(|group| pop.group == group));
+        self.parked.pops.take_selected(Some(conn), &|pop| group.is_none_or(|group| pop.group == group));
         self.parked.loads.cancel(|parked| {
             let pop_group = parked.pop_group.as_deref().filter(|_| parked.call.conn == conn);
             pop_group.is_some_and(|pop_group| group.is_none_or(|group| pop_group == group))

@@ -135,7 +135,8 @@ impl<S: Store> Broker<S> {
             }
             Request::PollingInfo { group, queue } => {
                 let topic = self.existing_topic(queue.topic)?.key;
-                let count = self.parked.pops.count(topic, group, u32::try_from(queue.queue_id).ok());
+                let (key, id) = ((topic, group.into()), u32::try_from(queue.queue_id).ok());
+                let count = self.parked.pops.waiting(&key).filter(|(_, pop)| pop.queue == id).count();
                 Ok(Some(pop_reply(Code::SUCCESS, [("pollingNum", count.to_string())], Vec::new())))
             }
             // This request asks a Java broker to move its pop state out of RocksDB. Skylark does not use RocksDB, so

@@ -296,7 +296,7 @@ impl<S: Store> Broker<S> {
         }
         if at_end && reset.is_none() && pull.deadline > now.mono && self.parked.pulls.len() < self.config.max_held_pulls
         {
-            self.parked.pulls.park(pull);
+            self.parked.pulls.park(pull.deadline, pull);
             return Ok(None);
         }
         let (code, remark, next, slices) = if let Some(offset) = reset {
@@ -334,7 +334,7 @@ impl<S: Store> Broker<S> {
                         && self.parked.pulls.len() < self.config.max_held_pulls =>
                 {
                     let deadline = pull.deadline.min(now.mono.plus_ms(FILTERED_HOLD_MS));
-                    self.parked.pulls.park(HeldPull { offset: max as i64, deadline, ..pull });
+                    self.parked.pulls.park(deadline, HeldPull { offset: max as i64, deadline, ..pull });
                     return Ok(None);
                 }
                 Ok(batch) if batch.slices.is_empty() => {
@@ -402,7 +402,7 @@ impl<S: Store> Broker<S> {
     /// Ends the suspended pulls of [`READER_GROUP`] if this Raft node is not receiving new messages.
     pub(crate) fn release_readers_if_unready(&mut self, now: Now) {
         if self.raft_unready_reason().is_some() {
-            let readers = self.parked.pulls.take_group(READER_GROUP);
+            let readers = self.parked.pulls.take_selected(None, &|pull| pull.group == READER_GROUP);
             self.wake_pulls(now, readers);
         }
     }

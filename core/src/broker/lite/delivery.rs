@@ -82,7 +82,7 @@ impl<S: Store> Broker<S> {
     /// Removes a connection's suspended receives for which `is_selected` accepts the call and the group, and returns
     /// their calls.
     pub(crate) fn take_lite_receives(&mut self, conn: ConnId, is_selected: impl Fn(Call, &str) -> bool) -> Vec<Call> {
-        let pops = self.lite.pops.take_selected(conn, |pop| is_selected(pop.call, &pop.group));
+        let pops = self.lite.pops.take_selected(Some(conn), &|pop| is_selected(pop.call, &pop.group));
         pops.into_iter().map(|pop| pop.call).collect()
     }
 }

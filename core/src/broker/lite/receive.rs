@@ -8,7 +8,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::held_pops::LitePop;
+use super::held_pops::{LitePop, Recipient};
 use super::leases::{GroupTopic, Lease, Unacked};
 use super::members::{MemberId, MemberKey, Owner};
 use super::subscribe::check_lite_name;
@@ -143,7 +143,7 @@ impl<S: Store> Broker<S> {
                 // A pop that is suspended again must not run twice.
                 let before = self.lite.pops.next_id();
                 while self.is_lite_ready(key)
-                    && let Some(pop) = self.lite.pops.take_of_group(group, before)
+                    && let Some(pop) = self.lite.pops.take_oldest(&Recipient::Group(group.clone()), before)
                 {
                     self.resume_lite_pop(now, pop);
                 }
@@ -153,7 +153,7 @@ impl<S: Store> Broker<S> {
         while self.is_lite_ready(key)
             && let Some(member) = self.lite.members.offer(group, queue)
         {
-            if let Some(pop) = self.lite.pops.take_of_member(member) {
+            if let Some(pop) = self.lite.pops.take_oldest(&Recipient::Member(member), u64::MAX) {
                 self.resume_lite_pop(now, pop);
             }
         }
@@ -286,7 +286,7 @@ impl<S: Store> Broker<S> {
             }
             let is_waiting = pop.deadline > now.mono && !batch.has_more;
             if is_waiting && self.lite.pops.len() < self.config.max_held_pulls {
-                self.lite.pops.park(pop);
+                self.lite.pops.park(pop.deadline, pop);
                 return Ok(None);
             }
             // An empty response would hide that messages are waiting.

@@ -1,9 +1,10 @@
 //! The in-memory state of all lite groups.
 
 use super::collections::Fifo;
-use super::held_pops::HeldLitePops;
+use super::held_pops::LitePop;
 use super::leases::{GroupTopic, Leases};
 use super::members::Members;
+use crate::broker::parked::reads::ParkedReads;
 use crate::time::{Instant, earliest};
 
 /// The in-memory state of all lite groups. It is empty on a slave or a Raft follower.
@@ -11,7 +12,7 @@ use crate::time::{Instant, earliest};
 pub struct LiteState {
     pub(super) members: Members,
     pub(super) leases: Leases,
-    pub(super) pops: HeldLitePops,
+    pub(super) pops: ParkedReads<LitePop>,
     /// The lite topics that may have become ready to pop, and have yet to be offered to clients.
     pub(super) unoffered: Fifo<GroupTopic>,
 }

@@ -8,6 +8,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
+use super::held_pops::Recipient;
 use super::members::{MemberId, MemberKey, Owner};
 use crate::auth::{Actions, Principal};
 use crate::broker::machine::not_master;
@@ -308,7 +309,7 @@ impl<S: Store> Broker<S> {
     /// has closed, so the pops and batches of other clients on it end too.
     pub(crate) fn release_lite_clients(&mut self, conn: ConnId, group: Option<&str>) {
         if group.is_none() {
-            while self.lite.pops.take_of_conn(conn).is_some() {}
+            self.lite.pops.take_selected(Some(conn), &|_| true);
             self.lite.leases.of_conn(conn).into_iter().for_each(|key| self.release_lease(key));
         }
         for id in self.lite.members.on_conn(conn) {
@@ -334,7 +335,7 @@ impl<S: Store> Broker<S> {
     pub(super) fn remove_lite_client(&mut self, id: MemberId) {
         self.lite.members.leave(id);
         self.lite.leases.of_member(id).into_iter().for_each(|key| self.release_lease(key));
-        while let Some(pop) = self.lite.pops.take_of_member(id) {
+        while let Some(pop) = self.lite.pops.take_oldest(&Recipient::Member(id), u64::MAX) {
             self.end_lite_pop(&pop);
         }
     }

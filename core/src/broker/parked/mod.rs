@@ -4,24 +4,26 @@ mod load_requests;
 pub mod loads;
 pub mod pops;
 pub mod pulls;
+pub mod reads;
 
 use loads::Loads;
-use pops::HeldPops;
-use pulls::HeldPulls;
+use pops::HeldPop;
+use pulls::HeldPull;
+use reads::ParkedReads;
 
 /// All suspended requests. `F` is the callback that resumes a request once its data has been read from storage.
 #[derive(Debug)]
 pub struct ParkedRequests<F> {
     /// Pulls that wait at the end of their queue.
-    pub pulls: HeldPulls,
+    pub pulls: ParkedReads<HeldPull>,
     /// Pop and notification requests that wait for a message.
-    pub pops: HeldPops,
+    pub pops: ParkedReads<HeldPop>,
     /// Storage reads in progress, with the requests that wait for their data.
     pub loads: Loads<F>,
 }
 
 impl<F> Default for ParkedRequests<F> {
     fn default() -> Self {
-        Self { pulls: HeldPulls::default(), pops: HeldPops::default(), loads: Loads::default() }
+        Self { pulls: ParkedReads::default(), pops: ParkedReads::default(), loads: Loads::default() }
     }
 }

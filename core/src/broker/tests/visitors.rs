@@ -74,7 +74,7 @@ fn closing_a_connection_visits_only_its_own_pops() {
         );
     }
     let visited = core::cell::Cell::new(0);
-    world.broker.parked.pops.take_of_conn(ConnId(50), |_| visited.replace(visited.get() + 1) == 0);
+    world.broker.parked.pops.take_selected(Some(ConnId(50)), &|_| visited.replace(visited.get() + 1) == 0);
     assert_eq!((visited.get(), world.broker.parked.pops.len()), (1, 99));
 }
 

@@ -213,9 +213,8 @@ impl<S: Store> Broker<S> {
         let is_selected =
             |call: Call, group: &str| call.conn == conn && call.code == RECEIVE_DELIVERY && is_selected(call, group);
         let mut calls = self.take_lite_receives(conn, is_selected);
-        calls.extend(
-            self.parked.pops.take_of_conn(conn, |pop| is_selected(pop.call, &pop.group)).iter().map(|pop| pop.call),
-        );
+        let pops = self.parked.pops.take_selected(Some(conn), &|pop| is_selected(pop.call, &pop.group));
+        calls.extend(pops.iter().map(|pop| pop.call));
         self.parked.loads.cancel(|waiter| {
             let is_canceled = waiter.pop_group.as_deref().is_some_and(|group| is_selected(waiter.call, group));
             calls.extend(is_canceled.then_some(waiter.call));

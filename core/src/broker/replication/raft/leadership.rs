@@ -88,7 +88,7 @@ impl<S: Store> Broker<S> {
             self.finish(waiter.call, Err(not_committed()));
         }
         // Fail suspended pops so that the consumers retry on the new master.
-        while let Some(pop) = self.parked.pops.pop_due(Instant(u64::MAX)) {
+        while let Some(pop) = self.parked.pops.take_due(Instant(u64::MAX)) {
             self.finish(pop.call, Err(not_master()));
         }
         self.install_tables(leader.committed);
