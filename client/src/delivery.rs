@@ -54,13 +54,18 @@ impl Delivery {
 
     /// Reports that the message could not be consumed. It is redelivered later, to this or another group member.
     pub fn nack(self) {
-        self.nack_with(None);
+        self.nack_with(None, "");
     }
 
     /// Like [`Self::nack`], but redelivers after `delay`, rounded up to one of the broker's delay levels: 1 s, 5 s, 10
     /// s, 30 s, 1 min and so on.
     pub fn nack_after(self, delay: Duration) {
-        self.nack_with(Some(delay));
+        self.nack_with(Some(delay), "");
+    }
+
+    /// Like [`Self::nack`]. If this was the last attempt, the dead letter records the first 512 bytes of `error`.
+    pub fn nack_with_error(self, error: impl std::fmt::Display) {
+        self.nack_with(None, &error.to_string());
     }
 
     /// Redelivers the message after `delay`, at most 12 hours, without counting a retry. In a lite group, the rest of its
@@ -103,10 +108,12 @@ impl Delivery {
         }
     }
 
-    pub(crate) fn nack_with(&self, delay: Option<Duration>) {
+    pub(crate) fn nack_with(&self, delay: Option<Duration>, error: &str) {
         let delay = delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
         let policy = RetryPolicy { delay, retries: self.0.retries };
-        self.settle(|machine, now, consumer, queue, offset| machine.nack_with(now, consumer, queue, offset, policy));
+        self.settle(|machine, now, consumer, queue, offset| {
+            machine.nack_with(now, consumer, queue, offset, policy, error)
+        });
     }
 
     /// Returns the message to the consumer group without counting a failed attempt.

@@ -208,7 +208,7 @@ impl RunningHandler {
         match failure {
             HandlerFailure::Canceled(CancelReason::QueueLost) => delivery.abandon(),
             HandlerFailure::Canceled(CancelReason::Shutdown) => delivery.release(),
-            _ => delivery.nack_with(options.retry_delay),
+            _ => delivery.nack_with(options.retry_delay, &failure.to_string()),
         }
         (options.on_failure)(&delivery, &failure);
     }

@@ -125,6 +125,7 @@ impl<L: Transport> Cluster<L> {
                     origin_id: &message.id(),
                     origin_topic: message.topic(),
                     max_reconsume_times: Some(i32::MAX),
+                    failure: None,
                 };
                 self.store(broker, &request).await?;
                 format!("{RETRY_PREFIX}{group}")

@@ -17,7 +17,9 @@ use core::net::SocketAddr;
 use super::bridges::reports::BridgeReports;
 use super::clients::Clients;
 use super::config::{BrokerConfig, Role};
+use super::consume::failure::ErrorSlots;
 use super::consume::restart::Restart;
+use super::consume::send_back::SendBack;
 use super::deferred::Deferred;
 use super::deferred::progress::DeliveryProgress;
 use super::deferred::timer::TimerWheel;
@@ -49,6 +51,7 @@ use crate::auth::{AccessControl, Principal};
 use crate::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
 use crate::machine::{Admission, Machine, Never};
 use crate::output::Output;
+use crate::record::failure::Cause;
 use crate::record::unique_key::UniqueKeys;
 use crate::record::{TIMER_TOPIC, properties};
 use crate::store::recovery::RecoveredStore;
@@ -118,6 +121,7 @@ pub struct Broker<S: Store> {
     pub(super) clients: Clients,
     pub(super) lite: LiteState,
     pub(super) lanes: Lanes,
+    pub(super) error_slots: ErrorSlots,
     #[cfg(feature = "grpc")]
     pub(super) deliveries: super::consume::delivery::GrpcDeliveries,
     pub(super) parked: ParkedRequests<Continuation<S>>,
@@ -234,6 +238,7 @@ impl<S: Store> Broker<S> {
             clients: Clients::default(),
             lite: LiteState::default(),
             lanes: Lanes::default(),
+            error_slots: ErrorSlots::default(),
             #[cfg(feature = "grpc")]
             deliveries: super::consume::delivery::GrpcDeliveries::default(),
             parked: ParkedRequests::default(),
@@ -645,8 +650,18 @@ impl<S: Store> Broker<S> {
         }
         let response = match request {
             Request::Send(send) => return self.send(now, call, &send),
-            Request::SendBack { position, group, delay_level, max_reconsume_times, origin_topic, .. } => {
-                return self.send_back(now, call, (position, group, origin_topic), (delay_level, max_reconsume_times));
+            Request::SendBack { position, group, delay_level, max_reconsume_times, origin_topic, failure, .. } => {
+                let request = SendBack {
+                    call,
+                    at: position,
+                    group: group.into(),
+                    authorized_topic: self.tables.access.is_authorization_enabled().then(|| origin_topic.into()),
+                    level: delay_level,
+                    max_retries: max_reconsume_times,
+                    failure: self.expiry_on(call.conn, group).with(Cause::parse_report(failure)),
+                };
+                let result = self.send_back(now, request, false);
+                return self.finish_put(call, result);
             }
             Request::SendReply(send) => return self.send_reply(now, call, &send),
             Request::Producer(request) => return self.handle_producer_request(now, call, &request),

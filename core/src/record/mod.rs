@@ -16,6 +16,7 @@ pub mod decode;
 pub mod delay;
 pub mod delivery;
 pub mod encode;
+pub mod failure;
 pub mod properties;
 pub mod raft_marker;
 pub mod unique_key;

@@ -217,6 +217,7 @@ impl<'a> Request<'a> {
                 max_reconsume_times: frame
                     .opt_int("maxReconsumeTimes")?
                     .filter(|_| frame.version() >= VERSION_MAX_RECONSUME),
+                failure: frame.opt_str("failure")?,
             },
             rc::GET_CONSUMER_LIST_BY_GROUP => Self::ConsumerList { group: frame.str("consumerGroup")? },
             rc::NOTIFY_CONSUMER_IDS_CHANGED => Self::NotifyConsumerIds { group: frame.str("consumerGroup")? },

@@ -422,7 +422,7 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
             w.opt_str("producerGroup", *producer_group);
             w.opt_str("consumerGroup", *consumer_group);
         }
-        Request::SendBack { position, group, delay_level, origin_id, origin_topic, max_reconsume_times } => {
+        Request::SendBack { position, group, delay_level, origin_id, origin_topic, max_reconsume_times, failure } => {
             w.int("offset", *position);
             w.str("group", group);
             w.int("delayLevel", *delay_level);
@@ -432,6 +432,7 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
             if let Some(max) = max_reconsume_times {
                 w.int("maxReconsumeTimes", *max);
             }
+            w.opt_str("failure", *failure);
         }
         Request::ConsumerList { group } | Request::NotifyConsumerIds { group } => w.str("consumerGroup", group),
         Request::UpdateTopic { config } => topic_fields(&mut w, config),

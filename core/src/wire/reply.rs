@@ -125,7 +125,7 @@ pub enum Reply<L> {
     Generic(GenericResponse<L>),
     /// The messages that a gRPC consumer receives.
     #[cfg(feature = "grpc")]
-    Delivered(super::request::Delivered<L>),
+    Delivered(Delivered<L>),
     /// A response with a single `offset` header field.
     Offset(i64),
     /// A single `timestamp` field, in Unix milliseconds.
@@ -180,4 +180,37 @@ impl<L> Reply<L> {
             _ => return Vec::new(),
         })
     }
+}
+
+/// The messages that a pop, a lite pop or a gRPC receive delivers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delivered<L> {
+    /// The time of this delivery, which later requests about its messages must repeat.
+    pub popped_at: Unix,
+    /// The records as they are stored. A record from the retry topic names its original topic in `RETRY_TOPIC`.
+    pub slices: Vec<L>,
+    /// One entry for each of `slices`, in the same order.
+    pub messages: Vec<DeliveredMessage>,
+}
+
+impl<L> Delivered<L> {
+    /// Returns a response without messages.
+    pub const fn empty(popped_at: Unix) -> Self {
+        Self { popped_at, slices: Vec::new(), messages: Vec::new() }
+    }
+}
+
+/// The position and delivery count of a received message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeliveredMessage {
+    /// The number of this delivery attempt, starting at 1.
+    pub attempt: i32,
+    /// The queue id, which is 0 in a lite topic.
+    pub queue_id: i32,
+    /// The offset in the queue or in the lite topic.
+    pub offset: i64,
+    /// Whether the queue belongs to the group's retry topic instead of the requested topic.
+    pub is_retry_topic: bool,
+    /// The name of the lite topic, in a lite group.
+    pub lite: Option<String>,
 }

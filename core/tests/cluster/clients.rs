@@ -377,12 +377,12 @@ fn pop_reads_all_queues_and_slow_consumer_blocks_none() {
     // A nacked message is redelivered after the delay. Once its retries are exhausted, it is dead-lettered.
     let now = world.now;
     let policy = RetryPolicy { delay: Some(1_000), retries: Some(2) };
-    world.as_client(quick).nack_with(now, quick_consumer, &first.queue, first.offset, policy);
+    world.as_client(quick).nack_with(now, quick_consumer, &first.queue, first.offset, policy, "");
     world.run(5_000);
     let twice = take_messages(&mut world, quick);
     assert_eq!((texts(&twice), twice[0].reconsume_times), (vec!["first".to_string()], 2));
     let now = world.now;
-    world.as_client(quick).nack_with(now, quick_consumer, &twice[0].queue, twice[0].offset, policy);
+    world.as_client(quick).nack_with(now, quick_consumer, &twice[0].queue, twice[0].offset, policy, "");
     world.run(90_000);
     assert_eq!(texts(&take_messages(&mut world, quick)), Vec::<String>::new());
     let now = world.now;

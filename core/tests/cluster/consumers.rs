@@ -107,7 +107,7 @@ impl Member {
 
     fn nack(self, world: &mut World, message: &Message, retries: Option<u32>) {
         let (now, policy) = (world.now, RetryPolicy { delay: Some(1_000), retries });
-        world.as_client(self.client).nack_with(now, self.consumer, &message.queue, message.offset, policy);
+        world.as_client(self.client).nack_with(now, self.consumer, &message.queue, message.offset, policy, "");
     }
 
     fn release(self, world: &mut World, message: &Message) {

@@ -285,7 +285,7 @@ fn failed_lite_message_blocks_its_lite_topic_until_it_is_dead_lettered() {
         world.run(1_500);
         let (again, now) = (member.expect(&mut world, "a0", retries), world.now);
         let policy = RetryPolicy { delay: Some(5_000), retries: Some(1) };
-        world.as_client(member.0).nack_with(now, member.1, &again.queue, again.offset, policy);
+        world.as_client(member.0).nack_with(now, member.1, &again.queue, again.offset, policy, "");
     }
     world.run(200);
     member.expect(&mut world, "a1", 0);
@@ -379,7 +379,7 @@ fn lite_group_member_needs_permission_only_for_the_group_and_its_lite_topics() {
         // The client renews the held message, dead-letters it, acks the next one and leaves.
         world.run(100_000);
         let (now, policy) = (world.now, RetryPolicy { delay: None, retries: Some(0) });
-        world.as_client(client).nack_with(now, member.1, &first.queue, first.offset, policy);
+        world.as_client(client).nack_with(now, member.1, &first.queue, first.offset, policy, "");
         world.run(200);
         assert_eq!(member.drain(&mut world), ["a1@1"]);
         let now = world.now;

@@ -1,8 +1,9 @@
 //! Tests that the messages of gRPC consumers are neither lost nor left invisible when a Raft group fails over.
 
 use skylark_core::testing::World;
+use skylark_core::wire::reply::Delivered;
 use skylark_core::wire::reply::Reply;
-use skylark_core::wire::request::{Delivered, Delivery, QueueRef, Request};
+use skylark_core::wire::request::{Delivery, QueueRef, Request};
 
 use crate::raft::{send, start_group};
 use crate::raft_deferred::fail_over;

@@ -119,6 +119,7 @@ impl PopConsumer {
                 invisible_ms: NACK_DELAY_MS,
                 suspend: None,
                 lite: None,
+                failure: None,
             }
         } else {
             Pop::Ack { group, queue, receipt, offset, lite: None }

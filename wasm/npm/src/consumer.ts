@@ -388,8 +388,8 @@ export class WasmConsumer implements Consumer, Lessee {
     else if (this.#doneCount === 1) setTimeout(this.tellDone);
   }
 
-  again(queue: number, offset: number, delay: number | undefined): void {
-    this.#command((driver, id) => driver.nack(id, queue, offset, delay, this.#retries));
+  again(queue: number, offset: number, delay: number | undefined, error: string): void {
+    this.#command((driver, id) => driver.nack(id, queue, offset, delay, this.#retries, error));
   }
 
   suspend(queue: number, offset: number, delay: number): void {

@@ -18,7 +18,7 @@ export interface Receiver {
   /** The message was acknowledged. */
   done(queue: number, offset: number): void;
   /** The message was given back and is to be delivered again. */
-  again(queue: number, offset: number, delay: number | undefined): void;
+  again(queue: number, offset: number, delay: number | undefined, error: string): void;
   /** The message was returned, and its lite topic pauses. */
   suspend(queue: number, offset: number, delay: number): void;
   /** Whether the consumer is a member of a lite group. */
@@ -147,9 +147,9 @@ export class ReceivedMessage implements Delivery {
     this.#settle()?.done(this.#place, this.#offset);
   }
 
-  nack({ delay }: NackOptions = {}): void {
+  nack({ delay, error }: NackOptions = {}): void {
     const after = maybe(duration, delay, "delay");
-    this.#settle()?.again(this.#place, this.#offset, after);
+    this.#settle()?.again(this.#place, this.#offset, after, errorText(error));
   }
 
   suspend(delay: number): void {
@@ -375,4 +375,13 @@ const SEPARATOR = /[\u0001\u0002]/;
 /** A host:port in its usual form. The module writes all eight parts of an address of version 6. */
 function host(text: string): string {
   return text.startsWith("[") ? new URL(`host://${text}`).host : text;
+}
+
+/** Returns the start of an error's text. Any value can be thrown, including one that has no text. */
+function errorText(error: unknown): string {
+  try {
+    return String(error ?? "").slice(0, 512);
+  } catch {
+    return "";
+  }
 }

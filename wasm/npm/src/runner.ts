@@ -158,7 +158,7 @@ export class Runner {
         await (this.#timeout === undefined ? this.#call(messages) : this.#callWithin(this.#timeout, messages));
         for (const message of messages) ReceivedMessage.passed(message);
       } catch (error) {
-        for (const message of messages) message.nack({ delay: this.#delay });
+        for (const message of messages) message.nack({ delay: this.#delay, error });
         // A handler that stops because the consumer canceled it has not failed.
         const isCanceled =
           error instanceof SkylarkError && messages.some((m) => ReceivedMessage.isLost(m) && m.signal.reason === error);

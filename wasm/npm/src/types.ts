@@ -339,6 +339,8 @@ export interface NackOptions {
    * each time.
    */
   delay?: number | undefined;
+  /** The reason for the failure. If this was the last attempt, the dead letter records the first 512 bytes of its text. */
+  error?: unknown;
 }
 
 /** A message that a consumer received, and what becomes of it. What was settled once is settled. */

@@ -350,11 +350,11 @@ impl Driver {
         self.for_each_queue(consumer, messages, Client::release_messages);
     }
 
-    /// Rejects a message, so that it is redelivered after `delay` milliseconds, at most `retries` times.
-    pub fn nack(&self, consumer: u32, queue: f64, offset: f64, delay: Option<f64>, retries: Option<u32>) {
+    /// Rejects a message, so that it is redelivered after `delay` milliseconds, at most `retries` times. A dead letter records `error`.
+    pub fn nack(&self, consumer: u32, queue: f64, offset: f64, delay: Option<f64>, retries: Option<u32>, error: &str) {
         let policy = RetryPolicy { delay: delay.map(|ms| ms as u64), retries };
         self.settle(consumer, queue, &|client, now, queue| {
-            client.nack_with(now, ConsumerId(consumer), queue, offset as u64, policy);
+            client.nack_with(now, ConsumerId(consumer), queue, offset as u64, policy, error);
         });
     }
 

@@ -7,6 +7,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use skylark_core::record::failure::Cause;
 use skylark_core::wire::codes::Code as Remoting;
 use skylark_core::wire::light::is_valid_lite_name;
 use skylark_core::wire::reply::Reply;
@@ -80,7 +81,9 @@ async fn try_change_invisible(host: &impl Host, request: &ChangeInvisibleDuratio
     }
     check_invisible_time(invisible_ms, 0, max_ms)?;
     let visible_at = host.now().wall + invisible_ms;
-    if !submit(host, handle.change_invisible(group, topic, invisible_ms, suspend)).await? {
+    // Only a simple consumer makes this call to gain time.
+    let failure = (!suspend).then_some(if handle.is_renewed { Cause::Handler } else { Cause::Expired }.name());
+    if !submit(host, handle.change_invisible(group, topic, invisible_ms, failure)).await? {
         return Err(expired());
     }
     Ok(Handle { visible_at, ..handle }.to_string())

@@ -56,11 +56,28 @@ impl<'a> Handle<'a> {
         Request::Delivery(Delivery::DeadLetter { group, queue, is_retry_topic, offset, popped_at, lite })
     }
 
-    pub fn change_invisible(self, group: &'a str, topic: &'a str, invisible_ms: i64, suspend: bool) -> Request<'a> {
+    /// `failure` is the report of a failed attempt. Without one, the delivery does not count as an attempt.
+    pub fn change_invisible(
+        self,
+        group: &'a str,
+        topic: &'a str,
+        invisible_ms: i64,
+        failure: Option<&'a str>,
+    ) -> Request<'a> {
+        let suspend = failure.is_none();
         let Self { queue_id, offset, is_retry_topic, lite, popped_at, .. } = self;
         let queue = QueueRef { topic, queue_id };
-        let change =
-            Delivery::ChangeInvisible { group, queue, is_retry_topic, offset, popped_at, lite, invisible_ms, suspend };
+        let change = Delivery::ChangeInvisible {
+            group,
+            queue,
+            is_retry_topic,
+            offset,
+            popped_at,
+            lite,
+            invisible_ms,
+            suspend,
+            failure,
+        };
         Request::Delivery(change)
     }
 }

@@ -9,9 +9,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use prost::Message as _;
+use skylark_core::record::failure::Cause;
 use skylark_core::record::{Record, sys_flag};
 use skylark_core::time::Unix;
-use skylark_core::wire::request::Delivered;
+use skylark_core::wire::reply::Delivered;
 
 use super::ack::retry_delay_ms;
 use super::handle::Handle;
@@ -78,10 +79,10 @@ impl<L: AsRef<[u8]>> Batch<L> {
     }
 
     /// Ends a delivery as a failed attempt, so that the group's retry policy applies.
-    fn fail(&self, host: &impl Host, handle: &Handle<'_>) {
+    fn fail(&self, host: &impl Host, handle: &Handle<'_>, report: &str) {
         let max_ms = host.view(|view| view.limits().max_delay_ms);
         let delay_ms = retry_delay_ms(host, &self.group, handle.attempt).min(max_ms);
-        host.notify(handle.change_invisible(&self.group, &self.topic.name, delay_ms, false));
+        host.notify(handle.change_invisible(&self.group, &self.topic.name, delay_ms, Some(report)));
     }
 
     /// Returns the message at `index` if it exceeds [`CLIENT_LIMIT`].
@@ -128,7 +129,7 @@ impl<L: AsRef<[u8]>> Received<L> {
                     oversized.insert(index, Oversized::Compress);
                 } else if let Some(handle) = batch.handle(index) {
                     // Count a failed attempt, so that the message reaches another consumer or the dead-letter topic.
-                    batch.fail(host, &handle);
+                    batch.fail(host, &handle, &Cause::Invalid.report("the message exceeds the client's receive limit"));
                     oversized.insert(index, Oversized::Withhold);
                 }
             }
@@ -170,9 +171,9 @@ impl<L: AsRef<[u8]>> Received<L> {
         let Some(batch) = &self.batch else { return };
         for (index, handle) in self.sent().filter_map(|index| Some((index, batch.handle(index)?))) {
             if failed == Some(index) {
-                batch.fail(host, &handle);
+                batch.fail(host, &handle, &Cause::Expired.report("the download exceeded the client's request timeout"));
             } else {
-                host.notify(handle.change_invisible(&batch.group, &batch.topic.name, 0, true));
+                host.notify(handle.change_invisible(&batch.group, &batch.topic.name, 0, None));
             }
         }
     }

@@ -15,15 +15,18 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt::Write as _;
 use core::ops::Range;
 
+use super::batch::{PopResponse, pop_reply};
+use super::failure::Failure;
+use super::scan::PullBatch;
 use crate::broker::clients::filter::Filter;
 use crate::broker::clients::quotas::QuotaKey;
 use crate::broker::machine::not_master;
 use crate::broker::parked::loads::LoadWaiter;
-use crate::broker::parked::pops::{HeldPop, PopKind, PopStart};
+use crate::broker::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::broker::tables::offsets::in_flight::{GroupQueue, MAX_IN_FLIGHT_PER_QUEUE};
 use crate::broker::tables::topics::RETRY;
 use crate::broker::{Broker, HandlerResult};
@@ -34,34 +37,25 @@ use crate::store::consume_queue::{OffsetRange, TopicKey};
 use crate::store::{CacheMiss, Store};
 use crate::time::{Now, Unix};
 use crate::wire::codes::Code;
-use crate::wire::reply::{GenericResponse, Refusal, Reply};
-#[cfg(feature = "grpc")]
-use crate::wire::request::{Delivered, DeliveredMessage};
+use crate::wire::reply::{Delivered, DeliveredMessage, Refusal};
 
-/// The value of the revive queue id field in the receipt handle of an orderly pop, as in the Java broker. In other
-/// receipt handles, the field is 0.
-pub(crate) const ORDERLY_REVIVE_QUEUE: i32 = 999;
 /// A notification reports a queue with this many unread messages without filtering them. It moves no offset, so it would
 /// otherwise scan the same messages each time. Java: `maxMessageFilterNumForNotification`.
 const MAX_FILTERED_BACKLOG: i64 = 64;
+/// Maximum number of scans in which a pop's filter rejects every message, before other requests get their turn.
+const MAX_SCANS: usize = 8;
 
 /// The messages that a pop has collected so far.
 struct PopBatch<L> {
-    slices: Vec<L>,
+    delivered: Delivered<L>,
     bytes: usize,
     /// Number of messages left in the scanned queues.
     remaining: i64,
     /// Whether some queue has unscanned messages left after its scan found nothing that passes the filter.
     has_more: bool,
-    /// Whether the remaining queues must wait, because a queue of higher priority may have more messages.
+    /// Whether the remaining queues must wait, for a queue of higher priority or for another response.
     is_closed: bool,
     missing: Option<CacheMiss>,
-    start_offset_info: String,
-    msg_offset_info: String,
-    order_count_info: String,
-    /// For a gRPC consumer, one entry for each of `slices`.
-    #[cfg(feature = "grpc")]
-    messages: Vec<DeliveredMessage>,
 }
 
 impl<S: Store> Broker<S> {
@@ -75,18 +69,28 @@ impl<S: Store> Broker<S> {
         if let Some(retry) = pop.retry {
             self.restore_retry_queues(now, &pop.group, retry);
         }
+        let mut batch = self.scan_queues(now, &pop)?;
+        for _ in 1..MAX_SCANS {
+            if !batch.has_more
+                || batch.missing.is_some()
+                || !batch.delivered.slices.is_empty()
+                || pop.kind == PopKind::Peek
+            {
+                break;
+            }
+            batch = self.scan_queues(now, &pop)?;
+        }
+        self.finish_pop(now, pop, batch)
+    }
+
+    fn scan_queues(&mut self, now: Now, pop: &HeldPop) -> Result<PopBatch<S::LogSlice>, Refusal> {
         let mut batch = PopBatch {
-            slices: Vec::new(),
+            delivered: Delivered::empty(now.wall),
             bytes: 0,
             remaining: 0,
             has_more: false,
             is_closed: false,
             missing: None,
-            start_offset_info: String::new(),
-            msg_offset_info: String::new(),
-            order_count_info: String::new(),
-            #[cfg(feature = "grpc")]
-            messages: Vec::new(),
         };
         let queues = |key: TopicKey| {
             let topic = self.tables.topics.get(self.log.queues().topic_name(key));
@@ -94,21 +98,22 @@ impl<S: Store> Broker<S> {
         };
         let topic_queues = Some((pop.topic, pop.queue.map_or_else(|| 0..queues(pop.topic), |id| id..id + 1)));
         let retry_queues = pop.retry.map(|key| (key, 0..queues(key)));
-        let (order, retries_first) = self.next_queue_order(&pop);
+        let (order, retries_first) = self.next_queue_order(pop);
         let parts = if retries_first { [retry_queues, topic_queues] } else { [topic_queues, retry_queues] };
         for (key, ids) in parts.into_iter().flatten() {
             let mut group_queue = (pop.group.clone(), self.log.queues().topic_name(key).into(), 0);
             let count = ids.len() as u32;
             for step in 0..count {
                 group_queue.2 = ids.start + order.index(step, count);
-                match self.pop_queue(now, &pop, key, &group_queue, &mut batch) {
-                    Err(refusal) if batch.slices.is_empty() => return Err(refusal),
+                match self.pop_queue(now, pop, key, &group_queue, &mut batch) {
+                    Err(refusal) if batch.delivered.slices.is_empty() => return Err(refusal),
                     _ => {}
                 }
-                batch.is_closed = order.is_by_priority() && (batch.remaining > 0 || batch.missing.is_some());
+                batch.is_closed = order.is_by_priority() && (batch.remaining > 0 || batch.missing.is_some())
+                    || pop.takes_one_queue() && !batch.delivered.slices.is_empty();
             }
         }
-        self.finish_pop(now, pop, batch)
+        Ok(batch)
     }
 
     /// Returns the offsets that a pop may read from a queue. Returns `None` if the queue is empty or blocked, or after
@@ -185,11 +190,12 @@ impl<S: Store> Broker<S> {
             return Ok(());
         }
         batch.remaining += max - start;
-        let is_full = batch.is_closed || batch.slices.len() >= pop.max || batch.bytes >= self.config.max_transfer_bytes;
+        let count = batch.delivered.slices.len();
+        let is_full = batch.is_closed || count >= pop.max || batch.bytes >= self.config.max_transfer_bytes;
         if is_full || is_notification {
             return Ok(());
         }
-        let limits = (pop.max - batch.slices.len(), self.config.max_transfer_bytes - batch.bytes);
+        let limits = (pop.max - count, self.config.max_transfer_bytes - batch.bytes);
         let mut scanned = match self.scan_queue((key, id), start as u64, limits, &pop.filter) {
             Ok(scanned) => scanned,
             Err(missing) => {
@@ -210,43 +216,77 @@ impl<S: Store> Broker<S> {
                 !is_other_groups_retry(topic, requested_topic, item.as_ref()) && !is_deleted(item.as_ref())
             });
         }
-        #[cfg(feature = "grpc")]
-        let Some(mut messages) = self.select_for_receiver(now, pop, (key, group_queue), start, &mut scanned) else {
-            return Ok(());
-        };
+        let mut messages = self.select_messages(now, pop, (key, group_queue), &mut scanned);
         let next = scanned.next as i64;
+        if next <= start {
+            return Ok(());
+        }
         batch.remaining -= next - start;
-        batch.has_more |= scanned.slices.is_empty() && next < max;
-        let offsets: Vec<i64> = scanned.slices.iter().map(|slice| record::queue_offset(slice.as_ref())).collect();
+        batch.has_more |= messages.is_empty() && next < max;
         let bytes: usize = scanned.slices.iter().map(|slice| slice.as_ref().len()).sum();
         batch.bytes += bytes;
-        batch.slices.append(&mut scanned.slices);
+        batch.delivered.slices.append(&mut scanned.slices);
         if let PopKind::Pop(ms) = pop.kind {
-            let until = now.mono.plus_ms(ms);
+            let (until, offsets) = (now.mono.plus_ms(ms), messages.iter().map(|it| it.offset).collect::<Vec<_>>());
             let times =
                 self.tables.offsets.record_pop(group_queue, next, &offsets, (now.wall, until), pop.order.as_deref());
-            #[cfg(feature = "grpc")]
-            {
-                if pop.order.is_some() {
-                    self.tables.offsets.set_attempts(group_queue, &messages);
-                }
-                batch.messages.append(&mut messages);
-            }
-            if !offsets.is_empty() {
+            if !messages.is_empty() {
+                self.record_attempts(pop, group_queue, &mut messages, &times);
                 self.deferred.wake_at(until);
-                self.statistics.record_get(key, group, offsets.len() as u64, bytes as u64);
+                let (count, bytes) = (messages.len() as u64, bytes as u64);
+                self.statistics.record_get(key, group, count, bytes);
                 let quota_key = QuotaKey::Consumer(pop.call.conn);
-                self.clients.quotas.charge(
-                    now.mono,
-                    quota_key,
-                    self.config.client_quota,
-                    offsets.len() as u64,
-                    bytes as u64,
-                );
-                batch.add_receipt_info(group_queue, &offsets, &times, pop.order.is_some());
+                self.clients.quotas.charge(now.mono, quota_key, self.config.client_quota, count, bytes);
             }
         }
+        batch.delivered.messages.append(&mut messages);
         Ok(())
+    }
+
+    /// Reduces a scan to the messages that the consumer gets, and describes them.
+    #[cfg_attr(not(feature = "grpc"), expect(unused_variables, clippy::unused_self, reason = "only gRPC selects"))]
+    fn select_messages(
+        &mut self,
+        now: Now,
+        pop: &HeldPop,
+        (key, group_queue): (TopicKey, &GroupQueue),
+        scanned: &mut PullBatch<S::LogSlice>,
+    ) -> Vec<DeliveredMessage> {
+        let is_retry_topic = pop.retry == Some(key);
+        #[cfg(feature = "grpc")]
+        if let Protocol::Grpc(receiver) = &pop.protocol {
+            return self.select_for_receiver(
+                now,
+                (receiver, pop.order.as_deref()),
+                group_queue,
+                is_retry_topic,
+                scanned,
+            );
+        }
+        let describe = |slice: &S::LogSlice| {
+            let (queue_id, offset) = (group_queue.2 as i32, record::queue_offset(slice.as_ref()));
+            DeliveredMessage { attempt: 1, queue_id, offset, is_retry_topic, lite: None }
+        };
+        scanned.slices.iter().map(describe).collect()
+    }
+
+    /// Records the consumer of newly popped messages. A remoting consumer gets the estimated numbers of earlier orderly
+    /// deliveries in `times`, whereas the attempts of a gRPC consumer are exact and replace them.
+    fn record_attempts(&mut self, pop: &HeldPop, queue: &GroupQueue, messages: &mut [DeliveredMessage], times: &[i32]) {
+        let failure: Arc<Failure> = Arc::new(match &pop.protocol {
+            Protocol::Remoting => self.expiry_on(pop.call.conn, &pop.group),
+            #[cfg(feature = "grpc")]
+            Protocol::Grpc(receiver) => Failure::expired(&receiver.client),
+        });
+        for (message, times) in messages.iter_mut().zip(times) {
+            let Some(state) = self.tables.offsets.in_flight_message_mut(queue, message.offset) else { continue };
+            state.failure = Some(Arc::clone(&failure));
+            if matches!(pop.protocol, Protocol::Remoting) {
+                message.attempt = times.saturating_add(1);
+            } else if pop.order.is_some() {
+                state.redeliveries = message.attempt - 1;
+            }
+        }
     }
 
     /// Returns whether a notification's filter is known to reject all of a queue's messages at `offsets`. As in Apache's
@@ -263,7 +303,7 @@ impl<S: Store> Broker<S> {
     /// Builds the response for a pop, or suspends the request if there is nothing to return yet.
     fn finish_pop(&mut self, now: Now, pop: HeldPop, batch: PopBatch<S::LogSlice>) -> HandlerResult<S::LogSlice> {
         let is_notification = pop.kind == PopKind::Notification;
-        let has_messages = !batch.slices.is_empty() || is_notification && batch.remaining > 0;
+        let has_messages = !batch.delivered.slices.is_empty() || is_notification && batch.remaining > 0;
         let code = match batch.missing {
             Some(missing) if !has_messages => {
                 let (call, pop_group) = (pop.call, Some(pop.group.clone()));
@@ -277,10 +317,16 @@ impl<S: Store> Broker<S> {
             }
             None if has_messages => Code::SUCCESS,
             None if pop.kind == PopKind::Peek => Code::PULL_NOT_FOUND,
-            None if batch.has_more || pop.deadline <= now.mono => Code::POLLING_TIMEOUT,
-            None if self.parked.pops.len() >= self.config.max_held_pulls => Code::POLLING_FULL,
+            None if pop.deadline <= now.mono => Code::POLLING_TIMEOUT,
+            None if self.parked.pops.len() >= self.config.max_held_pulls => {
+                if batch.has_more {
+                    Code::POLLING_TIMEOUT
+                } else {
+                    Code::POLLING_FULL
+                }
+            }
             None => {
-                self.parked.pops.park(pop.deadline, pop);
+                self.parked.pops.park(if batch.has_more { now.mono.plus_ms(1) } else { pop.deadline }, pop);
                 return Ok(None);
             }
         };
@@ -291,30 +337,13 @@ impl<S: Store> Broker<S> {
             return Ok(Some(pop_reply(Code::SUCCESS, fields, Vec::new())));
         }
         self.statistics.record_read(&pop.group, has_messages, now.mono.ms_since(pop.started_at));
-        let ms = if let PopKind::Pop(ms) = pop.kind { ms } else { 0 };
-        #[cfg(feature = "grpc")]
-        if let Some(receiver) = pop.receiver {
-            let delivered = Delivered { popped_at: now.wall, slices: batch.slices, messages: batch.messages };
-            return self.finish_receive(pop.call, receiver, code, delivered);
-        }
-        let revive = if pop.order.is_some() { ORDERLY_REVIVE_QUEUE } else { 0 };
-        let fields = [
-            ("popTime", now.wall.0.to_string()),
-            ("invisibleTime", ms.to_string()),
-            ("reviveQid", revive.to_string()),
-            ("restNum", batch.remaining.to_string()),
-            ("startOffsetInfo", batch.start_offset_info),
-            ("msgOffsetInfo", batch.msg_offset_info),
-            ("orderCountInfo", batch.order_count_info),
-        ];
-        let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
-        let reply = pop_reply(code, fields, batch.slices);
-        // A new Raft leader must know that these messages are in flight, or it would give them to a second consumer.
-        if has_messages && pop.kind != PopKind::Peek {
-            self.reply_when_committed(pop.call, reply)
-        } else {
-            Ok(Some(reply))
-        }
+        let (remaining, is_ordered) = (batch.remaining, pop.order.is_some());
+        let is_retry_topic = self.log.queues().topic_name(pop.topic).starts_with(RETRY);
+        let response = match pop.kind {
+            PopKind::Pop(invisible_ms) => PopResponse::Pop { invisible_ms, remaining, is_ordered, is_retry_topic },
+            _ => PopResponse::Peek { remaining },
+        };
+        self.deliver_batch(pop.call, pop.protocol, response, code, batch.delivered)
     }
 
     /// Acknowledges a popped message. Returns `false` if the message is not in flight under this receipt, which is the
@@ -374,27 +403,6 @@ impl<S: Store> Broker<S> {
     }
 }
 
-impl<L> PopBatch<L> {
-    /// Adds the offsets popped from one queue to the response headers `startOffsetInfo`, `msgOffsetInfo` and, for an
-    /// orderly pop, `orderCountInfo`. The client builds its receipt handles from these headers.
-    fn add_receipt_info(&mut self, (_, topic, id): &GroupQueue, offsets: &[i64], times: &[i32], in_order: bool) {
-        let retry = u8::from(topic.starts_with(RETRY));
-        let list = |text: &mut String, entry: &dyn core::fmt::Display| {
-            let separator = if text.is_empty() { "" } else { ";" };
-            let _ = write!(text, "{separator}{retry} {entry}");
-        };
-        let all: Vec<String> = offsets.iter().map(ToString::to_string).collect();
-        list(&mut self.start_offset_info, &format_args!("{id} {}", offsets.first().unwrap_or(&0)));
-        list(&mut self.msg_offset_info, &format_args!("{id} {}", all.join(",")));
-        if in_order {
-            for (offset, times) in offsets.iter().zip(times).filter(|(_, times)| **times > 0) {
-                list(&mut self.order_count_info, &format_args!("qo{id}%{offset} {times}"));
-            }
-            list(&mut self.order_count_info, &format_args!("{id} {}", times.iter().min().unwrap_or(&0)));
-        }
-    }
-}
-
 /// Returns the name of the pop retry topic for a consumer group and topic.
 pub(crate) fn retry_topic(group: &str, topic: &str) -> String {
     format!("{RETRY}{group}_{topic}")
@@ -408,12 +416,4 @@ fn is_other_groups_retry(retry: &str, requested_topic: &str, record: &[u8]) -> b
     from.is_some_and(|from| {
         from != requested_topic && retry.strip_suffix(from).is_some_and(|group| group.ends_with('_'))
     })
-}
-
-pub(crate) fn pop_reply<L>(
-    code: Code,
-    fields: impl IntoIterator<Item = (&'static str, String)>,
-    slices: Vec<L>,
-) -> Reply<L> {
-    Reply::Generic(GenericResponse { code, fields: fields.into_iter().collect(), body: Vec::new(), slices })
 }

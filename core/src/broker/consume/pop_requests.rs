@@ -4,14 +4,16 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::pop::{pop_reply, retry_topic};
+use super::batch::{ORDERLY_REVIVE_QUEUE, pop_reply};
+use super::pop::retry_topic;
+use super::receipt::{Change, Receipt};
 use crate::broker::clients::filter::Filter;
-use crate::broker::parked::pops::{HeldPop, PopKind, PopStart};
-use crate::broker::tables::offsets::in_flight::GroupQueue;
+use crate::broker::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::broker::tables::subscription_groups::check_group_name;
 use crate::broker::tables::topics::{READ, RETRY};
 use crate::broker::{Broker, HandlerResult, bad_body};
 use crate::ids::Call;
+use crate::record::failure::Cause;
 use crate::store::Store;
 use crate::store::consume_queue::OffsetRange;
 use crate::time::{Now, Unix};
@@ -27,6 +29,18 @@ pub(crate) const MAX_HOLD_MS: i64 = 60_000;
 /// Maximum length in bytes of the `attemptId` of an orderly pop. The id is persisted while the popped messages are in
 /// flight.
 const MAX_ATTEMPT_ID_LEN: usize = 255;
+
+/// The parameters that pops, peeks and notification requests share.
+#[derive(Clone, Copy)]
+pub(super) struct PopRequest<'a> {
+    pub group: &'a str,
+    pub queue: QueueRef<'a>,
+    pub kind: PopKind,
+    pub max: i32,
+    pub poll_ms: i64,
+    /// The attempt id of an orderly pop, which may be empty.
+    pub order: Option<&'a str>,
+}
 
 impl<S: Store> Broker<S> {
     /// Dispatches a request from a pop consumer to its handler.
@@ -54,7 +68,7 @@ impl<S: Store> Broker<S> {
                 let kind = PopKind::Pop(self.validate_invisible_time(invisible_ms)?);
                 self.check_pull_quota(now.mono, call.conn)?;
                 let order = order.then(|| attempt.unwrap_or_default());
-                let pop = self.validate_pop(now, call, (group, queue), (kind, max), poll_ms, order)?;
+                let pop = self.validate_pop(now, call, PopRequest { group, queue, kind, max, poll_ms, order })?;
                 let text = expression.filter(|text| !text.is_empty()).unwrap_or("*");
                 let filter =
                     self.clients.filters.for_expression(&self.config, expression_type.unwrap_or_default(), text)?;
@@ -66,13 +80,20 @@ impl<S: Store> Broker<S> {
                 self.run_pop(now, HeldPop { filter, start, ..pop })
             }
             Request::Peek { group, queue, max } => {
-                let pop = self.validate_pop(now, call, (group, queue), (PopKind::Peek, max), 0, None)?;
+                let pop = self.validate_pop(
+                    now,
+                    call,
+                    PopRequest { group, queue, kind: PopKind::Peek, max, poll_ms: 0, order: None },
+                )?;
                 self.run_pop(now, pop)
             }
             Request::Notification { group, queue, poll_ms, order, attempt, expression_type, expression } => {
                 let order = order.then(|| attempt.unwrap_or_default());
-                let mut pop =
-                    self.validate_pop(now, call, (group, queue), (PopKind::Notification, 1), poll_ms, order)?;
+                let mut pop = self.validate_pop(
+                    now,
+                    call,
+                    PopRequest { group, queue, kind: PopKind::Notification, max: 1, poll_ms, order },
+                )?;
                 // The filter only saves wake-ups, so one that cannot be applied is ignored, and the next pop reports the
                 // cause. A sender who may not read the messages must not learn their properties through a filter.
                 if let (Some(kind), Some(text)) = (expression_type.filter(|kind| !kind.is_empty()), expression)
@@ -83,18 +104,9 @@ impl<S: Store> Broker<S> {
                 }
                 self.run_pop(now, pop)
             }
-            Request::Ack { group, queue, receipt, offset, lite: Some(lite) } if !lite.is_empty() => {
-                self.ack_lite(call, (group, queue, lite), (receipt, offset))
-            }
-            Request::ChangeInvisible { group, queue, receipt, offset, invisible_ms, suspend, lite: Some(lite) }
-                if !lite.is_empty() =>
-            {
-                let change = (self.validate_invisible_time(invisible_ms)?, suspend == Some(true));
-                self.change_lite_invisible_time((group, queue, lite), (receipt, offset), change)
-            }
-            Request::Ack { group, queue, receipt, offset, lite: _ } => {
-                let (group_queue, at) = self.receipt(group, queue, receipt, offset)?;
-                self.ack_popped(now, &group_queue, offset, at);
+            // A duplicate or late ack is not an error.
+            Request::Ack { group, queue, receipt, offset, lite } => {
+                self.ack_delivery(now, &self.parse_receipt(group, queue, lite, receipt, offset)?);
                 self.reply_when_committed(call, Reply::Done)
             }
             Request::BatchAck { acks: body } => {
@@ -112,24 +124,28 @@ impl<S: Store> Broker<S> {
                 }
                 self.reply_when_committed(call, Reply::Done)
             }
-            Request::ChangeInvisible { group, queue, receipt, offset, invisible_ms, suspend, lite: _ } => {
-                let ms = self.validate_invisible_time(invisible_ms)?;
-                let (group_queue, at) = self.receipt(group, queue, receipt, offset)?;
-                let until = now.mono.plus_ms(ms);
-                let popped = self
-                    .tables
-                    .offsets
-                    .change_invisible_time(&group_queue, offset, at, (now.wall, until), suspend == Some(true))
-                    .ok_or_else(|| {
-                        stale_receipt(&format!(
-                            "offset {offset} in queue {} of topic [{}]",
-                            group_queue.2, group_queue.1
-                        ))
-                    })?;
-                self.deferred.wake_at(until);
-                let invisible = (now.wall + ms as i64) - popped;
-                let fields =
-                    [("popTime", popped.0), ("invisibleTime", invisible), ("reviveQid", revive_queue(receipt))];
+            Request::ChangeInvisible {
+                group,
+                queue,
+                receipt: handle,
+                offset,
+                invisible_ms,
+                suspend,
+                failure,
+                lite,
+            } => {
+                let (invisible_ms, failure) =
+                    (self.validate_invisible_time(invisible_ms)?, Cause::parse_report(failure));
+                let receipt = self.parse_receipt(group, queue, lite, handle, offset)?;
+                let change = Change { invisible_ms, suspend: suspend == Some(true), failure, replaces_receipt: true };
+                let popped = self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
+                self.serve_lite_pops(now);
+                let revive_queue = match lite {
+                    None | Some("") => handle.split(' ').nth(3).and_then(|queue| queue.parse().ok()).unwrap_or(0),
+                    Some(_) => ORDERLY_REVIVE_QUEUE.into(),
+                };
+                let invisible = ((now.wall + invisible_ms as i64) - popped).max(0);
+                let fields = [("popTime", popped.0), ("invisibleTime", invisible), ("reviveQid", revive_queue)];
                 let fields = fields.map(|(name, value)| (name, value.to_string()));
                 self.reply_when_committed(call, pop_reply(Code::SUCCESS, fields, Vec::new()))
             }
@@ -149,15 +165,8 @@ impl<S: Store> Broker<S> {
     }
 
     /// Validates a pop, peek or notification request and converts it to a [`HeldPop`].
-    pub(super) fn validate_pop(
-        &mut self,
-        now: Now,
-        call: Call,
-        (group, queue): (&str, QueueRef<'_>),
-        (kind, max): (PopKind, i32),
-        poll_ms: i64,
-        order: Option<&str>,
-    ) -> Result<HeldPop, Refusal> {
+    pub(super) fn validate_pop(&mut self, now: Now, call: Call, request: PopRequest<'_>) -> Result<HeldPop, Refusal> {
+        let PopRequest { group, queue, kind, max, poll_ms, order } = request;
         let name = queue.topic;
         check_group_name(group)?;
         self.check_group_can_read(now, group, name, false)?;
@@ -203,8 +212,7 @@ impl<S: Store> Broker<S> {
             order: order.map(Into::into),
             start: PopStart::First,
             started_at: now.mono,
-            #[cfg(feature = "grpc")]
-            receiver: None,
+            protocol: Protocol::Remoting,
             deadline: now.mono.plus_ms(poll_ms.clamp(0, MAX_HOLD_MS) as u64),
         })
     }
@@ -217,23 +225,36 @@ impl<S: Store> Broker<S> {
         })
     }
 
-    /// Validates a receipt. Returns the message's queue and the pop time in the receipt.
-    fn receipt(
+    /// Validates a remoting client's receipt handle and the position that comes with it.
+    fn parse_receipt(
         &self,
         group: &str,
         queue: QueueRef<'_>,
-        receipt: &str,
+        lite: Option<&str>,
+        handle: &str,
         offset: i64,
-    ) -> Result<(GroupQueue, Unix), Refusal> {
-        let (_, id, OffsetRange { min, max }) = self.resolve_queue(queue)?;
-        if !(min as i64..max as i64).contains(&offset) {
-            let reason = format!(
-                "offset {offset} is out of range for queue {id} of topic [{}]: the valid range is [{min}, {max})",
-                queue.topic
-            );
-            return Err(Refusal::new(Code::NO_MESSAGE, reason));
+    ) -> Result<Receipt, Refusal> {
+        let lite = lite.filter(|name| !name.is_empty());
+        if let Some(name) = lite {
+            self.check_lite_receipt(group, queue.topic, name)?;
+        } else {
+            let (_, id, OffsetRange { min, max }) = self.resolve_queue(queue)?;
+            if !(min as i64..max as i64).contains(&offset) {
+                let reason = format!(
+                    "offset {offset} is out of range for queue {id} of topic [{}]: the valid range is [{min}, {max})",
+                    queue.topic
+                );
+                return Err(Refusal::new(Code::NO_MESSAGE, reason));
+            }
         }
-        Ok(((group.into(), queue.topic.into(), id), receipt_time(receipt)?))
+        let popped_at = handle.split(' ').nth(1).and_then(|at| at.parse().ok()).map(Unix).ok_or_else(|| {
+            let reason = format!(
+                "invalid receipt handle [{}]; use the value of the message's POP_CK property",
+                handle.escape_debug()
+            );
+            Refusal::new(Code::INVALID_PARAMETER, reason)
+        })?;
+        Ok(Receipt { offset, popped_at, source: self.delivery_source(group, queue, false, lite) })
     }
 }
 
@@ -247,27 +268,4 @@ pub(crate) fn check_pop_limits(max: i32, attempt: Option<&str>) -> Result<(), Re
         return Ok(());
     };
     Err(Refusal::new(Code::INVALID_PARAMETER, reason))
-}
-
-/// Returns the pop time in a receipt handle.
-pub(crate) fn receipt_time(receipt: &str) -> Result<Unix, Refusal> {
-    receipt.split(' ').nth(1).and_then(|at| at.parse().ok()).map(Unix).ok_or_else(|| {
-        let reason = format!(
-            "invalid receipt handle [{}]; use the value of the message's POP_CK property",
-            receipt.escape_debug()
-        );
-        Refusal::new(Code::INVALID_PARAMETER, reason)
-    })
-}
-
-/// Returns the refusal for the receipt handle of a message that is no longer in flight. `message` describes its position.
-pub(crate) fn stale_receipt(message: &str) -> Refusal {
-    let reason = format!(
-        "the receipt handle for {message} is no longer valid: the message was already acknowledged, or its invisible time expired"
-    );
-    Refusal::new(Code::NO_MESSAGE, reason)
-}
-
-fn revive_queue(receipt: &str) -> i64 {
-    receipt.split(' ').nth(3).and_then(|queue| queue.parse().ok()).unwrap_or(0)
 }

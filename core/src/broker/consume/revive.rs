@@ -12,25 +12,22 @@
 //!   produces a duplicate (DEL-2).
 //! - In a Raft group, one entry carries both the copy and the removal.
 
-use alloc::borrow::{Cow, ToOwned};
-use alloc::format;
+use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use super::pop::retry_topic;
+use super::retry::{Original, dead_letter_plan};
 use crate::broker::Broker;
 use crate::broker::deferred::DeliveryPlan;
 use crate::broker::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
-use crate::broker::produce::types::PutError;
-use crate::broker::tables::offsets::in_flight::{Expired, GroupQueue};
-use crate::broker::tables::topics::{DLQ, RETRY};
+use crate::broker::tables::offsets::in_flight::{Expired, GroupQueue, InFlightMessage};
+use crate::broker::tables::topics::RETRY;
 use crate::planted::{Bug, planted};
-use crate::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP, ORIGIN_MESSAGE_ID, RETRY_TOPIC};
-use crate::record::{Record, offset_id};
+use crate::record::Record;
+use crate::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP};
 use crate::store::Store;
 use crate::store::consume_queue::{CqUnit, OffsetRange, TopicKey};
 use crate::time::{Instant, Now, Unix};
-use crate::wire::codes::Code;
 
 /// Maximum number of popped messages to collect for redelivery in one batch, after their invisible time has expired.
 const REVIVE_BATCH: usize = 64;
@@ -72,12 +69,12 @@ impl<S: Store> Broker<S> {
             Some(key) => self.read_cq_unit((key, *id), offset as u64)?,
             None => CqUnit::GAP,
         };
-        if unit.size > 0 && !planted(Bug::ForgottenPop) {
-            let is_retry = !self.tables.offsets.is_suspended(group_queue, offset);
+        let message = self.tables.offsets.in_flight_message(group_queue, offset).cloned();
+        if let Some(message) = message.filter(|_| unit.size > 0 && !planted(Bug::ForgottenPop)) {
             self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
                 let is_expected = (record.topic, record.queue_id, record.queue_offset) == (topic, *id as i32, offset);
                 (is_expected && !broker.is_past_reserve_time(record))
-                    .then(|| broker.retry_plan(now, group, record, at, is_retry))
+                    .then(|| broker.retry_plan(now, group, record, &message))
             })?;
             self.tables.offsets.required_flush_pos = self.log.end();
         }
@@ -85,65 +82,31 @@ impl<S: Store> Broker<S> {
         Ok(())
     }
 
-    /// Appends a copy of a message to its group's dead-letter topic, and adds `retries` to the copy's retry count.
-    /// Returns `false` if the log cannot take it now.
-    pub(crate) fn append_dead_letter(&mut self, now: Now, group: &str, record: &Record<'_>, retries: i32) -> bool {
-        if self.check_writable().is_err() || self.is_entry_full() {
-            return false;
-        }
-        // A record in a retry topic is itself a copy, and already names the original.
-        let inherited = |name| properties::get(record.properties, name).filter(|_| record.topic.starts_with(RETRY));
-        let topic = String::from(inherited(RETRY_TOPIC).unwrap_or(record.topic));
-        let origin =
-            inherited(ORIGIN_MESSAGE_ID).map_or_else(|| offset_id(&record.store_host, record.position), String::from);
-        let plan = DeliveryPlan {
-            topic: Some(format!("{DLQ}{group}").into()),
-            added_retries: retries,
-            added: [(RETRY_TOPIC, topic.into()), (ORIGIN_MESSAGE_ID, origin.into())].into(),
-            ..DeliveryPlan::default()
-        };
-        match self.forward_record(now, record, &plan) {
-            // The offset that passes the message must not be saved before the copy is (DEL-1).
-            Ok(_) => self.tables.offsets.required_flush_pos = self.log.end(),
-            Err(PutError::Refused(refusal)) if refusal.code == Code::MESSAGE_ILLEGAL => {
-                self.skip_undeliverable(record.position);
-            }
-            Err(_) => return false,
-        }
-        true
-    }
-
-    fn retry_plan(&mut self, now: Now, group: &str, record: &Record<'_>, at: Unix, is_retry: bool) -> DeliveryPlan {
-        let max_retries = self.tables.groups.get(group).map_or(i32::MAX, |group| group.retry_max);
-        let is_exhausted = is_retry && record.reconsume_times >= max_retries;
-        let to = if is_exhausted {
-            format!("{DLQ}{group}")
-        } else if record.topic.starts_with(RETRY) {
-            record.topic.to_owned()
+    fn retry_plan(&mut self, now: Now, group: &str, record: &Record<'_>, message: &InFlightMessage) -> DeliveryPlan {
+        let (is_copy, is_failure) = (record.topic.starts_with(RETRY), !message.is_suspended);
+        let mut plan = if is_failure && self.is_exhausted(group, record.reconsume_times.saturating_add(1), None) {
+            dead_letter_plan(group, record, 1, message.failure.as_deref())
         } else {
-            retry_topic(group, record.topic)
+            let to = if is_copy { record.topic.to_owned() } else { retry_topic(group, record.topic) };
+            let mut queue_id = 0;
+            if self.config.separate_retry_queues {
+                queue_id = record.queue_id as u32;
+                let queues = self.tables.topics.get(record.topic).map_or(0, |topic| topic.config.write_queues);
+                self.grow_retry_topic(now, &to, queues.max(record.queue_id + 1));
+            }
+            let mut added = Original::of(record, is_copy).retry();
+            added.push((ORIGIN_GROUP, group.to_owned().into()));
+            DeliveryPlan {
+                topic: Some(to.into()),
+                queue_id,
+                added_retries: is_failure.into(),
+                added,
+                is_carried: false,
+            }
         };
-        let mut queue_id = 0;
-        if self.config.separate_retry_queues && !is_exhausted {
-            queue_id = record.queue_id as u32;
-            let queues = self.tables.topics.get(record.topic).map_or(0, |topic| topic.config.write_queues);
-            self.grow_retry_topic(now, &to, queues.max(record.queue_id + 1));
-        }
-        let property = |name| properties::get(record.properties, name).map(ToOwned::to_owned);
-        // `RETRY_TOPIC` names the message's original topic. Trust it only on a record from a retry topic, because a
-        // producer may have set it on the original message.
-        let from = property(RETRY_TOPIC).filter(|_| record.topic.starts_with(RETRY));
-        let added: [(_, String); 4] = [
-            (RETRY_TOPIC, from.unwrap_or_else(|| record.topic.to_owned())),
-            (
-                ORIGIN_MESSAGE_ID,
-                property(ORIGIN_MESSAGE_ID).unwrap_or_else(|| offset_id(&record.store_host, record.position)),
-            ),
-            (FIRST_POP_TIME, property(FIRST_POP_TIME).unwrap_or_else(|| at.0.to_string())),
-            (ORIGIN_GROUP, group.to_owned()),
-        ];
-        let added = Vec::from(added.map(|(name, value)| (name, Cow::Owned(value))));
-        DeliveryPlan { topic: Some(to.into()), queue_id, added_retries: is_retry.into(), added, is_carried: false }
+        let first_pop = properties::get(record.properties, FIRST_POP_TIME).map(ToOwned::to_owned);
+        plan.added.push((FIRST_POP_TIME, first_pop.unwrap_or_else(|| message.popped_at.0.to_string()).into()));
+        plan
     }
 
     /// Makes sure that a pop reads every queue of its retry topic in which `group` has retries left (DEL-1). The topic

@@ -9,15 +9,18 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
+use super::failure::Failure;
+use super::retry::{Added, Original};
+use crate::broker::Broker;
 use crate::broker::produce::types::{Destination, PutError};
 use crate::broker::tables::group_attributes::bound_topic;
 use crate::broker::tables::topics::{DLQ, RETRY, WRITE};
-use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, LogPos};
-use crate::machine::Admission;
+use crate::record::Record;
+use crate::record::failure::Cause;
 use crate::record::properties::{self, CRC32, DELAY, ORIGIN_MESSAGE_ID, RETRY_TOPIC, SystemProperties, WAIT};
-use crate::record::{Record, offset_id};
 use crate::store::Store;
 use crate::time::Now;
 use crate::wire::codes::Code;
@@ -30,45 +33,26 @@ const FIRST_RETRY_LEVEL: i32 = 3;
 
 /// A send-back request. Owns its data, so that it can resume after the message is loaded from storage.
 #[derive(Clone, Debug)]
-struct SendBack {
-    call: Call,
+pub(crate) struct SendBack {
+    pub call: Call,
     /// The message's physical offset.
-    at: i64,
-    group: String,
+    pub at: i64,
+    pub group: String,
     /// The topic that the request was authorized for. The message must belong to it (SEC-4).
-    authorized_topic: Option<String>,
+    pub authorized_topic: Option<String>,
     /// The delay level. Zero derives the level from the retry count, and a negative value dead-letters the message.
-    level: i32,
+    pub level: i32,
     /// The consumer's retry limit, which overrides the group's.
-    max_retries: Option<i32>,
-    /// Whether the message was already loaded from storage once. A second cache miss fails the request.
-    loaded: bool,
+    pub max_retries: Option<i32>,
+    pub failure: Failure,
 }
 
 impl<S: Store> Broker<S> {
-    /// Handles a send-back: schedules the message for redelivery or dead-letters it.
-    pub(crate) fn send_back(
-        &mut self,
-        now: Now,
-        call: Call,
-        (at, group, topic): (i64, &str, &str),
-        (level, max_retries): (i32, Option<i32>),
-    ) -> Admission {
-        let authorized_topic = self.tables.access.is_authorization_enabled().then(|| topic.into());
-        let request = SendBack { call, at, group: group.into(), authorized_topic, level, max_retries, loaded: false };
-        let result = self.store_send_back(now, request);
-        self.finish_put(call, result)
-    }
-
-    /// Resumes a send-back after its message is loaded.
-    fn resume_send_back(&mut self, now: Now, request: SendBack) -> HandlerResult<S::LogSlice> {
-        Self::finish_resumed_put(self.store_send_back(now, request))
-    }
-
-    fn store_send_back(&mut self, now: Now, request: SendBack) -> Result<(), PutError> {
+    /// Schedules a message for redelivery or dead-letters it. If `is_loaded`, another cache miss fails the request.
+    pub(crate) fn send_back(&mut self, now: Now, request: SendBack, is_loaded: bool) -> Result<(), PutError> {
         self.check_writable()?;
         let group = self.tables.groups.get_or_create(&self.config, now.wall, &request.group)?;
-        let (queues, max) = (group.retry_queues, request.max_retries.unwrap_or(group.retry_max));
+        let queues = group.retry_queues;
         // A lite group reads no retry topic, so a retry copy would be lost. Its clients retry by not acknowledging.
         let is_lite = bound_topic(group).is_some();
         if queues <= 0 && !is_lite {
@@ -85,9 +69,10 @@ impl<S: Store> Broker<S> {
         let at = LogPos(u64::try_from(request.at).map_err(|_| not_found())?);
         let slice = match self.log.record_at(at) {
             Ok(slice) => slice,
-            Err(missing) if !request.loaded => {
-                let (call, request) = (request.call, SendBack { loaded: true, ..request });
-                self.park_load(missing, call, move |broker, now, _| broker.resume_send_back(now, request));
+            Err(missing) if !is_loaded => {
+                self.park_load(missing, request.call, move |broker, now, _| {
+                    Self::finish_resumed_put(broker.send_back(now, request, true))
+                });
                 return Ok(());
             }
             Err(_) => None,
@@ -102,9 +87,10 @@ impl<S: Store> Broker<S> {
             return Err(Refusal::new(Code::NO_PERMISSION, remark).into());
         }
         let get = |name| properties::get(record.properties, name);
+        let original = Original::of(&record, record.topic.starts_with(RETRY) || record.topic.starts_with(DLQ));
         let belongs_to = |topic: &str| {
             record.topic == topic
-                || get(RETRY_TOPIC) == Some(topic)
+                || original.topic == topic
                 || is_lite && properties::light_offset(record.properties, topic).is_some()
         };
         if request.authorized_topic.as_deref().is_some_and(|topic| !belongs_to(topic)) {
@@ -114,29 +100,27 @@ impl<S: Store> Broker<S> {
         if self.is_past_reserve_time(&record) {
             return Err(not_found());
         }
+        let attempts = record.reconsume_times.saturating_add(1);
         let level = match request.level {
-            _ if is_lite || record.reconsume_times >= max => None,
+            _ if is_lite || self.is_exhausted(&request.group, attempts, request.max_retries) => None,
             ..0 => None,
             0 => Some(FIRST_RETRY_LEVEL.saturating_add(record.reconsume_times.max(0))),
             level => Some(level),
         };
-        let (name, queues) = match level {
-            Some(_) => (format!("{RETRY}{}", request.group), queues),
-            None => (format!("{DLQ}{}", request.group), 1),
+        let (name, queues, mut added) = match level {
+            Some(_) => (format!("{RETRY}{}", request.group), queues, original.retry()),
+            None => {
+                (format!("{DLQ}{}", request.group), 1, original.dead_letter(&request.group, Some(&request.failure)))
+            }
         };
         let destination = self.retry_destination(&name, queues)?;
-
-        let origin =
-            get(ORIGIN_MESSAGE_ID).map_or_else(|| offset_id(&record.store_host, record.position), ToString::to_string);
-        let level_text = level.unwrap_or(0).to_string();
-        let added = [
-            (RETRY_TOPIC, get(RETRY_TOPIC).unwrap_or(record.topic)),
-            (ORIGIN_MESSAGE_ID, &origin),
-            (WAIT, "false"),
-            (DELAY, &level_text),
-            (properties::SUBJECT, get(properties::SUBJECT).unwrap_or_default()),
-        ];
-        let text = properties::without(record.properties, &[CRC32, RETRY_TOPIC, ORIGIN_MESSAGE_ID, WAIT, DELAY]);
+        let subject = get(properties::SUBJECT).unwrap_or_default().to_string();
+        added.extend([
+            (WAIT, "false".into()),
+            (DELAY, level.unwrap_or(0).to_string().into()),
+            (properties::SUBJECT, subject.into()),
+        ]);
+        let (text, added) = apply(record.properties, &added);
         let send = SendMessage {
             group: "",
             topic: &name,
@@ -147,16 +131,16 @@ impl<S: Store> Broker<S> {
             born_at: record.born_at,
             flag: record.flag,
             properties: &text,
-            reconsume_times: record.reconsume_times.saturating_add(1),
+            reconsume_times: attempts,
             max_reconsume_times: None,
             batch: false,
             body: record.body,
         };
         let props =
             SystemProperties { delay: level.unwrap_or(0), half: false, timer: false, ..SystemProperties::parse(&text) };
-        let stored = self.put(now, record.born_host, &send, &props, &destination, &properties::encode(added))?;
+        let stored = self.put(now, record.born_host, &send, &props, &destination, &added)?;
         if level.is_none() {
-            self.count_dead_letter(&request.group, added[0].1);
+            self.count_dead_letter(&request.group, original.topic);
         }
         self.park_ack(now, request.call, &stored.log, true, Reply::Done);
         Ok(())
@@ -185,13 +169,35 @@ impl<S: Store> Broker<S> {
         })
     }
 
-    /// Returns the dead-letter topic if a message sent to a retry topic must be dead-lettered instead. That is the case
-    /// if the message exceeds the retry limit, or if the group holds queue locks. Such a group consumes in order, and
-    /// later messages would overtake the retry.
-    pub(crate) fn dead_letter_topic(&mut self, now: Now, send: &SendMessage<'_>) -> Result<Option<String>, Refusal> {
-        let Some(name) = send.topic.strip_prefix(RETRY) else { return Ok(None) };
-        let group = self.tables.groups.get_or_create(&self.config, now.wall, name)?;
-        let exhausted = send.reconsume_times > send.max_reconsume_times.unwrap_or(group.retry_max);
-        Ok((exhausted || self.clients.locks.has_any(now.mono, name)).then(|| format!("{DLQ}{name}")))
+    /// Returns the topic and the properties of a dead letter, if a message that a client sends to a retry topic must become
+    /// one: it exceeds the retry limit, or the group holds queue locks, so that later messages would overtake the retry.
+    pub(crate) fn divert_to_dead_letters(
+        &mut self,
+        now: Now,
+        call: Call,
+        send: &SendMessage<'_>,
+    ) -> Result<Option<(String, String)>, Refusal> {
+        let Some(group) = send.topic.strip_prefix(RETRY) else { return Ok(None) };
+        self.tables.groups.get_or_create(&self.config, now.wall, group)?;
+        let is_exhausted = self.is_exhausted(group, send.reconsume_times, send.max_reconsume_times);
+        if !is_exhausted && !self.clients.locks.has_any(now.mono, group) {
+            return Ok(None);
+        }
+        let get = |name| properties::get(send.properties, name).unwrap_or_default();
+        let original =
+            Original { topic: get(RETRY_TOPIC), id: get(ORIGIN_MESSAGE_ID).into(), properties: send.properties };
+        let mut added = original.dead_letter(group, Some(&self.expiry_on(call.conn, group).with((Cause::Handler, ""))));
+        added.push((DELAY, "-1".into()));
+        let (text, added) = apply(send.properties, &added);
+        Ok(Some((format!("{DLQ}{group}"), text + &added)))
     }
+}
+
+/// Returns the properties that a copy keeps, and the encoded ones that it gains.
+fn apply(text: &str, added: &Added) -> (String, String) {
+    let replaced: Vec<&str> = added.iter().map(|(name, _)| *name).chain([CRC32]).collect();
+    (
+        properties::without(text, &replaced).into(),
+        properties::encode(added.iter().map(|(name, value)| (*name, &**value))),
+    )
 }

@@ -1,21 +1,22 @@
 //! Serves the gRPC consumers of lite groups.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::held_pops::LitePop;
 use super::leases::GroupTopic;
 use super::members::{MemberKey, Owner};
+use super::receive::LiteRequest;
 use super::subscribe::check_client_id;
 use crate::broker::consume::delivery::ReceiveOptions;
-use crate::broker::tables::offsets::light::Name;
+use crate::broker::consume::failure::Failure;
+use crate::broker::parked::pops::Protocol;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, ConnId};
 use crate::store::Store;
 use crate::time::{Now, Unix};
 use crate::wire::body::lite::{SubscriptionAction, SubscriptionChange};
-use crate::wire::light::LiteTopic;
 use crate::wire::reply::Refusal;
-use crate::wire::request::DeliveredMessage;
 
 impl<S: Store> Broker<S> {
     /// Receives at most one message from each of a client's lite topics.
@@ -24,13 +25,13 @@ impl<S: Store> Broker<S> {
         now: Now,
         call: Call,
         receiver: ReceiveOptions,
-        (max, poll_ms): (i32, i64),
     ) -> HandlerResult<S::LogSlice> {
         self.attach_lite_client(now, call.conn, &receiver)?;
-        let names = (&*receiver.group, &*receiver.topic, &*receiver.client);
-        let limits = (max, receiver.invisible_ms as i64, poll_ms);
-        let pop = self.begin_lite_pop(now, call, names, limits, receiver.attempt.as_deref())?;
-        self.run_lite_pop(now, LitePop { receiver: Some(receiver), ..pop })
+        let ReceiveOptions { ref group, ref topic, ref client, max, poll_ms, .. } = receiver;
+        let (invisible_ms, attempt) = (receiver.invisible_ms as i64, receiver.attempt.as_deref());
+        let pop =
+            self.begin_lite_pop(now, call, LiteRequest { group, topic, client, max, invisible_ms, poll_ms, attempt })?;
+        self.run_lite_pop(now, LitePop { protocol: Protocol::Grpc(receiver), ..pop })
     }
 
     /// Ties a client to the connection on which it receives, because its subscriptions may have arrived through another
@@ -58,25 +59,16 @@ impl<S: Store> Broker<S> {
         self.apply_lite_change(now, (conn, &sender), &change, &[])
     }
 
-    /// Describes the message that a group has just received from each of `queues`.
-    pub(super) fn describe_leases(&self, group: &Name, queues: &[Name]) -> Vec<DeliveredMessage> {
-        let describe = |queue: &Name| {
-            let message = self.lite.leases.get(&(group.clone(), queue.clone()))?.messages.first()?;
-            Some(DeliveredMessage {
-                attempt: message.retries.saturating_add(1),
-                queue_id: 0,
-                offset: message.offset as i64,
-                is_retry_topic: false,
-                lite: LiteTopic::from_queue(queue).map(|topic| topic.name.into()),
-            })
-        };
-        queues.iter().filter_map(describe).collect()
-    }
-
-    /// Returns the retry count of a message, or `None` if it is not in flight under this pop time.
-    pub(crate) fn leased_retries(&self, key: &GroupTopic, offset: i64, popped_at: Unix) -> Option<i32> {
+    /// Returns the retry count and the latest failure of a message, or `None` if it is not in flight under this pop time.
+    pub(crate) fn leased_state(
+        &self,
+        key: &GroupTopic,
+        offset: i64,
+        popped_at: Unix,
+    ) -> Option<(i32, Option<Arc<Failure>>)> {
         let lease = self.lite.leases.get(key).filter(|lease| lease.popped_at == popped_at)?;
-        lease.messages.iter().find(|message| message.offset as i64 == offset).map(|message| message.retries)
+        let message = lease.messages.iter().find(|message| message.offset as i64 == offset)?;
+        Some((message.retries, lease.failure.clone()))
     }
 
     /// Removes a connection's suspended receives for which `is_selected` accepts the call and the group, and returns

@@ -5,6 +5,7 @@ use core::net::IpAddr;
 
 use super::members::MemberId;
 use crate::auth::Principal;
+use crate::broker::parked::pops::Protocol;
 use crate::broker::parked::reads::Read;
 use crate::broker::tables::offsets::light::Name;
 use crate::ids::Call;
@@ -22,20 +23,14 @@ pub struct LitePop {
     pub invisible_ms: u64,
     pub attempt: Option<String>,
     pub deadline: Instant,
-    /// Set if the request comes from a gRPC consumer.
-    #[cfg(feature = "grpc")]
-    pub receiver: Option<crate::broker::consume::delivery::ReceiveOptions>,
+    pub protocol: Protocol,
 }
 
 impl LitePop {
     /// Returns the maximum number of messages to take from one lite topic. gRPC clients may process the messages of a
     /// response concurrently, so they get one at a time.
     pub fn max_per_topic(&self) -> usize {
-        #[cfg(feature = "grpc")]
-        if self.receiver.is_some() {
-            return 1;
-        }
-        self.max
+        if matches!(self.protocol, Protocol::Remoting) { self.max } else { 1 }
     }
 }
 

@@ -7,10 +7,12 @@
 //! one bad message does not take the rest of its batch to the dead-letter topic.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::collections::Index;
 use super::members::MemberId;
+use crate::broker::consume::failure::Failure;
 use crate::broker::tables::offsets::light::Name;
 use crate::ids::{ConnId, QueueOffset};
 use crate::time::{Instant, Unix};
@@ -42,6 +44,8 @@ pub struct Lease {
     /// The offset after the batch.
     pub next: QueueOffset,
     pub is_expired: bool,
+    /// The latest failure, which is charged to the first message.
+    pub failure: Option<Arc<Failure>>,
 }
 
 impl Lease {

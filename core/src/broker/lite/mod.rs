@@ -29,9 +29,10 @@ mod receive;
 mod state;
 mod subscribe;
 
-#[cfg(feature = "grpc")]
 pub(super) use leases::GroupTopic;
 pub(super) use state::LiteState;
+
+use receive::LiteRequest;
 
 use super::{Broker, HandlerResult, not_supported};
 use crate::ids::Call;
@@ -49,7 +50,7 @@ impl<S: Store> Broker<S> {
     ) -> HandlerResult<S::LogSlice> {
         let result = match request {
             Lite::Receive { client, group, topic, max, invisible_ms, poll_ms, born_at: _, attempt } => self
-                .begin_lite_pop(now, call, (group, topic, client), (max, invisible_ms, poll_ms), attempt)
+                .begin_lite_pop(now, call, LiteRequest { group, topic, client, max, invisible_ms, poll_ms, attempt })
                 .and_then(|pop| self.run_lite_pop(now, pop)),
             Lite::Subscribe { changes } => self.change_lite_subscriptions(now, call, changes.0),
             Lite::Unsubscribed { .. } => Err(not_supported(request.code())),

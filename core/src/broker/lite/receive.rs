@@ -5,7 +5,8 @@
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::held_pops::{LitePop, Recipient};
@@ -16,29 +17,43 @@ use crate::auth::Actions;
 use crate::broker::clients::filter::Filter;
 use crate::broker::clients::quotas::QuotaKey;
 use crate::broker::config::limit_reached;
-use crate::broker::consume::pop::{ORDERLY_REVIVE_QUEUE, pop_reply};
-use crate::broker::consume::pop_requests::{MAX_HOLD_MS, check_pop_limits, receipt_time, stale_receipt};
+use crate::broker::consume::batch::PopResponse;
+use crate::broker::consume::failure::Failure;
+use crate::broker::consume::pop_requests::{MAX_HOLD_MS, check_pop_limits};
+use crate::broker::consume::receipt::Change;
 use crate::broker::deferred::RETRY_MS;
 use crate::broker::machine::not_master;
 use crate::broker::parked::loads::LoadWaiter;
+use crate::broker::parked::pops::Protocol;
 use crate::broker::tables::group_attributes::bound_topic;
 use crate::broker::tables::offsets::light::{Name, parent_of};
 use crate::broker::tables::topics::{DLQ, READ};
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::Call;
+use crate::record::failure::Cause;
 use crate::record::{Record, properties};
 use crate::store::{CacheMiss, Store};
 use crate::time::{Now, Unix};
 use crate::wire::codes::{Code, request};
 use crate::wire::light::LiteTopic;
-use crate::wire::reply::{Refusal, Reply};
-use crate::wire::request::{Pop, QueueRef, Request};
+use crate::wire::reply::{Delivered, DeliveredMessage, Refusal};
+use crate::wire::request::{Pop, Request};
+
+/// A pop request of a remoting or gRPC client.
+#[derive(Clone, Copy)]
+pub(super) struct LiteRequest<'a> {
+    pub group: &'a str,
+    pub topic: &'a str,
+    pub client: &'a str,
+    pub max: i32,
+    pub invisible_ms: i64,
+    pub poll_ms: i64,
+    pub attempt: Option<&'a str>,
+}
 
 /// The messages that a pop has collected so far.
 struct LiteBatch<L> {
-    slices: Vec<L>,
-    /// The retry count of each message.
-    retries: Vec<i32>,
+    delivered: Delivered<L>,
     bytes: usize,
     /// The light queues that the messages come from.
     queues: Vec<Name>,
@@ -53,10 +68,9 @@ impl<S: Store> Broker<S> {
         &mut self,
         now: Now,
         call: Call,
-        (group, topic, client): (&str, &str, &str),
-        (max, invisible_ms, poll_ms): (i32, i64, i64),
-        attempt: Option<&str>,
+        request: LiteRequest<'_>,
     ) -> Result<LitePop, Refusal> {
+        let LiteRequest { group, topic, client, max, invisible_ms, poll_ms, attempt } = request;
         check_pop_limits(max, attempt)?;
         let invisible_ms = self.validate_invisible_time(invisible_ms)?;
         self.check_pull_quota(now.mono, call.conn)?;
@@ -79,8 +93,7 @@ impl<S: Store> Broker<S> {
             invisible_ms,
             attempt,
             deadline,
-            #[cfg(feature = "grpc")]
-            receiver: None,
+            protocol: Protocol::Remoting,
         })
     }
 
@@ -189,10 +202,10 @@ impl<S: Store> Broker<S> {
             let resource = "unacknowledged messages in lite groups";
             return Err(limit_reached(resource, self.config.max_in_flight, "maxInFlight", "acknowledge messages"));
         }
-        let (slices, retries, queues) = (Vec::new(), Vec::new(), Vec::new());
-        let mut batch = LiteBatch { slices, retries, bytes: 0, queues, missing: None, has_more: false };
+        let (delivered, queues) = (Delivered::empty(now.wall), Vec::new());
+        let mut batch = LiteBatch { delivered, bytes: 0, queues, missing: None, has_more: false };
         let mut left_ready = Vec::new();
-        while batch.slices.len() < pop.max
+        while batch.delivered.slices.len() < pop.max
             && batch.bytes < self.config.max_transfer_bytes
             && batch.missing.is_none()
             && let Some(queue) = self.lite.members.take_candidate(pop.member)
@@ -234,24 +247,32 @@ impl<S: Store> Broker<S> {
             self.set_light_offset(group, queue, end);
             return Ok(());
         }
-        let limits =
-            (pop.max_per_topic().min(pop.max - batch.slices.len()), self.config.max_transfer_bytes - batch.bytes);
+        let limits = (
+            pop.max_per_topic().min(pop.max - batch.delivered.slices.len()),
+            self.config.max_transfer_bytes - batch.bytes,
+        );
         let mut scanned = self.scan_light(queue, from, limits, &Filter::All)?;
         self.log.record_corruption(core::mem::take(&mut scanned.corrupt));
         let previous = self.lite.leases.take(key);
-        let max_retries = self.tables.groups.get(group).map_or(i32::MAX, |group| group.retry_max.max(0));
+        let failure = previous.as_ref().and_then(|lease| lease.failure.clone());
         let until = now.mono.plus_ms(pop.invisible_ms);
         let mut messages = Vec::with_capacity(scanned.slices.len());
         for slice in scanned.slices {
             let Ok((record, _)) = Record::parse(slice.as_ref()) else { continue };
             let Some(offset) = properties::light_offset(record.properties, queue) else { continue };
             let retries = previous.as_ref().map_or(0, |lease| lease.next_retries(offset));
-            if retries <= max_retries {
+            if !self.is_exhausted(group, retries, None) {
                 messages.push(Unacked { offset, until, retries, is_suspended: false });
-                batch.retries.push(retries);
+                batch.delivered.messages.push(DeliveredMessage {
+                    attempt: retries.saturating_add(1),
+                    queue_id: 0,
+                    offset: offset as i64,
+                    is_retry_topic: false,
+                    lite: LiteTopic::from_queue(queue).map(|topic| topic.name.into()),
+                });
                 batch.bytes += slice.as_ref().len();
-                batch.slices.push(slice);
-            } else if !self.append_dead_letter(now, group, &record, retries) {
+                batch.delivered.slices.push(slice);
+            } else if !self.append_dead_letter(now, group, &record, retries, failure.as_deref()) {
                 // Only the first message has retries, so nothing of this lite topic is in the batch yet.
                 if let Some(mut lease) = previous {
                     lease.release(Some(now.mono.plus_ms(RETRY_MS)));
@@ -262,7 +283,8 @@ impl<S: Store> Broker<S> {
         }
         batch.queues.extend((!messages.is_empty()).then(|| queue.clone()));
         let holder = Some((pop.member, pop.call.conn));
-        let lease = Lease { holder, popped_at: now.wall, messages, next: scanned.next, is_expired: false };
+        let failure = self.lite.members.get(pop.member).map(|member| Arc::new(Failure::expired(&member.key.client)));
+        let lease = Lease { holder, popped_at: now.wall, messages, next: scanned.next, is_expired: false, failure };
         let committed = lease.committed();
         self.lite.leases.put(key.clone(), lease);
         self.set_light_offset(group, queue, committed);
@@ -277,7 +299,7 @@ impl<S: Store> Broker<S> {
         parent: &str,
         batch: LiteBatch<S::LogSlice>,
     ) -> HandlerResult<S::LogSlice> {
-        if batch.slices.is_empty() {
+        if batch.delivered.slices.is_empty() {
             if let Some(missing) = batch.missing {
                 let (call, pop_group) = (pop.call, Some(String::from(&*pop.group)));
                 let resume = Box::new(move |broker: &mut Self, now, _: &[u8]| broker.run_lite_pop(now, pop));
@@ -295,58 +317,30 @@ impl<S: Store> Broker<S> {
             }
             self.statistics.record_read(&pop.group, false, 0);
             let code = if is_waiting { Code::POLLING_FULL } else { Code::POLLING_TIMEOUT };
-            #[cfg(feature = "grpc")]
-            if let Some(receiver) = pop.receiver {
-                return self.finish_receive(pop.call, receiver, code, crate::wire::request::Delivered::empty(now.wall));
-            }
-            return Ok(Some(lite_reply(code, now.wall, pop.invisible_ms, &[], Vec::new())));
+            return self.end_lite_pop(pop, code, batch.delivered);
         }
         if let Some(missing) = batch.missing {
             self.load_ahead(missing);
         }
-        let (count, bytes) = (batch.slices.len() as u64, batch.bytes as u64);
+        let (count, bytes) = (batch.delivered.slices.len() as u64, batch.bytes as u64);
         self.statistics.record_read(&pop.group, true, 0);
         if let Some(topic) = self.tables.topics.get(parent) {
             self.statistics.record_get(topic.key, &pop.group, count, bytes);
         }
         self.clients.quotas.charge(now.mono, QuotaKey::Consumer(pop.call.conn), self.config.client_quota, count, bytes);
-        #[cfg(feature = "grpc")]
-        let messages = pop.receiver.is_some().then(|| self.describe_leases(&pop.group, &batch.queues));
         if let Some(member) = self.lite.members.get_mut(pop.member) {
-            (member.last_consume, member.last_attempt) = (now.wall, pop.attempt.map(|attempt| (attempt, batch.queues)));
+            (member.last_consume, member.last_attempt) = (now.wall, pop.attempt.clone().map(|id| (id, batch.queues)));
         }
-        #[cfg(feature = "grpc")]
-        if let Some((receiver, messages)) = pop.receiver.zip(messages) {
-            let delivered = crate::wire::request::Delivered { popped_at: now.wall, slices: batch.slices, messages };
-            return self.finish_receive(pop.call, receiver, Code::SUCCESS, delivered);
-        }
-        // A deposed Raft leader must not hand out messages that the new leader gives to another client.
-        self.reply_when_committed(
-            pop.call,
-            lite_reply(Code::SUCCESS, now.wall, pop.invisible_ms, &batch.retries, batch.slices),
-        )
+        self.end_lite_pop(pop, Code::SUCCESS, batch.delivered)
     }
 
-    /// Responds to a suspended pop without messages.
-    pub(super) fn end_lite_pop(&mut self, pop: &LitePop) {
-        #[cfg(feature = "grpc")]
-        if pop.receiver.is_some() {
-            return self.reply_without_messages(pop.call);
-        }
-        let reply = lite_reply(Code::POLLING_TIMEOUT, self.now.wall, pop.invisible_ms, &[], Vec::new());
-        self.queue_reply(pop.call, reply);
-    }
-
-    /// Acknowledges a message. As in an ordinary pop, a duplicate or late ack is not an error.
-    pub(crate) fn ack_lite(
+    pub(super) fn end_lite_pop(
         &mut self,
-        call: Call,
-        (group, queue, lite): (&str, QueueRef<'_>, &str),
-        (receipt, offset): (&str, i64),
+        pop: LitePop,
+        code: Code,
+        batch: Delivered<S::LogSlice>,
     ) -> HandlerResult<S::LogSlice> {
-        let key = self.lite_receipt_key(group, queue, lite)?;
-        self.ack_leased(&key, offset, receipt_time(receipt)?);
-        self.reply_when_committed(call, Reply::Done)
+        self.deliver_batch(pop.call, pop.protocol, PopResponse::Lite { invisible_ms: pop.invisible_ms }, code, batch)
     }
 
     /// Removes a message from its lease. Returns `false` if the message is not in flight under this pop time.
@@ -360,44 +354,25 @@ impl<S: Store> Broker<S> {
         true
     }
 
-    /// Handles a request to change the invisible time of a message.
-    pub(crate) fn change_lite_invisible_time(
-        &mut self,
-        (group, queue, lite): (&str, QueueRef<'_>, &str),
-        (receipt, offset): (&str, i64),
-        (ms, suspend): (u64, bool),
-    ) -> HandlerResult<S::LogSlice> {
-        let (now, key, popped_at) = (self.now, self.lite_receipt_key(group, queue, lite)?, receipt_time(receipt)?);
-        if !self.change_leased(&key, offset, popped_at, (ms, suspend)) {
-            return Err(stale_receipt(&format!("offset {offset} in lite topic [{lite}] of topic [{}]", queue.topic)));
-        }
-        self.serve_lite_pops(now);
-        let invisible_ms = ((now.wall + ms as i64) - popped_at).max(0) as u64;
-        Ok(Some(lite_reply(Code::SUCCESS, popped_at, invisible_ms, &[], Vec::new())))
-    }
-
     /// Changes the invisible time of a message. A suspension also covers the later messages of the batch, which must
     /// not be delivered before it. Returns `false` if the message is not in flight under this pop time.
-    pub(crate) fn change_leased(
-        &mut self,
-        key: &GroupTopic,
-        offset: i64,
-        popped_at: Unix,
-        (ms, suspend): (u64, bool),
-    ) -> bool {
+    pub(crate) fn change_leased(&mut self, key: &GroupTopic, offset: i64, popped_at: Unix, change: Change<'_>) -> bool {
         let Some((mut lease, index)) = self.take_lease(key, popped_at, offset) else { return false };
-        for message in lease.messages.iter_mut().skip(index).take(if suspend { usize::MAX } else { 1 }) {
-            (message.until, message.is_suspended) = (self.now.mono.plus_ms(ms), suspend);
+        for message in lease.messages.iter_mut().skip(index).take(if change.suspend { usize::MAX } else { 1 }) {
+            (message.until, message.is_suspended) = (self.now.mono.plus_ms(change.invisible_ms), change.suspend);
+        }
+        // The later messages of a failed batch are returned or renewed, which must not hide the failure.
+        if !change.suspend && (index == 0 || change.failure.0 != Cause::Expired) {
+            Failure::update(&mut lease.failure, change.failure, &self.error_slots);
         }
         lease.is_expired = false;
         self.lite.leases.put(key.clone(), lease);
         true
     }
 
-    fn lite_receipt_key(&self, group: &str, queue: QueueRef<'_>, lite: &str) -> Result<GroupTopic, Refusal> {
-        check_lite_name(lite)?;
-        self.lite_settings(group, Some(queue.topic))?;
-        Ok((group.into(), LiteTopic { parent: queue.topic, name: lite }.queue().into()))
+    pub(crate) fn check_lite_receipt(&self, group: &str, parent: &str, name: &str) -> Result<(), Refusal> {
+        check_lite_name(name)?;
+        self.lite_settings(group, Some(parent)).map(drop)
     }
 
     /// Removes and returns the lease that a receipt handle belongs to, with the index of the handle's message.
@@ -410,7 +385,15 @@ impl<S: Store> Broker<S> {
     /// Takes a batch from a client that has left. A suspension stays in effect.
     pub(super) fn release_lease(&mut self, key: GroupTopic) {
         let Some(mut lease) = self.lite.leases.take(&key) else { return };
-        lease.release(lease.messages.first().filter(|first| first.is_suspended).map(|first| first.until));
+        let until = lease.messages.first().and_then(|first| {
+            let delay_ms = self.disconnect_delay_ms(&key.0, first.retries.saturating_add(1), lease.popped_at);
+            let until = if first.is_suspended { first.until } else { first.until.min(self.now.mono.plus_ms(delay_ms)) };
+            (first.is_suspended || delay_ms > 0).then_some(until)
+        });
+        lease.release(until);
+        if lease.failure.as_ref().is_some_and(|failure| failure.cause == Cause::Expired) {
+            Failure::update(&mut lease.failure, (Cause::Disconnected, ""), &self.error_slots);
+        }
         self.lite.leases.put(key.clone(), lease);
         self.tables.offsets.touch(&key.0, parent_of(&key.1));
         self.lite.unoffered.push(key);
@@ -445,14 +428,4 @@ fn unknown_client(group: &str) -> Refusal {
         "this client has no subscription in consumer group [{group}] on this broker; send its lite topics again, then retry"
     );
     Refusal::new(Code::SUBSCRIPTION_NOT_EXIST, reason)
-}
-
-fn lite_reply<L>(code: Code, popped_at: Unix, invisible_ms: u64, retries: &[i32], slices: Vec<L>) -> Reply<L> {
-    let fields = [
-        ("popTime", popped_at.0.to_string()),
-        ("invisibleTime", invisible_ms.to_string()),
-        ("reviveQid", ORDERLY_REVIVE_QUEUE.to_string()),
-        ("orderCountInfo", retries.iter().map(ToString::to_string).collect::<Vec<_>>().join(";")),
-    ];
-    pop_reply(code, fields.into_iter().filter(|(_, value)| !value.is_empty()), slices)
 }

@@ -24,7 +24,7 @@ use crate::wire::body::GroupConfig;
 use crate::wire::body::lite::{StartOffset, SubscriptionAction, SubscriptionChange, subscription_changes};
 use crate::wire::codes::{Code, request};
 use crate::wire::light::{LiteTopic, MAX_LITE_NAME, is_valid_lite_name};
-use crate::wire::reply::{Refusal, Reply};
+use crate::wire::reply::{Delivered, Refusal, Reply};
 use crate::wire::request::{Body, Group, Lite, Request};
 
 /// Maximum length of a client id in bytes.
@@ -336,7 +336,9 @@ impl<S: Store> Broker<S> {
         self.lite.members.leave(id);
         self.lite.leases.of_member(id).into_iter().for_each(|key| self.release_lease(key));
         while let Some(pop) = self.lite.pops.take_oldest(&Recipient::Member(id), u64::MAX) {
-            self.end_lite_pop(&pop);
+            let call = pop.call;
+            let result = self.end_lite_pop(pop, Code::POLLING_TIMEOUT, Delivered::empty(self.now.wall));
+            self.finish(call, result);
         }
     }
 }

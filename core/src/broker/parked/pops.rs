@@ -35,6 +35,14 @@ pub enum PopStart {
     End,
 }
 
+/// The form in which a consumer gets a batch.
+#[derive(Clone, Debug)]
+pub enum Protocol {
+    Remoting,
+    #[cfg(feature = "grpc")]
+    Grpc(crate::broker::consume::delivery::ReceiveOptions),
+}
+
 /// A pop, peek or notification request in owned form, so that it can be suspended and run again.
 #[derive(Clone, Debug)]
 pub struct HeldPop {
@@ -56,9 +64,19 @@ pub struct HeldPop {
     pub started_at: Instant,
     /// The latest time to respond.
     pub deadline: Instant,
-    /// Set if the request comes from a gRPC consumer.
-    #[cfg(feature = "grpc")]
-    pub receiver: Option<crate::broker::consume::delivery::ReceiveOptions>,
+    pub protocol: Protocol,
+}
+
+impl HeldPop {
+    /// Returns whether a response may have messages of only one queue. The Java and Node.js push consumers process an
+    /// ordered response in sequence, so one failing message would block every queue in it.
+    pub fn takes_one_queue(&self) -> bool {
+        match &self.protocol {
+            Protocol::Remoting => false,
+            #[cfg(feature = "grpc")]
+            Protocol::Grpc(receiver) => receiver.renew && self.order.is_some(),
+        }
+    }
 }
 
 impl Read for HeldPop {

@@ -28,9 +28,7 @@ use crate::broker::{Broker, FlushMode, HandlerResult};
 use crate::ids::Call;
 use crate::machine::Admission;
 use crate::planted::{Bug, planted};
-use crate::record::properties::{
-    self, DELAY, REAL_QID, REAL_TOPIC, RESERVED, SystemProperties, TRANSACTION_ID, UNIQ_KEY,
-};
+use crate::record::properties::{self, REAL_QID, REAL_TOPIC, RESERVED, SystemProperties, TRANSACTION_ID, UNIQ_KEY};
 use crate::record::sys_flag::TRANSACTION;
 use crate::record::{NewRecord, batch, tag_code};
 use crate::store::Store;
@@ -92,8 +90,15 @@ impl<S: Store> Broker<S> {
     }
 
     fn store_single(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<(), PutError> {
-        if let Some(topic) = self.dead_letter_topic(now, send)? {
-            return self.store_dead_letter(now, call, send, &topic);
+        if let Some((topic, properties)) = self.divert_to_dead_letters(now, call, send)? {
+            self.store_single(
+                now,
+                call,
+                &SendMessage { topic: &topic, queue_id: 0, properties: &properties, ..*send },
+            )?;
+            let origin = properties::get(send.properties, properties::RETRY_TOPIC).unwrap_or(send.topic);
+            self.count_dead_letter(&topic[DLQ.len()..], origin);
+            return Ok(());
         }
         let mut props = SystemProperties::parse(send.properties);
         // A retried message is no longer a half message, but clients before 4.6.1 leave its `TRAN_MSG` property set.
@@ -131,16 +136,6 @@ impl<S: Store> Broker<S> {
             response.recall_handle = self.recall_handle(send.topic, due, unique_key).into();
         }
         self.park_ack(now, call, &stored.log, props.wait, Reply::Sent(response));
-        Ok(())
-    }
-
-    #[cold]
-    fn store_dead_letter(&mut self, now: Now, call: Call, send: &SendMessage<'_>, topic: &str) -> Result<(), PutError> {
-        let origin_topic = properties::get(send.properties, properties::RETRY_TOPIC).unwrap_or(send.topic);
-        let text = properties::without(send.properties, &[DELAY]);
-        let text = text.into_owned() + &properties::encode([(DELAY, "-1")]);
-        self.store_single(now, call, &SendMessage { topic, queue_id: 0, properties: &text, ..*send })?;
-        self.count_dead_letter(topic.strip_prefix(DLQ).unwrap_or_default(), origin_topic);
         Ok(())
     }
 

@@ -95,6 +95,7 @@ fn clients_dead_letters_and_topic_creation_are_counted() {
         origin_id: "",
         origin_topic: "T",
         max_reconsume_times: None,
+        failure: None,
     };
     assert_eq!(world.request(send_back), Some(Reply::Done));
     // SEC-10: an unknown topic name from a client is not stored as a label.

@@ -73,7 +73,15 @@ fn no_request_returns_a_message_past_its_reserve_time() {
         assert_eq!(received(with_old_messages().request(request)), "c");
     }
     let (group, origin_id, origin_topic, max_reconsume_times) = ("G", "", "T", None);
-    let back = Request::SendBack { position: 0, group, delay_level: -1, origin_id, origin_topic, max_reconsume_times };
+    let back = Request::SendBack {
+        position: 0,
+        group,
+        delay_level: -1,
+        origin_id,
+        origin_topic,
+        max_reconsume_times,
+        failure: None,
+    };
     for request in [Request::ViewMessage { position: 0 }, back] {
         assert!(with_old_messages().expect_refusal(request).remark.contains("no message"));
     }

@@ -16,6 +16,7 @@ fn send_back(at: u64) -> Request<'static> {
         origin_id: "",
         origin_topic: "T",
         max_reconsume_times: None,
+        failure: None,
     }
 }
 
@@ -23,7 +24,15 @@ fn with_delay_level(request: Request<'static>, level: i32) -> Request<'static> {
     let Request::SendBack { position, group, origin_id, origin_topic, max_reconsume_times, .. } = request else {
         unreachable!()
     };
-    Request::SendBack { position, group, delay_level: level, origin_id, origin_topic, max_reconsume_times }
+    Request::SendBack {
+        position,
+        group,
+        delay_level: level,
+        origin_id,
+        origin_topic,
+        max_reconsume_times,
+        failure: None,
+    }
 }
 
 impl World {
@@ -86,8 +95,15 @@ fn consumer_chooses_retry_delay_and_limit() {
         unreachable!()
     };
     let none = Some(0);
-    let limited =
-        Request::SendBack { position, group, delay_level, origin_id, origin_topic, max_reconsume_times: none };
+    let limited = Request::SendBack {
+        position,
+        group,
+        delay_level,
+        origin_id,
+        origin_topic,
+        max_reconsume_times: none,
+        failure: None,
+    };
     assert_eq!(world.request(limited), Some(Reply::Done));
     assert_eq!(world.expect_pull(Request::Pull(pull("%DLQ%G", 0))).slices.len(), 2);
 }

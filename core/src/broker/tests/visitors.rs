@@ -88,7 +88,15 @@ fn the_reader_group_has_no_members_settings_or_offsets() {
     for request in [
         Request::ConsumerList { group },
         Request::UpdateOffset { group, queue: queue("T"), offset: 1, last_read: None },
-        Request::SendBack { position, group, delay_level: 0, origin_id, origin_topic, max_reconsume_times },
+        Request::SendBack {
+            position,
+            group,
+            delay_level: 0,
+            origin_id,
+            origin_topic,
+            max_reconsume_times,
+            failure: None,
+        },
         Request::Pop(Pop::Peek { group, queue: queue("T"), max: 1 }),
     ] {
         assert!(world.expect_refusal(request).remark.contains("can only pull"));

@@ -121,7 +121,12 @@ impl Client {
                 window.last_read = Some((message.offset as i64, message.stored));
                 let consumer = group.consumer_for(sub, &message).filter(|_| !must_queue);
                 let state = if consumer.is_some() { DeliveryState::Delivered } else { DeliveryState::Queued };
-                let unacked = Unacked { message: message.clone(), state, received_at: now.mono };
+                let unacked = Unacked {
+                    message: message.clone(),
+                    state,
+                    received_at: now.mono,
+                    failure: alloc::string::String::new(),
+                };
                 if let (true, Some(consumer)) = (window.insert(message.offset, message.size(), unacked), consumer) {
                     match batches.last_mut() {
                         Some((last, batch)) if *last == consumer => batch.push(message),

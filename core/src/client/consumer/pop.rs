@@ -190,6 +190,7 @@ impl Client {
                 }
                 self.consumers.next_popped += 1;
                 let popped = Popped {
+                    failure: alloc::string::String::new(),
                     serial: self.consumers.next_popped,
                     message: message.clone(),
                     receipt: receipt.clone(),

@@ -13,6 +13,7 @@ use crate::client::connections::Urgency;
 use crate::client::error::{ClientError, ErrorKind};
 use crate::client::message::MessageQueue;
 use crate::client::{AssignId, Client, ConsumerId, GroupId, Purpose};
+use crate::record::failure::Cause;
 use crate::time::Now;
 use crate::wire::codes::Code;
 use crate::wire::light::{LiteTopic, is_light};
@@ -26,14 +27,14 @@ const MAX_INVISIBLE_MS: u64 = 960_000;
 const RENEW_MS: u64 = 15_000;
 
 impl Client {
-    /// Records the application's decision about a popped message. `decide` receives the number of earlier failures.
+    /// Records the application's decision about a popped message.
     pub(super) fn settle_popped(
         &mut self,
         now: Now,
         consumer: ConsumerId,
         queue: &MessageQueue,
         offset: u64,
-        decide: impl FnOnce(i32) -> PopOutcome,
+        decide: impl FnOnce(&mut Popped) -> PopOutcome,
     ) {
         let Some((group, topic)) = self.consumers.find(consumer) else { return };
         let any_queue = MessageQueue { topic: topic.clone(), broker: queue.broker.clone(), id: ANY_QUEUE };
@@ -41,7 +42,8 @@ impl Client {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         let is_match = |at: &&mut Popped| at.is_delivered && at.message.offset == offset && at.message.queue() == queue;
         let Some(popped) = assigned.popped.iter_mut().filter(|at| at.outcome.is_none()).find(is_match) else { return };
-        let outcome = *popped.outcome.insert(decide(popped.message.reconsume_times));
+        let outcome = decide(popped);
+        popped.outcome = Some(outcome);
         let (serial, message, received_at) = (popped.serial, popped.message.clone(), popped.received_at);
         if !matches!(outcome, PopOutcome::Release(_)) {
             self.trace_consumed(now, group, &message, received_at, outcome == PopOutcome::Ack);
@@ -100,8 +102,16 @@ impl Client {
                 all[index].is_busy = true;
                 let (queue, lite) = locate(message.queue());
                 let offset = message.offset as i64;
-                let renewal =
-                    Pop::ChangeInvisible { group: &group, queue, receipt, offset, invisible_ms, suspend: None, lite };
+                let renewal = Pop::ChangeInvisible {
+                    group: &group,
+                    queue,
+                    receipt,
+                    offset,
+                    invisible_ms,
+                    suspend: None,
+                    failure: Some(Cause::Expired.name()),
+                    lite,
+                };
                 if !self.send_to_master(now, message.queue(), &Request::Pop(renewal), Purpose::Renew(assign, *serial)) {
                     self.on_renewed(now, assign, *serial, None);
                 }
@@ -201,14 +211,15 @@ impl Client {
         &mut self,
         now: Now,
         group: &str,
-        Popped { message, receipt, .. }: &Popped,
+        Popped { message, receipt, failure, .. }: &Popped,
         outcome: PopOutcome,
         purpose: Purpose,
     ) -> bool {
         let (queue, lite) = locate(message.queue());
         let (offset, origin_id) = (message.offset as i64, message.offset_message_id());
+        let failure = Some(&**failure).filter(|report| !report.is_empty());
         let change = |invisible_ms, suspend| {
-            Request::Pop(Pop::ChangeInvisible { group, queue, receipt, offset, invisible_ms, suspend, lite })
+            Request::Pop(Pop::ChangeInvisible { group, queue, receipt, offset, invisible_ms, suspend, failure, lite })
         };
         let request = match outcome {
             PopOutcome::Ack => Request::Pop(Pop::Ack { group, queue, receipt, offset, lite }),
@@ -222,6 +233,7 @@ impl Client {
                 // A permission on the lite topic is then sufficient.
                 origin_topic: if lite.is_some() { &message.queue().topic } else { &message.topic },
                 max_reconsume_times: Some(0),
+                failure,
             },
         };
         self.send_to_master(now, message.queue(), &request, purpose)

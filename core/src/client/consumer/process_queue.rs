@@ -188,6 +188,8 @@ pub(crate) struct Unacked {
     pub(crate) state: DeliveryState,
     /// When the message arrived at this client.
     pub(crate) received_at: Instant,
+    /// The report of the latest nack, which a dead letter records.
+    pub(crate) failure: String,
 }
 
 /// The state of a pulled message that has not been acked.
@@ -230,6 +232,8 @@ pub(crate) struct Popped {
     pub(super) receipt: String,
     /// When the message arrived at this client.
     pub(super) received_at: Instant,
+    /// The report of a nack, which a dead letter records.
+    pub(super) failure: String,
     /// When the current invisible time started.
     pub(super) renewed_at: Instant,
     /// When the current invisible time ends.

@@ -6,16 +6,18 @@
 //! committed offset does not pass the message in the meantime, so it is never lost (DEL-1).
 
 use alloc::format;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 
 use super::decode;
 use super::process_queue::{DeliveryState, PopOutcome, RetryPolicy, Unacked};
+use super::received::Received;
 use crate::client::connections::Urgency;
 use crate::client::message::{
     MessageQueue, ORIGIN_MESSAGE_ID, OutgoingMessage, RECONSUME_TIME, RETRY_PREFIX, RETRY_TOPIC,
 };
 use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, ConsumerId, Purpose};
+use crate::record::failure::Cause;
 use crate::record::properties;
 use crate::time::Now;
 use crate::wire::codes::Code;
@@ -31,10 +33,10 @@ impl Client {
     /// Reports that a message could not be consumed, so that the broker redelivers it to the consumer group later. If
     /// the broker does not support that, the client redelivers it locally and does not commit past it in the meantime.
     pub fn nack(&mut self, now: Now, consumer: ConsumerId, queue: &MessageQueue, offset: u64) {
-        self.nack_with(now, consumer, queue, offset, RetryPolicy::default());
+        self.nack_with(now, consumer, queue, offset, RetryPolicy::default(), "");
     }
 
-    /// Like [`Self::nack`], but with a custom delay and retry limit.
+    /// Like [`Self::nack`], but with a custom delay and retry limit, and an error text for the dead letter.
     pub fn nack_with(
         &mut self,
         now: Now,
@@ -42,11 +44,14 @@ impl Client {
         queue: &MessageQueue,
         offset: u64,
         policy: RetryPolicy,
+        error: &str,
     ) {
         if let Some(assign) = self.consumers.assignment(consumer, queue) {
-            self.retry(now, assign, offset, policy);
+            self.retry(now, assign, offset, policy, error);
         } else {
-            self.settle_popped(now, consumer, queue, offset, |times| {
+            self.settle_popped(now, consumer, queue, offset, |popped| {
+                popped.failure = report(&popped.message, error);
+                let times = popped.message.reconsume_times;
                 if times >= policy.retries() {
                     PopOutcome::DeadLetter
                 } else {
@@ -74,13 +79,14 @@ impl Client {
         self.process_pending(now);
     }
 
-    fn retry(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy) {
+    fn retry(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy, error: &str) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         let (group, in_order, is_broadcast) = (assigned.group, assigned.lock.is_some(), assigned.skips_commits);
         let Some(unacked) = assigned.unacked_mut(offset).filter(|at| at.state == DeliveryState::Delivered) else {
             return;
         };
         unacked.state = DeliveryState::SendingBack(policy);
+        unacked.failure = report(&unacked.message, error);
         let (message, received_at) = (unacked.message.clone(), unacked.received_at);
         self.trace_consumed(now, group, &message, received_at, false);
         match policy.ordered_delay_ms(message.reconsume_times).filter(|_| in_order) {
@@ -101,7 +107,7 @@ impl Client {
         let (in_order, master) = (assigned.lock.is_some(), self.routes.master(&assigned.queue.broker));
         let Some(unacked) = assigned.unacked_mut(offset) else { return };
         unacked.state = DeliveryState::SendingBack(policy);
-        let message = unacked.message.clone();
+        let (message, failure) = (unacked.message.clone(), unacked.failure.clone());
         let Some(address) = master.map(ToString::to_string) else {
             return self.schedule_redelivery(now, assign, offset);
         };
@@ -114,6 +120,7 @@ impl Client {
             origin_id: &message.offset_message_id(),
             origin_topic: &message.topic,
             max_reconsume_times: Some(policy.retries()),
+            failure: Some(&failure),
         };
         self.send_request(
             now,
@@ -220,4 +227,9 @@ impl Client {
             self.deliver_queued(now, assign);
         }
     }
+}
+
+/// Returns the `failure` field for a nacked message.
+fn report(message: &Received, error: &str) -> String {
+    if message.body_error.is_some() { Cause::Invalid } else { Cause::Handler }.report(error)
 }

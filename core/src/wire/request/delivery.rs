@@ -3,9 +3,6 @@
 //! They work on the same state as pops, but the broker does what a remoting client does for itself: it chooses
 //! unordered, ordered or lite delivery, compares tags, renews invisible times and enforces the retry limit.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::QueueRef;
 use super::macros::family;
 use crate::time::Unix;
@@ -14,10 +11,10 @@ family! {
     /// A request from a gRPC consumer.
     ///
     /// `Ack`, `ChangeInvisible` and `DeadLetter` identify a delivery by the topic that was received from and by the
-    /// values in [`Delivered`]. They fail with `NO_MESSAGE` if that delivery is no longer in flight.
+    /// values in [`Delivered`](crate::wire::reply::Delivered). They fail with `NO_MESSAGE` if that delivery is no longer in flight.
     Delivery<'a> {
         /// Receives messages from all queues of a topic, or from the client's lite topics (code 190011). The response
-        /// is a [`Delivered`], which is empty if no message arrives in time.
+        /// is a `Delivered`, which is empty if no message arrives in time.
         Receive = RECEIVE_DELIVERY {
             group: &'a str = "consumerGroup",
             topic: &'a str = "topic",
@@ -59,6 +56,8 @@ family! {
             invisible_ms: i64 = "invisibleTime",
             /// Whether the consumer did not process the message, so that this delivery does not count as an attempt.
             suspend: bool = "suspend",
+            /// The reason to record if this was the last attempt, as in [`Pop::ChangeInvisible`](super::Pop::ChangeInvisible).
+            failure: Option<&'a str> = "failure",
         },
         /// Moves a message to its group's dead-letter topic (code 190014).
         DeadLetter = DEAD_LETTER_DELIVERY {
@@ -70,37 +69,4 @@ family! {
             lite: Option<&'a str> = "liteTopic",
         },
     }
-}
-
-/// The response to [`Delivery::Receive`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delivered<L> {
-    /// The time of this delivery, which later requests about its messages must repeat.
-    pub popped_at: Unix,
-    /// The records as they are stored. A record from the retry topic names its original topic in `RETRY_TOPIC`.
-    pub slices: Vec<L>,
-    /// One entry for each of `slices`, in the same order.
-    pub messages: Vec<DeliveredMessage>,
-}
-
-impl<L> Delivered<L> {
-    /// Returns a response without messages.
-    pub const fn empty(popped_at: Unix) -> Self {
-        Self { popped_at, slices: Vec::new(), messages: Vec::new() }
-    }
-}
-
-/// The position and delivery count of a received message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeliveredMessage {
-    /// The number of this delivery attempt, starting at 1.
-    pub attempt: i32,
-    /// The queue id, which is 0 in a lite topic.
-    pub queue_id: i32,
-    /// The offset in the queue or in the lite topic.
-    pub offset: i64,
-    /// Whether the queue belongs to the group's retry topic instead of the requested topic.
-    pub is_retry_topic: bool,
-    /// The name of the lite topic, in a lite group.
-    pub lite: Option<String>,
 }

@@ -22,7 +22,7 @@ pub use admin::Admin;
 pub use auth::Auth;
 pub use bridge::BridgeRequest;
 #[cfg(feature = "grpc")]
-pub use delivery::{Delivered, DeliveredMessage, Delivery};
+pub use delivery::Delivery;
 pub use group::Group;
 pub use lane::Lane;
 pub use lite::Lite;
@@ -257,6 +257,8 @@ pub enum Request<'a> {
         origin_topic: &'a str,
         /// The client's limit on redeliveries before the message is dead-lettered.
         max_reconsume_times: Option<i32>,
+        /// The reason to record in a dead letter, as in [`Pop::ChangeInvisible`].
+        failure: Option<&'a str>,
     },
     /// Lists the client ids of a consumer group's members (code 38).
     ConsumerList {

@@ -71,6 +71,8 @@ family! {
             invisible_ms: i64 = "invisibleTime",
             /// Whether the next delivery does not count as a retry.
             suspend: Option<bool> = "suspend",
+            /// The reason to record if this was the last attempt: a cause, and optionally `:` and an error text.
+            failure: Option<&'a str> = "failure",
             /// The lite topic, as in [`Ack`](Self::Ack).
             lite: Option<&'a str> = "liteTopic",
         },

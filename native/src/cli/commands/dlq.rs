@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 use skylark_admin::operator::{ConsumerMode, DeadLetter, DeadLetterQueue, ResendProgress, Selection, Unrecorded};
+use skylark_core::record::failure::{DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR};
 use skylark_core::record::properties::{self, KEYS, TAGS};
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 
@@ -20,7 +21,7 @@ use crate::cli::{CommandError, escape, pluralize};
 
 /// The number of bytes of a body that JSON output includes.
 const JSON_BODY_BYTES: usize = 4096;
-/// The number of characters of a body that a table shows.
+/// The number of characters of a body or an error that a table shows.
 const TABLE_BODY_CHARS: usize = 40;
 
 /// Options for `skylark dlq`.
@@ -177,21 +178,26 @@ impl List {
     }
 
     fn print_messages(&self, messages: &[Value]) {
-        let columns = ["RESENT", "ID", "TOPIC", "TAG", "KEYS", "DEAD-LETTERED", "BODY"];
+        let columns =
+            ["RESENT", "ID", "TOPIC", "TAG", "KEYS", "DEAD-LETTERED", "ATTEMPTS", "CONSUMER", "REASON", "BODY"];
         let skipped = usize::from(!self.include_resent);
         let mut table = Table::new(&columns[skipped..]);
         for message in messages {
             let text = |key: &str| Cell::from(message[key].as_str());
-            let body = match message["body"].as_str() {
-                Some(body) if body.chars().count() > TABLE_BODY_CHARS => {
-                    body.chars().take(TABLE_BODY_CHARS).collect::<String>() + "..."
-                }
-                Some(body) => body.into(),
-                None => "(binary)".into(),
+            let short = |text: &str| match text.char_indices().nth(TABLE_BODY_CHARS) {
+                Some((end, _)) => format!("{}...", &text[..end]),
+                None => text.into(),
             };
+            let body = message["body"].as_str().map_or_else(|| "(binary)".into(), short);
+            let reason = message["cause"].as_str().map(|cause| match message["error"].as_str() {
+                Some(error) => format!("{cause}: {}", short(error)),
+                None => cause.into(),
+            });
             let (resent, age) = (message["resent"].to_string(), Cell::age(message["storedAt"].as_i64().unwrap_or(0)));
-            let cells = [resent.into(), text("id"), text("topic"), text("tag"), text("keys"), age, body.into()];
-            table.row(cells.into_iter().skip(skipped));
+            let (attempts, reason) = (message["attempts"].as_u64().unwrap_or(0).into(), reason.as_deref().into());
+            let cells = [resent.into(), text("id"), text("topic"), text("tag"), text("keys"), age];
+            let cells = cells.into_iter().chain([attempts, text("consumer"), reason, body.into()]);
+            table.row(cells.skip(skipped));
         }
         table.print();
     }
@@ -210,6 +216,10 @@ fn message_json(message: &DeadLetter<'_>) -> Value {
         "bornAt": record.born_at.0,
         "storedAt": record.stored_at.0,
         "reconsumeTimes": record.reconsume_times,
+        "attempts": record.reconsume_times,
+        "cause": message.property(DLQ_CAUSE),
+        "consumer": message.property(DLQ_CONSUMER),
+        "error": message.property(DLQ_ERROR),
         "resent": message.is_resent(),
         "properties": properties::iter(record.properties).collect::<Value>(),
         "bodySize": body.as_ref().map(Vec::len),

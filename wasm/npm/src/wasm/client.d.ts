@@ -165,7 +165,7 @@ export class Driver {
   /** Returns true if a connection to at least one server is open. */
   isConnected(): boolean;
   /** Gives a message back. It comes again after so many ms, at most so often. */
-  nack(consumer: number, queue: number, offset: number, delay: number | undefined, retries: number | undefined): void;
+  nack(consumer: number, queue: number, offset: number, delay: number | undefined, retries: number | undefined, error: string): void;
   /** Commits and leaves the group; then comes `unsubscribed`. */
   unsubscribe(consumer: number): void;
   /** Asks. */

@@ -178,6 +178,18 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
   );
 }
 
+function Reason(props: { readonly properties: DeadLetter["properties"] }): JSX.Element {
+  const cause = (): string => Object.entries(s().causes).find(([name]) => name === props.properties.DLQ_CAUSE)?.[1] ?? "–";
+  return (
+    <div data-testid="reason">
+      <UserText text={[cause(), props.properties.DLQ_ERROR].filter(Boolean).join(": ")} />
+      <div class="muted">
+        <UserText text={props.properties.DLQ_CONSUMER ?? ""} />
+      </div>
+    </div>
+  );
+}
+
 function createColumns(onResend: (deadLetter: DeadLetter) => void, now: () => number): readonly Column<DeadLetter>[] {
   return [
     {
@@ -209,6 +221,13 @@ function createColumns(onResend: (deadLetter: DeadLetter) => void, now: () => nu
       numeric: true,
       optional: true,
       cell: (row) => <>{f().count(Math.max(0, row().reconsumeTimes - 1))}</>,
+    },
+    {
+      id: "reason",
+      header: () => s().reason,
+      class: "group-reason",
+      optional: true,
+      cell: (row) => <Reason properties={row().properties} />,
     },
     {
       id: "body",

@@ -3,7 +3,7 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | `receive` | the choice of unordered, ordered or lite delivery, message selection and cancellation |
-//! | `receipt` | acks, invisible time changes and dead-lettering |
+//! | `dead_letter` | dead-lettering at a consumer's request |
 //! | `renewal` | extending invisible times, and returning the messages that a consumer no longer holds |
 //!
 //! Invariants:
@@ -12,21 +12,20 @@
 //!   its renewals, the messages are redelivered when that time expires (DEL-1).
 //! - Every receive gets exactly one response.
 
-mod receipt;
+mod dead_letter;
 mod receive;
 mod renewal;
 
 use alloc::collections::BTreeSet;
-use alloc::format;
 use alloc::string::String;
 
-use receipt::Receipt;
 pub use receive::ReceiveOptions;
 use renewal::Renewals;
 
-use super::pop_requests::stale_receipt;
+use super::receipt::{Change, Receipt};
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::Call;
+use crate::record::failure::Cause;
 use crate::store::Store;
 use crate::store::consume_queue::TopicKey;
 use crate::time::{Instant, Now};
@@ -77,14 +76,15 @@ impl<S: Store> Broker<S> {
                     invisible_ms: renewal::invisible_time(self.validate_invisible_time(invisible_ms)?, renew),
                     renew,
                     tags: None,
+                    max,
+                    poll_ms,
                 };
                 let filter = (expression_type.unwrap_or_default(), expression.unwrap_or_default());
-                self.receive(now, call, receiver, (max, poll_ms), filter)
+                self.receive(now, call, receiver, filter)
             }
             Delivery::Ack { group, queue, is_retry_topic, offset, popped_at, lite } => {
-                let receipt = Receipt::new(group, queue, is_retry_topic, lite, (offset, popped_at));
-                let was_in_flight = self.ack_delivery(now, &receipt);
-                self.confirm(call, &receipt, was_in_flight)
+                let source = self.delivery_source(group, queue, is_retry_topic, lite);
+                self.ack_received(now, call, &Receipt { offset, popped_at, source })
             }
             Delivery::ChangeInvisible {
                 group,
@@ -95,25 +95,32 @@ impl<S: Store> Broker<S> {
                 lite,
                 invisible_ms,
                 suspend,
+                failure,
             } => {
-                let ms = self.validate_invisible_time(invisible_ms)?;
-                let receipt = Receipt::new(group, queue, is_retry_topic, lite, (offset, popped_at));
+                let (invisible_ms, failure) =
+                    (self.validate_invisible_time(invisible_ms)?, Cause::parse_report(failure));
+                let receipt =
+                    Receipt { offset, popped_at, source: self.delivery_source(group, queue, is_retry_topic, lite) };
                 self.deliveries.renewals.remove_message(&receipt);
-                let was_in_flight = self.change_delivery(now, &receipt, ms, suspend);
-                self.confirm(call, &receipt, was_in_flight)
+                let change = Change { invisible_ms, suspend, failure, replaces_receipt: false };
+                self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
+                self.reply_when_committed(call, Reply::Done)
             }
-            Delivery::DeadLetter { group, queue, is_retry_topic, offset, popped_at, lite } => self
-                .dead_letter_delivery(now, call, Receipt::new(group, queue, is_retry_topic, lite, (offset, popped_at))),
+            Delivery::DeadLetter { group, queue, is_retry_topic, offset, popped_at, lite } => {
+                let source = self.delivery_source(group, queue, is_retry_topic, lite);
+                self.dead_letter_delivery(now, call, Receipt { offset, popped_at, source })
+            }
         };
         self.serve_lite_pops(now);
         result
     }
 
-    /// Responds to a request about one delivery.
-    fn confirm(&mut self, call: Call, receipt: &Receipt, was_in_flight: bool) -> HandlerResult<S::LogSlice> {
-        if !was_in_flight {
-            return Err(stale_receipt(&format!("{receipt}")));
+    fn ack_received(&mut self, now: Now, call: Call, receipt: &Receipt) -> HandlerResult<S::LogSlice> {
+        self.deliveries.renewals.remove_message(receipt);
+        if self.ack_delivery(now, receipt) {
+            self.reply_when_committed(call, Reply::Done)
+        } else {
+            Err(receipt.stale())
         }
-        self.reply_when_committed(call, Reply::Done)
     }
 }

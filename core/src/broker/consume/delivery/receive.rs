@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 use crate::auth::Actions;
 use crate::broker::clients::filter::{Filter, split_tags};
 use crate::broker::consume::pop::retry_topic;
-use crate::broker::consume::pop_requests::check_pop_limits;
+use crate::broker::consume::pop_requests::{PopRequest, check_pop_limits};
 use crate::broker::consume::scan::PullBatch;
-use crate::broker::parked::pops::{HeldPop, PopKind, PopStart};
+use crate::broker::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::broker::tables::group_attributes::bound_topic;
 use crate::broker::tables::offsets::in_flight::GroupQueue;
 use crate::broker::tables::topic_attributes::TopicType;
@@ -21,12 +21,11 @@ use crate::output::{Output, ServerEvent};
 use crate::record::Record;
 use crate::record::properties::{self, SHARDING_KEY, TAGS};
 use crate::store::Store;
-use crate::store::consume_queue::TopicKey;
 use crate::time::Now;
 use crate::wire::codes::Code;
 use crate::wire::codes::request::RECEIVE_DELIVERY;
-use crate::wire::reply::{Refusal, Reply};
-use crate::wire::request::{Delivered, DeliveredMessage, QueueRef};
+use crate::wire::reply::{Delivered, DeliveredMessage, Refusal, Reply};
+use crate::wire::request::QueueRef;
 
 /// Maximum length in bytes of a client id, which the broker keeps with each renewed delivery.
 const MAX_CLIENT_ID_LEN: usize = 255;
@@ -35,7 +34,7 @@ const MAX_TAG_EXPRESSION_LEN: usize = 32 << 10;
 /// Maximum number of (topic, group) pairs that the broker warns about.
 const MAX_WARNINGS: usize = 4096;
 
-/// The parameters of a receive that a remoting pop does not have.
+/// The parameters of a receive.
 #[derive(Clone, Debug)]
 pub struct ReceiveOptions {
     pub group: String,
@@ -44,6 +43,8 @@ pub struct ReceiveOptions {
     pub attempt: Option<String>,
     pub invisible_ms: u64,
     pub renew: bool,
+    pub max: i32,
+    pub poll_ms: i64,
     /// The tag expression, unless it matches every message.
     pub tags: Option<String>,
 }
@@ -65,10 +66,9 @@ impl<S: Store> Broker<S> {
         now: Now,
         call: Call,
         mut receiver: ReceiveOptions,
-        (max, poll_ms): (i32, i64),
         (expression_type, expression): (&str, &str),
     ) -> HandlerResult<S::LogSlice> {
-        check_pop_limits(max, receiver.attempt.as_deref())?;
+        check_pop_limits(receiver.max, receiver.attempt.as_deref())?;
         if receiver.client.len() > MAX_CLIENT_ID_LEN {
             let reason = format!("the client id is longer than {MAX_CLIENT_ID_LEN} bytes; use a shorter one");
             return Err(Refusal::new(Code::INVALID_PARAMETER, reason));
@@ -78,7 +78,7 @@ impl<S: Store> Broker<S> {
         let is_ordered = config.is_some_and(|config| config.orderly);
         if config.and_then(bound_topic).is_some() {
             self.return_lost_response(now, call.conn, &receiver);
-            return self.receive_lite(now, call, receiver, (max, poll_ms));
+            return self.receive_lite(now, call, receiver);
         }
         self.tables.access.permit_topic(&self.conn_identity(call.conn), RECEIVE_DELIVERY, topic, Actions::SUB)?;
         self.check_lite_dead_letters(call, topic)?;
@@ -86,7 +86,8 @@ impl<S: Store> Broker<S> {
         self.check_pull_quota(now.mono, call.conn)?;
         let order = is_ordered.then(|| receiver.attempt.as_deref().unwrap_or_default());
         let (queue, kind) = (QueueRef { topic, queue_id: -1 }, PopKind::Pop(receiver.invisible_ms));
-        let mut pop = self.validate_pop(now, call, (group, queue), (kind, max), poll_ms, order)?;
+        let request = PopRequest { group, queue, kind, max: receiver.max, poll_ms: receiver.poll_ms, order };
+        let mut pop = self.validate_pop(now, call, request)?;
         if is_ordered {
             // The retry topic brings resent dead letters, and retries from the time before the group became ordered.
             // Admin tools also recognize a group that pops by it. Ordered delivery works if it cannot be created.
@@ -112,7 +113,7 @@ impl<S: Store> Broker<S> {
             }
             receiver.tags = Some(expression.into());
         }
-        self.run_pop(now, HeldPop { filter, start: PopStart::Recent, receiver: Some(receiver), ..pop })
+        self.run_pop(now, HeldPop { filter, start: PopStart::Recent, protocol: Protocol::Grpc(receiver), ..pop })
     }
 
     /// Logs a warning the first time that an unordered group receives from a FIFO topic.
@@ -127,22 +128,20 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Reduces a scan from `start` to the messages that a gRPC consumer gets, and describes them. Does nothing for other
-    /// pops. Returns `None` if the pop cannot advance in this queue.
+    /// Reduces a scan to the messages that a gRPC consumer gets, and describes them. `order` is the attempt id in an
+    /// ordered group.
     ///
     /// An ordered batch ends before the second message of any message group, because some clients continue with a batch
     /// while a failed message waits for its retry. Messages without a message group count as one group.
     pub(in crate::broker::consume) fn select_for_receiver(
         &mut self,
         now: Now,
-        pop: &HeldPop,
-        (key, group_queue): (TopicKey, &GroupQueue),
-        start: i64,
+        (receiver, order): (&ReceiveOptions, Option<&str>),
+        group_queue: &GroupQueue,
+        is_retry_topic: bool,
         scanned: &mut PullBatch<S::LogSlice>,
-    ) -> Option<Vec<DeliveredMessage>> {
+    ) -> Vec<DeliveredMessage> {
         let mut messages = Vec::new();
-        let Some(receiver) = &pop.receiver else { return Some(messages) };
-        let max_retries = self.tables.groups.get(&pop.group).map_or(i32::MAX, |group| group.retry_max.max(0));
         let mut message_groups = BTreeSet::new();
         for slice in core::mem::take(&mut scanned.slices) {
             let Some((record, _)) = Record::parse(slice.as_ref()).ok().filter(|(record, _)| receiver.accepts(record))
@@ -150,11 +149,13 @@ impl<S: Store> Broker<S> {
                 continue;
             };
             let (offset, mut retries) = (record.queue_offset, record.reconsume_times.max(0));
-            if let Some(attempt) = &pop.order {
+            if let Some(attempt) = order {
                 let Some(failed) = self.tables.offsets.failed_attempts(group_queue, offset, attempt) else { continue };
                 retries = failed;
-                let is_exhausted = retries > max_retries;
-                if is_exhausted && self.append_dead_letter(now, &pop.group, &record, retries) {
+                let is_exhausted = self.is_exhausted(&receiver.group, retries, None);
+                let failure =
+                    self.tables.offsets.in_flight_message(group_queue, offset).and_then(|it| it.failure.clone());
+                if is_exhausted && self.append_dead_letter(now, &receiver.group, &record, retries, failure.as_deref()) {
                     continue;
                 }
                 if is_exhausted
@@ -168,22 +169,22 @@ impl<S: Store> Broker<S> {
                 attempt: retries.saturating_add(1),
                 queue_id: record.queue_id,
                 offset,
-                is_retry_topic: pop.retry == Some(key),
+                is_retry_topic,
                 lite: None,
             });
             scanned.slices.push(slice);
         }
-        (scanned.next as i64 > start).then_some(messages)
+        messages
     }
 
-    /// Responds to a receive whose pop has ended with `code`, and starts renewing its messages.
+    /// Returns the response to a receive whose pop has ended with `code`, and starts renewing its messages.
     pub(crate) fn finish_receive(
         &mut self,
         call: Call,
         receiver: ReceiveOptions,
         code: Code,
         delivered: Delivered<S::LogSlice>,
-    ) -> HandlerResult<S::LogSlice> {
+    ) -> Result<Reply<S::LogSlice>, Refusal> {
         if code == Code::POLLING_FULL {
             let max = self.config.max_held_pulls;
             return Err(Refusal::new(
@@ -191,14 +192,10 @@ impl<S: Store> Broker<S> {
                 format!("the broker has reached its limit of {max} waiting receives (maxHeldPulls); retry later"),
             ));
         }
-        if delivered.messages.is_empty() {
-            return Ok(Some(Reply::Delivered(delivered)));
-        }
         if receiver.renew {
             self.start_renewal(call, receiver, &delivered);
         }
-        // A new Raft leader must know that these messages are in flight, or it would give them to a second consumer.
-        self.reply_when_committed(call, Reply::Delivered(delivered))
+        Ok(Reply::Delivered(delivered))
     }
 
     /// Responds to a suspended `Delivery::Receive` without messages. The call's connection and opaque identify the
@@ -221,11 +218,7 @@ impl<S: Store> Broker<S> {
             is_canceled
         });
         for call in calls {
-            self.reply_without_messages(call);
+            self.queue_reply(call, Reply::Delivered(Delivered::empty(self.now.wall)));
         }
-    }
-
-    pub(crate) fn reply_without_messages(&mut self, call: Call) {
-        self.queue_reply(call, Reply::Delivered(Delivered::empty(self.now.wall)));
     }
 }

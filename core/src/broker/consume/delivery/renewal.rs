@@ -1,22 +1,23 @@
 //! Extends the invisible time of the messages that a push consumer holds, and returns them as soon as the broker knows
 //! that the consumer no longer holds them.
 //!
-//! A returned message counts as a failed attempt only if the connection closed, because the message itself may have
-//! crashed the consumer.
+//! A returned message counts as a failed attempt only if the session ended without notice, because the message itself may
+//! have crashed the consumer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::ReceiveOptions;
-use super::receipt::Receipt;
 use crate::broker::Broker;
+use crate::broker::consume::receipt::{Change, Receipt};
 use crate::ids::{Call, ConnId};
+use crate::record::failure::Cause;
 use crate::store::Store;
 use crate::time::{Instant, Now, Unix};
 use crate::wire::codes::request::RECEIVE_DELIVERY;
-use crate::wire::reply::Reply;
-use crate::wire::request::{Delivered, DeliveredMessage, QueueRef};
+use crate::wire::reply::{Delivered, DeliveredMessage, Reply};
+use crate::wire::request::QueueRef;
 
 /// Maximum time for which the broker renews a delivery, in milliseconds.
 const MAX_RENEWAL_MS: u64 = 3 * 3_600_000;
@@ -40,7 +41,8 @@ pub(super) fn invisible_time(ms: u64, renew: bool) -> u64 {
 struct Renewal {
     call: Call,
     receiver: ReceiveOptions,
-    receipts: Vec<Receipt>,
+    /// Each with the number of its attempt.
+    receipts: Vec<(Receipt, i32)>,
     due: Instant,
     ends_at: Instant,
 }
@@ -64,7 +66,7 @@ impl Renewals {
     pub fn remove_message(&mut self, receipt: &Receipt) {
         let mut candidates = self.table.range_mut((receipt.popped_at, 0)..=(receipt.popped_at, u64::MAX));
         let found = candidates.find_map(|(id, renewal)| {
-            let index = renewal.receipts.iter().position(|held| held == receipt)?;
+            let index = renewal.receipts.iter().position(|(held, _)| held == receipt)?;
             renewal.receipts.remove(index);
             Some((*id, renewal.receipts.is_empty()))
         });
@@ -75,7 +77,7 @@ impl Renewals {
 
     /// Schedules the next renewal of some messages for when half of their invisible time has passed.
     fn schedule(&mut self, now: Instant, mut renewal: Renewal) {
-        let Some(first) = renewal.receipts.first() else { return };
+        let Some((first, _)) = renewal.receipts.first() else { return };
         self.last_serial += 1;
         let id = (first.popped_at, self.last_serial);
         renewal.due = now.plus_ms((renewal.receiver.invisible_ms / 2).min(MAX_INTERVAL_MS));
@@ -113,8 +115,8 @@ impl<S: Store> Broker<S> {
     pub(super) fn start_renewal(&mut self, call: Call, receiver: ReceiveOptions, delivered: &Delivered<S::LogSlice>) {
         let receipt = |message: &DeliveredMessage| {
             let queue = QueueRef { topic: &receiver.topic, queue_id: message.queue_id };
-            let delivery = (message.offset, delivered.popped_at);
-            Receipt::new(&receiver.group, queue, message.is_retry_topic, message.lite.as_deref(), delivery)
+            let source = self.delivery_source(&receiver.group, queue, message.is_retry_topic, message.lite.as_deref());
+            (Receipt { offset: message.offset, popped_at: delivered.popped_at, source }, message.attempt)
         };
         let (now, receipts) = (self.now.mono, delivered.messages.iter().map(receipt).collect());
         let receiver = ReceiveOptions { tags: None, ..receiver };
@@ -127,8 +129,9 @@ impl<S: Store> Broker<S> {
     pub(crate) fn renew_deliveries(&mut self, now: Now) {
         while let Some(mut renewal) = self.deliveries.renewals.take_due(now.mono) {
             if now.mono < renewal.ends_at && !self.is_slave() && !self.stopping {
-                let ms = renewal.receiver.invisible_ms;
-                renewal.receipts.retain(|receipt| self.change_delivery(now, receipt, ms, false));
+                let (invisible_ms, failure) = (renewal.receiver.invisible_ms, (Cause::Expired, ""));
+                let change = Change { invisible_ms, suspend: false, failure, replaces_receipt: false };
+                renewal.receipts.retain(|(receipt, _)| self.change_delivery(now, receipt, change).is_some());
                 self.deliveries.renewals.schedule(now.mono, renewal);
             }
         }
@@ -184,8 +187,14 @@ impl<S: Store> Broker<S> {
         if self.is_slave() || self.stopping || self.is_transferring_leadership() {
             return;
         }
-        for receipt in &renewal.receipts {
-            self.change_delivery(now, receipt, 0, suspend);
+        for (receipt, attempt) in &renewal.receipts {
+            let invisible_ms = if suspend {
+                0
+            } else {
+                self.disconnect_delay_ms(&renewal.receiver.group, *attempt, receipt.popped_at)
+            };
+            let failure = (Cause::Disconnected, "");
+            self.change_delivery(now, receipt, Change { invisible_ms, suspend, failure, replaces_receipt: false });
         }
     }
 }

@@ -16,10 +16,12 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{ConsumerOffsets, touch};
+use crate::broker::consume::failure::Failure;
 use crate::time::{Instant, Now, Unix};
 use crate::wire::body::MAX_ENTRIES;
 use crate::wire::body::tables::{InFlightRange, SavedInFlight};
@@ -34,7 +36,7 @@ pub const MAX_IN_FLIGHT_PER_QUEUE: i64 = 100_000;
 const NEVER: Instant = Instant(u64::MAX);
 
 /// A popped message that is not yet acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InFlightMessage {
     /// The time of the pop. The consumer's receipt handle is valid only if it carries this time.
     pub popped_at: Unix,
@@ -45,6 +47,8 @@ pub struct InFlightMessage {
     /// Whether the consumer returned the message unprocessed, so that the next delivery does not count as a retry. This
     /// flag is neither persisted nor replicated.
     pub is_suspended: bool,
+    /// `None` after a restart or a failover.
+    pub failure: Option<Arc<Failure>>,
 }
 
 impl InFlightMessage {
@@ -71,7 +75,13 @@ impl InFlightMessage {
         // invisible for longer than requested.
         let remaining_ms = range.visible_at.saturating_sub(now.wall.max(range.popped_at).0).max(0);
         let expires_at = now.mono.plus_ms(remaining_ms as u64);
-        Self { popped_at: range.popped_at, expires_at, redeliveries: range.redeliveries, is_suspended: false }
+        Self {
+            popped_at: range.popped_at,
+            expires_at,
+            redeliveries: range.redeliveries,
+            is_suspended: false,
+            failure: None,
+        }
     }
 }
 
@@ -206,7 +216,7 @@ impl InFlight {
             for range in ranges {
                 let entry = InFlightMessage::from_range(&range, now);
                 let offsets = range.first..range.first.saturating_add(range.count.min(MAX_ENTRIES as i64)).min(end);
-                messages.extend(offsets.map(|offset| (offset, entry)));
+                messages.extend(offsets.map(|offset| (offset, entry.clone())));
             }
             if messages.is_empty() {
                 continue;
@@ -298,7 +308,10 @@ impl ConsumerOffsets {
         };
         let times: Vec<i32> = offsets.iter().map(|offset| previous_count(offset) + increment(offset)).collect();
         state.messages.extend(offsets.iter().zip(&times).map(|(offset, times)| {
-            (*offset, InFlightMessage { popped_at, expires_at, redeliveries: *times, is_suspended: false })
+            (
+                *offset,
+                InFlightMessage { popped_at, expires_at, redeliveries: *times, is_suspended: false, failure: None },
+            )
         }));
         in_flight.count += state.messages.len();
         // An orderly pop sets the next offset to the end of this batch, even if that moves it backward. The broker then
@@ -349,10 +362,24 @@ impl ConsumerOffsets {
         Some(new)
     }
 
-    /// Returns `true` if the next delivery of an in-flight message does not count as a retry.
-    pub fn is_suspended(&self, group_queue: &GroupQueue, offset: i64) -> bool {
-        let message = self.in_flight.table.get(group_queue).and_then(|state| state.messages.get(&offset));
-        message.is_some_and(|message| message.is_suspended)
+    /// Returns the state of a message that is popped and not yet acknowledged.
+    pub fn in_flight_message(&self, group_queue: &GroupQueue, offset: i64) -> Option<&InFlightMessage> {
+        self.in_flight.table.get(group_queue)?.messages.get(&offset)
+    }
+
+    /// Like [`Self::in_flight_message`], to change a message that has just been popped or delayed.
+    pub fn in_flight_message_mut(&mut self, group_queue: &GroupQueue, offset: i64) -> Option<&mut InFlightMessage> {
+        self.in_flight.table.get_mut(group_queue)?.messages.get_mut(&offset)
+    }
+
+    /// Returns the number of failed attempts of the message at `offset`, for an ordered gRPC delivery with the id
+    /// `attempt`. Returns `None` if the message is acknowledged. A suspended delivery and a lost response do not count.
+    #[cfg(feature = "grpc")]
+    pub fn failed_attempts(&self, group_queue: &GroupQueue, offset: i64, attempt: &str) -> Option<i32> {
+        let Some(state) = self.in_flight.table.get(group_queue) else { return Some(0) };
+        let Some(message) = state.messages.get(&offset) else { return (offset >= state.next).then_some(0) };
+        let was_lost = !attempt.is_empty() && state.order.as_deref() == Some(attempt) && offset < state.next;
+        Some(message.redeliveries.saturating_add((!message.is_suspended && !was_lost).into()))
     }
 
     /// Returns up to `max` pops whose invisible time has expired, and the time of the next expiry. An unordered pop

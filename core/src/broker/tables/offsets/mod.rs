@@ -4,8 +4,6 @@
 //! exceed the end of its queue (DEL-4). `in_flight` tracks popped messages that are not yet acknowledged, and
 //! `light` holds the offsets in light queues.
 
-#[cfg(feature = "grpc")]
-mod attempts;
 pub mod in_flight;
 pub mod light;
 #[cfg(feature = "raft")]

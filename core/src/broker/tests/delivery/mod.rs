@@ -11,7 +11,8 @@ use crate::record::Record;
 use crate::record::properties::{LITE_TOPIC, SHARDING_KEY};
 use crate::wire::body::GroupConfig;
 use crate::wire::body::lite::{SubscriptionAction, SubscriptionChange, SubscriptionChanges};
-use crate::wire::request::{Body, Delivered, DeliveredMessage, Delivery, Group, Lite};
+use crate::wire::reply::{Delivered, DeliveredMessage};
+use crate::wire::request::{Body, Delivery, Group, Lite};
 
 const INVISIBLE_MS: u64 = 60_000;
 /// The time within which the broker redelivers an expired message.
@@ -91,7 +92,8 @@ impl Message {
     }
 
     fn change(&self, invisible_ms: i64, suspend: bool) -> Request<'_> {
-        request_about!(self, ChangeInvisible, invisible_ms, suspend)
+        let failure = None;
+        request_about!(self, ChangeInvisible, invisible_ms, suspend, failure)
     }
 
     fn dead_letter(&self) -> Request<'_> {

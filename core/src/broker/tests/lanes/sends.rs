@@ -168,8 +168,15 @@ fn no_copy_of_an_entry_enters_the_lane() {
     for delay_level in [1, -1] {
         let (group, origin_id, origin_topic) = ("G", "", "T");
         world.request(Request::Pull(pull("T", 0)));
-        let send_back =
-            Request::SendBack { position: 0, group, delay_level, origin_id, origin_topic, max_reconsume_times: None };
+        let send_back = Request::SendBack {
+            position: 0,
+            group,
+            delay_level,
+            origin_id,
+            origin_topic,
+            max_reconsume_times: None,
+            failure: None,
+        };
         assert_eq!(world.request(send_back), Some(Reply::Done));
     }
     world.advance(2000);

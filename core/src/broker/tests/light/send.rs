@@ -137,7 +137,15 @@ fn copies_of_a_message_enter_no_light_queue() {
     let received = world.stored_properties(ANN).remove(0);
     for delay_level in [1, -1] {
         let (group, origin_id, origin_topic, max_reconsume_times) = ("G", "", "T", None);
-        let back = Request::SendBack { position, group, delay_level, origin_id, origin_topic, max_reconsume_times };
+        let back = Request::SendBack {
+            position,
+            group,
+            delay_level,
+            origin_id,
+            origin_topic,
+            max_reconsume_times,
+            failure: None,
+        };
         assert_eq!(world.request(back), Some(Reply::Done));
     }
     for topic in ["%RETRY%G", "%DLQ%G"] {

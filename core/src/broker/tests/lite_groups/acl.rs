@@ -96,6 +96,7 @@ fn dead_letters_need_permission_for_the_whole_parent() {
         origin_id: "",
         origin_topic,
         max_reconsume_times: None,
+        failure: None,
     };
     assert_eq!(lite.request(ALICE.0, send_back("%LMQ%$T$a")).code(), Code::NO_PERMISSION);
     assert_eq!(lite.request(BOB.0, send_back("%LMQ%$T$b")), Reply::Done);

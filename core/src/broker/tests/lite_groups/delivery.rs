@@ -108,6 +108,7 @@ fn a_send_back_dead_letters_because_the_group_reads_no_retry_topic() {
             origin_id: "",
             origin_topic: "T",
             max_reconsume_times,
+            failure: None,
         };
         assert_eq!(lite.request(ONE.0, send_back), Reply::Done);
     }

@@ -133,7 +133,16 @@ impl LiteWorld {
 
     fn change_invisible(&mut self, message: &Popped, invisible_ms: i64, suspend: bool) -> Code {
         let (receipt, offset, lite, suspend) = (&*message.receipt, message.offset, Some(&*message.lite), Some(suspend));
-        let change = Pop::ChangeInvisible { group: "G", queue: PARENT, receipt, offset, invisible_ms, suspend, lite };
+        let change = Pop::ChangeInvisible {
+            group: "G",
+            queue: PARENT,
+            receipt,
+            offset,
+            invisible_ms,
+            suspend,
+            lite,
+            failure: None,
+        };
         self.request(ConnId(1), Request::Pop(change)).code()
     }
 

@@ -88,6 +88,7 @@ impl Popped {
             invisible_ms: ms,
             suspend: None,
             lite: None,
+            failure: None,
         })
     }
 }

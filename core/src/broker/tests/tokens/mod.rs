@@ -157,7 +157,15 @@ fn every_kind_of_message_carries_the_senders_subject_and_no_forged_one() {
             let (origin_id, origin_topic, max_reconsume_times) = ("", "requests", None);
             world.ok(
                 OPERATOR,
-                Request::SendBack { position, group, delay_level, origin_id, origin_topic, max_reconsume_times },
+                Request::SendBack {
+                    position,
+                    group,
+                    delay_level,
+                    origin_id,
+                    origin_topic,
+                    max_reconsume_times,
+                    failure: None,
+                },
             );
         }
         world.ok(BOB, producer_heartbeat("requester"));

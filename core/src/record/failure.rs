@@ -1,0 +1,56 @@
+//! The reason that a dead letter records, and the form in which a client reports it.
+
+use alloc::format;
+use alloc::string::String;
+
+/// The property of a dead letter that has the name of its [`Cause`]. It is missing if a restart erased the cause.
+pub const DLQ_CAUSE: &str = "DLQ_CAUSE";
+/// The property of a dead letter that has the id or the address of its last consumer.
+pub const DLQ_CONSUMER: &str = "DLQ_CONSUMER";
+/// The property of a dead letter that has its last consumer's error text.
+pub const DLQ_ERROR: &str = "DLQ_ERROR";
+/// Maximum length of a consumer id or an error text in a dead letter, in bytes.
+pub const MAX_TEXT: usize = 512;
+
+/// The way in which a delivery failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The consumer reported a failure.
+    Handler,
+    /// The invisible time ended without an ack.
+    Expired,
+    /// The consumer cannot decode or receive the message.
+    Invalid,
+    /// The consumer disconnected while it held the message.
+    Disconnected,
+}
+
+impl Cause {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Handler => "handler",
+            Self::Expired => "expired",
+            Self::Invalid => "invalid",
+            Self::Disconnected => "disconnected",
+        }
+    }
+
+    /// Returns the value of a request's `failure` field.
+    pub fn report(self, error: &str) -> String {
+        format!("{}:{}", self.name(), bounded(error))
+    }
+
+    /// Returns the cause and the error text in a `failure` field. Apache's clients send none.
+    pub fn parse_report(report: Option<&str>) -> (Self, &str) {
+        let report = report.unwrap_or_default();
+        let (name, error) = report.split_once(':').unwrap_or((report, ""));
+        let cause = [Self::Expired, Self::Invalid].into_iter().find(|cause| cause.name() == name);
+        (cause.unwrap_or(Self::Handler), error)
+    }
+}
+
+/// Returns at most [`MAX_TEXT`] bytes of `text`, with spaces in place of control characters.
+pub fn bounded(text: &str) -> String {
+    let chars = text.char_indices().take_while(|(at, c)| at + c.len_utf8() <= MAX_TEXT);
+    chars.map(|(_, c)| if c.is_control() { ' ' } else { c }).collect()
+}
