@@ -570,6 +570,7 @@ impl<S: Store> Machine for Broker<S> {
             self.deferred.request_rescan();
             self.release_readers_if_unready(now);
             self.start_sweep(now);
+            self.log.refresh_high_usage(self.scan_at, &self.config);
             if self.has_holds() {
                 self.log.keep_retention_active(now.mono, &self.config);
             }

@@ -239,7 +239,7 @@ impl<S: Store> Broker<S> {
             return Ok(());
         };
         let Some(plan) = choose(self, &record) else { return Ok(()) };
-        if self.log.disk_full_state().is_some() && !self.retention.awaits_delivery() {
+        if self.must_pause_deliveries() {
             return Err(Blocked::Retry);
         }
         match self.forward_record(now, &record, &plan) {

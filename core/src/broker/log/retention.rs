@@ -199,13 +199,18 @@ impl<S: Store, A> Log<S, A> {
         (self.end().0.saturating_sub(1) / segment).saturating_sub(self.retention.start.0 / segment)
     }
 
+    /// Returns whether retention may delete a segment early to free disk space.
+    pub fn can_reclaim(&self, config: &BrokerConfig) -> bool {
+        config.retention.clean_forcibly && self.sealed_segments() > 0
+    }
+
     /// Handles a log preallocation that failed for lack of disk space. Starts deleting the oldest segments, even if
     /// they have not expired.
     ///
     /// Reports a full disk instead if no segment may be deleted, or if a recent deletion of this kind did not free
     /// enough space.
     pub(super) fn on_out_of_space(&mut self, now: Now, config: &BrokerConfig) {
-        let can_delete = config.retention.clean_forcibly && self.sealed_segments() > 0;
+        let can_delete = self.can_reclaim(config);
         let retention = &mut self.retention;
         if core::mem::take(&mut retention.reclaiming) {
             retention.next_reclaim_at = now.mono.plus_ms(config.retention.interval);
@@ -244,6 +249,11 @@ impl<S: Store, A> Log<S, A> {
         self.retention.due = self.retention.due.min(now.plus_ms(config.retention.interval));
     }
 
+    /// Returns the store time of the newest visible record.
+    pub fn last_dispatched_at(&self) -> crate::time::Unix {
+        self.last_dispatched_at
+    }
+
     /// Returns the first retained log position.
     pub fn start(&self) -> LogPos {
         self.retention.start
@@ -253,6 +263,11 @@ impl<S: Store, A> Log<S, A> {
     /// reclaimed and `Some(false)` otherwise.
     pub fn disk_full_state(&self) -> Option<bool> {
         self.retention.full.then_some(self.retention.reclaiming)
+    }
+
+    /// Returns whether retention is deleting segments early to free disk space.
+    pub fn is_reclaiming(&self) -> bool {
+        self.retention.reclaiming
     }
 
     /// Returns the space on the CommitLog disk and on the ConsumeQueue disk, if measured.
@@ -291,7 +306,8 @@ impl<S: Store, A> Log<S, A> {
             return None;
         }
         let retention = &mut self.retention;
-        retention.out_of_space |= core::mem::take(&mut retention.must_rerun) && retention.exhausted;
+        retention.out_of_space |=
+            core::mem::take(&mut retention.must_rerun) && (retention.exhausted || retention.reclaiming);
         Some(self.measure(false))
     }
 
@@ -307,6 +323,14 @@ impl<S: Store, A> Log<S, A> {
         let id = self.retention.next_load_id();
         self.retention.status_measurement = Some(id);
         self.requests.push_back(StoreRequest::MeasureUsage { id });
+    }
+
+    /// Measures a nearly full disk again if no retention run does so before `until`, so that reports notice freed space.
+    pub fn refresh_high_usage(&mut self, until: Instant, config: &BrokerConfig) {
+        let retention = &self.retention;
+        if retention.due > until && (retention.exhausted || retention.used_percent() > config.retention.forced) {
+            self.measure_disk_usage();
+        }
     }
 
     /// Handles the storage backend's disk usage report, and applies the retention policy to it. The run then waits

@@ -12,7 +12,7 @@ use core::ops::Range;
 use super::config::Role;
 use super::history::events::EventKind;
 use super::{Broker, HandlerResult};
-use crate::ids::{Call, QueueOffset};
+use crate::ids::{Call, LogPos, QueueOffset};
 use crate::output::{Output, ServerEvent};
 use crate::store::consume_queue::TopicKey;
 use crate::store::{Store, Table};
@@ -62,6 +62,34 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Replaces the losses that the deletion in progress causes.
+    pub(super) fn expect_losses(&mut self, mut losses: Vec<Loss>) {
+        let expected = &self.losses.table.expected;
+        losses.extend(expected.iter().filter(|loss| self.awaits_master(loss)).cloned());
+        if *expected != losses {
+            self.losses.table.expected = losses;
+            self.writer.mark_changed(Table::Losses);
+        }
+    }
+
+    /// Records that this slave deletes a deferred message, which only its master can deliver from now on.
+    pub(super) fn expect_loss_at_promotion(&mut self, topic: &str, at: LogPos, due: i64) {
+        let expected = &mut self.losses.table.expected;
+        let topic = if expected.len() < list::MAX_LOSSES { topic } else { "" };
+        if let Some(loss) = expected.iter_mut().find(|loss| loss.topic == topic) {
+            loss.at = loss.at.max(due);
+        } else {
+            let loss = Loss { at: due, messages: 1, ..Loss::new(LossCause::Promotion, "", topic) };
+            expected.push(Loss { is_minimum: Some(true), position: Some(at.0 as i64), ..loss });
+        }
+        self.writer.mark_changed(Table::Losses);
+    }
+
+    /// Returns whether an expected loss is about a deferred message whose delivery this log does not have yet.
+    fn awaits_master(&self, loss: &Loss) -> bool {
+        loss.cause == LossCause::Promotion.name() && loss.at > self.log.last_dispatched_at().0
+    }
+
     /// Restores the list, and reports the losses of a promotion or of a deletion that a crash has interrupted.
     pub(super) fn restore_losses(&mut self, saved: LossTable) {
         self.losses.table.losses = saved.losses;
@@ -77,7 +105,10 @@ impl<S: Store> Broker<S> {
         }
         for loss in saved.expected {
             self.writer.mark_changed(Table::Losses);
-            if loss.position < Some(self.log.start().0 as i64) {
+            let is_deleted = loss.position < Some(self.log.start().0 as i64);
+            if self.awaits_master(&loss) && self.losses.table.was_slave {
+                self.losses.table.expected.push(loss);
+            } else if is_deleted && (self.awaits_master(&loss) || loss.cause != LossCause::Promotion.name()) {
                 self.report_loss(loss);
             }
         }

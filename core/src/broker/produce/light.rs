@@ -257,7 +257,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Records and registers the time of a parent's first lite topic, from which the NameServers choose its home.
-    fn record_lite_since(&mut self, parent: &str) {
+    pub(super) fn record_lite_since(&mut self, parent: &str) {
         let Some(topic) = self.tables.topics.get(parent).filter(|topic| !topic.policy.has_lite_since) else { return };
         let (mut config, key) = (topic.config.clone(), topic.key);
         let since = if self.log.light_count(Some(parent)) > 0 { 0 } else { self.now.wall.0 };

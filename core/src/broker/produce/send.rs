@@ -161,7 +161,7 @@ impl<S: Store> Broker<S> {
             }
             let stored = self.append_deferred(now, born_host, send, props, &diversion, extra)?;
             if let TargetTopic::New(config) = &destination.topic {
-                self.set_topic(now, (**config).clone());
+                self.create_for_send(config, props.has_lite);
             }
             match (stored.due, properties::get(send.properties, properties::TIMER_DEL_UNIQKEY)) {
                 (Some(due), Some(target)) => self.deferred.timer.on_recall_appended(now.wall.0, target, due),
@@ -480,13 +480,22 @@ impl<S: Store> Broker<S> {
             TargetTopic::Existing(topic) => *topic,
             TargetTopic::New(config) => {
                 self.log.check_capacity(total)?;
-                self.set_topic(self.now, (**config).clone());
+                self.create_for_send(config, records.iter().any(|(.., props)| props.has_lite));
                 self.log.topic(&config.name)
             }
         };
         let appended = self.log.append((topic, destination.queue_id), records, total)?;
         self.statistics.record_put(topic, kind, records.len() as u64, total as u64);
         Ok(appended)
+    }
+
+    /// Creates the topic of a send. `has_lite` is whether a message names a lite topic.
+    #[cold]
+    fn create_for_send(&mut self, config: &TopicConfig, has_lite: bool) {
+        self.set_topic(self.now, config.clone());
+        if has_lite && !config.name.starts_with(RETRY) && !config.name.starts_with(DLQ) {
+            self.record_lite_since(&config.name);
+        }
     }
 
     pub(crate) fn send_response(

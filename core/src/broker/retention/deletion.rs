@@ -85,7 +85,7 @@ impl<S: Store> Broker<S> {
         // A former leader's findings may rest on records that Raft has truncated.
         let role = (self.is_slave(), self.raft_term());
         if mem::replace(&mut self.retention.role, role) != role {
-            self.retention.timer_end = 0;
+            (self.retention.timer_end, self.retention.due_copies_end) = (0, 0);
             self.retention.run.take_if(|run| !matches!(run.stage, Stage::Deleting { .. } | Stage::Counting(_)));
         }
         loop {
@@ -206,6 +206,10 @@ impl<S: Store> Broker<S> {
     fn start_saving(&mut self, now: Now, run: &Run, markers_end: LogPos) -> Stage {
         if self.can_lose(run) {
             self.expect_losses(run.expected_losses());
+        } else {
+            for ((at, topic, _), (_, due)) in run.lost_deferred.iter().filter(|((at, ..), _)| *at < run.limit) {
+                self.expect_loss_at_promotion(topic, *at, *due);
+            }
         }
         // After a crash, a saved offset below the start of its queue would look like a loss of messages. A Raft node
         // has the commits in its log.
@@ -219,13 +223,6 @@ impl<S: Store> Broker<S> {
         self.log.request_flush(log_end);
         self.retention.deadline = Some(now.mono.plus_ms(SAVE_TIMEOUT_MS));
         Stage::Saving { log_end, tables }
-    }
-
-    fn expect_losses(&mut self, losses: Vec<Loss>) {
-        if self.losses.table.expected != losses {
-            self.losses.table.expected = losses;
-            self.writer.mark_changed(Table::Losses);
-        }
     }
 
     /// Returns the position of the oldest record that a run would delete although its copy may not be durable.
@@ -282,7 +279,7 @@ impl<S: Store> Broker<S> {
         }
         let mut losses: Vec<Loss> = tally.losses.into_values().collect();
         run.limit = self.log.start();
-        for ((at, topic, is_hold), count) in mem::take(&mut run.lost_deferred) {
+        for ((at, topic, is_hold), (count, _)) in mem::take(&mut run.lost_deferred) {
             if at < run.limit {
                 losses.push(Loss { messages: count as i64, ..run.loss("", &topic) });
                 *held.entry(topic).or_default() += if is_hold { count } else { 0 };

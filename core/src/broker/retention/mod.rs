@@ -86,6 +86,8 @@ struct Blocker {
     queue: Option<(Source, QueueOffset)>,
     /// Whether the message has been released, so that the next retention run must decide again.
     is_released: bool,
+    /// Whether the message was in the oldest segment, so that its run freed nothing.
+    is_at_start: bool,
 }
 
 /// One retention run, from the log's proposal to the report of its losses.
@@ -106,14 +108,17 @@ struct Run {
     deferred: Vec<((TopicKey, u32), QueueOffset)>,
     /// The time from which the run has waited for a deferred message to be delivered or carried.
     waiting_since: Option<Instant>,
+    /// Whether that message cannot be carried.
+    awaits_delivery: bool,
     /// The position of the oldest held message that was found so far, by group.
     floors: BTreeMap<String, LogPos>,
     /// The message that sets `limit`.
     blocker: Option<Blocker>,
     /// The heads whose claims yield, each with its log position.
     lost_heads: Vec<(LogPos, Head)>,
-    /// The number of deferred messages that yield, by the start of their segment, their topic, and whether it is held.
-    lost_deferred: BTreeMap<(LogPos, String, bool), u64>,
+    /// The number and the latest due time of the deferred messages that yield, by the start of their segment, their topic,
+    /// and whether it is held.
+    lost_deferred: BTreeMap<(LogPos, String, bool), (u64, i64)>,
 }
 
 impl Run {
@@ -164,6 +169,8 @@ pub struct RetentionState {
     awaited: Option<CacheMiss>,
     /// An offset in the timer topic below which no message is pending.
     timer_end: QueueOffset,
+    /// An offset in the timer topic below which every message is enqueued or is the copy of a due one.
+    due_copies_end: QueueOffset,
     /// The oldest record with a copy that may not be durable, and the end of the newest copy.
     copied: Option<(LogPos, LogPos)>,
     /// The log position at which the current pass of carrying messages forward began, and the bytes that it has carried.
@@ -188,9 +195,9 @@ impl RetentionState {
         Self { initial_size: size, ..Self::default() }
     }
 
-    /// Returns whether only the delivery of a deferred message can free space. The broker then delivers messages even
-    /// above the disk usage threshold.
-    pub fn awaits_delivery(&self) -> bool {
+    /// Returns whether a deferred message keeps retention from freeing space. Transactions may then end above the disk
+    /// usage threshold.
+    pub fn is_waiting_for_deferred(&self) -> bool {
         self.is_blocked_by_deferred() || self.run.as_ref().is_some_and(|run| run.waiting_since.is_some())
     }
 

@@ -46,6 +46,8 @@ enum Outcome {
     Released,
     /// Another attempt may succeed shortly.
     Busy,
+    /// The message is due and cannot be carried, so only its delivery releases it.
+    Due,
     Kept,
 }
 
@@ -74,13 +76,15 @@ impl<S: Store> Broker<S> {
             };
             if let Some(Ok((record, _))) = slice.as_ref().map(|slice| Record::parse(slice.as_ref())) {
                 let outcome = self.release_deferred(now, run, &record, unit.tags);
-                if outcome == Outcome::Busy && now.mono.ms_since(*run.waiting_since.get_or_insert(now.mono)) < WAIT_MS.0
+                run.awaits_delivery = outcome == Outcome::Due;
+                if matches!(outcome, Outcome::Busy | Outcome::Due)
+                    && now.mono.ms_since(*run.waiting_since.get_or_insert(now.mono)) < WAIT_MS.0
                 {
                     return Err(Pause::For(WAIT_MS.1));
                 }
-                run.waiting_since = None;
+                (run.waiting_since, run.awaits_delivery) = (None, false);
                 if outcome != Outcome::Released {
-                    self.claim_deferred(run, &record);
+                    self.claim_deferred(now, run, &record, unit.tags);
                 } else if record.topic == TIMER_TOPIC && run.lost_deferred.is_empty() {
                     self.retention.timer_end = offset + 1;
                 }
@@ -110,6 +114,8 @@ impl<S: Store> Broker<S> {
             return Outcome::Released;
         }
         let (timer, offset, wall) = (&self.deferred.timer, record.queue_offset as QueueOffset, now.wall.0);
+        let timer_end = timer.topic.map_or(0, |topic| self.log.queues().next_offset(topic, 0));
+        let mut is_due = false;
         let is_ready = match record.topic {
             TIMER_TOPIC => match timer.pending_until(wall, record, &self.deferred.progress) {
                 None => return Outcome::Released,
@@ -117,8 +123,15 @@ impl<S: Store> Broker<S> {
                     return Outcome::Released;
                 }
                 Some(_) if !self.is_slave() && self.log.is_delivering_timer(offset) => return Outcome::Released,
-                // A copy of a due message could miss the request that recalls it.
-                Some(at) => at > wall && timer.has_enqueued(offset),
+                Some(at) if at > wall => timer.has_enqueued(offset),
+                // Deliveries of the messages that are due before this one could use up the space that frees its segment.
+                Some(_) if self.is_short_of_space() && !timer.may_be_recalled(record) => {
+                    is_due = true;
+                    timer.has_enqueued(timer_end.saturating_sub(1))
+                        || timer.has_enqueued(offset) && self.retention.due_copies_end == timer_end
+                }
+                Some(_) if self.is_slave() || !run.lost_deferred.is_empty() => return Outcome::Kept,
+                Some(_) => return Outcome::Due,
             },
             // A copy makes the producer's commit wait for a check, so a half message moves only if space is short.
             HALF_TOPIC if record.position >= run.plan.for_disk.max(run.plan.for_cap) => return Outcome::Kept,
@@ -140,6 +153,11 @@ impl<S: Store> Broker<S> {
         }
         match self.carry(now, record, due) {
             Ok(()) => {
+                self.retention.due_copies_end = if is_due { timer_end + 1 } else { 0 };
+                // The copies use up what this run frees, and their delivery waits for the next one.
+                if is_due {
+                    self.log.rerun_retention();
+                }
                 // A filler at the end of a segment counts too.
                 self.retention.carried.1 += self.log.end().0 - end.0;
                 Outcome::Released
@@ -147,6 +165,16 @@ impl<S: Store> Broker<S> {
             Err(PutError::WouldBlock) if self.is_entry_full() || !self.log.is_storage_full() => Outcome::Busy,
             Err(_) => Outcome::Kept,
         }
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        self.log.disk_full_state().is_some() || self.log.is_storage_full() && self.log.can_reclaim(&self.config)
+    }
+
+    /// Returns whether deliveries must leave the remaining space to retention, which needs it to carry messages forward.
+    pub(crate) fn must_pause_deliveries(&self) -> bool {
+        let is_stuck = self.retention.blocker.as_ref().is_some_and(|it| it.queue.is_none() && it.is_at_start);
+        self.is_short_of_space() && !is_stuck && !self.retention.run.as_ref().is_some_and(|run| run.awaits_delivery)
     }
 
     fn carry(&mut self, now: Now, record: &Record<'_>, due: i64) -> Result<(), PutError> {
@@ -185,13 +213,18 @@ impl<S: Store> Broker<S> {
     }
 
     /// Keeps the segment of a deferred message, or counts the message if every claim on that segment yields.
-    fn claim_deferred(&self, run: &mut Run, record: &Record<'_>) {
+    fn claim_deferred(&self, now: Now, run: &mut Run, record: &Record<'_>, due: i64) {
         let topic = properties::get(record.properties, REAL_TOPIC).unwrap_or_default();
         let held = self.held_topic(topic, record.properties);
         let (topic, is_hold) = (held.map_or(topic, String::as_str).into(), held.is_some());
         let segment = self.segment_start(record.position);
         if record.position < run.droppable {
-            *run.lost_deferred.entry((segment, topic, is_hold)).or_default() += 1;
+            let due = match record.topic {
+                SCHEDULE_TOPIC => Some(due),
+                _ => properties::get(record.properties, TIMER_OUT_MS).and_then(|at| at.parse().ok()),
+            };
+            let (count, latest) = run.lost_deferred.entry((segment, topic, is_hold)).or_default();
+            (*count, *latest) = (*count + 1, due.unwrap_or(now.wall.0 + SLAVE_GRACE_MS).max(*latest));
         } else {
             run.block(segment, Claim { group: String::new(), topic, is_hold }, None);
         }

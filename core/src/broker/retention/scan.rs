@@ -58,7 +58,9 @@ impl Run {
     /// Keeps the segment that starts at `segment`, and all later ones, for a claim.
     pub(super) fn block(&mut self, segment: LogPos, claim: Claim, queue: Option<(Source, QueueOffset)>) {
         if segment < self.limit {
-            (self.limit, self.blocker) = (segment, Some(Blocker { at: segment, claim, queue, is_released: false }));
+            let is_at_start = segment <= self.old_start;
+            (self.limit, self.blocker) =
+                (segment, Some(Blocker { at: segment, claim, queue, is_released: false, is_at_start }));
         }
     }
 }
@@ -86,6 +88,7 @@ impl<S: Store> Broker<S> {
             heads: Vec::new(),
             deferred: Vec::new(),
             waiting_since: None,
+            awaits_delivery: false,
             floors: BTreeMap::new(),
             blocker: None,
             lost_heads: Vec::new(),

@@ -234,7 +234,8 @@ fn only_a_producer_with_forced_cleanup_displaces_uncommitted_messages() {
 fn a_bridge_waits_for_a_reader_at_the_cap_and_on_a_nearly_full_disk() {
     let (body, text) = (vec![0; 50_000], properties::encode([(properties::BRIDGE_AT, "1")]));
     let bridged = Request::Send(SendMessage { group: "SKYLARK_BRIDGE_shop", ..message("T", &text, &body) });
-    for (mut world, used) in [(capped(), 10), (World::with_topic(BrokerConfig::default(), &[]), 81)] {
+    for (is_capped, used) in [(true, 10), (false, 81)] {
+        let mut world = if is_capped { capped() } else { World::with_topic(BrokerConfig::default(), &[]) };
         assert!((0..80).all(|_| world.offer(&bridged).is_ok()));
         world.run_retention(0, used);
         _ = world.broker.handle_request(world.now, Call::new(ConnId(1), 1), bridged.clone());
@@ -259,6 +260,40 @@ fn delayed_messages_leave_space_for_their_delivery() {
         world.run_seconds(150);
         world.offer_message("T", &[delay]).expect("delivered messages do not count");
     }
+}
+
+#[test]
+fn timers_that_are_due_together_leave_space_to_free_their_segments() {
+    let mut world = World::with_store(BrokerConfig::default(), MemoryStore::new(40 << 20));
+    // The oldest messages are due last.
+    for n in 0..380 {
+        let at = (world.now.wall.0 + 120_000 - n).to_string();
+        world.offer_message("T", &[("TIMER_DELIVER_MS", &at)]).expect("half of the store is free");
+    }
+    world.send_large("other", 220);
+    world.run_seconds(180);
+    let queue = QueueRef { topic: "T", queue_id: 0 };
+    assert_eq!(world.request(Request::MaxOffset(queue)), Some(Reply::Offset(380)));
+    world.offer_message("T", &[]).expect("sends resume");
+}
+
+#[test]
+fn promotion_reports_the_deferred_messages_that_a_full_slave_deleted() {
+    let mut world = World::with_store(BrokerConfig::default(), MemoryStore::new(16 << 20));
+    world.send_with("T", "a", &[("TIMER_DELAY_SEC", "1000")]);
+    world.send_large("other", 150);
+    world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. });
+    world.send_large("other", 20);
+    world.broker.config.role = crate::broker::config::Role::Slave;
+    world.run_retention(0, 100);
+    world.run_seconds(10);
+    assert!(world.first_segment() > 0 && world.losses().is_empty());
+    let mut world = world.restarted_at(world.broker.log.start());
+    world.run_seconds(10);
+    assert!(world.losses().is_empty());
+    world.broker.config.role = BrokerConfig::default().role;
+    let loss = "lost at least 1 unconsumed message of topic T, because retention had deleted them before this slave";
+    assert_eq!(world.restarted_at(world.broker.log.start()).losses(), [format!("{loss} was promoted")]);
 }
 
 #[test]

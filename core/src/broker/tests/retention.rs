@@ -116,6 +116,9 @@ fn disk_usage_is_reported_before_first_retention_run() {
     assert!(ratio(&mut world));
     assert_eq!((world.take_deletions(), world.held.len()), (vec![], 0), "the measurement triggers no deletion");
     world.send_ok("T", "", b"1");
+    world.advance(10_000);
+    world.complete_measurement(100, 20);
+    assert!(!ratio(&mut world), "freed space shows before the first retention run");
 }
 
 #[test]

@@ -10,7 +10,8 @@ use crate::wire::json::{self, Reader};
 
 objects! {
     LossTable {
-        /// The losses that the deletion in progress causes if the log's start passes their `position`.
+        /// The losses that the deletion in progress causes if the log's start passes their `position`. On a slave, the
+        /// deleted deferred messages, each with its due time in `at`.
         expected: Vec<Loss> = "expected",
         losses: Vec<Loss> = "losses",
         /// Whether the broker last ran as a slave, which reports nothing that its retention deletes.

@@ -141,7 +141,9 @@ fn a_deleted_topic_frees_its_files_and_keeps_its_offsets() {
     let store = open_with(&dir.0, SIZE);
     let ends = [0, 1].map(|id| bounds(&store, id).1);
     let (_, mut queues) = store.recovered.queues.plan_trim(store.recovered.end);
-    queues.iter_mut().for_each(|queue| (queue.is_deleted, queue.units.start) = (true, queue.units.end));
+    for queue in &mut queues {
+        (queue.is_deleted, queue.units.start) = (true, queue.units.end);
+    }
     store.backend.execute(StoreRequest::DeleteSegments { new_start: LogPos(0), queues });
     assert!(!dir.0.join("consumequeue/T").exists() && !dir.0.join("skylark/sums/T").exists());
     drop(store);

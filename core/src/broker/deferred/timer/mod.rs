@@ -560,10 +560,7 @@ impl TimerWheel {
             self.recalled.insert(target.into(), Recall { slot: timer::slot_for(unit), unit: Some(*unit) });
             return Ok(None);
         }
-        if !self.recalled.is_empty()
-            && let (Some(topic), Some(key)) = (get(properties::REAL_TOPIC), get(properties::UNIQ_KEY))
-            && self.recalled.get(&format!("{topic}+{key}")).is_some_and(|recall| recall.slot == timer::slot_for(unit))
-        {
+        if self.is_recalled(record, timer::slot_for(unit)) {
             return Ok(None);
         }
         let times = [("TIMER_ENQUEUE_MS", from), ("TIMER_DEQUEUE_MS", now.wall.0)];

@@ -8,12 +8,14 @@
 //! A recall request that is not yet flushed or committed is not visible in the timer topic. The broker therefore also
 //! remembers a request when it appends it.
 
+use alloc::format;
+
 use super::TimerWheel;
 use crate::ids::QueueOffset;
 use crate::planted::{Bug, planted};
 use crate::record::delay::{TimerDeadline, slot_of};
 use crate::record::{Record, properties};
-use crate::store::timer::TimerLogUnit;
+use crate::store::timer::{CANCEL, TimerLogUnit};
 
 /// A lookahead collects the recall requests that are due within this many ms from now. Later requests would only use
 /// memory. If the backlog takes longer than this to deliver, the broker looks ahead again.
@@ -47,6 +49,26 @@ impl TimerWheel {
             let recall = Recall { slot: slot_of(TimerDeadline::new(due).out_ms), unit: None };
             self.recalled.entry(target.into()).or_insert(recall);
         }
+    }
+
+    /// Returns whether a known request recalls `record`, which is due in `slot`.
+    pub(super) fn is_recalled(&self, record: &Record<'_>, slot: i64) -> bool {
+        let get = |name| properties::get(record.properties, name);
+        let target = || Some(format!("{}+{}", get(properties::REAL_TOPIC)?, get(properties::UNIQ_KEY)?));
+        !self.recalled.is_empty() && target().and_then(|key| self.recalled.get(&key)).is_some_and(|it| it.slot == slot)
+    }
+
+    /// Returns whether a due record is a recall request or may have one, which a copy of the record could miss. The caller
+    /// must have enqueued all recall requests.
+    pub fn may_be_recalled(&self, record: &Record<'_>) -> bool {
+        let Some(slot) = TimerDeadline::from_properties(record.properties).map(|due| slot_of(due.out_ms)) else {
+            return true;
+        };
+        let is_loaded = slot <= self.loaded && self.scan.as_ref().is_none_or(|scan| scan.time > slot);
+        !is_loaded
+            || properties::get(record.properties, properties::TIMER_DEL_UNIQKEY).is_some()
+            || self.is_recalled(record, slot)
+            || self.near.range((slot, 0)..=(slot, u64::MAX)).any(|(_, unit)| unit.magic & CANCEL != 0)
     }
 
     /// Returns whether `record`, the next message to enqueue, is overdue and must wait for a lookahead. If so, starts

@@ -120,7 +120,7 @@ impl<S: Store> Broker<S> {
     }
 
     fn resolve_transaction(&mut self, now: Now, end: PendingEnd) -> Result<(), PutError> {
-        if self.retention.awaits_delivery() { self.check_accepts_writes() } else { self.check_writable() }?;
+        if self.retention.is_waiting_for_deferred() { self.check_accepts_writes() } else { self.check_writable() }?;
         let error = |reason: &str| {
             let remark = format!(
                 "cannot end the transaction: no pending half message at queue offset {} (physical offset {}): {reason}",

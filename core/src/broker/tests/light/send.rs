@@ -257,3 +257,13 @@ fn deferred_messages_exceed_the_limit_by_at_most_an_eighth() {
     assert_eq!((world.min_max("T"), world.broker.log.light_count(None)), ((0, 10), 9));
     assert_eq!(world.events.iter().filter(|event| matches!(event, ServerEvent::LightQueueSkipped { .. })).count(), 1);
 }
+
+#[test]
+fn a_lite_message_that_creates_its_parent_records_the_home() {
+    for delay in ["0", "1"] {
+        let mut world = World::plain();
+        world.send_with("new", "a", &[(properties::LITE_TOPIC, "ann"), ("DELAY", delay)]);
+        let attributes = &world.broker.topic_config("new").expect("created").attributes;
+        assert_eq!(attributes, &[("lite.since".into(), world.now.wall.0.to_string())], "{delay}");
+    }
+}
