@@ -258,7 +258,7 @@ impl World {
                             NackMode::No => client.ack(now, consumer, &queue, offset),
                             NackMode::Once => client.nack(now, consumer, &queue, offset),
                             NackMode::Always | NackMode::Last => {
-                                client.nack_with(now, consumer, &queue, offset, policy);
+                                client.nack_with(now, consumer, &queue, offset, policy, "");
                             }
                         }
                     }

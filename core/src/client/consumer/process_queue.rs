@@ -56,7 +56,9 @@ pub(crate) struct ProcessQueue {
     pub(super) pulled_at: Instant,
     /// The time at which a broker last served a pull, or at which the position was set.
     pub(super) served_at: Instant,
-    /// Whether a broker has served a pull since the position was set or a connection was lost.
+    /// The address of the last pull.
+    pub(super) source: alloc::string::String,
+    /// Whether that broker has served a pull since the position was set or a connection was lost.
     pub(super) is_served: bool,
     /// Whether the last pull went to a slave, which can have messages that its master has lost.
     pub(super) is_on_slave: bool,
@@ -120,6 +122,7 @@ impl ProcessQueue {
             in_flight: None,
             pulled_at: Instant(0),
             served_at: Instant(0),
+            source: alloc::string::String::new(),
             is_served: false,
             is_on_slave: false,
             resume_at: None,

@@ -120,6 +120,9 @@ impl Client {
             self.on_read_failed(now, assign, &no_broker(&queue));
             return;
         };
+        if assigned.source != address {
+            (assigned.source, assigned.is_served) = (address.clone(), false);
+        }
         let commit_offset = window.commit_offset();
         let should_commit = master && commit_offset > 0 && !assigned.skips_commits;
         // After an error, ask for an immediate response, so that the recovery is reported without delay.

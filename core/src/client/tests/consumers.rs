@@ -128,6 +128,15 @@ fn consumer_resumes_from_committed_offset() {
 }
 
 #[test]
+fn a_new_master_verifies_the_position_that_another_node_has_just_served() {
+    let mut world = World::new(&["a"]).topic("T", 1);
+    subscribe(&mut world, from_first());
+    world.cluster.brokers[0].1 = "10.0.0.9:10911".into();
+    world.advance(60_000);
+    assert!(world.cluster.verifiers.contains("10.0.0.9:10911"));
+}
+
+#[test]
 fn commit_stops_at_oldest_unacked_message() {
     let mut world = World::new(&["a"]).topic("T", 1);
     for body in ["0", "1", "2"] {
@@ -372,7 +381,8 @@ fn decompression_is_size_limited() {
         (0x301, zip(10)),
         (0x1, zip(1_001)),
         (0x1, b"not zlib".to_vec()),
-        (0x101, b"lz4".to_vec()),
+        (0x101, b"\x04\x22\x4d\x18\x60\x40\x82\x03\0\0\x80lz4\0\0\0\0".to_vec()),
+        (0x201, b"\x28\xb5\x2f\xfd\x20\x04\x21\0\0zstd".to_vec()),
         (0x201, b"zstd".to_vec()),
     ] {
         world.put_flagged("a", "T", 0, "", &body, flags);
@@ -387,12 +397,13 @@ fn decompression_is_size_limited() {
             Ok(10),
             Err(BodyErrorKind::TooLarge { max: 1_000 }),
             Err(BodyErrorKind::Corrupt),
-            Err(BodyErrorKind::Lz4),
-            Err(BodyErrorKind::Zstd)
+            Ok(3),
+            Ok(4),
+            Err(BodyErrorKind::Corrupt)
         ],
         "SEC-9; no message is silently dropped"
     );
-    assert_eq!(messages[5].body.as_ref().unwrap_err().raw, b"zstd");
+    assert_eq!(messages[6].body.as_ref().unwrap_err().raw, b"zstd");
 }
 
 #[test]

@@ -109,6 +109,8 @@ struct Cluster {
     send_interval_ms: u64,
     next_send_at: Instant,
     throttled_sends: u32,
+    /// The addresses that have received a pull with the consumer's last message.
+    verifiers: BTreeSet<String>,
     parked: Vec<Parked>,
     log: Vec<Logged>,
 }
@@ -176,6 +178,9 @@ impl World {
         let address = self.conns.get(&conn)?.clone();
         let (call, reply) = with_frame(&frame, |frame| {
             let call = frame.call(conn);
+            if matches!(Request::decode(&frame), Ok(Request::Pull(PullMessage { last_read: Some(_), .. }))) {
+                self.cluster.verifiers.insert(address.clone());
+            }
             match (Request::decode(&frame), frame.code()) {
                 (_, 36) => (call, Some(self.cluster.send_back(&address, self.now, &frame))),
                 (Ok(request), _) => (call, self.cluster.serve(&address, self.now, call, &request)),

@@ -64,7 +64,7 @@ fn nacked_message_blocks_queue_until_dead_lettered() {
         assert_eq!(world.count("send back T@0"), 0);
         let now = world.time();
         let policy = RetryPolicy { delay: None, retries: Some(2) };
-        world.client.nack_with(now, consumer, &messages[0].queue, 0, policy);
+        world.client.nack_with(now, consumer, &messages[0].queue, 0, policy, "");
         world.run();
         if times < 2 {
             world.advance(999);

@@ -88,7 +88,7 @@ fn retry_policy_sets_delay_level_and_max_retries() {
     let now = world.time();
     for (message, delay) in messages.iter().zip([4_000, 86_400_000]) {
         let policy = RetryPolicy { delay: Some(delay), retries: Some(2) };
-        world.client.nack_with(now, consumer, &message.queue, message.offset, policy);
+        world.client.nack_with(now, consumer, &message.queue, message.offset, policy, "");
     }
     world.advance(1_000);
     world.wake(|_, _| true);
@@ -106,7 +106,7 @@ fn local_redelivery_uses_requested_delay() {
     let messages = world.delivered();
     let now = world.time();
     let policy = RetryPolicy { delay: Some(1_000), retries: None };
-    world.client.nack_with(now, consumer, &messages[0].queue, 0, policy);
+    world.client.nack_with(now, consumer, &messages[0].queue, 0, policy, "");
     world.advance(999);
     assert!(world.delivered().is_empty());
     world.advance(1);
