@@ -8,6 +8,7 @@ use skylark_core::wire::body::lite::LiteGroupInfo;
 use skylark_core::wire::body::{ConsumeOffset, ConsumeStats, GroupConfig, GroupTable, QueueStats, queue_offsets};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::LiteTopic;
+use skylark_core::wire::names::retried_topic;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
 use skylark_core::wire::request::{Admin, Group, Lite, QueueRef, Request};
 
@@ -232,6 +233,15 @@ impl<L: Transport> Cluster<L> {
             let plans = self.on_each(async |broker| self.plan_topic_reset(broker, group, topic, timestamp).await);
             queues.extend(plans.await.into_iter().flat_map(|(_, queues)| queues));
         }
+        // A reset to the end also skips the waiting retries. The group's own retry topic has those of all its topics.
+        let is_skipped = |queue: &&QueueLag| match retried_topic(&queue.topic, &group.name) {
+            Some(topic) => topics.contains(topic),
+            None => queue.topic.strip_prefix(RETRY_PREFIX) == Some(&group.name) && group.topics().is_subset(topics),
+        };
+        let retries = group.queues.iter().filter(|it| timestamp < 0 && it.lag() > 0 && !topics.contains(&*it.topic));
+        queues.extend(retries.filter(is_skipped).cloned().map(|QueueLag { topic, broker, queue, offsets }| {
+            QueueReset { topic, broker, queue, from: offsets.consumer, to: offsets.broker }
+        }));
         ResetPlan { timestamp, queues }
     }
 

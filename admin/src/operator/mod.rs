@@ -27,6 +27,7 @@ pub use messages::parse_records;
 pub use resend::{ConsumerMode, ResendProgress, Unrecorded};
 use skylark_core::wire::body::{BrokerData, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::RETRY_PREFIX;
 pub use skylark_core::wire::names::{ONE_OFF_GROUP_PREFIX, is_system_group};
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 pub use topic::{TopicChange, TopicState, TopicUpdate, is_system_topic};
@@ -35,7 +36,6 @@ pub use user::{Permission, PermissionChange, User, normalize_resource};
 use crate::fan_out::FanOut;
 use crate::{AdminResponse, CommandError, Invocation, Transport, no_brokers};
 
-const RETRY_PREFIX: &str = "%RETRY%";
 const DLQ_PREFIX: &str = "%DLQ%";
 
 type Result<T> = std::result::Result<T, CommandError>;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, pop_retry_topics};
 use skylark_core::wire::request::{Body, Group, QueueRef, Request};
 
 use super::resend_bridged::incomplete_error;
@@ -168,7 +168,8 @@ impl<L: Transport> Cluster<L> {
             Some(mode) => mode,
             None => self.detect_mode(broker, group, topic).await?,
         };
-        if mode == ConsumerMode::Pull {
+        // No send-back reaches a pop retry topic with a unique name. The broker moves the retries there.
+        if mode == ConsumerMode::Pull || self.has_topic(broker, &pop_retry_topics(group, topic)[1]).await? {
             // Brokers acknowledge and discard a send-back for a group without retry queues.
             if config.retry_queues <= 0 {
                 return Err(CommandError::Failed(format!(

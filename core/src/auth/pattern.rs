@@ -10,6 +10,7 @@ use core::fmt;
 
 use super::policy::invalid;
 use crate::wire::light::{LiteTopic, is_valid_lite_name};
+use crate::wire::names::{RETRY_PREFIX, parse_unique_retry};
 use crate::wire::reply::Refusal;
 
 const SUBJECT: &str = "${sub}";
@@ -66,7 +67,8 @@ impl<'a> Resource<'a> {
 }
 
 fn group_of(topic: &str) -> Option<&str> {
-    topic.strip_prefix("%RETRY%").or_else(|| topic.strip_prefix("%DLQ%"))
+    let name = topic.strip_prefix(RETRY_PREFIX).or_else(|| topic.strip_prefix("%DLQ%"))?;
+    Some(parse_unique_retry(name).map_or(name, |(group, _)| group))
 }
 
 impl fmt::Display for Resource<'_> {

@@ -21,7 +21,7 @@ use crate::wire::body::pop::{self, AssignmentQuery, RequestMode};
 use crate::wire::body::{GroupConfig, topic_configs};
 use crate::wire::codes::Code;
 use crate::wire::light::{LiteTopic, addressed_topic};
-use crate::wire::names::{BROKER_ONLY, HOLD_ATTRIBUTE, READER_GROUP, held_topics};
+use crate::wire::names::{BROKER_ONLY, HOLD_ATTRIBUTE, READER_GROUP, held_topics, retried_topic};
 use crate::wire::reply::Refusal;
 #[cfg(feature = "grpc")]
 use crate::wire::request::Delivery;
@@ -193,11 +193,9 @@ fn whole_topic(name: &str) -> &str {
     LiteTopic::from_queue(name).map_or(name, |lite| lite.parent)
 }
 
-/// Returns the topic that a popped message was originally sent to, by stripping the `%RETRY%<group>_` prefix of a pop
-/// retry topic.
+/// Returns the topic whose pop retries `topic` holds for `group`, and any other name unchanged.
 fn original_topic<'a>(topic: &'a str, group: &str) -> &'a str {
-    let original = topic.strip_prefix("%RETRY%").and_then(|rest| rest.strip_prefix(group)?.strip_prefix('_'));
-    original.unwrap_or(topic)
+    retried_topic(topic, group).unwrap_or(topic)
 }
 
 fn group(name: &str) -> Resource<'_> {
@@ -242,7 +240,7 @@ fn check_admin(request: &Admin<'_>, cluster: &str, require: &mut dyn FnMut(Resou
         | Admin::GroupTopics { group: name }
         | Admin::RunningInfo { group: name, .. } => require(group(name), GET),
         Admin::ResetOffset { group: name, topic, .. } => {
-            require(Resource::topic(topic), UPDATE).and_then(|()| require(group(name), UPDATE))
+            require(Resource::topic(original_topic(topic, name)), UPDATE).and_then(|()| require(group(name), UPDATE))
         }
         Admin::MemberOffsets { group: name, topic, .. }
         | Admin::TimeSpan { group: name, topic }

@@ -10,6 +10,7 @@ use crate::record::batch;
 use crate::record::properties::{self, LITE_TOPIC, MULTI_DISPATCH, RETRY_TOPIC, TIMER_DEL_UNIQKEY};
 use crate::wire::codes::Code;
 use crate::wire::light::{LiteTopic, is_valid_lite_name};
+use crate::wire::names::RETRY_PREFIX;
 use crate::wire::reply::Refusal;
 use crate::wire::request::{ProducerRequest, Request, SendMessage};
 
@@ -21,7 +22,11 @@ pub(super) fn check_send(send: &SendMessage<'_>, cluster: &str, require: &mut Re
     let (topic, actions) = topic_permission(send.topic, cluster, Actions::PUB);
     // A message in a retry or dead-letter topic enters no light queue.
     if topic.0 != ResourceKind::Topic {
-        return require(topic, actions);
+        require(topic, actions)?;
+        // Consumers see a retry as a message of the topic in this property.
+        let origin = properties::get(send.properties, RETRY_TOPIC).filter(|_| send.topic.starts_with(RETRY_PREFIX));
+        let origin = origin.map(|name| topic_permission(name, cluster, Actions::SUB.or(Actions::PUB)));
+        return origin.map_or(Ok(()), |(topic, actions)| require(topic, actions));
     }
     let is_lite = check_light_queues(send.topic, send.properties, require)?;
     let mut needs_topic = !is_lite;

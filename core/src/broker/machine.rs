@@ -19,6 +19,7 @@ use super::clients::Clients;
 use super::config::{BrokerConfig, Role};
 use super::consume::failure::ErrorSlots;
 use super::consume::restart::Restart;
+use super::consume::retry_topics::RetryTopics;
 use super::consume::send_back::SendBack;
 use super::deferred::Deferred;
 use super::deferred::progress::DeliveryProgress;
@@ -122,6 +123,7 @@ pub struct Broker<S: Store> {
     pub(super) lite: LiteState,
     pub(super) lanes: Lanes,
     pub(super) error_slots: ErrorSlots,
+    pub(super) retry_topics: RetryTopics,
     #[cfg(feature = "grpc")]
     pub(super) deliveries: super::consume::delivery::GrpcDeliveries,
     pub(super) parked: ParkedRequests<Continuation<S>>,
@@ -239,6 +241,7 @@ impl<S: Store> Broker<S> {
             lite: LiteState::default(),
             lanes: Lanes::default(),
             error_slots: ErrorSlots::default(),
+            retry_topics: RetryTopics::default(),
             #[cfg(feature = "grpc")]
             deliveries: super::consume::delivery::GrpcDeliveries::default(),
             parked: ParkedRequests::default(),
@@ -404,7 +407,8 @@ impl<S: Store> Broker<S> {
     /// Returns when the broker must next run to deliver a delayed message, check a transaction or redeliver a popped
     /// message, or `None` if none is pending. A host that stops an idle broker must start it again by then.
     pub fn deferred_deadline(&self) -> Option<Instant> {
-        if self.log.visible() < self.log.end() { Some(self.now.mono) } else { self.deferred.deadline() }
+        let is_busy = self.log.visible() < self.log.end() || self.deferred.awaits_storage;
+        if is_busy { Some(self.now.mono) } else { self.deferred.deadline() }
     }
 
     /// Returns the broker's current role and log positions.
@@ -560,6 +564,7 @@ impl<S: Store> Machine for Broker<S> {
             self.expire_locks();
             self.expire_losses();
             self.scan_lite_groups(now);
+            self.scan_retry_topics();
             self.clients.quotas.expire(now.mono);
             self.clients.subjects.expire(now.mono);
             self.clients.filters.evict_unused();
@@ -644,7 +649,7 @@ impl<S: Store> Broker<S> {
     #[inline]
     pub(super) fn route_request(&mut self, now: Now, call: Call, request: Request<'_>) -> Admission {
         if let Err(refusal) =
-            self.check_slave_allows(&request).and_then(|()| self.check_lite_dead_letter_request(call, &request))
+            self.check_slave_allows(&request).and_then(|()| self.check_group_topic_request(call, &request))
         {
             self.finish(call, Err(refusal));
             return Admission::Accepted;

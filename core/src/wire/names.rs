@@ -1,9 +1,37 @@
 //! Rules for topic, group, broker and cluster names (SEC-3). Callers enforce their own length limits.
 
+use alloc::format;
+use alloc::string::String;
+
 /// Returns whether `c` is allowed in the name of a topic, group, broker or cluster. This is RocketMQ's character set,
 /// which makes every name usable as a directory name.
 pub fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '%' | '|' | '-' | '_')
+}
+
+/// Prefix of a consumer group's retry topics.
+pub const RETRY_PREFIX: &str = "%RETRY%";
+
+/// Returns the two possible names of the topic that holds a group's pop retries of `topic`. The first is Apache's, which
+/// other groups can share: `%RETRY%a_b` also belongs to the group `a_b`. The second is unique.
+pub fn pop_retry_topics(group: &str, topic: &str) -> [String; 2] {
+    [format!("{RETRY_PREFIX}{group}_{topic}"), format!("{RETRY_PREFIX}%{}%{group}_{topic}", group.len())]
+}
+
+/// Returns the group and the topic in the unique name of a pop retry topic, without its prefix.
+pub fn parse_unique_retry(name: &str) -> Option<(&str, &str)> {
+    let (len, pair) = name.strip_prefix('%')?.split_once('%')?;
+    let (group, topic) = pair.split_at_checked(len.parse().ok()?)?;
+    Some((group, topic.strip_prefix('_')?))
+}
+
+/// Returns the topic whose pop retries `name` would hold for `group`, under either name or under Apache's second scheme.
+pub fn retried_topic<'a>(name: &'a str, group: &str) -> Option<&'a str> {
+    let name = name.strip_prefix(RETRY_PREFIX)?;
+    match parse_unique_retry(name) {
+        Some((owner, topic)) => (owner == group).then_some(topic),
+        None => name.strip_prefix(group)?.strip_prefix(['_', '+']),
+    }
 }
 
 /// The topic that stores the markers of all lanes.

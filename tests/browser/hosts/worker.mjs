@@ -31,7 +31,8 @@ export class Shop extends BrokerObject {
     const wasmBytes = memories.reduce((bytes, memory) => bytes + memory.buffer.byteLength, 0);
     const { storage } = this.ctx;
     const rowBytes = storage.sql.exec("SELECT max(length(value)) AS bytes FROM skylark").one().bytes;
-    return { starts, alarm: this.#isInAlarm ? Date.now() : await storage.getAlarm(), wasmBytes, rowBytes };
+    const alarm = await storage.getAlarm();
+    return { starts, alarm: this.#isInAlarm ? Date.now() : alarm, wasmBytes, rowBytes };
   }
 }
 

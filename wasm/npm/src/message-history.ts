@@ -133,12 +133,14 @@ async function groupOutcome(
     const own = messages.filter((record) => messageIdOf(record) === message.messageId);
     return { failures, records: own.map(({ queue, offset, storeTime }) => ({ queue, offset, storeTime })) };
   };
-  const [state, dead, pulled, popped] = await Promise.all([
+  const [state, dead, pulled, shared, unique] = await Promise.all([
     call<GroupState>(backend, "describeGroup", { known, group }, { signal }),
     copies(DLQ_PREFIX + group),
     copies(`%RETRY%${group}`),
     copies(`%RETRY%${group}_${topic}`),
+    copies(`%RETRY%%${group.length}%${group}_${topic}`),
   ]);
+  const popped = unique.records.length > 0 ? unique : shared;
   /** Returns the number of messages before a position that the group has not consumed, or -1 if it has passed it. */
   const aheadOf = async ({ queue, offset }: MessagePosition): Promise<number> => {
     const isSame = ({ queue: other }: { queue: QueueRef }) =>

@@ -224,7 +224,7 @@ impl<S: Store> Broker<S> {
         let topic = Record::parse(record.as_ref()).map_or("", |(record, _)| record.topic);
         let caller = self.conn_identity(direct.call.conn);
         self.tables.access.permit_message(&caller, CONSUME_MESSAGE_DIRECTLY, topic, (Actions::SUB, Actions::UPDATE))?;
-        self.check_lite_dead_letters(direct.call, topic)?;
+        self.check_group_topic(direct.call, topic)?;
         if let Some(conn) = self.clients.groups.consumers(&direct.group).and_then(|group| group.conn_of(&direct.client))
         {
             // Also check that the receiving consumer may read this topic. The message can belong to a topic that its

@@ -209,11 +209,12 @@ impl<S: Store> Broker<S> {
             self.tables.offsets.topics(from).into_iter().filter(|name| topic.is_none_or(|topic| topic == *name));
         let subscribed =
             requested.filter(|name| connected.is_none_or(|connected| connected.subscription(name).is_some()));
-        let names: Vec<String> =
-            subscribed.filter(|name| self.tables.topics.get(name).is_some()).map(String::from).collect();
+        let names: Vec<String> = subscribed
+            .filter(|name| self.tables.topics.get(name).is_some() && !name.starts_with(RETRY))
+            .map(String::from)
+            .collect();
         self.tables.offsets.count_reset();
         for name in names {
-            let name = if name == alloc::format!("{RETRY}{from}") { continue } else { name };
             topics::check_name("topic", &name)?;
             let offsets = self.tables.offsets.queue_offsets(from, &name).cloned().unwrap_or_default();
             for (id, offset) in offsets {

@@ -1,16 +1,14 @@
 //! Deletes a topic together with its pop retry topics. `tables::deleted` records the deletions.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use crate::broker::consume::pop::retry_topic;
 use crate::broker::history::events::EventKind;
 #[cfg(feature = "raft")]
 use crate::broker::replication::raft::pending::Row;
 use crate::broker::tables::Tables;
 use crate::broker::tables::deleted::MAX_DELETED;
-use crate::broker::tables::topics::RETRY;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, LogPos};
 use crate::store::consume_queue::{CqUnit, OffsetRange, TopicKey};
@@ -28,8 +26,7 @@ impl<S: Store> Broker<S> {
             let reason = format!("cannot delete topic [{}]: it is a system topic", name.escape_debug());
             return Err(Refusal::new(Code::INVALID_PARAMETER, reason));
         }
-        let mut names =
-            self.exclusive_retry_topics(self.tables.offsets.groups_of_topic(name).map(|group| (group, name)));
+        let mut names = self.owned_retry_topics(self.tables.offsets.groups_of_topic(name).map(|group| (group, name)));
         names.insert(name.into());
         names.retain(|name| self.tables.topics.get(name).is_some());
         let new = names.iter().filter(|name| !self.tables.deleted.contains(name)).count();
@@ -54,31 +51,13 @@ impl<S: Store> Broker<S> {
     /// receive the old retries.
     pub(crate) fn delete_group_offsets(&mut self, now: Now, group: &str) {
         let topics = self.tables.offsets.topics(group);
-        let names = self.exclusive_retry_topics(topics.into_iter().map(|topic| (group, topic)));
+        let names = self.owned_retry_topics(topics.into_iter().map(|topic| (group, topic)));
         self.tables.offsets.remove_group(group);
         #[cfg(feature = "raft")]
         self.replicate_row(Row::GroupOffsetsRemoved(group.into()));
         if !names.is_empty() && self.tables.deleted.len() + names.len() <= MAX_DELETED {
             self.drop_topics(now, &names);
         }
-    }
-
-    /// Returns the existing pop retry topics of the given (group, topic) pairs, under both Java naming schemes
-    /// (`group_topic` and `group+topic`).
-    ///
-    /// A retry topic that another group also uses is excluded. This can happen because names collide: group `a` with
-    /// topic `b_c`, group `a_b` with topic `c`, and group `a_b_c` all map to `%RETRY%a_b_c`.
-    fn exclusive_retry_topics<'a>(&self, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeSet<String> {
-        let names = pairs.flat_map(|(group, topic)| {
-            [retry_topic(group, topic), format!("{RETRY}{group}+{topic}")].map(|name| (name, group))
-        });
-        let existing = names.filter(|(name, _)| self.tables.topics.get(name).is_some());
-        let mut owners: BTreeMap<String, &str> = existing.collect();
-        owners.retain(|name, owner| {
-            let same_name_group = name.strip_prefix(RETRY).and_then(|group| self.tables.groups.get(group));
-            same_name_group.is_none() && self.tables.offsets.groups_of_topic(name).all(|group| group == *owner)
-        });
-        owners.into_keys().collect()
     }
 
     /// Removes the named topics and all consumer offsets in them. Skips names that do not exist.

@@ -139,7 +139,7 @@ impl<S: Store> Broker<S> {
                 let (record, _) = Record::parse(slice.as_ref()).map_err(|_| not_found())?;
                 let (caller, actions) = (self.conn_identity(call.conn), (Actions::GET, Actions::GET));
                 self.tables.access.permit_message(&caller, request::VIEW_MESSAGE_BY_ID, record.topic, actions)?;
-                self.check_lite_dead_letters(call, record.topic)?;
+                self.check_group_topic(call, record.topic)?;
                 if self.is_past_reserve_time(&record) {
                     return Err(not_found());
                 }

@@ -42,6 +42,7 @@ impl<S: Store> Broker<S> {
                 continue;
             }
             let (retry, queues) = (format!("{RETRY}{}", data.group), config.retry_queues.max(1));
+            _ = self.reserve_own_retry_topic(&retry);
             if let Err(refusal) = self.ensure_topic(now, &retry, queues) {
                 self.report_refused_group(call, heartbeat, refusal);
             }

@@ -14,6 +14,7 @@ pub mod pull;
 pub mod receipt;
 pub mod restart;
 pub mod retry;
+pub mod retry_topics;
 pub mod revive;
 pub mod scan;
 pub mod send_back;

@@ -13,7 +13,6 @@
 //!   or expires (SEC-10).
 
 use alloc::boxed::Box;
-use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -61,11 +60,12 @@ struct PopBatch<L> {
 impl<S: Store> Broker<S> {
     /// Responds to a pop, peek or notification request, or suspends it until a message arrives or data is loaded from
     /// storage.
-    pub(crate) fn run_pop(&mut self, now: Now, pop: HeldPop) -> HandlerResult<S::LogSlice> {
+    pub(crate) fn run_pop(&mut self, now: Now, mut pop: HeldPop) -> HandlerResult<S::LogSlice> {
         // The broker may have lost the leadership while the request waited for storage.
         if self.is_raft_follower() && pop.kind != PopKind::Peek {
             return Err(not_master());
         }
+        pop.retry = self.open_retry_topic(now, &pop)?;
         if let Some(retry) = pop.retry {
             self.restore_retry_queues(now, &pop.group, retry);
         }
@@ -81,6 +81,29 @@ impl<S: Store> Broker<S> {
             batch = self.scan_queues(now, &pop)?;
         }
         self.finish_pop(now, pop, batch)
+    }
+
+    /// Returns the retry topic that a pop also reads. In an ordered gRPC group, it brings resent dead letters and retries
+    /// from the time before the group became ordered, and delivery works without it.
+    fn open_retry_topic(&mut self, now: Now, pop: &HeldPop) -> Result<Option<TopicKey>, Refusal> {
+        let topic = String::from(self.log.queues().topic_name(pop.topic));
+        let is_unused = topic.starts_with(RETRY) || pop.order.is_some() && matches!(pop.protocol, Protocol::Remoting);
+        // A parked pop must not restore the retry topic of a deleted topic or group.
+        if is_unused || self.tables.topics.get(&topic).is_none() || self.tables.groups.get(&pop.group).is_none() {
+            return Ok(None);
+        }
+        let is_pop = matches!(pop.kind, PopKind::Pop(_));
+        let name = if is_pop {
+            self.claim_retry_topic(now, &pop.group, &topic)
+        } else {
+            Ok(self.pop_retry_topic(&pop.group, &topic))
+        };
+        let name = if pop.order.is_some() { name.unwrap_or_default() } else { name? };
+        let retry = self.tables.topics.get(&name).map(|topic| topic.key);
+        if let Some(retry) = retry.filter(|_| is_pop) {
+            self.on_retry_reader(pop.call.conn, &pop.group, retry);
+        }
+        Ok(retry)
     }
 
     fn scan_queues(&mut self, now: Now, pop: &HeldPop) -> Result<PopBatch<S::LogSlice>, Refusal> {
@@ -403,13 +426,8 @@ impl<S: Store> Broker<S> {
     }
 }
 
-/// Returns the name of the pop retry topic for a consumer group and topic.
-pub(crate) fn retry_topic(group: &str, topic: &str) -> String {
-    format!("{RETRY}{group}_{topic}")
-}
-
-/// Returns whether a record in a pop retry topic belongs to another consumer group. This can happen because names
-/// collide: (group `a`, topic `b_c`) and (group `a_b`, topic `c`) both use `%RETRY%a_b_c`.
+/// Returns whether a record in a pop retry topic belongs to another consumer group. Earlier releases let (group `a`,
+/// topic `b_c`) and (group `a_b`, topic `c`) share `%RETRY%a_b_c`.
 fn is_other_groups_retry(retry: &str, requested_topic: &str, record: &[u8]) -> bool {
     let record = Record::parse(record).ok();
     let from = record.and_then(|(record, _)| properties::get(record.properties, RETRY_TOPIC));

@@ -5,12 +5,11 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::batch::{ORDERLY_REVIVE_QUEUE, pop_reply};
-use super::pop::retry_topic;
 use super::receipt::{Change, Receipt};
 use crate::broker::clients::filter::Filter;
 use crate::broker::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::broker::tables::subscription_groups::check_group_name;
-use crate::broker::tables::topics::{READ, RETRY};
+use crate::broker::tables::topics::READ;
 use crate::broker::{Broker, HandlerResult, bad_body};
 use crate::ids::Call;
 use crate::record::failure::Cause;
@@ -19,6 +18,7 @@ use crate::store::consume_queue::OffsetRange;
 use crate::time::{Now, Unix};
 use crate::wire::body::pop::acks;
 use crate::wire::codes::Code;
+use crate::wire::names::retried_topic;
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::{Pop as Request, QueueRef};
 
@@ -97,7 +97,7 @@ impl<S: Store> Broker<S> {
                 // The filter only saves wake-ups, so one that cannot be applied is ignored, and the next pop reports the
                 // cause. A sender who may not read the messages must not learn their properties through a filter.
                 if let (Some(kind), Some(text)) = (expression_type.filter(|kind| !kind.is_empty()), expression)
-                    && self.check_lite_dead_letters(call, queue.topic).is_ok()
+                    && self.check_group_topic(call, queue.topic).is_ok()
                     && let Ok(filter) = self.clients.filters.for_expression(&self.config, kind, text)
                 {
                     pop.filter = filter;
@@ -115,7 +115,7 @@ impl<S: Store> Broker<S> {
                     return Err(Refusal::new(Code::NO_MESSAGE, "the batch ack contains no messages"));
                 }
                 for ack in acks {
-                    let topic = if ack.retry { retry_topic(&ack.group, &ack.topic) } else { ack.topic };
+                    let topic = if ack.retry { self.pop_retry_topic(&ack.group, &ack.topic) } else { ack.topic };
                     let Ok(queue_id) = u32::try_from(ack.queue_id) else { continue };
                     let group_queue = (ack.group, topic, queue_id);
                     for offset in ack.offsets {
@@ -192,20 +192,12 @@ impl<S: Store> Broker<S> {
             return Err(Refusal::new(code, reason));
         }
         check_pop_limits(max, order)?;
-        let mut retry = None;
-        if order.is_none() && !name.starts_with(RETRY) {
-            let retry_name = retry_topic(group, name);
-            if let PopKind::Pop(_) = kind {
-                self.ensure_topic(now, &retry_name, 1)?;
-            }
-            retry = self.tables.topics.get(&retry_name).map(|topic| topic.key);
-        }
         Ok(HeldPop {
             call,
             group: group.into(),
             topic: key,
             queue: u32::try_from(queue.queue_id).ok(),
-            retry,
+            retry: None,
             kind,
             max: max as usize,
             filter: Filter::All,
@@ -235,6 +227,9 @@ impl<S: Store> Broker<S> {
         offset: i64,
     ) -> Result<Receipt, Refusal> {
         let lite = lite.filter(|name| !name.is_empty());
+        // Clients derive Apache's name for the retry topic, whatever its real name is.
+        let retry = retried_topic(queue.topic, group).map(|topic| self.pop_retry_topic(group, topic));
+        let queue = QueueRef { topic: retry.as_deref().unwrap_or(queue.topic), ..queue };
         if let Some(name) = lite {
             self.check_lite_receipt(group, queue.topic, name)?;
         } else {

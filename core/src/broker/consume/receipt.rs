@@ -3,7 +3,6 @@
 use alloc::format;
 
 use super::failure::Failure;
-use super::pop::retry_topic;
 use crate::broker::Broker;
 use crate::broker::lite::GroupTopic;
 use crate::broker::tables::offsets::in_flight::GroupQueue;
@@ -69,7 +68,7 @@ impl<S: Store> Broker<S> {
         if let Some(name) = lite {
             return Source::Lite((group.into(), LiteTopic { parent: queue.topic, name }.queue().into()));
         }
-        let topic = if is_retry { retry_topic(group, queue.topic) } else { queue.topic.into() };
+        let topic = if is_retry { self.pop_retry_topic(group, queue.topic) } else { queue.topic.into() };
         Source::Queue((group.into(), topic, queue.queue_id.cast_unsigned()))
     }
 

@@ -15,7 +15,6 @@
 use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
 
-use super::pop::retry_topic;
 use super::retry::{Original, dead_letter_plan};
 use crate::broker::Broker;
 use crate::broker::deferred::DeliveryPlan;
@@ -26,8 +25,9 @@ use crate::planted::{Bug, planted};
 use crate::record::Record;
 use crate::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP};
 use crate::store::Store;
-use crate::store::consume_queue::{CqUnit, OffsetRange, TopicKey};
+use crate::store::consume_queue::{CqUnit, TopicKey};
 use crate::time::{Instant, Now, Unix};
+use crate::wire::names::retried_topic;
 
 /// Maximum number of popped messages to collect for redelivery in one batch, after their invisible time has expired.
 const REVIVE_BATCH: usize = 64;
@@ -87,7 +87,12 @@ impl<S: Store> Broker<S> {
         let mut plan = if is_failure && self.is_exhausted(group, record.reconsume_times.saturating_add(1), None) {
             dead_letter_plan(group, record, 1, message.failure.as_deref())
         } else {
-            let to = if is_copy { record.topic.to_owned() } else { retry_topic(group, record.topic) };
+            let to = match if is_copy { retried_topic(record.topic, group) } else { Some(record.topic) } {
+                Some(topic) => {
+                    self.claim_retry_topic(now, group, topic).unwrap_or_else(|_| self.pop_retry_topic(group, topic))
+                }
+                None => record.topic.to_owned(),
+            };
             let mut queue_id = 0;
             if self.config.separate_retry_queues {
                 queue_id = record.queue_id as u32;
@@ -119,11 +124,7 @@ impl<S: Store> Broker<S> {
             return;
         }
         let readable = self.tables.topics.get(name).map_or(used, |topic| topic.config.read_queues as u32);
-        let has_retries = |id: u32| {
-            let OffsetRange { min, max } = queues.bounds(retry, id);
-            self.tables.offsets.get(group, name, id).unwrap_or(0).max(min as i64) < max as i64
-        };
-        if (readable..used).any(has_retries) {
+        if (readable..used).any(|id| self.next_retry(group, retry, id).is_some()) {
             let name = String::from(name);
             self.grow_retry_topic(now, &name, used as i32);
         }

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 
 use super::failure::Failure;
 use super::retry::{Added, Original};
+use crate::auth::Actions;
 use crate::broker::Broker;
 use crate::broker::produce::types::{Destination, PutError};
 use crate::broker::tables::group_attributes::bound_topic;
@@ -52,7 +53,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn send_back(&mut self, now: Now, request: SendBack, is_loaded: bool) -> Result<(), PutError> {
         self.check_writable()?;
         let group = self.tables.groups.get_or_create(&self.config, now.wall, &request.group)?;
-        let queues = group.retry_queues;
+        let (queues, can_consume) = (group.retry_queues, group.consume_enable);
         // A lite group reads no retry topic, so a retry copy would be lost. Its clients retry by not acknowledging.
         let is_lite = bound_topic(group).is_some();
         if queues <= 0 && !is_lite {
@@ -113,6 +114,19 @@ impl<S: Store> Broker<S> {
                 (format!("{DLQ}{}", request.group), 1, original.dead_letter(&request.group, Some(&request.failure)))
             }
         };
+        if level.is_some() && record.topic.starts_with(DLQ) {
+            // Anyone in a group can write its dead letters, and consumers see the retry as a message of this topic.
+            let sender = self.conn_identity(request.call.conn);
+            self.tables.access.permit_topic(&sender, request.call.code, original.topic, Actions::SUB)?;
+        }
+        if level.is_some() {
+            // A group that cannot consume stands in for a pop retry topic during a resend.
+            if can_consume {
+                self.reserve_own_retry_topic(&name)
+            } else {
+                self.check_group_topic(request.call, &name)
+            }?;
+        }
         let destination = self.retry_destination(&name, queues)?;
         let subject = get(properties::SUBJECT).unwrap_or_default().to_string();
         added.extend([
@@ -178,6 +192,7 @@ impl<S: Store> Broker<S> {
         send: &SendMessage<'_>,
     ) -> Result<Option<(String, String)>, Refusal> {
         let Some(group) = send.topic.strip_prefix(RETRY) else { return Ok(None) };
+        self.check_not_pop_retry_topic(send.topic)?;
         self.tables.groups.get_or_create(&self.config, now.wall, group)?;
         let is_exhausted = self.is_exhausted(group, send.reconsume_times, send.max_reconsume_times);
         if !is_exhausted && !self.clients.locks.has_any(now.mono, group) {

@@ -136,17 +136,20 @@ impl<S: Store> Broker<S> {
         }
         let (mut next, mut exhausted_at) = (None, None);
         let levels = self.deferred.levels.len();
-        let source_count = levels + 3;
+        let source_count = levels + 4;
+        self.deferred.awaits_storage = false;
         for index in (first..source_count).chain(0..first) {
             let result = match index.checked_sub(levels) {
                 None => self.run_delay_level(now, index, &mut budget),
                 Some(0) => self.run_timer(now, &mut budget),
                 Some(1) => self.run_transaction_checks(now, &mut budget),
-                Some(_) => self.revive_expired(now, &mut budget),
+                Some(2) => self.revive_expired(now, &mut budget),
+                Some(_) => self.move_retries(now, &mut budget),
             };
             if result == Err(Blocked::BudgetSpent) {
                 exhausted_at.get_or_insert(index);
             }
+            self.deferred.awaits_storage |= result == Err(Blocked::Completion);
             let at = result.unwrap_or_else(|blocked| blocked.resume_at(now));
             next = next.into_iter().chain(at).min();
         }

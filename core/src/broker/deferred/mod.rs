@@ -48,6 +48,8 @@ pub struct Deferred {
     /// Whether the broker must scan for due messages immediately instead of waiting until `due`.
     needs_rescan: bool,
     due: Option<Instant>,
+    /// Whether the last iteration stopped at a message that waits for storage, and so has no deadline.
+    pub awaits_storage: bool,
     /// The index of the source (a delay level, the timer wheel, transaction checks or expired pops) that runs first in
     /// the next iteration. Rotating it keeps one source's backlog from starving the others.
     first_source: usize,
@@ -62,7 +64,16 @@ impl Deferred {
     /// already be due.
     pub fn new(progress: DeliveryProgress, timer: TimerWheel, transactions: Transactions) -> Self {
         let levels = DelayProgress::default();
-        Self { needs_rescan: true, due: None, first_source: 0, progress, levels, timer, transactions }
+        Self {
+            needs_rescan: true,
+            due: None,
+            awaits_storage: false,
+            first_source: 0,
+            progress,
+            levels,
+            timer,
+            transactions,
+        }
     }
 
     /// Looks up and caches the `TopicKey` of each internal topic that stores delayed or half messages. Call this after

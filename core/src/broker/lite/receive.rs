@@ -25,9 +25,8 @@ use crate::broker::deferred::RETRY_MS;
 use crate::broker::machine::not_master;
 use crate::broker::parked::loads::LoadWaiter;
 use crate::broker::parked::pops::Protocol;
-use crate::broker::tables::group_attributes::bound_topic;
 use crate::broker::tables::offsets::light::{Name, parent_of};
-use crate::broker::tables::topics::{DLQ, READ};
+use crate::broker::tables::topics::READ;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::Call;
 use crate::record::failure::Cause;
@@ -37,7 +36,6 @@ use crate::time::{Now, Unix};
 use crate::wire::codes::{Code, request};
 use crate::wire::light::LiteTopic;
 use crate::wire::reply::{Delivered, DeliveredMessage, Refusal};
-use crate::wire::request::{Pop, Request};
 
 /// A pop request of a remoting or gRPC client.
 #[derive(Clone, Copy)]
@@ -397,29 +395,6 @@ impl<S: Store> Broker<S> {
         self.lite.leases.put(key.clone(), lease);
         self.tables.offsets.touch(&key.0, parent_of(&key.1));
         self.lite.unoffered.push(key);
-    }
-
-    /// Refuses a request that reads a lite group's dead letters without permission for the whole parent topic.
-    #[inline]
-    pub(crate) fn check_lite_dead_letter_request(&self, call: Call, request: &Request<'_>) -> Result<(), Refusal> {
-        match request {
-            Request::Pull(pull) => self.check_lite_dead_letters(call, pull.topic),
-            Request::QueryMessage(query) => self.check_lite_dead_letters(call, query.topic),
-            Request::SendBack { origin_topic, .. } => self.check_lite_dead_letters(call, origin_topic),
-            Request::Pop(Pop::Receive { queue, .. } | Pop::Peek { queue, .. }) => {
-                self.check_lite_dead_letters(call, queue.topic)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that the sender of a request may read `topic` if it is the dead-letter topic of a lite group. Permission
-    /// for the group is not enough, because principals with different lite topics can share the group (SEC-4).
-    pub(crate) fn check_lite_dead_letters(&self, call: Call, topic: &str) -> Result<(), Refusal> {
-        let group = topic.strip_prefix(DLQ).and_then(|group| self.tables.groups.get(group));
-        let Some(parent) = group.and_then(bound_topic) else { return Ok(()) };
-        let sender = self.conn_identity(call.conn);
-        self.tables.access.permit_topic(&sender, call.code, parent, Actions::SUB.or(Actions::GET))
     }
 }
 

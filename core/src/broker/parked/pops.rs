@@ -51,7 +51,7 @@ pub struct HeldPop {
     pub topic: TopicKey,
     /// The queue id, or `None` for any queue.
     pub queue: Option<u32>,
-    /// The group's pop retry topic for this topic.
+    /// The group's pop retry topic for this topic, as of the latest run.
     pub retry: Option<TopicKey>,
     pub kind: PopKind,
     /// Maximum number of messages to return.

@@ -260,6 +260,10 @@ pub fn check_group_name(name: &str) -> Result<(), Refusal> {
             format!("[{READER_GROUP}] can only pull and has no members or offsets; use another consumer group");
         return Err(Refusal::new(Code::INVALID_PARAMETER, remark));
     }
+    if crate::wire::names::parse_unique_retry(name).is_some() {
+        let remark = "a name of the form %LENGTH%GROUP_TOPIC is reserved for retry topics; use another consumer group";
+        return Err(Refusal::new(Code::INVALID_PARAMETER, remark));
+    }
     check_characters("consumer group", name)
 }
 

@@ -30,8 +30,7 @@ pub const SELF_TEST: &str = "SELF_TEST_TOPIC";
 const SYSTEM_PREFIX: &str = "rmq_sys_";
 /// Suffix that follows the cluster name in the name of the reply topic.
 pub const REPLY_TOPIC: &str = "_REPLY_TOPIC";
-/// Prefix of a consumer group's retry topic.
-pub const RETRY: &str = "%RETRY%";
+pub use crate::wire::names::RETRY_PREFIX as RETRY;
 /// Prefix of a consumer group's dead-letter topic.
 pub const DLQ: &str = "%DLQ%";
 

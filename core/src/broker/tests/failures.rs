@@ -156,6 +156,32 @@ fn reads_succeed_after_loading_from_storage() {
     assert_eq!((pulled.slices.len(), broker.statistics.max_read_ms), (1, 12));
 }
 
+#[test]
+fn a_delivery_that_waits_for_storage_keeps_an_idle_host_running() {
+    let (store, mut now) = (ColdStore(MemoryStore::new(1 << 30), false), testing::START);
+    let recovered = RecoveredStore::empty(1 << 20, false);
+    let mut broker = Broker::new(BrokerConfig::default(), store, recovered, SavedTables::default(), 7, now);
+    let delay = properties::encode([("DELAY", "1")]);
+    let admission = broker.handle_request(now, Call::new(ConnId(1), 1), Request::Send(message("T", &delay, b"1")));
+    assert_eq!(admission, Admission::Accepted);
+    let mut is_loading = false;
+    for _ in 0..3 {
+        now = testing::time_at(now.mono.plus_ms(1000));
+        broker.handle_timeout(now);
+        while let Some(output) = broker.poll_output() {
+            match output {
+                Output::Store(StoreRequest::Load { .. }) => is_loading = true,
+                Output::Store(request) => {
+                    let completion = broker.store_mut().0.execute(request);
+                    broker.handle_store_completion(now, completion);
+                }
+                _ => {}
+            }
+        }
+    }
+    assert!(is_loading && broker.deferred_deadline().is_some());
+}
+
 /// A store with a corrupt record at the given position.
 #[derive(Debug)]
 struct CorruptStore(MemoryStore, LogPos);

@@ -154,7 +154,7 @@ fn offsets_reused_after_power_failure_are_not_treated_as_deleted() {
 #[test]
 fn retries_of_deleted_topic_are_not_redelivered() {
     let mut world = World::plain();
-    // The pop retry topic of group `a` for topic `T` is also the retry topic of group `a_T`.
+    // The pop retry topic of group `a` for topic `T` cannot have Apache's name, which belongs to group `a_T`.
     let groups = ["G", "a"];
     let own = Request::Group(Group::Config { group: "a_T" });
     assert!(matches!(world.request(own), Some(Reply::Body(_))));
@@ -173,7 +173,7 @@ fn retries_of_deleted_topic_are_not_redelivered() {
     world.delete_topic_ok("T");
     let exists = |world: &World, name| world.broker.tables.topics.get(name).is_some();
     assert_eq!(["%RETRY%G_T", "%RETRY%G+T"].map(|name| exists(&world, name)), [false; 2]);
-    assert_eq!(["%RETRY%G_U", "%RETRY%a_T"].map(|name| exists(&world, name)), [true; 2]);
+    assert_eq!(["%RETRY%G_U", "%RETRY%%1%a_T"].map(|name| exists(&world, name)), [true, false]);
     world.send_ok("T", "a", b"new");
     for group in groups {
         assert_eq!(world.pop_bodies(group, "T"), ["new"], "{group}");

@@ -30,7 +30,8 @@ interface Props {
 }
 
 /** Returns the topic whose pop retries a retry topic holds, or "" for the group's shared retry topic. */
-const popTopic = (retryTopic: string): string => retryTopic.slice(`%RETRY%${route().item}_`.length);
+const popTopic = (retryTopic: string): string =>
+  retryTopic.replace(/^%RETRY%(%\d+%)?/, "").slice(`${route().item}_`.length);
 const isRetryQueue = ({ queue }: GroupQueue): boolean => queue.topic.startsWith("%RETRY%");
 
 export function Lag(props: Props): JSX.Element {

@@ -7,14 +7,12 @@ use alloc::vec::Vec;
 
 use crate::auth::Actions;
 use crate::broker::clients::filter::{Filter, split_tags};
-use crate::broker::consume::pop::retry_topic;
 use crate::broker::consume::pop_requests::{PopRequest, check_pop_limits};
 use crate::broker::consume::scan::PullBatch;
 use crate::broker::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::broker::tables::group_attributes::bound_topic;
 use crate::broker::tables::offsets::in_flight::GroupQueue;
 use crate::broker::tables::topic_attributes::TopicType;
-use crate::broker::tables::topics::RETRY;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, ConnId};
 use crate::output::{Output, ServerEvent};
@@ -81,22 +79,14 @@ impl<S: Store> Broker<S> {
             return self.receive_lite(now, call, receiver);
         }
         self.tables.access.permit_topic(&self.conn_identity(call.conn), RECEIVE_DELIVERY, topic, Actions::SUB)?;
-        self.check_lite_dead_letters(call, topic)?;
+        self.check_group_topic(call, topic)?;
         self.return_lost_response(now, call.conn, &receiver);
         self.check_pull_quota(now.mono, call.conn)?;
         let order = is_ordered.then(|| receiver.attempt.as_deref().unwrap_or_default());
         let (queue, kind) = (QueueRef { topic, queue_id: -1 }, PopKind::Pop(receiver.invisible_ms));
         let request = PopRequest { group, queue, kind, max: receiver.max, poll_ms: receiver.poll_ms, order };
-        let mut pop = self.validate_pop(now, call, request)?;
-        if is_ordered {
-            // The retry topic brings resent dead letters, and retries from the time before the group became ordered.
-            // Admin tools also recognize a group that pops by it. Ordered delivery works if it cannot be created.
-            let retry = retry_topic(group, topic);
-            if !topic.starts_with(RETRY) {
-                let _ = self.ensure_topic(now, &retry, 1);
-            }
-            pop.retry = self.tables.topics.get(&retry).map(|retry| retry.key);
-        } else {
+        let pop = self.validate_pop(now, call, request)?;
+        if !is_ordered {
             self.warn_if_fifo(group, topic);
         }
         let filter = if expression.is_empty() {

@@ -67,3 +67,29 @@ fn a_lite_consumer_needs_only_its_own_lite_topics() {
         assert_eq!(fixture.permits_each(&received[0]), [false; 3]);
     }
 }
+
+#[test]
+fn a_pop_retry_topic_needs_its_real_group_and_topic() {
+    let mut fixture = Fixture::with_user(Mode::Unordered);
+    fixture.world.broker.handle_authenticated(SIMPLE.conn, &Principal::Operator);
+    fixture.send("a0");
+    fixture.receive(SIMPLE);
+    fixture.run(INVISIBLE_MS + REVIVE_MS);
+    fixture.set_policy("Group:G*", "Allow");
+    let read = || Request::Pull(PullMessage { group: "G2", ..pull("%RETRY%G_T", 0) });
+    let code = |fixture: &mut Fixture, request| fixture.request(PUSH.conn, request).map(|reply| reply.code());
+    let forged = properties::encode([(properties::RETRY_TOPIC, "T")]);
+    assert!(!fixture.permits(&Request::Send(message("%RETRY%G", &forged, b"forged"))));
+    let requests = [
+        read(),
+        Consumer { topic: "%RETRY%G_T", ..PUSH }.request(),
+        Request::Admin(crate::wire::request::Admin::DeleteTopic { topic: "%RETRY%G_T" }),
+    ];
+    for request in requests {
+        assert_eq!(code(&mut fixture, request), Some(Code::NO_PERMISSION));
+    }
+    fixture.set_policy("Topic:T", "Allow");
+    assert_eq!(code(&mut fixture, read()), Some(Code::SUCCESS));
+    assert_eq!(code(&mut fixture, Request::Send(message("%RETRY%G_T", "", b"forged"))), Some(Code::NO_PERMISSION));
+    assert_eq!(fixture.consume(SIMPLE), "a0#2");
+}

@@ -4,6 +4,7 @@ mod acl;
 mod lite;
 mod ordered;
 mod renewal;
+mod retry_topics;
 mod unordered;
 
 use super::*;
@@ -408,4 +409,59 @@ fn receives_over_the_limit_are_refused() {
         fixture.poll(PUSH);
         assert_eq!(fixture.code(SIMPLE.waiting().request()), Code::POLLING_FULL, "{mode:?}");
     }
+}
+
+#[test]
+fn a_dead_letter_records_its_reason() {
+    let long = format!("handler:bad\n{}", "é".repeat(300));
+    let bounded = format!("bad {}", "é".repeat(254));
+    for mode in Mode::ALL {
+        for (report, cause, error) in [(None, "expired", None), (Some(&*long), "handler", Some(&*bounded))] {
+            let mut fixture = Fixture::new(mode);
+            fixture.send("a0");
+            for _ in 0..3 {
+                let message = &fixture.receive(SIMPLE)[0];
+                if let failure @ Some(_) = report {
+                    let (invisible_ms, suspend) = (0, false);
+                    fixture.ok(request_about!(message, ChangeInvisible, invisible_ms, suspend, failure));
+                }
+                fixture.run(INVISIBLE_MS + REVIVE_MS);
+            }
+            assert_eq!(fixture.consume(SIMPLE), "", "{mode:?}");
+            let pulled = fixture.world.expect_pull(Request::Pull(PullMessage { group: "H", ..pull("%DLQ%G", 0) }));
+            let (record, _) = Record::parse(pulled.slices[0].as_ref()).expect("a record");
+            let reason = ["ORIGIN_GROUP", "DLQ_CAUSE", "DLQ_CONSUMER", "DLQ_ERROR"]
+                .map(|name| properties::get(record.properties, name));
+            assert_eq!(
+                (reason, record.reconsume_times),
+                ([Some("G"), Some(cause), Some("simple"), error], 3),
+                "{mode:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_filtered_poll_searches_until_its_time_ends() {
+    let mut fixture = Fixture::new(Mode::Unordered);
+    fixture.consume(SIMPLE);
+    for _ in 0..20_000 {
+        fixture.world.send_ok("T", "other", b"x");
+    }
+    fixture.world.send_ok("T", "rare", b"found");
+    let call = fixture.poll(Consumer { filter: ("TAG", "rare"), ..SIMPLE });
+    fixture.run(REVIVE_MS);
+    assert_eq!(fixture.polled(call), "found#1");
+}
+
+#[test]
+fn an_ordered_push_response_has_one_queue() {
+    let mut fixture = Fixture::new(Mode::Ordered);
+    let config = crate::broker::tables::topics::plain_config("T", 2, 6);
+    fixture.ok(Request::UpdateTopic { config });
+    fixture.consume(PUSH);
+    for queue_id in 0..2 {
+        fixture.start(ConnId(1), Request::Send(SendMessage { queue_id, ..message("T", "", b"m") }));
+    }
+    assert_eq!([text(&fixture.receive(PUSH)), text(&fixture.receive(PUSH))], ["m#1", "m#1"]);
 }

@@ -56,10 +56,25 @@ fn a_group_that_becomes_ordered_still_gets_its_retries() {
 #[test]
 fn a_waiting_receive_gets_a_message_from_the_retry_topic() {
     let mut fixture = Fixture::new(Mode::Ordered);
+    fixture.send("a0");
+    fixture.consume(PUSH);
     let waiting = fixture.poll(PUSH);
-    fixture.world.send_with("%RETRY%G_T", "resent", &[(properties::RETRY_TOPIC, "T")]);
-    fixture.run(0);
-    assert_eq!(fixture.polled(waiting), "resent#1");
+    // `skylark dlq resend` sends the message back for a group that has the retry topic's name and cannot consume.
+    let config = GroupConfig { consume_enable: false, ..GroupConfig::new("G_T") }.encode();
+    fixture.ok(Request::Group(Group::Update { config: Body(&config) }));
+    let (position, delay_level, origin_id, origin_topic, max_reconsume_times, failure) = (0, 1, "", "T", None, None);
+    let group = "G_T";
+    fixture.ok(Request::SendBack {
+        position,
+        group,
+        delay_level,
+        origin_id,
+        origin_topic,
+        max_reconsume_times,
+        failure,
+    });
+    fixture.run(1500);
+    assert_eq!(fixture.polled(waiting), "a0#1");
 }
 
 #[test]

@@ -366,7 +366,7 @@ fn idle_broker_revives_expired_messages_promptly() {
 }
 
 #[test]
-fn groups_sharing_retry_topic_get_only_their_own_messages() {
+fn colliding_names_get_separate_retry_topics() {
     let mut node = RestartableBroker::new();
     let pairs = [("order", "pay_refund"), ("order_pay", "refund")];
     let pop = |(group, topic)| {
@@ -401,12 +401,9 @@ fn groups_sharing_retry_topic_get_only_their_own_messages() {
     }
     for _ in 0..2 {
         node.run(60_200);
-        for pair in pairs {
+        for (pair, name) in pairs.into_iter().zip(["%RETRY%order_pay_refund", "%RETRY%%9%order_pay_refund"]) {
             let redelivered = decode(node.request(pop(pair)));
-            assert_eq!(
-                (sorted_bodies(&redelivered), &*redelivered[0].topic),
-                (vec![pair.1], "%RETRY%order_pay_refund")
-            );
+            assert_eq!((sorted_bodies(&redelivered), &*redelivered[0].topic), (vec![pair.1], name));
         }
         assert_eq!(node.broker.tables.offsets.in_flight_count(), 2);
     }
