@@ -112,7 +112,7 @@ impl Delivery {
         let delay = delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
         let policy = RetryPolicy { delay, retries: self.0.retries };
         self.settle(|machine, now, consumer, queue, offset| {
-            machine.nack_with(now, consumer, queue, offset, policy, error)
+            machine.nack_with(now, consumer, queue, offset, policy, error);
         });
     }
 

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_json::Value;
 use skylark_core::ids::LogPos;
+use skylark_core::record::compression::decompress;
 use skylark_core::record::unique_key::UniqueKeys;
 use skylark_core::record::{
     DelayLevels, MAX_PROPERTIES, NewRecord, Record, RecordError, ScanResult, batch, crc, java_hash, offset_id,
@@ -86,8 +87,8 @@ fn golden_wire_messages_round_trip() {
             assert_eq!(offset_id(&record.store_host, record.position), id);
         }
         if let Some(text) = want["bodyDecompressed"].as_str() {
-            assert_eq!(skylark_core::record::inflate(record.body, 64).as_deref(), Some(text.as_bytes()));
-            assert_eq!(skylark_core::record::inflate(record.body, 22), None, "SEC-9: the size limit is enforced");
+            assert_eq!(decompress(record.sys_flag, record.body, 64).ok().as_deref(), Some(text.as_bytes()));
+            assert_eq!(decompress(record.sys_flag, record.body, 22).ok(), None, "SEC-9: the size limit is enforced");
         }
         assert_reencodes(&record);
     }

@@ -59,14 +59,14 @@ fn message_keeps_its_fields_and_any_body() {
     assert!(http.read_response().ok()["offset"].is_null(), "a delayed message has no offset yet");
     assert_eq!(events.body(), "in chunks");
 
-    // Client libraries compress large bodies. The server decompresses zlib, and names any other compression.
+    // Client libraries compress large bodies. The server decompresses them, or names the compression of a corrupt one.
     let hello = [0x78, 0x9c, 0xcb, 0x48, 0xcd, 0xc9, 0xc9, 0x07, 0x00, 0x06, 0x2c, 0x02, 0x15];
-    for (sys_flag, body) in [("769", &hello[..]), ("257", b"lz4")] {
+    for (sys_flag, body) in [("769", &hello[..]), ("513", b"\x28\xb5\x2f\xfd\x20\x04\x21\0\0zstd"), ("257", b"lz4")] {
         let mut fields = Connection::send_fields("news", "0", "");
         fields[5] = ("f", sys_flag);
         assert_eq!(server.connect().call(code::SEND_MESSAGE_V2, &fields, body).expect("a response").code, 0);
     }
-    assert_eq!(events.body(), "hello");
+    assert_eq!([events.body(), events.body()], ["hello", "zstd"]);
     let message = events.expect("message").data;
     assert_eq!((&message["compression"], &message["bodyBase64"]), (&json!("lz4"), &json!("bHo0")));
 

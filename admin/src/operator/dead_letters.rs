@@ -8,19 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde_json::json;
+use skylark_core::record::compression::decompress;
 use skylark_core::record::properties::{self, ORIGIN_MESSAGE_ID, RETRY_TOPIC, UNIQ_KEY};
-use skylark_core::record::{MAX_BODY, Record, inflate, sys_flag};
+use skylark_core::record::{MAX_BODY, Record, sys_flag};
 use skylark_core::sorted::sort;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::TopicList;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::id::offset_id;
 use skylark_core::wire::names::TOOLS_GROUP;
+use skylark_core::wire::names::retried_topic;
 use skylark_core::wire::request::{QueueRef, Request, SendMessage};
 
 use super::messages::parse_records;
 use super::topic::new_topic;
-use super::{Broker, Cluster, DLQ_PREFIX, RETRY_PREFIX, Result, join_all};
+use super::{Broker, Cluster, DLQ_PREFIX, Result, join_all};
 use crate::{CommandError, Transport};
 
 /// The topic of the resend log. Each message is the JSON array `[group, queue ID, [[first, end], ...]]`.
@@ -117,10 +119,14 @@ impl DeadLetter<'_> {
         !self.queue.pending.iter().any(|range| range.contains(&self.record.queue_offset))
     }
 
-    /// Returns the decompressed body, or `None` if it is corrupt or compressed with anything but zlib.
+    /// Returns the decompressed body, or `None` if it is corrupt.
     pub fn body(&self) -> Option<Vec<u8>> {
         let is_compressed = self.record.sys_flag & sys_flag::COMPRESSED != 0;
-        if is_compressed { inflate(self.record.body, MAX_BODY) } else { Some(self.record.body.to_vec()) }
+        if is_compressed {
+            decompress(self.record.sys_flag, self.record.body, MAX_BODY).ok()
+        } else {
+            Some(self.record.body.to_vec())
+        }
     }
 }
 
@@ -128,9 +134,7 @@ impl DeadLetter<'_> {
 pub fn original_topic<'a>(record: &Record<'a>) -> &'a str {
     let topic = properties::get(record.properties, RETRY_TOPIC).unwrap_or(record.topic);
     // Apache's broker names the pop retry topic if the message was retried in pop mode.
-    let group = record.topic.strip_prefix(DLQ_PREFIX);
-    let popped = || topic.strip_prefix(RETRY_PREFIX)?.strip_prefix(group?)?.strip_prefix(['_', '+']);
-    popped().unwrap_or(topic)
+    record.topic.strip_prefix(DLQ_PREFIX).and_then(|group| retried_topic(topic, group)).unwrap_or(topic)
 }
 
 impl<L: Transport> Cluster<L> {

@@ -27,8 +27,8 @@ pub mod validate;
 use alloc::format;
 
 use bytes::Bytes;
-pub use consumer::Received;
 pub use consumer::receive::receive;
+pub use consumer::{Received, named_broker};
 use consumer::{ack, lite};
 pub use host::Host;
 pub use metadata::{Metadata, identify};

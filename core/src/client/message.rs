@@ -295,13 +295,13 @@ pub struct BodyError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BodyErrorKind {
-    /// The body is compressed with LZ4, which this client does not support.
+    /// The body is compressed with LZ4. The Rust client never returns this, because it decompresses such bodies.
     Lz4,
-    /// The body is compressed with ZSTD, which this client does not support.
+    /// The body is compressed with ZSTD. The Rust client never returns this either.
     Zstd,
     /// The compression type is not defined by the protocol.
     UnknownCompression,
-    /// The body is flagged as zlib but is not valid zlib data.
+    /// The body is not valid data of the algorithm that its flags name.
     Corrupt,
     /// The decompressed body exceeds the client's `max_decompressed` limit (SEC-9).
     TooLarge {
@@ -322,9 +322,9 @@ impl fmt::Display for BodyErrorKind {
             Self::Lz4 => f.write_str("the body uses unsupported LZ4 compression; configure the producer to use ZLIB"),
             Self::Zstd => f.write_str("the body uses unsupported ZSTD compression; configure the producer to use ZLIB"),
             Self::UnknownCompression => f.write_str("the body uses an unknown compression type"),
-            Self::Corrupt => {
-                f.write_str("cannot decompress the body: the producer flagged it as zlib, but the data is invalid")
-            }
+            Self::Corrupt => f.write_str(
+                "cannot decompress the body: the producer flagged it as compressed, but the data is invalid",
+            ),
             Self::TooLarge { max } => {
                 write!(f, "the decompressed body exceeds {max} bytes; raise the client's max_decompressed to read it")
             }

@@ -12,6 +12,7 @@
 //! causes a panic (SEC-14, SEC-16).
 
 pub mod batch;
+pub mod compression;
 pub mod decode;
 pub mod delay;
 pub mod delivery;
@@ -62,14 +63,13 @@ pub mod sys_flag {
     pub const COMPRESSION: i32 = 0x700;
     /// The zlib compression algorithm.
     pub const ZLIB: i32 = 0x300;
+    /// The value of [`COMPRESSION`] for an LZ4 frame.
+    pub const LZ4: i32 = 0x100;
+    /// The value of [`COMPRESSION`] for Zstandard.
+    pub const ZSTD: i32 = 0x200;
 }
 
 /// Returns the tag code of a ConsumeQueue entry: the tag's Java hash, sign-extended, or 0 if there is no tag.
 pub fn tag_code(tags: Option<&str>) -> i64 {
     tags.map_or(0, |tags| i64::from(java_hash(tags)))
-}
-
-/// Decompresses a zlib body. Returns `None` if the data is invalid or expands to more than `max` bytes (SEC-9).
-pub fn inflate(body: &[u8], max: usize) -> Option<alloc::vec::Vec<u8>> {
-    miniz_oxide::inflate::decompress_to_vec_zlib_with_limit(body, max).ok()
 }

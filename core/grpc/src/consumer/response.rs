@@ -85,6 +85,12 @@ impl<L: AsRef<[u8]>> Batch<L> {
         host.notify(handle.change_invisible(&self.group, &self.topic.name, delay_ms, Some(report)));
     }
 
+    /// Returns the reason why the body of the message at `index` cannot be decompressed, if any.
+    fn body_error(&self, index: usize) -> Option<String> {
+        let record = self.record(index).filter(|record| record.sys_flag & sys_flag::COMPRESSED != 0)?;
+        message::from_record(&record).user_properties.remove(message::BODY_ERROR)
+    }
+
     /// Returns the message at `index` if it exceeds [`CLIENT_LIMIT`].
     fn oversized(&self, index: usize) -> Option<Message> {
         let record = self.record(index)?;
@@ -93,9 +99,9 @@ impl<L: AsRef<[u8]>> Batch<L> {
     }
 }
 
-/// The special treatment of a message that exceeds the client's limit.
+/// The special treatment of a message that the client cannot receive as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Oversized {
+enum Treatment {
     Compress,
     Withhold,
 }
@@ -106,7 +112,7 @@ pub struct Received<L> {
     /// The status, until it has been yielded.
     status: Option<Status>,
     batch: Option<Batch<L>>,
-    oversized: BTreeMap<usize, Oversized>,
+    special: BTreeMap<usize, Treatment>,
     next: usize,
     /// The delivery timestamp, until it has been yielded.
     sent_at: Option<Unix>,
@@ -114,34 +120,43 @@ pub struct Received<L> {
 
 impl<L: AsRef<[u8]>> Received<L> {
     pub(super) fn failed(status: Status, now: Unix) -> Self {
-        Self { status: Some(status), batch: None, oversized: BTreeMap::new(), next: 0, sent_at: Some(now) }
+        Self { status: Some(status), batch: None, special: BTreeMap::new(), next: 0, sent_at: Some(now) }
     }
 
     pub(super) fn new(host: &impl Host, batch: Batch<L>) -> Self {
         let language = session::language(host);
-        let mut oversized = BTreeMap::new();
-        let mut status = Status::ok();
-        if matches!(language, Language::NodeJs | Language::DotNet | Language::Rust) {
-            for index in 0..batch.len() {
-                let Some(message) = batch.oversized(index) else { continue };
-                // The Rust client cannot decompress a body.
-                if language != Language::Rust && fits(&compress(message)) {
-                    oversized.insert(index, Oversized::Compress);
-                } else if let Some(handle) = batch.handle(index) {
-                    // Count a failed attempt, so that the message reaches another consumer or the dead-letter topic.
-                    batch.fail(host, &handle, &Cause::Invalid.report("the message exceeds the client's receive limit"));
-                    oversized.insert(index, Oversized::Withhold);
+        let mut special = BTreeMap::new();
+        let mut refusal = None;
+        for index in 0..batch.len() {
+            let (code, reason) = match language {
+                Language::NodeJs | Language::DotNet | Language::Rust => {
+                    let Some(message) = batch.oversized(index) else { continue };
+                    // The Rust client cannot decompress a body.
+                    if language != Language::Rust && fits(&compress(message)) {
+                        special.insert(index, Treatment::Compress);
+                        continue;
+                    }
+                    let reason = format!(
+                        "it exceeds this client's receive limit of {CLIENT_LIMIT} bytes; consume it with the Java, Go or \
+                         Python client, or lower maxMessageSize"
+                    );
+                    (Code::MessageBodyTooLarge, reason)
                 }
-            }
+                // The C++ client crashes on the digest that marks a corrupt body.
+                Language::Cpp => {
+                    let Some(reason) = batch.body_error(index) else { continue };
+                    (Code::MessageCorrupted, reason)
+                }
+                _ => break,
+            };
+            // Count a failed attempt, so that the message reaches another consumer or the dead-letter topic.
+            batch.handle(index).inspect(|handle| batch.fail(host, handle, &Cause::Invalid.report(&reason)));
+            special.insert(index, Treatment::Withhold);
+            refusal = Some(Status::new(code, format!("a message will be retried and then dead-lettered: {reason}")));
         }
-        if oversized.values().filter(|treatment| **treatment == Oversized::Withhold).count() == batch.len() {
-            let message = format!(
-                "a message exceeds this client's receive limit of {CLIENT_LIMIT} bytes, and will be retried and then \
-                 dead-lettered; consume it with the Java, Go or Python client, or lower maxMessageSize"
-            );
-            status = Status::new(Code::MessageBodyTooLarge, message);
-        }
-        Self { status: Some(status), batch: Some(batch), oversized, next: 0, sent_at: Some(host.now().wall) }
+        let has_message = special.values().filter(|it| **it == Treatment::Withhold).count() < batch.len();
+        let status = refusal.filter(|_| !has_message).unwrap_or_else(Status::ok);
+        Self { status: Some(status), batch: Some(batch), special, next: 0, sent_at: Some(host.now().wall) }
     }
 
     /// Makes all messages of this response available again at once, without counting an attempt. The driver calls this
@@ -164,7 +179,7 @@ impl<L: AsRef<[u8]>> Received<L> {
     /// Returns the indexes of the messages that the response contains.
     fn sent(&self) -> impl Iterator<Item = usize> {
         let len = self.batch.as_ref().map_or(0, Batch::len);
-        (0..len).filter(|index| self.oversized.get(index) != Some(&Oversized::Withhold))
+        (0..len).filter(|index| self.special.get(index) != Some(&Treatment::Withhold))
     }
 
     fn return_messages(&self, host: &impl Host, failed: Option<usize>) {
@@ -183,10 +198,10 @@ impl<L: AsRef<[u8]>> Received<L> {
             return Some(Content::Status(status));
         }
         while let Some(batch) = self.batch.as_ref().filter(|batch| self.next < batch.len()) {
-            let message = match self.oversized.get(&self.next) {
+            let message = match self.special.get(&self.next) {
                 None => batch.message(self.next),
-                Some(Oversized::Compress) => batch.message(self.next).map(compress),
-                Some(Oversized::Withhold) => None,
+                Some(Treatment::Compress) => batch.message(self.next).map(compress),
+                Some(Treatment::Withhold) => None,
             };
             self.next += 1;
             if let Some(message) = message {

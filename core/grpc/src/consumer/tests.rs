@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use skylark_core::auth::{AccessControl, AuthConfig, Principal, Users};
 use skylark_core::wire::body::GroupConfig;
-use skylark_core::wire::request::{Auth, Body, Group, Request};
+use skylark_core::wire::request::{Auth, Body, Group, Request, SendMessage};
 
 use super::receive::poll_time;
 use crate::proto::{
@@ -367,6 +367,16 @@ fn a_message_above_the_limit_of_node_is_compressed_or_left_for_another_client() 
     send(random.clone());
     assert_eq!(receive(&host, &push("T")), (Code::MessageBodyTooLarge, Vec::new()));
     assert!(receive(&host.connect(), &polling(5000, push("T"))).1.remove(0).body == random);
+}
+
+#[test]
+fn a_corrupt_body_is_withheld_from_the_cpp_client() {
+    let mut host = broker_with(&[]);
+    host.metadata.language = "CPP".into();
+    let sys_flag = skylark_core::record::sys_flag::COMPRESSED;
+    host.request(Request::Send(SendMessage { sys_flag, ..skylark_core::testing::message("T", "", b"not zlib") }));
+    assert_eq!(receive(&host, &push("T")), (Code::MessageCorrupted, Vec::new()));
+    assert_eq!(receive(&host.connect(), &polling(5000, push("T"))).1.len(), 1);
 }
 
 #[test]

@@ -6,10 +6,10 @@ use alloc::string::{String, ToString as _};
 
 use bytes::Bytes;
 use skylark_core::broker::view::Limits;
+use skylark_core::record::compression::{self, CompressionError};
 use skylark_core::record::{java_hash, properties};
 use skylark_core::time::Unix;
 
-use super::compression::{self, Error};
 use super::outbound::message_type;
 use super::{BORN_HOST, PRIORITY, TRACE_CONTEXT, is_reserved};
 use crate::proto::{Encoding, Message, MessageType, SystemProperties};
@@ -89,8 +89,8 @@ fn plain_body(body: Bytes, encoding: Encoding, max: usize) -> Result<Bytes, Stat
     let body = match encoding {
         Encoding::Gzip if !body.is_empty() => match compression::gzip_or_zlib(&body, max) {
             Ok(plain) => plain.into(),
-            Err(Error::TooLarge) => return Err(too_large()),
-            Err(Error::Corrupt) => {
+            Err(CompressionError::TooLarge) => return Err(too_large()),
+            Err(CompressionError::Corrupt | CompressionError::Unsupported) => {
                 let message = "the body encoding is GZIP, but the body is not valid gzip data; send it as IDENTITY";
                 return Err(Status::new(Code::MessageCorrupted, message));
             }

@@ -3,7 +3,6 @@
 //! A message's system properties are stored as the properties that Apache's proxy uses, so remoting and gRPC clients
 //! read each other's messages. Bodies are uncompressed in gRPC responses, because the clients disagree about formats.
 
-mod compression;
 mod inbound;
 mod outbound;
 

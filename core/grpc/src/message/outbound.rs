@@ -6,11 +6,11 @@ use alloc::string::{String, ToString as _};
 
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
+use skylark_core::record::compression::{self, CompressionError};
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::{Record, offset_id, properties, sys_flag};
 use skylark_core::time::Unix;
 
-use super::compression::{self, Error};
 use super::{BODY_ERROR, BORN_HOST, PRIORITY, TRACE_CONTEXT, is_reserved};
 use crate::proto::{DeadLetterQueue, Digest, DigestType, Encoding, Message, MessageType, Resource, SystemProperties};
 use crate::validate::{DLQ_PREFIX, RETRY_PREFIX};
@@ -114,8 +114,10 @@ fn plain_body(record: &Record<'_>) -> Result<Bytes, String> {
     }
     compression::decompress(record.sys_flag, record.body, MAX_DECOMPRESSED_BYTES).map(Bytes::from).map_err(|error| {
         match error {
-            Error::Corrupt => "the body is marked as compressed, but it is corrupt or has an unknown format".into(),
-            Error::TooLarge => {
+            CompressionError::Corrupt | CompressionError::Unsupported => {
+                "the body is marked as compressed, but it is corrupt or has an unknown format".into()
+            }
+            CompressionError::TooLarge => {
                 format!("the body decompresses to more than {MAX_DECOMPRESSED_BYTES} bytes; send smaller bodies")
             }
         }

@@ -7,13 +7,12 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use miniz_oxide::inflate::{TINFLStatus, decompress_to_vec_zlib_with_limit};
-
 use super::received::{Batch, Envelope};
 use crate::client::message::{
     BodyErrorKind, MAX_RECONSUME_TIMES, MessageQueue, ORIGIN_MESSAGE_ID, RECONSUME_TIME, RETRY_PREFIX, RETRY_TOPIC,
     UNIQ_KEY, lite_offset,
 };
+use crate::record::compression::{self, CompressionError};
 use crate::record::{Record, RecordError, batch, properties, sys_flag};
 use crate::wire::light::is_light;
 
@@ -101,15 +100,15 @@ impl Batch {
 
 /// Decompresses a record's body to at most `max` bytes.
 fn decompress(record: &Record<'_>, max: usize) -> Result<Vec<u8>, BodyErrorKind> {
-    match record.sys_flag & sys_flag::COMPRESSION {
-        0 | sys_flag::ZLIB => decompress_to_vec_zlib_with_limit(record.body, max).map_err(|error| match error.status {
-            TINFLStatus::HasMoreOutput => BodyErrorKind::TooLarge { max },
-            _ => BodyErrorKind::Corrupt,
-        }),
-        0x100 => Err(BodyErrorKind::Lz4),
-        0x200 => Err(BodyErrorKind::Zstd),
-        _ => Err(BodyErrorKind::UnknownCompression),
-    }
+    compression::decompress(record.sys_flag, record.body, max).map_err(|error| {
+        match (error, record.sys_flag & sys_flag::COMPRESSION) {
+            (CompressionError::TooLarge, _) => BodyErrorKind::TooLarge { max },
+            (CompressionError::Corrupt, _) => BodyErrorKind::Corrupt,
+            (CompressionError::Unsupported, sys_flag::LZ4) => BodyErrorKind::Lz4,
+            (CompressionError::Unsupported, sys_flag::ZSTD) => BodyErrorKind::Zstd,
+            (CompressionError::Unsupported, _) => BodyErrorKind::UnknownCompression,
+        }
+    })
 }
 
 /// Returns `true` for properties that brokers and clients manage themselves. They are omitted when a nacked message is

@@ -150,14 +150,12 @@ fn describe(record: &Record<'_>, queue: usize, offset: i64) -> Value {
 /// Returns a record's body, and the name of its compression if it could not be decompressed.
 fn decompress<'a>(record: &Record<'a>) -> (Cow<'a, [u8]>, Option<&'static str>) {
     let compression = match record.sys_flag & sys_flag::COMPRESSION {
-        _ if record.sys_flag & sys_flag::COMPRESSED == 0 => None,
-        0 | sys_flag::ZLIB => match record::inflate(record.body, MAX_DECOMPRESSED) {
-            Some(body) => return (Cow::Owned(body), None),
-            None => Some("zlib"),
-        },
-        0x100 => Some("lz4"),
-        0x200 => Some("zstd"),
-        _ => Some("unknown"),
+        _ if record.sys_flag & sys_flag::COMPRESSED == 0 => return (Cow::Borrowed(record.body), None),
+        0 | sys_flag::ZLIB => "zlib",
+        sys_flag::LZ4 => "lz4",
+        sys_flag::ZSTD => "zstd",
+        _ => "unknown",
     };
-    (Cow::Borrowed(record.body), compression)
+    let body = record::compression::decompress(record.sys_flag, record.body, MAX_DECOMPRESSED);
+    body.map_or((Cow::Borrowed(record.body), Some(compression)), |body| (Cow::Owned(body), None))
 }
