@@ -97,7 +97,7 @@ export async function resendOne(page, cluster) {
   const clicks = await countClicks(page, async () => {
     // The group can also be listed for its lag, until its offsets are committed.
     await clickIssue(page, /export has 3 dead letters/);
-    await expectText(deadLetter, /key-1\s+invoices\s+0\s+invoice 1\s+Pending/);
+    await expectText(deadLetter, /key-1\s+invoices\s+0\s[\s\S]+invoice 1\s+Pending/);
     await deadLetter.getByTestId("resend").click();
     await expectText(page.getByRole("dialog"), /Resend 1 dead letter\?[\s\S]*Only export receives this message/);
     await submitDialog(page);

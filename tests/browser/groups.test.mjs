@@ -54,8 +54,9 @@ test("one click from the Overview shows why a group lags and since when", () => 
 
 test("three clicks from the Overview resend one dead letter, to its own group only", () => resendOne(page, cluster));
 
-test("a dead letter links to its message", async () => {
+test("a dead letter shows its reason as text, and links to its message", async () => {
   await openGroup("export", "dlq");
+  await expectText(page.locator("tr", { hasText: "key-2" }).getByTestId("reason"), /Handler error: <b>no stock/);
   await page.locator("tr", { hasText: "key-2" }).locator("[data-column=time] a").click();
   await byId("message-id").waitFor();
   await expectText(page.locator("main"), /invoice 2/);

@@ -41,7 +41,7 @@ export async function allPages(read) {
 /** Rejects `count` messages of a topic without retries, and waits until they are dead letters. */
 export async function makeDeadLetters({ operator, client }, topic, group, count) {
   const consumer = client.consumer(topic, { group, from: "first", retries: 0 });
-  for (let rejected = 0; rejected < count; rejected++) (await consumer.next()).value.nack();
+  for (let rejected = 0; rejected < count; rejected++) (await consumer.next()).value.nack({ error: "<b>no stock" });
   const counted = async () => (await operator.countDeadLetters()).groups.find((entry) => entry.group === group);
   await waitFor(`the dead letters of ${group}`, async () => (await counted())?.total === count);
   await consumer.close();

@@ -120,6 +120,7 @@ fn commands_work_with_a_raft_group() {
     check_topics(cli);
     check_groups(cli);
     dead_letters::check_resend(cli);
+    dead_letters::check_reasons(cli);
     assert!(cluster.stop().success());
 }
 

@@ -38,6 +38,15 @@ pub fn check_resend(cli: Cli<'_>) {
     }
 }
 
+/// Checks the reasons that Skylark's broker has recorded in [`check_resend`].
+pub fn check_reasons(cli: Cli<'_>) {
+    for group in GROUPS {
+        let message = &cli.json(&format!("dlq list {group} --include-resent"))["messages"][0];
+        assert_eq!([&message["cause"], &message["error"]], ["handler", "no stock"], "{group}");
+        assert!(message["attempts"] == 1 && message["consumer"].is_string(), "{message}");
+    }
+}
+
 async fn fail_and_resend(cli: Cli<'_>) {
     let credentials = cli.user.map(|(name, password)| Credentials::new(name, password));
     let settings = ClientConfig { credentials, send_timeout: 30_000, request_timeout: 30_000, ..config(cli.namesrv) };
@@ -94,7 +103,7 @@ async fn receive(consumer: &mut Consumer, bodies: &BTreeMap<&str, Vec<u8>>, succ
         assert_eq!((&*message.topic, property("TAGS"), property("color")), ("orders", Some("fruit"), Some("red")));
         let key = property("KEYS").expect("a key");
         assert!(missing.remove(key) == message.body.clone().ok(), "{key} is a duplicate or has a different body");
-        if succeed { message.ack() } else { message.nack() }
+        if succeed { message.ack() } else { message.nack_with_error("no stock") }
     }
 }
 

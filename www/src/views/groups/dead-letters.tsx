@@ -179,7 +179,8 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
 }
 
 function Reason(props: { readonly properties: DeadLetter["properties"] }): JSX.Element {
-  const cause = (): string => Object.entries(s().causes).find(([name]) => name === props.properties.DLQ_CAUSE)?.[1] ?? "–";
+  const cause = (): string =>
+    Object.entries(s().causes).find(([name]) => name === props.properties.DLQ_CAUSE)?.[1] ?? "–";
   return (
     <div data-testid="reason">
       <UserText text={[cause(), props.properties.DLQ_ERROR].filter(Boolean).join(": ")} />
