@@ -1,7 +1,8 @@
 //! Tests the official Java, Go, Node.js and Python gRPC clients, unmodified and with their default settings.
 //!
 //! Every scenario in [`SCENARIOS`] runs for each client against one broker. Those in [`ROUTING`] also run against two
-//! brokers and a Raft group, as all do in the release tier. Scenarios run concurrently, each with its own topic and
+//! brokers and a Raft group, and those in [`SESSIONS`] behind nginx, as all do in the release tier.
+//! Scenarios run concurrently, each with its own topic and
 //! consumer group. Set `SKYLARK_SCENARIO` to run only those whose `scenario-client` name contains its value.
 
 mod apache;
@@ -9,6 +10,7 @@ mod cluster;
 mod consuming;
 mod driver;
 mod faults;
+mod nginx;
 mod producing;
 
 use std::sync::{Arc, Mutex};
@@ -68,10 +70,13 @@ const SCENARIOS: &[Scenario] = &[
 /// time, and a lite subscription.
 const ROUTING: [&str; 4] = ["delay", "transaction", "invisible", "lite-push"];
 
-/// Returns the scenarios to run against several brokers.
-fn cluster_scenarios() -> Vec<Scenario> {
+/// The scenarios that depend on a session: renewals, a lite subscription, and the return of a dead consumer's message.
+const SESSIONS: [&str; 3] = ["fifo-failure", "lite-push", "killed"];
+
+/// Returns the named scenarios, or all in the release tier.
+fn at_least(names: &[&str]) -> Vec<Scenario> {
     let all = release_tier() || std::env::var_os("SKYLARK_SCENARIO").is_some();
-    SCENARIOS.iter().filter(|scenario| all || ROUTING.contains(&scenario.name)).copied().collect()
+    SCENARIOS.iter().filter(|scenario| all || names.contains(&scenario.name)).copied().collect()
 }
 
 #[test]
@@ -80,8 +85,32 @@ fn scenarios_pass_on_one_broker() {
 }
 
 #[test]
+fn scenarios_pass_behind_nginx() {
+    run_behind_nginx("");
+}
+
+#[test]
+fn release_tier_scenarios_pass_behind_nginx_with_keepalive() {
+    run_behind_nginx("keepalive 16;");
+}
+
+fn run_behind_nginx(upstream_options: &str) {
+    let mut servers = builder().combined().start();
+    let proxy = nginx::Nginx::start(&servers.namesrv.broker, upstream_options);
+    run_for_each_client(
+        &Addresses {
+            endpoint: proxy.address.clone(),
+            tls_endpoint: Some(proxy.tls_address.clone()),
+            ..Addresses::of(&servers)
+        },
+        &at_least(&SESSIONS),
+    );
+    servers.assert_healthy();
+}
+
+#[test]
 fn scenarios_pass_on_two_brokers() {
-    run_scenarios(builder().masters(2).start(), &cluster_scenarios());
+    run_scenarios(builder().masters(2).start(), &at_least(&ROUTING));
 }
 
 #[test]
@@ -102,7 +131,7 @@ fn clients_follow_failovers_and_scenarios_pass_on_a_raft_group_that_lost_its_lea
     let after_failover = Addresses::of(&servers);
     thread::scope(|scope| {
         scope.spawn(|| Workload::assert_all_recover(&mut workloads, &GrpcClient::ALL));
-        run_for_each_client(&after_failover, &cluster_scenarios());
+        run_for_each_client(&after_failover, &at_least(&ROUTING));
     });
     servers.assert_healthy();
 }

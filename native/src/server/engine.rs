@@ -289,6 +289,14 @@ impl<M: ServerMachine> Engine<M> {
         caller
     }
 
+    /// Counts a call, and returns whether the engine is busy enough that the caller should let others add their input
+    /// before it drains the engine.
+    pub(crate) fn is_busy(&self, last_iteration: &mut u64) -> bool {
+        let mut inner = self.lock();
+        inner.iterations += 1;
+        inner.iterations - std::mem::replace(last_iteration, inner.iterations) > BATCH_THRESHOLD
+    }
+
     /// Reads the state machine under the lock.
     pub(crate) fn read<R>(&self, read: impl FnOnce(&M) -> R) -> R {
         read(&self.lock().machine)

@@ -14,5 +14,6 @@ pub(crate) mod process_metrics;
 pub mod relay;
 pub(super) mod replication_port;
 pub(crate) mod reserved_port;
+mod session;
 pub mod traits;
 pub(super) mod write_buffer;

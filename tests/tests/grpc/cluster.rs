@@ -79,6 +79,20 @@ fn every_server_is_a_valid_endpoint() {
 }
 
 #[test]
+fn receives_and_acks_reach_the_broker_that_they_name() {
+    let (a, b, Cluster { namesrv, .. }) = &two_brokers("");
+    cli(&namesrv.namesrv, "topic create both");
+    let queue = Proto::new().message(1, &resource("both")).message(4, &Proto::new().string(1, "b"));
+    for (id, endpoint) in [("A1", &a.broker), ("A2", &namesrv.namesrv)] {
+        send_ok(&Client::connect(&b.broker), "both", id, &Proto::new());
+        let client = Client::connect(endpoint);
+        let received = receive_some(&client, &receive("g", "both", 60_000, 1000).message(2, &queue));
+        assert_eq!(ids(&received), [id]);
+        call_ok(&client, "AckMessage", &ack("g", &received[0]));
+    }
+}
+
+#[test]
 fn lite_subscription_reaches_the_parents_first_broker() {
     let (a, b, Cluster { namesrv, .. }) = &two_brokers("");
     for server in [a, b] {

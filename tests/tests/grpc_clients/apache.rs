@@ -56,6 +56,7 @@ fn scenarios_pass_on_apaches_proxy_except_for_the_declared_differences() {
     let apache = ApacheProxy::start(&ApacheProxyOptions { broker: &broker, ..ApacheProxyOptions::default() });
     let cluster = Addresses {
         endpoint: apache.endpoint.clone(),
+        tls_endpoint: None,
         namesrv: apache.namesrv.clone(),
         masters: vec![apache.broker.clone()],
     };

@@ -5,7 +5,7 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
-use skylark_tests::{Cluster, ClusterBuilder, Connection, Record, binary, code, wait_for};
+use skylark_tests::{Cluster, ClusterBuilder, Connection, GrpcClient, Record, binary, code, wait_for};
 
 use super::driver::{Client, Driver, TIMEOUT};
 
@@ -18,6 +18,8 @@ const SETTINGS: &str = "transactionCheckInterval=1000\n";
 pub(super) struct Addresses {
     /// The endpoint that gRPC clients are configured with.
     pub(super) endpoint: String,
+    /// The endpoint of the Java and Go clients, which use TLS, if that needs another port.
+    pub(super) tls_endpoint: Option<String>,
     pub(super) namesrv: String,
     pub(super) masters: Vec<String>,
 }
@@ -31,7 +33,8 @@ impl Addresses {
             vec![cluster.node(wait_for_members(cluster))]
         };
         let masters = masters.iter().map(|master| master.broker.clone()).filter(|broker| !broker.is_empty()).collect();
-        Self { endpoint: cluster.namesrv.namesrv.clone(), namesrv: cluster.namesrv.namesrv.clone(), masters }
+        let namesrv = cluster.namesrv.namesrv.clone();
+        Self { endpoint: namesrv.clone(), tls_endpoint: None, namesrv, masters }
     }
 
     /// Runs a `skylark admin` command and returns its output. Clusters without users ignore the credentials.
@@ -153,11 +156,15 @@ impl<'a> Context<'a> {
         fields
     }
 
+    fn endpoint(&self) -> &str {
+        let uses_tls = matches!(self.driver.client, GrpcClient::Java | GrpcClient::Go);
+        self.cluster.tls_endpoint.as_ref().filter(|_| uses_tls).unwrap_or(&self.cluster.endpoint)
+    }
+
     /// Returns the arguments that open a client of `kind` for the scenario's topic and group, unless `overrides` names
     /// others. The kinds are `producer`, `simple`, `push`, `liteSimple` and `litePush`.
     pub(super) fn arguments(&self, kind: &str, overrides: &Value) -> Value {
-        let mut arguments =
-            json!({"kind": kind, "endpoint": self.cluster.endpoint, "topics": [self.name], "tags": "*"});
+        let mut arguments = json!({"kind": kind, "endpoint": self.endpoint(), "topics": [self.name], "tags": "*"});
         if kind != "producer" {
             arguments["group"] = self.name.as_str().into();
         }

@@ -85,7 +85,7 @@ pub(super) const SUITES: &[Suite] = &[
         .needs(&[Tool::Java], BLACK_BOX)
         .runs(Schedule::Exclusive),
     suite("grpc", "the official Java, Go, Node.js and Python gRPC clients", |project, run| run.modules(project, GRPC))
-        .needs(&[Tool::Java, Tool::Go, Tool::Node, Tool::Python], BLACK_BOX)
+        .needs(&[Tool::Java, Tool::Go, Tool::Node, Tool::Python, Tool::Host], BLACK_BOX)
         .runs(Schedule::Exclusive),
     suite("browser", "the playground and the npm package in Chromium; the package in Firefox and WebKit", browser)
         .needs(

@@ -14,6 +14,7 @@ use tracing::warn;
 use super::host::CallHost;
 use super::limits::{MAX_REJECTED_BYTES, MIN_SLOW_TRANSFER};
 use super::peer::Peer;
+use super::session::ActiveCall;
 use super::stream::{Reset, Stream, Writer};
 use super::{Grpc, GrpcBroker, proxy, telemetry};
 use crate::server::acl::SharedAcl;
@@ -42,26 +43,27 @@ async fn serve_broker(broker: &Arc<GrpcBroker>, peer: &Arc<Peer>, stream: &mut S
         Err(status) => return reject(stream, status).await,
     };
     peer.mark_established();
-    let (is_master, max_body) = broker.engine.read(|broker| (broker.is_master(), broker.limits().max_body));
-    let max_len = stream.method.max_request_bytes(max_body);
-    if !is_master {
-        return Box::pin(proxy::pass_to_master(broker, peer, stream, max_len)).await;
+    let max_len = stream.method.max_request_bytes(broker.engine.read(|broker| broker.limits().max_body));
+    let Ok(message) = stream.read_request(max_len).await else { return };
+    if let Some(addresses) = proxy::broker_destinations(broker, stream.method, message.as_ref()).await {
+        return Box::pin(proxy::pass(peer, stream, addresses, message, max_len)).await;
     }
-    let session = match peer.sessions.enter(broker, peer, &stream.metadata, principal) {
-        Ok(session) => session,
-        Err(status) => return reject(stream, status).await,
-    };
     let Stream { method, headers, metadata, reader, writer } = stream;
-    let (method, host) = (*method, CallHost::new(peer, &session, headers, metadata));
-    if method == Method::Telemetry {
+    let session = match peer.sessions.enter(broker, peer, metadata, principal) {
+        Ok(session) => session,
+        Err(status) => {
+            return match message {
+                Some(message) => writer.respond(Ok(method.failure_for(message, status))),
+                None => writer.fail(*method, status),
+            };
+        }
+    };
+    let (method, host) = (*method, CallHost::new(Some(peer), &session, headers, metadata));
+    let Some(message) = message else {
         return Box::pin(telemetry::serve(&host, &session, peer, reader, writer, max_len)).await;
-    }
-    let message = match reader.only(max_len).await {
-        Ok(message) => message,
-        Err(error) => return writer.refuse(method, error),
     };
     match method {
-        Method::ReceiveMessage => return Box::pin(receive(&host, peer, message, writer)).await,
+        Method::ReceiveMessage => return Box::pin(receive(&host, &session, peer, message, writer)).await,
         Method::NotifyClientTermination => session.set_terminating(true),
         Method::Heartbeat => session.set_terminating(false),
         _ => {}
@@ -91,7 +93,7 @@ async fn reject(stream: &mut Stream, status: Status) {
 }
 
 /// Serves ReceiveMessage. The handler always finishes, because the broker may already have assigned it messages.
-async fn receive(host: &CallHost<'_>, peer: &Peer, message: Bytes, writer: &mut Writer) {
+async fn receive(host: &CallHost<'_>, session: &ActiveCall, peer: &Peer, message: Bytes, writer: &mut Writer) {
     let timeout = host.metadata().timeout_ms.map(Duration::from_millis);
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let mut handler = pin!(skylark_grpc::receive(host, message));
@@ -105,6 +107,7 @@ async fn receive(host: &CallHost<'_>, peer: &Peer, message: Bytes, writer: &mut 
         result
     } else {
         host.cancel_receive();
+        session.on_interrupted(peer, false);
         handler.await
     };
     let mut received = match result {

@@ -111,7 +111,6 @@ impl Http2 {
                     is_stopping = true;
                     self.h2.graceful_shutdown();
                     calls.peer.begin_close();
-                    calls.peer.sessions.close_all();
                 }
                 close = poll_fn(|cx| self.poll_rounds(calls, &rounds, &waker, cx)) => break close,
             }
@@ -186,7 +185,7 @@ impl Http2 {
         let peer = &calls.peer;
         while self.ticks.poll_tick(cx).is_ready() {
             peer.resets.store(0, Ordering::Relaxed);
-            peer.sessions.expire();
+            peer.sessions.release(false);
             let state = Snapshot {
                 is_unverified: peer.is_unverified(),
                 has_calls: !calls.running.is_empty(),
@@ -206,13 +205,11 @@ impl Http2 {
     }
 }
 
-/// The running calls and sessions of a connection. Dropping it closes the sessions.
+/// The running calls of a connection. Dropping it detaches the connection from its sessions.
 struct Calls {
     grpc: Grpc,
     peer: Arc<Peer>,
     running: FuturesUnordered<BoxFuture<'static, ()>>,
-    /// One future per session, which passes the broker's output to the calls.
-    dispatchers: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Identifies this task to the engine.
     id: ConnId,
     /// A log flush that the engine has handed to this task.
@@ -222,16 +219,12 @@ struct Calls {
 impl Calls {
     fn new(grpc: Grpc, peer: Arc<Peer>) -> Self {
         let id = grpc.broker().map_or(ConnId(0), |broker| broker.engine.new_conn());
-        Self { grpc, peer, running: FuturesUnordered::new(), dispatchers: FuturesUnordered::new(), id, flush: None }
+        Self { grpc, peer, running: FuturesUnordered::new(), id, flush: None }
     }
 
     /// Runs the calls until each waits for something outside this task.
     fn run_ready(&mut self, cx: &mut Context<'_>) {
         loop {
-            for session in self.peer.sessions.take_new() {
-                self.dispatchers.push(Box::pin(session.dispatch(Arc::clone(&self.peer))));
-            }
-            while let Poll::Ready(Some(())) = self.dispatchers.poll_next_unpin(cx) {}
             while let Poll::Ready(Some(())) = self.running.poll_next_unpin(cx) {}
             let Some(broker) = self.grpc.broker() else { return };
             if !self.peer.needs_drain.swap(false, Ordering::Relaxed) {
@@ -260,14 +253,14 @@ impl Calls {
     fn poll_finished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.run_ready(cx);
         self.flush_in_background();
-        if self.running.is_empty() && !self.peer.sessions.has_deferred() { Poll::Ready(()) } else { Poll::Pending }
+        if self.running.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
 impl Drop for Calls {
     fn drop(&mut self) {
         self.running.clear();
-        self.peer.sessions.close_all();
+        self.peer.sessions.release(true);
         self.flush_in_background();
     }
 }

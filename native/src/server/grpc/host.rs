@@ -1,25 +1,31 @@
 //! Connects the handlers of `skylark-grpc` to the engine, the ACL and the cluster.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use http::HeaderMap;
 use skylark_core::broker::view::BrokerView;
 use skylark_core::ids::Call;
+use skylark_core::session::{Incoming, Session as FrameDecoder};
 use skylark_core::time::Now;
 use skylark_core::wire::body::{ClusterInfo, TopicRoute};
+use skylark_core::wire::codes::Code as Remoting;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Delivery, Request};
 use skylark_grpc::{ClientState, Host, Metadata, Method, Status};
 
-use super::LogSlice;
+use super::forward::unreachable;
 use super::peer::{Peer, lock};
 use super::session::Session;
-use crate::server::traits::Admission;
+use super::{FileBroker, LogSlice};
+use crate::server::session::NotAccepted;
+use crate::server::traits::{Admission, Machine as _};
 
 /// The host of one call.
 pub(super) struct CallHost<'a> {
-    peer: &'a Peer,
+    /// The call's connection, or `None` while the session answers a request of the broker.
+    peer: Option<&'a Peer>,
     session: &'a Session,
     headers: &'a HeaderMap,
     metadata: &'a Metadata,
@@ -35,7 +41,12 @@ enum Receive {
 }
 
 impl<'a> CallHost<'a> {
-    pub(super) fn new(peer: &'a Peer, session: &'a Session, headers: &'a HeaderMap, metadata: &'a Metadata) -> Self {
+    pub(super) fn new(
+        peer: Option<&'a Peer>,
+        session: &'a Session,
+        headers: &'a HeaderMap,
+        metadata: &'a Metadata,
+    ) -> Self {
         Self { peer, session, headers, metadata, receive: Mutex::new(Receive::NotSubmitted) }
     }
 
@@ -43,10 +54,24 @@ impl<'a> CallHost<'a> {
     pub(super) fn cancel_receive(&self) {
         let previous = std::mem::replace(&mut *lock(&self.receive), Receive::Canceled);
         if let Receive::Submitted(call) = previous {
-            self.session.submit(self.peer, |broker, _| {
+            self.input(|broker, _| {
                 broker.cancel_receive(call);
                 Admission::Accepted
             });
+        }
+    }
+
+    fn input(&self, input: impl FnOnce(&mut FileBroker, Now) -> Admission) {
+        // A closed session needs no cleanup, and only appends meet backpressure.
+        _ = self.session.link.input(input);
+        self.drain();
+    }
+
+    /// Makes the connection drain the engine after its other calls have run, so that they share a log write.
+    fn drain(&self) {
+        match self.peer {
+            Some(peer) => peer.needs_drain.store(true, Ordering::Relaxed),
+            None => self.session.link.engine.with_machine(|_, _| ()),
         }
     }
 
@@ -73,8 +98,7 @@ impl Host for CallHost<'_> {
         let acl = &self.session.broker.acl;
         let Some(access) = acl.is_enabled().then(|| acl.access()).flatten() else { return Ok(()) };
         // The forwarded addresses are not authenticated, so the policies must allow the peer's own address too.
-        let mut addresses =
-            std::iter::once(self.peer.addrs.peer.ip()).chain(self.metadata.forwarded_for.iter().copied());
+        let mut addresses = std::iter::once(self.session.key.1).chain(self.metadata.forwarded_for.iter().copied());
         addresses.try_for_each(|address| access.permit(&self.session.principal, address.to_canonical(), request))
     }
 
@@ -82,21 +106,43 @@ impl Host for CallHost<'_> {
         if let Err(refusal) = self.permit(&request) {
             return Reply::Refused(refusal);
         }
-        let is_receive = matches!(request, Request::Delivery(Delivery::Receive { .. }));
-        let on_accepted = |call| {
-            if is_receive {
-                self.on_receive_submitted(call);
-            }
+        let response = self.session.link.submit(&request, || async { self.drain() }).await;
+        if let (Ok((call, _)), Request::Delivery(Delivery::Receive { .. })) = (&response, &request) {
+            self.on_receive_submitted(*call);
+        }
+        let response = match response {
+            Ok((_, response)) => response.await.map_err(|_| NotAccepted::Closed),
+            Err(error) => Err(error),
         };
-        self.session.call(self.peer, request, on_accepted).await.unwrap_or_else(Reply::Refused)
+        let (code, remark) = match response {
+            Ok(reply) => return reply,
+            Err(NotAccepted::Busy) => {
+                (Remoting::SYSTEM_BUSY, "the broker cannot accept the request at the moment; retry later")
+            }
+            Err(_) => (
+                Remoting::SERVICE_NOT_AVAILABLE,
+                "the broker has closed the client's session, usually because it is shutting down; retry the call",
+            ),
+        };
+        Reply::Refused(Refusal::new(code, remark))
     }
 
     fn notify(&self, request: Request<'_>) {
-        self.session.notify(self.peer, request);
+        let call = Call { oneway: true, ..self.session.link.new_call(&request) };
+        self.input(|broker, now| broker.handle_request(now, call, request));
     }
 
-    fn respond(&self, frame: Vec<u8>) {
-        self.session.submit_frame(self.peer, frame);
+    fn respond(&self, mut frame: Vec<u8>) {
+        let conn = self.session.link.conn;
+        let mut decoder = FrameDecoder::new(conn);
+        if decoder.split(&mut frame).is_ok()
+            && let Some(Incoming::Response(id, response)) = decoder.get(0, &frame)
+        {
+            self.input(|broker, now| {
+                broker.handle_response(now, conn, id, &response);
+                Admission::Accepted
+            });
+        }
     }
 
     fn view<R>(&self, read: impl FnOnce(&dyn BrokerView) -> R) -> R {
@@ -128,6 +174,7 @@ impl Host for CallHost<'_> {
     }
 
     async fn forward(&self, address: &str, method: Method, message: Bytes) -> Result<Bytes, Status> {
-        Box::pin(self.peer.upstreams.unary(address, method, self.headers, message)).await
+        let peer = self.peer.ok_or_else(|| unreachable(address, "the client has no connection"))?;
+        Box::pin(peer.upstreams.unary(address, method, self.headers, message)).await
     }
 }

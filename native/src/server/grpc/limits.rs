@@ -18,8 +18,6 @@ pub(super) const MAX_REJECTED_BYTES: usize = 8 << 10;
 pub(super) const MAX_REQUEST_BYTES: usize = 128 << 20;
 /// Maximum total size of the responses that have not been written.
 pub(super) const MAX_RESPONSE_BYTES: usize = 64 << 20;
-/// Maximum number of one-way requests of a session that wait until the broker can accept them.
-pub(super) const MAX_DEFERRED_REQUESTS: usize = 4096;
 
 /// Flow control window of one request.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
@@ -53,7 +51,9 @@ pub(super) const SENDER_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const READER_TIMEOUT: Duration = Duration::from_mins(1);
 /// A response that fails after less than this time never counts as a failed attempt of its messages.
 pub(super) const MIN_SLOW_TRANSFER: Duration = Duration::from_secs(1);
-/// Maximum time for which a request waits until the broker can accept it.
-pub(super) const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which a session waits for the next call of a client that seems to be gone.
+pub(super) const SESSION_GRACE: Duration = Duration::from_secs(5);
+/// A response counts as received if the client started a call this long afterward.
+pub(super) const IN_TRANSIT: Duration = Duration::from_secs(10);
 /// Maximum time for which handlers keep running after their connection has closed.
 pub(super) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);

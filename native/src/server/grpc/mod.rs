@@ -1,7 +1,7 @@
 //! Serves RocketMQ 5's gRPC clients: HTTP/2, sessions and limits. The handlers are in the `skylark-grpc` crate.
 //!
-//! One task serves a connection and runs all its calls. Each client on the connection has a session, which the broker
-//! sees as a connection of its own.
+//! One task serves a connection and runs all its calls. Each client has a session, which the broker sees as a
+//! connection of its own.
 //!
 //! Invariants:
 //! - A client is authenticated by its headers before its request is buffered (SEC-4, SEC-7).
@@ -32,6 +32,7 @@ use tokio::sync::watch;
 pub(crate) use self::connection::Accepted;
 pub(crate) use self::proxy::GrpcNamesrv;
 use self::routes::Routes;
+use self::session::Sessions;
 use crate::server::acl::SharedAcl;
 use crate::server::conn::CLOSE_TIMEOUT;
 use crate::server::engine::Engine;
@@ -83,6 +84,7 @@ pub(crate) struct GrpcBroker {
     engine: Arc<Engine<FileBroker>>,
     acl: Arc<SharedAcl>,
     routes: Routes,
+    sessions: Sessions,
     /// The connector for other servers.
     tls: Option<Connector>,
     /// Set when the broker has stopped. Each connection holds a receiver.
@@ -96,6 +98,7 @@ impl GrpcBroker {
             engine: Arc::clone(engine),
             acl: Arc::clone(acl),
             routes,
+            sessions: Sessions::default(),
             tls,
             stopped: watch::Sender::default(),
         })
@@ -107,6 +110,7 @@ impl GrpcBroker {
     /// closed sessions are still processing.
     pub(crate) async fn shut_down(&self) {
         self.stopped.send_replace(true);
+        self.sessions.close_all();
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.stopped.closed()).await;
     }
 }

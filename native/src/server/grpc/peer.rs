@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use super::forward::Upstreams;
 use super::keepalive::Traffic;
 use super::limits::{MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES};
-use super::session::Sessions;
+use super::session::Attachments;
 use crate::server::budget::Reservation;
 
 /// Reservations change in steps of this many bytes, so that most calls do not touch the listener's shared counters.
@@ -22,7 +22,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// One client connection.
 pub(super) struct Peer {
     pub(super) addrs: ConnAddrs,
-    pub(super) sessions: Sessions,
+    pub(super) sessions: Attachments,
     pub(super) upstreams: Upstreams,
     pub(super) traffic: Traffic,
     /// Whether a call has submitted input to the engine since the connection last drained it.
@@ -46,7 +46,7 @@ impl Peer {
         reservation.resize(base_bytes).then(|| {
             Arc::new(Self {
                 addrs,
-                sessions: Sessions::default(),
+                sessions: Attachments::default(),
                 upstreams,
                 traffic: Traffic::default(),
                 needs_drain: AtomicBool::new(false),

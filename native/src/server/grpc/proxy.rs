@@ -1,5 +1,5 @@
 //! Passes whole calls to a broker, for the servers that cannot serve them: a NameServer without a broker in its process,
-//! a slave and a Raft follower.
+//! a slave, a Raft follower, and a broker other than the one that the call names.
 //!
 //! Invariant: the destination is a master that a NameServer lists.
 
@@ -14,7 +14,7 @@ use skylark_core::broker::view::BrokerView as _;
 use skylark_core::namesrv::NameServer;
 use skylark_core::record::MAX_BODY;
 use skylark_core::wire::body::BrokerData;
-use skylark_grpc::{Code, GrpcCode, GrpcError, Method, Status};
+use skylark_grpc::{Code, GrpcCode, GrpcError, Method, Status, named_broker};
 
 use super::GrpcBroker;
 use super::forward::{send_message, unreachable};
@@ -39,7 +39,7 @@ pub(crate) struct GrpcNamesrv {
 
 impl GrpcNamesrv {
     /// Returns the addresses of the brokers that can serve a call, in the order in which to try them.
-    fn destinations(&self, peer: &Peer, method: Method) -> Result<Vec<String>, Status> {
+    fn destinations(&self, peer: &Peer, method: Method, request: Option<&Bytes>) -> Result<Vec<String>, Status> {
         use Method::{
             AckMessage, ChangeInvisibleDuration, ForwardMessageToDeadLetterQueue, ReceiveMessage, SendMessage,
         };
@@ -52,7 +52,9 @@ impl GrpcNamesrv {
         if let SendMessage | ReceiveMessage | AckMessage | ChangeInvisibleDuration | ForwardMessageToDeadLetterQueue =
             method
         {
-            return self.message_destination(&brokers);
+            let name = request.and_then(|request| named_broker(method, request.clone()));
+            let named = masters(&brokers, |other| name.as_deref() == Some(other));
+            return if named.is_empty() { self.message_destination(&brokers) } else { Ok(named) };
         }
         let mut addresses = masters(&brokers, |_| true);
         // A client stays with the broker that has its session, and does not wait again for one that has stalled.
@@ -75,23 +77,40 @@ impl GrpcNamesrv {
     }
 
     pub(super) async fn pass(&self, peer: &Peer, stream: &mut Stream) {
-        let destinations = self.destinations(peer, stream.method);
         // The broker enforces its own limit, which the NameServer does not know.
-        let max_len = stream.method.max_request_bytes(if destinations.is_ok() { MAX_BODY } else { 0 });
-        pass(peer, stream, destinations, max_len).await;
+        let has_destination =
+            stream.method != Method::SendMessage || self.destinations(peer, stream.method, None).is_ok();
+        let max_len = stream.method.max_request_bytes(if has_destination { MAX_BODY } else { 0 });
+        let Ok(request) = stream.read_request(max_len).await else { return };
+        let destinations = self.destinations(peer, stream.method, request.as_ref());
+        pass(peer, stream, destinations, request, max_len).await;
     }
 }
 
-/// Passes a call from a slave or a follower to its master, so that clients with an old route keep working.
-pub(super) async fn pass_to_master(broker: &GrpcBroker, peer: &Peer, stream: &mut Stream, max_len: usize) {
+/// Returns the servers to which a broker must pass a call, or `None` if it serves the call itself. A slave or a follower
+/// passes every call on, so that clients with an old route keep working.
+pub(super) async fn broker_destinations(
+    broker: &GrpcBroker,
+    method: Method,
+    request: Option<&Bytes>,
+) -> Option<Result<Vec<String>, Status>> {
+    let named = request.and_then(|request| named_broker(method, request.clone()));
+    let (is_master, is_named) =
+        broker.engine.read(|broker| (broker.is_master(), named.as_deref().is_none_or(|name| name == broker.name())));
+    if is_master && is_named {
+        return None;
+    }
     let name = broker.engine.read(|broker| broker.name().to_owned());
-    let is_query = matches!(stream.method, Method::QueryRoute | Method::QueryAssignment);
-    let addresses = broker.routes.cluster().await.map(|cluster| {
-        let mut addresses = masters(&cluster.brokers, |other| other == name);
-        addresses.extend(masters(&cluster.brokers, |other| is_query && other != name));
+    let is_query = matches!(method, Method::QueryRoute | Method::QueryAssignment);
+    let addresses = Box::pin(broker.routes.cluster()).await.map(|cluster| {
+        let mut addresses = masters(&cluster.brokers, |other| named.as_deref() == Some(other));
+        if addresses.is_empty() && !is_master {
+            addresses = masters(&cluster.brokers, |other| other == name);
+            addresses.extend(masters(&cluster.brokers, |other| is_query && other != name));
+        }
         addresses
     });
-    pass(peer, stream, addresses, max_len).await;
+    (!is_master || addresses.as_ref().is_ok_and(|addresses| !addresses.is_empty())).then_some(addresses)
 }
 
 fn masters(brokers: &[BrokerData], is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
@@ -108,15 +127,16 @@ enum Failure {
 
 /// Passes a call to the first of `addresses` that responds. Dropping the upstream call resets it, so the broker sees
 /// a cancellation as it would from the client.
-async fn pass(peer: &Peer, stream: &mut Stream, addresses: Result<Vec<String>, Status>, max_len: usize) {
+pub(super) async fn pass(
+    peer: &Peer,
+    stream: &mut Stream,
+    addresses: Result<Vec<String>, Status>,
+    message: Option<Bytes>,
+    max_len: usize,
+) {
     let Stream { method, headers, reader, writer, .. } = stream;
     let method = *method;
     let call = async {
-        let message = if method == Method::Telemetry {
-            None
-        } else {
-            Some(reader.only(max_len).await.map_err(Failure::Request)?)
-        };
         let start = start(peer, addresses, method, headers, message.as_ref());
         let (response, request) = tokio::select! {
             started = start => started.map_err(|status| Failure::NoResponse(status, message.clone().unwrap_or_default()))?,

@@ -1,51 +1,56 @@
-//! A client's session, which the broker sees as one connection.
+//! A gRPC client's session, which the broker sees as one connection.
 //!
-//! There is one session per TCP connection, client id and principal. It ends with the TCP connection, after
-//! NotifyClientTermination, after two minutes without a call, or when the broker closes it.
+//! A session belongs to a client id, a principal and a source address, and not to a TCP connection, because proxies close,
+//! pool and recycle those. It ends after NotifyClientTermination, when the broker closes it, or when it has had no running
+//! call for some time: [`SESSION_GRACE`] if its connections or its last long call have ended abruptly, and otherwise
+//! [`IDLE_TIMEOUT`].
 
-use std::collections::{BTreeMap, VecDeque};
-use std::future::poll_fn;
+use std::collections::HashMap;
+use std::net::IpAddr;
 use std::ops::Deref;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::task::{Poll, Waker};
-use std::time::Duration;
 
-use futures::channel::{mpsc, oneshot};
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::channel::mpsc;
 use http::HeaderMap;
 use skylark_core::auth::Principal;
-use skylark_core::ids::{Call, ConnId, RequestId};
-use skylark_core::session::{Incoming, Session as FrameDecoder};
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code as Remoting;
-use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_core::wire::request::Request;
-use skylark_core::wire::sign;
 use skylark_grpc::{ClientState, Code, Metadata, Status, telemetry};
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 use super::host::CallHost;
-use super::limits::{BLOCKED_TIMEOUT, MAX_DEFERRED_REQUESTS, MAX_SESSIONS, SESSION_BYTES, TICK};
+use super::limits::{IN_TRANSIT, MAX_SESSIONS, SESSION_BYTES, SESSION_GRACE};
 use super::peer::{Account, Charge, Peer, lock};
-use super::stream::Outgoing;
-use super::{FileBroker, GrpcBroker, LogSlice};
+use super::{FileBroker, GrpcBroker};
 use crate::server::conn::IDLE_TIMEOUT;
-use crate::server::mailbox::{Mailbox, Outbound};
-use crate::server::traits::{Admission, Machine as _};
+use crate::server::session;
 
-/// A command for a Telemetry stream. `None` means that it exceeded the limit for unsent responses.
-pub(super) type Command = Option<Outgoing>;
+/// A client id and a source address.
+type Key = (String, IpAddr);
 
-/// The sessions of one connection.
+/// The open sessions of a broker.
 #[derive(Default)]
-pub(super) struct Sessions {
-    open: Mutex<Vec<Arc<Session>>>,
-    /// The sessions whose [`Session::dispatch`] has not been started.
-    new: Mutex<Vec<Arc<Session>>>,
-}
+pub(super) struct Sessions(Mutex<HashMap<Key, Vec<Arc<Session>>>>);
 
 impl Sessions {
+    pub(super) fn close_all(&self) {
+        let all = std::mem::take(&mut *lock(&self.0));
+        all.into_values().flatten().for_each(|session| session.link.close());
+    }
+}
+
+/// The sessions that one connection has used.
+#[derive(Default)]
+pub(super) struct Attachments(Mutex<Vec<Attachment>>);
+
+struct Attachment {
+    session: Arc<Session>,
+    /// The start of the session's latest call on this connection.
+    last_call: Instant,
+}
+
+impl Attachments {
     /// Starts a call in the client's session, which is opened if necessary.
     pub(super) fn enter(
         &self,
@@ -54,282 +59,198 @@ impl Sessions {
         metadata: &Metadata,
         principal: Principal,
     ) -> Result<ActiveCall, Status> {
-        let mut open = lock(&self.open);
-        let is_own = |session: &&Arc<Session>| {
-            session.metadata.client_id == metadata.client_id && session.principal == principal && !session.is_closed()
-        };
-        if let Some(session) = open.iter().find(is_own) {
-            return Ok(ActiveCall::new(session));
+        let (mut attached, now) = (lock(&self.0), Instant::now());
+        for Attachment { session, last_call } in attached.iter_mut() {
+            if session.key.0 == metadata.client_id
+                && let Some(call) = session.start_call(&principal, now)
+            {
+                *last_call = now;
+                return Ok(call);
+            }
         }
-        open.retain(|session| !session.is_closed());
-        let charge = peer.charge(Account::Requests, SESSION_BYTES).filter(|_| open.len() < MAX_SESSIONS);
+        attached.retain(|attachment| !attachment.session.link.is_closed());
+        let charge = peer.charge(Account::Requests, SESSION_BYTES).filter(|_| attached.len() < MAX_SESSIONS);
         let charge = charge.ok_or_else(|| {
             let message = format!(
                 "the connection has reached its limit of {MAX_SESSIONS} clients, or its memory limit; shut down unused clients"
             );
             Status::new(Code::TooManyRequests, message)
         })?;
-        let session = Arc::new(Session::open(broker, peer, metadata, principal, charge));
-        open.push(Arc::clone(&session));
-        lock(&self.new).push(Arc::clone(&session));
-        Ok(ActiveCall::new(&session))
-    }
-
-    pub(super) fn take_new(&self) -> Vec<Arc<Session>> {
-        std::mem::take(&mut lock(&self.new))
-    }
-
-    /// Returns whether a one-way request still waits for the broker.
-    pub(super) fn has_deferred(&self) -> bool {
-        lock(&self.open).iter().any(|session| !lock(&session.state).deferred.is_empty())
-    }
-
-    /// Closes the sessions that have had no call for too long. Must be called once per tick.
-    pub(super) fn expire(&self) {
-        lock(&self.open).retain(|session| {
-            let mut state = lock(&session.state);
-            state.idle = if state.calls == 0 { state.idle + TICK } else { Duration::ZERO };
-            let is_expired = state.idle > IDLE_TIMEOUT;
-            drop(state);
-            if is_expired {
-                session.close();
-            }
-            !session.is_closed()
+        let key = (metadata.client_id.clone(), peer.addrs.peer.ip());
+        let mut open = lock(&broker.sessions.0);
+        let sessions = open.entry(key.clone()).or_default();
+        let call = sessions.iter().find_map(|session| session.start_call(&principal, now)).unwrap_or_else(|| {
+            let (sender, frames) = mpsc::unbounded();
+            let state =
+                State { last_call: now, active_at: now, calls: 1, connections: 0, streams: Vec::new(), ending: None };
+            let session = Arc::new(Session {
+                link: session::Session::open(&broker.engine, peer.addrs, &principal, Some(sender)),
+                broker: Arc::clone(broker),
+                principal,
+                key,
+                client: Mutex::default(),
+                state: Mutex::new(state),
+                may_end: Notify::new(),
+                _charge: charge,
+            });
+            sessions.push(Arc::clone(&session));
+            tokio::spawn(Arc::clone(&session).run(frames));
+            ActiveCall { session, started_at: now }
         });
+        lock(&call.state).connections += 1;
+        attached.push(Attachment { session: Arc::clone(&call.session), last_call: now });
+        Ok(call)
     }
 
-    pub(super) fn close_all(&self) {
-        for session in lock(&self.open).drain(..) {
-            session.close();
-        }
+    /// Forgets the sessions that have closed, or all of them.
+    pub(super) fn release(&self, all: bool) {
+        lock(&self.0).retain(|attachment| !all && !attachment.session.link.is_closed());
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        let mut state = lock(&self.session.state);
+        (state.connections, state.active_at) = (state.connections - 1, Instant::now());
+        self.session.may_end.notify_one();
     }
 }
 
 pub(super) struct Session {
+    pub(super) link: session::Session<FileBroker>,
     pub(super) broker: Arc<GrpcBroker>,
     pub(super) principal: Principal,
+    pub(super) key: Key,
     pub(super) client: Mutex<ClientState>,
-    /// The client's identity, for the handling of the broker's requests.
-    metadata: Metadata,
-    conn: ConnId,
-    mailbox: Arc<Mailbox<LogSlice>>,
     state: Mutex<State>,
-    /// Notified when blocked requests may be retried.
-    retry: Notify,
+    may_end: Notify,
+    /// The session's memory, which the connection that opened it reserves until it ends.
     _charge: Charge,
 }
 
-#[derive(Default)]
 struct State {
-    last_request_id: i32,
-    /// The requests that wait for the broker's response, by id.
-    pending: BTreeMap<i32, oneshot::Sender<Reply<LogSlice>>>,
-    /// Encoded one-way requests that the broker could not accept yet.
-    deferred: VecDeque<Vec<u8>>,
-    /// The Telemetry streams, oldest first.
-    streams: Vec<mpsc::UnboundedSender<Command>>,
-    /// The number of running calls.
+    /// The start of the latest call, and the latest end of a call or a connection.
+    last_call: Instant,
+    active_at: Instant,
     calls: usize,
-    idle: Duration,
-    /// Whether the session closes when its last call ends.
-    is_terminating: bool,
-    is_closed: bool,
+    connections: usize,
+    /// The Telemetry streams, oldest first.
+    streams: Vec<mpsc::UnboundedSender<Bytes>>,
+    ending: Option<Ending>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    /// A long call has ended abruptly, and no call has started since.
+    Interrupted,
+    /// The client has announced its termination.
+    Terminating,
+    Ended,
+}
+
+impl State {
+    /// Returns the time at which the session ends unless a call starts.
+    fn deadline(&self) -> Instant {
+        match self.ending {
+            _ if self.calls > 0 => Instant::now() + IDLE_TIMEOUT,
+            None if self.connections > 0 => self.active_at + IDLE_TIMEOUT,
+            None | Some(Ending::Interrupted) => self.active_at + SESSION_GRACE,
+            Some(Ending::Terminating | Ending::Ended) => self.active_at,
+        }
+    }
 }
 
 impl Session {
-    fn open(broker: &Arc<GrpcBroker>, peer: &Peer, metadata: &Metadata, principal: Principal, charge: Charge) -> Self {
-        let (conn, mailbox) = (broker.engine.new_conn(), Arc::default());
-        broker.engine.on_connected(conn, peer.addrs, &mailbox);
-        if principal != Principal::Anonymous {
-            broker.engine.with_machine(|machine, _| machine.handle_authenticated(conn, &principal));
+    fn start_call(self: &Arc<Self>, principal: &Principal, now: Instant) -> Option<ActiveCall> {
+        let mut state = lock(&self.state);
+        if self.principal != *principal || state.ending == Some(Ending::Ended) || self.link.is_closed() {
+            return None;
         }
-        // The connection starts the session's dispatcher when it drains the engine.
-        peer.needs_drain.store(true, Ordering::Relaxed);
-        Self {
-            broker: Arc::clone(broker),
-            principal,
-            client: Mutex::default(),
-            metadata: Metadata { client_id: metadata.client_id.clone(), ..Metadata::default() },
-            conn,
-            mailbox,
-            state: Mutex::default(),
-            retry: Notify::new(),
-            _charge: charge,
-        }
-    }
-
-    fn is_closed(&self) -> bool {
-        lock(&self.state).is_closed
-    }
-
-    /// Unregisters the session. Its dispatcher passes on the responses that have arrived, and fails the other requests.
-    fn close(&self) {
-        if !std::mem::replace(&mut lock(&self.state).is_closed, true) {
-            self.broker.engine.on_closed(self.conn);
-            self.mailbox.close().into_iter().for_each(Waker::wake);
-        }
+        (state.calls, state.last_call) = (state.calls + 1, now);
+        state.ending.take_if(|ending| *ending == Ending::Interrupted);
+        Some(ActiveCall { session: Arc::clone(self), started_at: now })
     }
 
     /// Sets whether the session closes when its last call ends.
     pub(super) fn set_terminating(&self, is_terminating: bool) {
-        lock(&self.state).is_terminating = is_terminating;
+        lock(&self.state).ending = is_terminating.then_some(Ending::Terminating);
     }
 
-    /// Passes input to the broker. Returns `None` if the session is closed or the broker has stopped.
-    pub(super) fn submit(
-        &self,
-        peer: &Peer,
-        input: impl FnOnce(&mut FileBroker, Now) -> Admission,
-    ) -> Option<Admission> {
-        if self.is_closed() {
-            return None;
-        }
-        peer.needs_drain.store(true, Ordering::Relaxed);
-        self.broker.engine.submit(self.conn, input)
-    }
-
-    /// Submits a request and waits for the response. `on_accepted` runs when the broker has accepted the request.
-    pub(super) async fn call(
-        &self,
-        peer: &Peer,
-        request: Request<'_>,
-        on_accepted: impl FnOnce(Call),
-    ) -> Result<Reply<LogSlice>, Refusal> {
-        let call = self.new_call(&request);
-        let mut deadline = None;
-        loop {
-            let retry = self.retry.notified();
-            match self.submit(peer, |broker, now| broker.handle_request(now, call, request.clone())) {
-                Some(Admission::Accepted) => break,
-                Some(Admission::WouldBlock) => {}
-                None => return Err(session_closed()),
-            }
-            let deadline = *deadline.get_or_insert_with(|| Instant::now() + BLOCKED_TIMEOUT);
-            Box::pin(timeout_at(deadline, retry)).await.map_err(|_| {
-                Refusal::new(Remoting::SYSTEM_BUSY, "the broker cannot accept the request at the moment; retry later")
-            })?;
-        }
-        // The dispatcher runs in the same task, so it cannot have seen the response yet.
-        let (sender, response) = oneshot::channel();
-        lock(&self.state).pending.insert(call.opaque, sender);
-        on_accepted(call);
-        response.await.map_err(|_| session_closed())
-    }
-
-    fn new_call(&self, request: &Request<'_>) -> Call {
-        let mut state = lock(&self.state);
-        state.last_request_id = state.last_request_id.wrapping_add(1);
-        Call { code: request.code(), ..Call::new(self.conn, state.last_request_id) }
-    }
-
-    /// Submits a one-way request. If the broker cannot accept it yet, the dispatcher retries it.
-    pub(super) fn notify(&self, peer: &Peer, request: Request<'_>) {
-        let call = Call { oneway: true, ..self.new_call(&request) };
-        let admission = self.submit(peer, |broker, now| broker.handle_request(now, call, request.clone()));
-        let mut state = lock(&self.state);
-        if admission == Some(Admission::WouldBlock) && state.deferred.len() < MAX_DEFERRED_REQUESTS {
-            state.deferred.push_back(sign::request(&request, RequestId(call.opaque), true, None));
-        }
-    }
-
-    /// Submits a remoting frame: a response to the broker's request, or a deferred request.
-    pub(super) fn submit_frame(&self, peer: &Peer, mut frame: Vec<u8>) -> Option<Admission> {
-        let mut decoder = FrameDecoder::new(self.conn);
-        decoder.split(&mut frame).ok()?;
-        self.submit(peer, |broker, now| match decoder.get(0, &frame) {
-            Some(Incoming::Request(call, request)) => broker.handle_request(now, call, request),
-            Some(Incoming::Response(request_id, response)) => {
-                broker.handle_response(now, self.conn, request_id, &response);
-                Admission::Accepted
-            }
-            _ => Admission::Accepted,
-        })
-    }
-
-    /// Adds a Telemetry stream, which gets the broker's requests from now on. The channel ends with the session.
-    pub(super) fn add_stream(&self) -> mpsc::UnboundedReceiver<Command> {
+    /// Adds a Telemetry stream, which gets the broker's requests from now on.
+    pub(super) fn add_stream(&self) -> mpsc::UnboundedReceiver<Bytes> {
         let (sender, commands) = mpsc::unbounded();
-        let mut state = lock(&self.state);
-        if !state.is_closed {
-            state.streams.push(sender);
-        }
+        lock(&self.state).streams.push(sender);
         commands
     }
 
     /// Removes a Telemetry stream, and returns whether it was the last one.
-    pub(super) fn remove_stream(&self, commands: mpsc::UnboundedReceiver<Command>) -> bool {
+    pub(super) fn remove_stream(&self, commands: mpsc::UnboundedReceiver<Bytes>) -> bool {
         drop(commands);
         let mut state = lock(&self.state);
         state.streams.retain(|stream| !stream.is_closed());
         state.streams.is_empty()
     }
 
-    /// Passes the broker's output to the session's calls until the session closes.
-    pub(super) async fn dispatch(self: Arc<Self>, peer: Arc<Peer>) {
-        let (mut items, no_headers) = (Vec::new(), HeaderMap::new());
+    /// Passes the broker's requests to the newest Telemetry stream until the session ends.
+    async fn run(self: Arc<Self>, mut frames: mpsc::UnboundedReceiver<Vec<u8>>) {
+        let (no_headers, metadata) =
+            (HeaderMap::new(), Metadata { client_id: self.key.0.clone(), ..Metadata::default() });
         loop {
-            let signals =
-                poll_fn(|cx| self.mailbox.take(&mut items, Some(cx.waker())).map_or(Poll::Pending, Poll::Ready));
-            let signals = signals.await;
-            for item in items.drain(..) {
-                match item {
-                    Outbound::Reply(call, reply) => {
-                        if let Some(sender) = lock(&self.state).pending.remove(&call.opaque) {
-                            drop(sender.send(reply));
-                        }
-                    }
-                    Outbound::Frame(frame) => {
-                        let host = CallHost::new(&peer, &self, &no_headers, &self.metadata);
-                        if let Some(command) = telemetry::on_broker_request(&host, frame)
-                            && let Some(stream) = lock(&self.state).streams.last()
-                        {
-                            drop(stream.unbounded_send(Outgoing::new(&peer, command)));
-                        }
-                    }
+            let deadline = {
+                let mut state = lock(&self.state);
+                if state.deadline() <= Instant::now() {
+                    state.ending = Some(Ending::Ended);
+                    break;
                 }
-            }
-            items.shrink_to(64);
-            if signals.close {
-                break;
-            }
-            if signals.retry {
-                self.retry_deferred(&peer);
-                self.retry.notify_waiters();
+                state.deadline()
+            };
+            let frame = tokio::select! {
+                frame = frames.next() => frame,
+                () = self.may_end.notified() => continue,
+                () = sleep_until(deadline) => continue,
+            };
+            let Some(frame) = frame else { break };
+            if let Some(command) =
+                telemetry::on_broker_request(&CallHost::new(None, &self, &no_headers, &metadata), frame)
+                && let Some(stream) = lock(&self.state).streams.last()
+            {
+                drop(stream.unbounded_send(command));
             }
         }
-        self.close();
-        self.retry.notify_waiters();
-        let mut state = lock(&self.state);
-        state.pending.clear();
-        state.deferred.clear();
-        state.streams.clear();
-    }
-
-    fn retry_deferred(&self, peer: &Peer) {
-        let mut deferred = std::mem::take(&mut lock(&self.state).deferred);
-        while deferred
-            .front()
-            .is_some_and(|frame| self.submit_frame(peer, frame.clone()) != Some(Admission::WouldBlock))
-        {
-            deferred.pop_front();
+        self.link.close();
+        let mut open = lock(&self.broker.sessions.0);
+        let sessions = open.entry(self.key.clone()).or_default();
+        sessions.retain(|session| !Arc::ptr_eq(session, &self));
+        if sessions.is_empty() {
+            open.remove(&self.key);
         }
-        lock(&self.state).deferred = deferred;
     }
 }
 
-fn session_closed() -> Refusal {
-    let message = "the broker has closed the client's session, usually because it is shutting down; retry the call";
-    Refusal::new(Remoting::SERVICE_NOT_AVAILABLE, message)
+/// Keeps a session open while a call runs.
+pub(super) struct ActiveCall {
+    session: Arc<Session>,
+    started_at: Instant,
 }
-
-/// Keeps a session from expiring while a call runs.
-pub(super) struct ActiveCall(Arc<Session>);
 
 impl ActiveCall {
-    fn new(session: &Arc<Session>) -> Self {
-        let mut state = lock(&session.state);
-        (state.calls, state.idle) = (state.calls + 1, Duration::ZERO);
-        Self(Arc::clone(session))
+    /// Handles the abrupt end of a long poll, or the end of a Telemetry stream. If the client's link has broken, the
+    /// responses around its last call may not have arrived, so the broker must not renew their messages for hours.
+    pub(super) fn on_interrupted(&self, peer: &Peer, is_telemetry: bool) {
+        let attached = lock(&peer.sessions.0);
+        let on_connection = attached.iter().find(|it| Arc::ptr_eq(&it.session, &self.session)).map(|it| it.last_call);
+        drop(attached);
+        let mut state = lock(&self.state);
+        state.ending.get_or_insert(Ending::Interrupted);
+        let last_call = match on_connection.filter(|at| *at > self.started_at) {
+            Some(at) => at,
+            // A proxy gives each call its own connection, and ends a quiet stream while the other calls continue.
+            None if is_telemetry && state.calls > 1 => return,
+            None => state.last_call,
+        };
+        drop(state);
+        let max_age_ms = (last_call.elapsed() + IN_TRANSIT).as_millis() as u64;
+        self.link.engine.with_machine(|broker, now| broker.distrust_deliveries(now, self.link.conn, max_age_ms));
     }
 }
 
@@ -337,17 +258,22 @@ impl Deref for ActiveCall {
     type Target = Session;
 
     fn deref(&self) -> &Session {
-        &self.0
+        &self.session
     }
 }
 
 impl Drop for ActiveCall {
     fn drop(&mut self) {
         let mut state = lock(&self.state);
-        state.calls -= 1;
-        if state.calls == 0 && state.is_terminating && state.deferred.is_empty() {
-            drop(state);
-            self.close();
+        (state.calls, state.active_at) = (state.calls - 1, Instant::now());
+        match state.ending.filter(|_| state.calls == 0) {
+            Some(Ending::Terminating) => {
+                state.ending = Some(Ending::Ended);
+                drop(state);
+                self.link.close();
+            }
+            Some(_) => self.may_end.notify_one(),
+            None => {}
         }
     }
 }

@@ -35,6 +35,17 @@ pub(super) struct Stream {
 }
 
 impl Stream {
+    /// Reads the only request message, or returns `None` for Telemetry. After an error, the call has been refused.
+    pub(super) async fn read_request(&mut self, max_len: usize) -> Result<Option<Bytes>, Reset> {
+        if self.method == Method::Telemetry {
+            return Ok(None);
+        }
+        self.reader.only(max_len).await.map(Some).map_err(|error| {
+            self.writer.refuse(self.method, error);
+            Reset
+        })
+    }
+
     /// Checks the headers of a request. Answers the request and returns `None` if it is not a valid call.
     pub(super) fn accept(peer: &Arc<Peer>, request: Request<RecvStream>, mut writer: Writer) -> Option<Self> {
         let (head, body) = request.into_parts();

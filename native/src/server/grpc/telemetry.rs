@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::OptionFuture;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::host::CallHost;
 use super::peer::Peer;
-use super::session::{Command, Session};
+use super::session::ActiveCall;
 use super::stream::{Reader, Reset, Writer};
 
 /// The times after a stream's first command at which the settings are repeated for clients that may have missed them.
@@ -21,7 +22,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn serve(
     host: &CallHost<'_>,
-    session: &Session,
+    session: &ActiveCall,
     peer: &Peer,
     reader: &mut Reader,
     writer: &mut Writer,
@@ -30,7 +31,8 @@ pub(super) async fn serve(
     writer.start();
     let mut commands = session.add_stream();
     // A reset stream needs no response.
-    let _ = exchange(host, &mut commands, peer, reader, writer, max_len).await;
+    let _ = exchange((host, session), &mut commands, peer, reader, writer, max_len).await;
+    session.on_interrupted(peer, true);
     if session.remove_stream(commands) {
         telemetry::on_closed(host);
     }
@@ -38,8 +40,8 @@ pub(super) async fn serve(
 
 /// Exchanges commands until the stream ends. It never waits for the client to read: the connection limits unsent bytes.
 async fn exchange(
-    host: &CallHost<'_>,
-    commands: &mut UnboundedReceiver<Command>,
+    (host, session): (&CallHost<'_>, &ActiveCall),
+    commands: &mut UnboundedReceiver<Bytes>,
     peer: &Peer,
     reader: &mut Reader,
     writer: &mut Writer,
@@ -53,10 +55,8 @@ async fn exchange(
         tokio::select! {
             biased;
             () = peer.closing() => break unavailable("the server is shutting down; reconnect"),
-            command = commands.next() => match command {
-                Some(command) => writer.send_charged(command)?,
-                None => break unavailable("the broker has closed the client's session; reconnect"),
-            },
+            Some(command) = commands.next() => writer.send(command)?,
+            () = session.link.closed() => break unavailable("the broker has closed the client's session; reconnect"),
             Some(()) = OptionFuture::from(repeat_at.map(sleep_until)) => {
                 repeats.as_mut().and_then(VecDeque::pop_front);
                 telemetry::repeat_settings(host).map_or(Ok(()), |settings| writer.send(settings))?;

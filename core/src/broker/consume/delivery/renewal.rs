@@ -45,6 +45,10 @@ struct Renewal {
     receipts: Vec<(Receipt, i32)>,
     due: Instant,
     ends_at: Instant,
+    /// Whether the consumer has settled a message of the response, which shows that the response arrived.
+    has_arrived: bool,
+    /// Whether the link broke around the time of the response.
+    is_suspect: bool,
 }
 
 /// All renewals. Each has at least one message.
@@ -68,6 +72,7 @@ impl Renewals {
         let found = candidates.find_map(|(id, renewal)| {
             let index = renewal.receipts.iter().position(|(held, _)| held == receipt)?;
             renewal.receipts.remove(index);
+            renewal.has_arrived = true;
             Some((*id, renewal.receipts.is_empty()))
         });
         if let Some((id, true)) = found {
@@ -120,19 +125,39 @@ impl<S: Store> Broker<S> {
         };
         let (now, receipts) = (self.now.mono, delivered.messages.iter().map(receipt).collect());
         let receiver = ReceiveOptions { tags: None, ..receiver };
-        self.deliveries
-            .renewals
-            .schedule(now, Renewal { call, receiver, receipts, due: now, ends_at: now.plus_ms(MAX_RENEWAL_MS) });
+        self.deliveries.renewals.schedule(
+            now,
+            Renewal {
+                call,
+                receiver,
+                receipts,
+                due: now,
+                ends_at: now.plus_ms(MAX_RENEWAL_MS),
+                has_arrived: false,
+                is_suspect: false,
+            },
+        );
     }
 
     /// Runs the renewals that are due.
     pub(crate) fn renew_deliveries(&mut self, now: Now) {
         while let Some(mut renewal) = self.deliveries.renewals.take_due(now.mono) {
-            if now.mono < renewal.ends_at && !self.is_slave() && !self.stopping {
+            let is_held = renewal.has_arrived || !renewal.is_suspect;
+            if is_held && now.mono < renewal.ends_at && !self.is_slave() && !self.stopping {
                 let (invisible_ms, failure) = (renewal.receiver.invisible_ms, (Cause::Expired, ""));
                 let change = Change { invisible_ms, suspend: false, failure, replaces_receipt: false };
                 renewal.receipts.retain(|(receipt, _)| self.change_delivery(now, receipt, change).is_some());
                 self.deliveries.renewals.schedule(now.mono, renewal);
+            }
+        }
+    }
+
+    /// Stops renewing the responses of the last `max_age_ms` that may have been lost, because the client's link broke.
+    pub fn distrust_deliveries(&mut self, now: Now, conn: ConnId, max_age_ms: u64) {
+        for id in self.deliveries.renewals.of_conn(conn) {
+            let is_recent = now.wall - id.0 <= max_age_ms as i64;
+            if let Some(renewal) = self.deliveries.renewals.table.get_mut(&id).filter(|_| is_recent) {
+                renewal.is_suspect = true;
             }
         }
     }

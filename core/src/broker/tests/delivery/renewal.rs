@@ -52,6 +52,42 @@ fn held_messages_return_when_the_session_ends() {
 }
 
 #[test]
+fn repeated_disconnects_wait_for_the_retry_policy() {
+    for mode in Mode::ALL {
+        let mut fixture = Fixture::new(mode);
+        fixture.send("a0");
+        for attempt in ["a0#1", "a0#2"] {
+            if mode == Mode::Lite {
+                fixture.subscribe(PUSH, "a");
+            }
+            assert_eq!(text(&fixture.receive(PUSH)), attempt, "{mode:?}");
+            fixture.close(PUSH);
+            fixture.run(REVIVE_MS);
+        }
+        fixture.run(4000);
+        assert_eq!(fixture.consume(SIMPLE), "", "{mode:?}");
+        fixture.run(1000);
+        assert_eq!(fixture.consume(SIMPLE), "a0#3", "{mode:?}");
+    }
+}
+
+#[test]
+fn a_response_that_a_broken_link_may_have_lost_is_not_renewed() {
+    let mut fixture = Fixture::new(Mode::Unordered);
+    fixture.send("old");
+    fixture.receive(PUSH);
+    fixture.run(11_000);
+    fixture.send("arrived held");
+    let arrived = fixture.receive(PUSH);
+    fixture.send("lost");
+    fixture.receive(PUSH);
+    fixture.world.broker.distrust_deliveries(fixture.world.now, PUSH.conn, 10_000);
+    fixture.ok(arrived[0].ack());
+    fixture.run(3 * INVISIBLE_MS);
+    assert_eq!(fixture.consume(SIMPLE), "lost#2");
+}
+
+#[test]
 fn a_simple_consumer_can_acknowledge_after_it_reconnects() {
     for mode in Mode::ALL {
         let mut fixture = Fixture::new(mode);

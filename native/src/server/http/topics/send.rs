@@ -63,7 +63,7 @@ pub(super) async fn send(
 
     let previous = peer.state().session.take().filter(|session| session.caller.principal == caller.principal);
     let mut session = previous
-        .and_then(|mut session| (!session.is_closed()).then_some(session))
+        .filter(|session| !session.is_closed())
         .unwrap_or_else(|| Session::open(&broker.engine, peer.addrs, caller.clone()));
     session.caller = caller;
     session.submit(0, Request::Send(SendMessage { queue_id, body: &upload.0, ..message })).await?;

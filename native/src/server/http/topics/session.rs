@@ -1,53 +1,39 @@
-//! An HTTP client's connection to a state machine, which sees it as it sees a remoting connection.
+//! An HTTP client's session, which checks the caller's permissions and can have several requests in flight.
 
-use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
-use std::time::Duration;
 
-use skylark_core::auth::Principal;
-use skylark_core::ids::{Call, ConnAddrs, ConnId};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use skylark_core::ids::ConnAddrs;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Request;
 
 use super::auth::Caller;
 use super::error::ApiError;
 use crate::server::engine::Engine;
-use crate::server::mailbox::{Mailbox, Outbound};
-use crate::server::traits::{Admission, ServerMachine};
+use crate::server::session::{self, NotAccepted};
+use crate::server::traits::ServerMachine;
 
-/// Maximum time for which a request waits until the state machine can accept it.
-const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A registered connection. Dropping it cancels its parked requests.
 pub(in crate::server::http) struct Session<M: ServerMachine> {
-    engine: Arc<Engine<M>>,
-    conn: ConnId,
-    mailbox: Arc<Mailbox<M::LogSlice>>,
+    inner: session::Session<M>,
     pub(super) caller: Caller,
-    /// The responses that have arrived, with the ids of their requests.
-    replies: VecDeque<(i32, Reply<M::LogSlice>)>,
+    /// The responses that have not been read, each with the id of its request.
+    replies: FuturesUnordered<BoxFuture<'static, Option<Tagged<M>>>>,
     last_iteration: u64,
-    can_retry: bool,
-    is_closed: bool,
 }
+
+type Tagged<M> = (i32, Reply<<M as skylark_core::machine::Machine>::LogSlice>);
 
 impl<M: ServerMachine> Session<M> {
     pub(super) fn open(engine: &Arc<Engine<M>>, addrs: ConnAddrs, caller: Caller) -> Self {
-        let (conn, mailbox) = (engine.new_conn(), Arc::default());
-        engine.on_connected(conn, addrs, &mailbox);
-        if caller.principal != Principal::Anonymous {
-            engine.with_machine(|machine, _| machine.handle_authenticated(conn, &caller.principal));
-        }
-        let (engine, replies) = (Arc::clone(engine), VecDeque::new());
-        Self { engine, conn, mailbox, caller, replies, last_iteration: 0, can_retry: false, is_closed: false }
+        let inner = session::Session::open(engine, addrs, &caller.principal, None);
+        Self { inner, caller, replies: FuturesUnordered::new(), last_iteration: 0 }
     }
 
     /// Returns whether the state machine has closed the session, which it does when it revokes the caller's access.
-    pub(super) fn is_closed(&mut self) -> bool {
-        self.read_mailbox(None);
-        self.is_closed
+    pub(super) fn is_closed(&self) -> bool {
+        self.inner.is_closed()
     }
 
     /// Makes a request and waits for its response. No other request may be in flight.
@@ -62,84 +48,44 @@ impl<M: ServerMachine> Session<M> {
 
     /// Authorizes a request and passes it to the state machine. After an error, the request has had no effect.
     pub(super) async fn submit(&mut self, id: i32, request: Request<'_>) -> Result<(), ApiError> {
-        let call = Call { code: request.code(), ..Call::new(self.conn, id) };
-        loop {
-            self.caller.permit(&request)?;
-            if self.is_closed() {
-                return Err(ApiError::revoked());
-            }
-            let (mut admission, mut outbound) = (None, Vec::new());
-            self.can_retry = false;
-            let mut effects =
-                self.engine.with_machine_for(self.conn, &mut self.last_iteration, &mut outbound, |machine, now| {
-                    *admission.insert(machine.handle_request(now, call, request.clone())) == Admission::WouldBlock
-                });
-            if effects.drain_deferred {
-                // Let other connections add their requests to the same log write. If this future is dropped here,
-                // dropping the session processes the outputs instead.
+        self.caller.permit(&request)?;
+        let (engine, is_busy) = (&self.inner.engine, self.inner.engine.is_busy(&mut self.last_iteration));
+        // If this future is dropped before it drains the engine, dropping the session does.
+        let drain = || async move {
+            if is_busy {
+                // Let other connections add their requests to the same log write.
                 tokio::task::yield_now().await;
-                effects = self.engine.drain_batched(self.conn, &mut outbound);
             }
-            if let Some(flush) = effects.flush {
-                self.engine.enqueue_flush(flush);
+            engine.with_machine(|_, _| ());
+        };
+        let (_, response) = self.inner.submit(&request, drain).await.map_err(|error| match error {
+            NotAccepted::Closed => ApiError::revoked(),
+            NotAccepted::ShutDown => ApiError::shutting_down(),
+            NotAccepted::Busy => {
+                ApiError::unavailable("the broker cannot accept the request at the moment; retry later")
             }
-            self.is_closed |= effects.close && admission.is_some();
-            self.queue_replies(outbound);
-            match admission {
-                Some(Admission::Accepted) => return Ok(()),
-                Some(Admission::WouldBlock) => {}
-                None => return Err(ApiError::shutting_down()),
-            }
-            let unblocked = self.wait_until(|session| session.can_retry);
-            let busy = |_| ApiError::unavailable("the broker cannot accept the request at the moment; retry later");
-            tokio::time::timeout(BLOCKED_TIMEOUT, unblocked).await.map_err(busy)?;
-        }
+        })?;
+        self.replies.push(Box::pin(response.map(move |reply| Some((id, reply.ok()?)))));
+        Ok(())
     }
 
     /// Waits for the next response. Returns `None` once the session is closed. Canceling the wait loses no response.
-    pub(super) async fn next_reply(&mut self) -> Option<(i32, Reply<M::LogSlice>)> {
-        self.wait_until(|session| !session.replies.is_empty()).await;
-        self.replies.pop_front()
+    pub(super) async fn next_reply(&mut self) -> Option<Tagged<M>> {
+        while let Some(reply) = self.replies.next().await {
+            if reply.is_some() {
+                return reply;
+            }
+        }
+        self.inner.closed().await;
+        None
     }
 
     /// Returns the first refusal among the responses that have already arrived.
     pub(super) fn first_refusal(&mut self) -> Option<Refusal> {
-        self.read_mailbox(None);
-        self.replies
-            .iter()
-            .find_map(|(_, reply)| if let Reply::Refused(refusal) = reply { Some(refusal.clone()) } else { None })
-    }
-
-    /// Waits until `is_done` holds or the session is closed.
-    async fn wait_until(&mut self, is_done: fn(&Self) -> bool) {
-        poll_fn(|cx| {
-            self.read_mailbox(Some(cx.waker()));
-            if is_done(self) || self.is_closed { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
-    }
-
-    /// Empties the mailbox, and registers `waker` for its next change.
-    fn read_mailbox(&mut self, waker: Option<&Waker>) {
-        let mut outbound = Vec::new();
-        while let Some(signals) = self.mailbox.take(&mut outbound, waker) {
-            self.is_closed |= signals.close;
-            self.can_retry |= signals.retry;
-        }
-        self.queue_replies(outbound);
-    }
-
-    fn queue_replies(&mut self, outbound: Vec<Outbound<M::LogSlice>>) {
-        // A session joins no group, so the state machine has no requests for it.
-        self.replies.extend(outbound.into_iter().filter_map(|item| match item {
-            Outbound::Reply(call, reply) => Some((call.opaque, reply)),
-            Outbound::Frame(_) => None,
-        }));
-    }
-}
-
-impl<M: ServerMachine> Drop for Session<M> {
-    fn drop(&mut self) {
-        self.engine.on_closed(self.conn);
+        let arrived: Vec<_> = std::iter::from_fn(|| self.replies.next().now_or_never().flatten()).flatten().collect();
+        let refusal =
+            arrived.iter().find_map(|(_, it)| if let Reply::Refused(it) = it { Some(it.clone()) } else { None });
+        self.replies.extend(arrived.into_iter().map(|reply| std::future::ready(Some(reply)).boxed()));
+        refusal
     }
 }
