@@ -21,7 +21,8 @@ impl ObservedRequest {
         match request {
             Request::Group(Group::Lock { queues }) => LockRequest::decode(queues.0).ok().map(Self::Lock),
             Request::Group(Group::Unlock { queues }) => LockRequest::decode(queues.0).ok().map(Self::Unlock),
-            Request::Send(send) => {
+            // A consumer whose send-back has failed sends a delayed copy of any message to its retry topic.
+            Request::Send(send) if !send.topic.starts_with("%RETRY%") => {
                 [DELAY, TIMER_DELAY_MS].into_iter().find_map(|name| properties::get(send.properties, name))?;
                 send.body.first_chunk().map(|number| Self::DeferredSend(u64::from_be_bytes(*number)))
             }
