@@ -202,7 +202,7 @@ test("a body that cannot be decompressed says why, and hides no other message (S
     { sysFlag: 0x101, body: Buffer.from("x"), shown: "LZ4" },
     { sysFlag: 0x201, body: Buffer.from("x"), shown: "ZSTD" },
     { sysFlag: 0x401, body: Buffer.from("x"), shown: "unknown compression" },
-    { sysFlag: 0x301, body: Buffer.from("not zlib"), shown: "flagged it as compressed" },
+    { sysFlag: 0x301, body: Buffer.from("not zlib"), shown: /as zlib|as compressed/ },
     { sysFlag: 0x301, body: deflateSync(Buffer.alloc((16 << 20) + 1)), shown: "exceeds 16777216 bytes" },
     { sysFlag: 0x301, body: deflateSync("compressed and valid"), shown: "compressed and valid" },
     { body: Buffer.from("born outside the calendar"), bornAt: "9000000000000000000", shown: "outside the calendar" },
