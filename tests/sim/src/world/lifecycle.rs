@@ -365,6 +365,8 @@ impl World {
             }
             // This error is expected while the only peer with an intact copy of a corrupt record is down.
             ServerEvent::RaftError { reason } if reason.contains("no reachable peer") => {}
+            // A removed node stays in `dLegerPeers`, so an empty node without a leader waits for it while it is cut off.
+            ServerEvent::RaftError { reason } if reason.contains("which is not a member; list only") => {}
             // A node can learn of its removal before the operator gets the response.
             ServerEvent::RaftError { reason } if self.nodes[node].removing && reason.contains("was removed") => {}
             ServerEvent::RaftError { reason } if self.plan.cluster.members > 0 && !reason.contains("store failed") => {
