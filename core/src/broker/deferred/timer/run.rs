@@ -31,6 +31,7 @@ impl<S: Store> Broker<S> {
             Ok(next) => next,
             Err(missing) => {
                 self.load(missing);
+                self.deferred.awaits_storage = true;
                 None
             }
         };

@@ -250,6 +250,22 @@ fn sent(reply: &Reply<ChunkSlice>) -> &SendResponse {
 }
 
 #[test]
+fn a_message_that_reuses_the_offset_of_a_corrupt_one_is_delivered() {
+    for delay in [("DELAY", "1"), ("TIMER_DELAY_SEC", "1")] {
+        let mut node = RestartableBroker::new();
+        node.send("0", &[]);
+        let body_at = node.log.len() + 88;
+        node.send("1000", &[delay]);
+        node.run(3000);
+        node.log[body_at] ^= 1;
+        node.restart(Shutdown::Kill);
+        node.send("4000", &[delay]);
+        node.run(3000);
+        assert_eq!(node.delivered().get(&4000), Some(&1), "{delay:?}");
+    }
+}
+
+#[test]
 fn delay_level_message_is_delivered_on_time_in_java_format() {
     // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
