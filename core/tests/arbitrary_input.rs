@@ -18,7 +18,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
 use skylark_core::wire::frame::{Frames, MAX_FRAME};
 use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_core::wire::request::{QueueRef, Request, SendMessage};
+use skylark_core::wire::request::{Attempt, QueueRef, Request, SendMessage};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::types::{ConsumerData, DataVersion, Heartbeat, Subscription, TopicConfig};
 
@@ -169,6 +169,7 @@ proptest! {
         let send = SendMessage {
             group: &group, topic: &topic, default_topic: "TBW102", default_topic_queues, queue_id, sys_flag, born_at: Unix(born),
             flag, properties: &properties, reconsume_times, max_reconsume_times: max, batch, body: &body,
+            attempt: [None, Some(Attempt::First), Some(Attempt::Repeated)][body.len() % 3],
         };
         let write = |request: &Request<'_>| {
             let mut out = Vec::new();

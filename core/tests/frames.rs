@@ -195,6 +195,7 @@ fn every_request_round_trips() {
         reconsume_times: 2,
         max_reconsume_times: Some(16),
         batch: false,
+        attempt: None,
         body: b"\x00body\xFF",
     };
     round_trip(&Request::Send(send));

@@ -113,6 +113,30 @@ test("a second tab uses the cluster of the first, and takes it over when that cl
   await context.close();
 });
 
+test("a change of owner stores no send twice (DEL-18)", async () => {
+  const context = await browser.newContext();
+  const [one, two] = [await tab(context), await tab(context)];
+  const order = (page) => page.evaluate(async () => (await producer.send({ topic: "once", body: "7" }, { dedupKey: "7" })).messageId);
+  const first = await order(one);
+  await two.evaluate(() => {
+    const patient = client.producer({ timeout: 60_000 });
+    globalThis.count = 1;
+    globalThis.senders = Array.from({ length: 64 }, async () => {
+      while (!cluster.owner) await patient.send({ topic: "once", body: `${count++}` });
+    });
+  });
+  await waitFor("sends to succeed", () => two.evaluate(() => count > 200));
+  await one.close();
+  const count = await two.evaluate(() => Promise.all(senders).then(() => count));
+  assert.equal(await order(two), first);
+  const ends = await two.evaluate(async () => {
+    const end = async (queue) => Number((await producer.send({ topic: "once", body: "end" }, { queue })).offset);
+    return Promise.all((await producer.queues("once")).map(end));
+  });
+  assert.equal(ends.reduce((sum, end) => sum + end), count);
+  await context.close();
+});
+
 test("who loses the lock stops, and the store goes on with the next (STO-8)", async () => {
   const context = await browser.newContext();
   const one = await tab(context, { name: "fenced" });

@@ -183,13 +183,22 @@ impl Connection {
 
     /// Creates a topic with `queues` read queues and `queues` write queues.
     pub fn create_topic(&mut self, topic: &str, queues: u32) {
-        self.start_create_topic(topic, queues).expect("send the create-topic request");
+        self.create_topic_with(topic, queues, "");
+    }
+
+    /// Like [`Self::create_topic`], with `attributes` in the form `+NAME=VALUE`.
+    pub fn create_topic_with(&mut self, topic: &str, queues: u32, attributes: &str) {
+        self.start_create_topic_with(topic, queues, attributes).expect("send the create-topic request");
         let response = self.read_response().expect("create-topic response");
         assert_eq!(response.code, 0, "cannot create topic {topic}: {}", response.remark);
     }
 
     /// Sends a create-topic request without waiting, and returns its request id (`opaque`).
     pub fn start_create_topic(&mut self, topic: &str, queues: u32) -> io::Result<i32> {
+        self.start_create_topic_with(topic, queues, "")
+    }
+
+    fn start_create_topic_with(&mut self, topic: &str, queues: u32, attributes: &str) -> io::Result<i32> {
         let queues = queues.to_string();
         let fields = [
             ("topic", topic),
@@ -200,6 +209,7 @@ impl Connection {
             ("topicFilterType", "SINGLE_TAG"),
             ("topicSysFlag", "0"),
             ("order", "false"),
+            ("attributes", attributes),
         ];
         self.start_call(code::UPDATE_AND_CREATE_TOPIC, &fields, b"")
     }

@@ -74,6 +74,30 @@ fn message_keeps_its_fields_and_any_body() {
 }
 
 #[test]
+fn idempotency_key_survives_a_restart_and_a_kill() {
+    // This test covers guarantee DEL-18. The log spans segments, and has records that exceed one read of recovery.
+    let (tmp, settings) = (TempDir::new(), "mappedFileSizeCommitLog=8388608\n");
+    let send = |server: &Server, keys: std::ops::Range<usize>| -> Vec<_> {
+        let send = |key| {
+            let body = vec![b'x'; if key % 2 == 0 { 3 << 20 } else { 1 }];
+            post(&server.broker, "/topics/t", &[&format!("Idempotency-Key: {key}")], &body).ok()
+        };
+        keys.map(send).collect()
+    };
+    let server = start(&tmp, settings, &[]);
+    let mut first = send(&server, 0..6);
+    server.stop();
+    let server = start(&tmp, settings, &[]);
+    first.extend(send(&server, 6..8));
+    server.kill();
+    let server = start(&tmp, settings, &[]);
+    assert_eq!(send(&server, 0..8), first);
+    assert_eq!((0..4).map(|queue| server.connect().max_offset("t", queue)).sum::<i64>(), 8);
+    let header = format!("Idempotency-Key: {}", "k".repeat(256));
+    post(&server.broker, "/topics/t", &[&header], b"x").assert_error(400, "bad_request", "255 bytes");
+}
+
+#[test]
 fn bad_requests_are_refused_with_their_cause() {
     let tmp = TempDir::new();
     let server = start(&tmp, "autoCreateTopicEnable=false\nclientMessagesPerSecond=1\nmaxLightQueues=1\n", &[]);

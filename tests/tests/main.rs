@@ -20,6 +20,7 @@ mod clients;
 mod cluster_admin;
 mod clusters;
 mod crash;
+mod dedup;
 mod deferred_interop;
 mod deploy;
 mod drain;

@@ -30,6 +30,7 @@ const SOAKS: &[(&str, &str)] = &[
         "bridge",
         "100,000 messages each way through 50 link cuts and 20 kills, with a Raft group and with Apache as the center",
     ),
+    ("dedup", "a Java producer through 1,000 dropped acknowledgments and 20 leader kills"),
     ("grpc_kills", "30,000 messages to gRPC push consumers, unordered and ordered, through 30 kills"),
     ("slow_link", "a bridge copies 4 MiB each way at 50 kbit/s over every transport (12 minutes)"),
     ("many_queues", "10,000 topics with 8 queues each"),

@@ -235,6 +235,7 @@ impl<L: Transport> Cluster<L> {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
+            attempt: None,
             body: body.as_bytes(),
         };
         self.store(&queue.broker, &Request::Send(send)).await

@@ -40,6 +40,7 @@ impl<L: Transport> Cluster<L> {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
+            attempt: None,
             body: record.body,
         };
         self.store(&message.queue.broker, &Request::Send(send)).await?;

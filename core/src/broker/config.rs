@@ -199,6 +199,8 @@ pub struct BrokerConfig {
     pub max_subject_lanes: usize,
     /// Days without a client's write after which a durable lane is no longer kept past retention. Default: 400.
     pub lane_expiration_days: u32,
+    /// Time for which the broker recognizes a repeated idempotent send, in ms. Default: 120,000.
+    pub dedup_window_ms: u64,
     /// Apache RocketMQ setting: `enableLmq`. Together with `multi_dispatch`, lets producers name light queues in the
     /// property `INNER_MULTI_DISPATCH`. Default: false.
     pub lmq: bool,
@@ -344,6 +346,7 @@ impl Default for BrokerConfig {
             max_user_lanes: 25_000,
             max_subject_lanes: 1024,
             lane_expiration_days: 400,
+            dedup_window_ms: 120_000,
             lmq: false,
             multi_dispatch: false,
             lmq_quota: false,

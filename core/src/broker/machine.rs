@@ -163,6 +163,7 @@ impl<S: Store> Broker<S> {
     ) -> Self {
         config.segment_size = Some(recovered.segment);
         recovered.light.set_seed(seed);
+        (recovered.dedup.seed, recovered.dedup.evicted) = (seed, 0);
         let (queues, log_start) = (&mut recovered.queues, recovered.first);
         #[cfg(feature = "raft")]
         restore_empty_queues(queues, &mut recovered.light, saved.replica.as_ref());
@@ -315,6 +316,16 @@ impl<S: Store> Broker<S> {
 
     pub(super) fn peer(&self, conn: ConnId) -> SocketAddr {
         self.clients.addrs.get(&conn).map_or(self.config.host, |addrs| addrs.peer)
+    }
+
+    /// Returns the class and the name of the principal that owns a connection's lanes and deduplication keys.
+    pub(super) fn owner_of(&self, conn: ConnId) -> (&str, &str) {
+        match self.clients.principals.get(&conn) {
+            Some(Principal::User(name)) => ("user", name),
+            Some(Principal::Token(subject)) => ("subject", &subject.id),
+            // The operator keeps the lanes that were opened before authentication was enabled.
+            Some(Principal::Operator | Principal::Anonymous) | None => ("", ""),
+        }
     }
 
     /// Sends the reply or refusal that a handler returned. Does nothing if the request is parked.
@@ -574,6 +585,8 @@ impl<S: Store> Machine for Broker<S> {
             self.scan_at = now.mono.plus_ms(SCAN_MS);
             self.expire_locks();
             self.expire_losses();
+            self.log.dedup.expire(now.wall + -(self.config.dedup_window_ms as i64));
+            drop(core::mem::take(&mut self.parked.dedup_loads));
             self.scan_lite_groups(now);
             self.scan_retry_topics();
             self.clients.quotas.expire(now.mono);

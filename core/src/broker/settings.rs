@@ -88,6 +88,7 @@ settings_with_tls! {
     "maxUserLanes" "" live max_user_lanes = number(0..=10_000_000), "Maximum number of lanes of one ACL user, applied separately to durable and transient lanes.";
     "maxSubjectLanes" "" live max_subject_lanes = number(0..=10_000_000), "Maximum number of lanes of one token subject, applied separately to durable and transient lanes.";
     "laneExpirationDays" "" live lane_expiration_days = number(1..=36_500), "Days without a write after which the broker stops keeping a durable lane past retention. A bridge that returns later may repeat messages.";
+    "dedupWindowMs" "" live dedup_window_ms = number(0..=86_400_000), "Time for which a repeated idempotent send returns the first result and stores nothing. 0 turns deduplication off.";
     "autoCreateSubscriptionGroup" "" live auto_create_group = boolean(), "Create a consumer group automatically on first use.";
     "enablePropertyFilter" "" live property_filter = boolean(), "Allow consumers to filter messages with SQL92 expressions on their properties.";
     "litePullMessageEnable" "" live lite_pull = boolean(), "Allow lite pull consumers.";

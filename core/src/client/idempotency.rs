@@ -1,15 +1,22 @@
-//! Idempotency keys, with which a consumer recognizes a message that it has already processed.
+//! The keys with which a broker recognizes a repeated send, and a consumer a message that it has already processed.
 
 use alloc::string::String;
 
-use super::message::{Message, OutgoingMessage};
+use super::message::{DEDUP, Message, OutgoingMessage};
 
 /// The property that holds the key. The npm package uses the same one.
 const IDEMPOTENCY_KEY: &str = "IDEMPOTENCY_KEY";
 
 impl OutgoingMessage {
+    /// Makes the send safe to repeat. If the same sender has sent this key to the topic within the broker's
+    /// `dedupWindowMs`, the send returns the first result and stores nothing. The key has 1 to 255 bytes.
+    #[must_use]
+    pub fn dedup_key(self, key: impl Into<String>) -> Self {
+        self.property(DEDUP, key)
+    }
+
     /// Sets the key that [`Message::idempotency_key`] returns. Use the same key each time the application sends the
-    /// same message. The broker does not remove duplicates; a consumer does, by storing the keys that it has processed.
+    /// same message. The broker ignores this key; a consumer drops duplicates by storing the keys that it has processed.
     #[must_use]
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         self.property(IDEMPOTENCY_KEY, key)

@@ -370,6 +370,8 @@ const INTERNAL_PREFIX: char = '\u{3}';
 /// Internal property: the sharding key, from which the client selects the queue. The client sends it to the broker as
 /// [`SHARDING_KEY`]. Setting [`SHARDING_KEY`] directly has no effect on queue selection.
 pub(super) const SHARD_BY: &str = "\u{3}by";
+/// Internal property: the deduplication key. A forwarded [`properties::DEDUP_KEY`] has no effect.
+pub(super) const DEDUP: &str = "\u{3}dedup";
 /// Internal property: marks a half message and names its producer group.
 pub(super) const HALF: &str = "\u{3}half";
 /// Internal property: the body is compressed with zlib.
@@ -486,6 +488,9 @@ pub(super) fn check_message(message: &OutgoingMessage, max_size: usize) -> Resul
         )));
     }
     message.properties.get(properties::LITE_TOPIC).map_or(Ok(()), |name| check_lite(name))?;
+    if message.properties.get(DEDUP).is_some_and(|key| !(1..=properties::MAX_DEDUP_KEY).contains(&key.len())) {
+        return Err(ClientError::usage("invalid deduplication key: use 1 to 255 bytes"));
+    }
     if message.body.is_empty() {
         return Err(ClientError::usage("the body is empty; a message needs at least one byte"));
     }
@@ -547,7 +552,9 @@ pub(super) fn property_string(message: &OutgoingMessage, unique_key: &str) -> Re
     put(KEYS, &keys);
     let sharding_key = message.properties.get(SHARD_BY);
     let is_handled = |name: &str| {
-        name == WAIT || name.starts_with(INTERNAL_PREFIX) || name == SHARDING_KEY && sharding_key.is_some()
+        matches!(name, WAIT | properties::DEDUP_KEY)
+            || name.starts_with(INTERNAL_PREFIX)
+            || name == SHARDING_KEY && sharding_key.is_some()
     };
     for (name, value) in message.properties.iter().filter(|(name, _)| !is_handled(name)) {
         put(name, value);
@@ -555,6 +562,7 @@ pub(super) fn property_string(message: &OutgoingMessage, unique_key: &str) -> Re
     if let Some(sharding_key) = sharding_key {
         put(SHARDING_KEY, sharding_key);
     }
+    put(properties::DEDUP_KEY, message.properties.get(DEDUP).map_or("", String::as_str));
     if let Some(group) = message.properties.get(HALF) {
         put(TRAN_MSG, "true");
         put(PGROUP, group);

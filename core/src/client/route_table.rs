@@ -39,6 +39,8 @@ pub(super) struct CachedRoute {
     /// The readable queues, sorted.
     pub(super) read: Vec<MessageQueue>,
     pub(super) brokers: Set<Arc<str>>,
+    /// The brokers that share the topic's deduplication keys.
+    pub(super) dedup_brokers: Vec<Arc<str>>,
     /// The broker that holds the topic's lite topics. It stays the same while that broker is missing from the route,
     /// because another broker does not have its messages.
     pub(super) lite_broker: Option<Arc<str>>,
@@ -56,6 +58,15 @@ pub(super) struct CachedRoute {
     /// Sends that are waiting for the route.
     pub(super) waiting: VecDeque<SendId>,
     pub(super) error: Option<ClientError>,
+}
+
+impl CachedRoute {
+    /// Returns the writable queues on one broker.
+    pub(super) fn write_queues_on(&self, broker: Option<&Arc<str>>) -> &[MessageQueue] {
+        let start = self.write.partition_point(|queue| Some(&queue.broker) < broker);
+        let end = self.write.partition_point(|queue| Some(&queue.broker) <= broker);
+        self.write.get(start..end).unwrap_or_default()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +144,7 @@ impl Routes {
         let is_pinned = from_default || is_missing && !topic.from_default;
         topic.lite_broker = previous.filter(|_| is_pinned).or_else(|| listed.map(Arc::from));
         topic.has_home = placement::recorded_home(route) == topic.lite_broker.as_deref();
+        topic.dedup_brokers = placement::dedup_brokers(route).map(Arc::from).collect();
         topic.read = read;
         topic.write = write;
         topic.brokers = brokers;

@@ -8,6 +8,7 @@
 //! | 5 | A queue of the schedule topic | The queue id in bits 52 to 59, and the queue offset in bits 0 to 51 |
 //! | 6 | The timer topic | The queue offset in bits 0 to 51 |
 //! | 7 | The timer topic, for a copy that retention has carried forward | The same |
+//! | 8 to 15 | None | The fingerprint of an idempotent send (`store::dedup`) |
 
 use super::delay::{TimerDeadline, slot_of};
 use super::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};

@@ -97,6 +97,10 @@ pub const LANE: &str = "__LANE";
 pub const LANE_END: &str = "__LANE_END";
 /// The lane and the index of the entry that a record is. Set by the broker, which removes it from every copy.
 pub const LANE_ENTRY: &str = "__LANE_ENTRY";
+/// The key that an application gave an idempotent send. It takes the place of [`UNIQ_KEY`] in deduplication.
+pub const DEDUP_KEY: &str = "__DEDUP_KEY";
+/// Maximum length of a [`DEDUP_KEY`] in bytes.
+pub const MAX_DEDUP_KEY: usize = 255;
 /// The position of a bridged message at its source. A lane reports it as the position of the message's entry.
 pub const BRIDGE_AT: &str = "BRIDGE_AT";
 /// The time at which a bridged message was first created, in Unix milliseconds.
@@ -181,6 +185,7 @@ pub struct SystemProperties<'a> {
     pub keys: Option<&'a str>,
     /// `UNIQ_KEY`.
     pub unique_key: Option<&'a str>,
+    pub dedup_key: Option<&'a str>,
     /// The `WAIT` property: whether the producer waits for the message to be stored durably. `true` if it is missing.
     pub wait: bool,
     /// The delay level from the `DELAY` property, or 0 if it is missing or not a number.
@@ -203,6 +208,8 @@ pub struct SystemProperties<'a> {
     pub reserved: bool,
     /// Whether the broker has entered the message in light queues or a lane. [`SystemProperties::parse`] never sets it.
     pub light: bool,
+    /// The fingerprint that the broker has computed for an idempotent send, or 0.
+    pub fingerprint: i64,
 }
 
 /// Properties that are never stored as a producer sent them. The broker removes them with [`without`].
@@ -214,12 +221,18 @@ impl<'a> SystemProperties<'a> {
         self.has_lite || self.has_dispatch
     }
 
+    /// Returns the key by which the broker recognizes a repeated send.
+    pub fn send_key(&self) -> Option<&'a str> {
+        self.dedup_key.or(self.unique_key)
+    }
+
     /// Extracts the system properties from encoded properties.
     pub fn parse(text: &'a str) -> Self {
         let mut system = Self {
             tags: None,
             keys: None,
             unique_key: None,
+            dedup_key: None,
             wait: true,
             delay: 0,
             half: false,
@@ -231,6 +244,7 @@ impl<'a> SystemProperties<'a> {
             ordered: false,
             reserved: false,
             light: false,
+            fingerprint: 0,
         };
         let mut items = iter(text);
         loop {
@@ -249,6 +263,7 @@ impl<'a> SystemProperties<'a> {
                 TAGS => system.tags = Some(value),
                 KEYS => system.keys = Some(value),
                 UNIQ_KEY => system.unique_key = Some(value),
+                DEDUP_KEY => system.dedup_key = Some(value),
                 WAIT => system.wait = !value.eq_ignore_ascii_case("false"),
                 DELAY => system.delay = value.parse().unwrap_or(0),
                 TRAN_MSG => system.half = value.eq_ignore_ascii_case("true"),

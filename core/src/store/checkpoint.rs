@@ -56,6 +56,8 @@ pub struct Checkpoint {
     pub raft: bool,
     /// The state of the light index at log position `queues`, if the store has ever had a light queue.
     pub light: Option<LightCheckpoint>,
+    /// The deduplication window starts this many bytes before `queues`. A release without a window writes 0.
+    pub dedup_bytes: u64,
 }
 
 /// The result of decoding a checkpoint file.
@@ -89,6 +91,7 @@ impl Checkpoint {
         out[EXT + 32..EXT + 56].copy_from_slice([start, replay_from, end].map(u64::to_be_bytes).as_flattened());
         out[EXT + 16..EXT + 24].copy_from_slice(&self.flushed.0.to_be_bytes());
         out[EXT + 24..EXT + 32].copy_from_slice(&self.digest.to_be_bytes());
+        out[EXT + 56..].copy_from_slice(&self.dedup_bytes.to_be_bytes());
         for (slot, corrupt) in
             out[CORRUPT_RANGES..].as_chunks_mut::<16>().0.iter_mut().zip(corrupt.iter().take(corruption::MAX_RANGES))
         {
@@ -126,6 +129,7 @@ impl Checkpoint {
             digest: long(ext, 24),
             raft,
             light: (version >= LIGHT_VERSION).then_some(light),
+            dedup_bytes: long(ext, 56),
         };
         let is_light_valid = light.start.max(light.replay_from) <= light.end && light.end < 1 << 62;
         if version >= VERSION && checkpoint.queues <= checkpoint.flushed && is_light_valid {
@@ -196,6 +200,7 @@ mod tests {
             digest: 17,
             raft: false,
             light: None,
+            dedup_bytes: 0,
         }
     }
 

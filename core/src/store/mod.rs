@@ -19,6 +19,7 @@ pub mod commit_log;
 pub mod conformance;
 pub mod consume_queue;
 pub mod corruption;
+pub mod dedup;
 pub mod index;
 pub mod light;
 pub mod memory;

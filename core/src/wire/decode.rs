@@ -17,8 +17,8 @@ use super::id::crc;
 use super::raft_frame::{ADD_MEMBER, REMOVE_MEMBER};
 use super::reply::Refusal;
 use super::request::{
-    Admin, Auth, Body, Boundary, BridgeRequest, Claim, Group, Lane, LastRead, Lite, Namesrv, Pop, ProducerRequest,
-    PullMessage, QueryMessage, QueueRef, Request, SendMessage,
+    Admin, Attempt, Auth, Body, Boundary, BridgeRequest, Claim, Group, Lane, LastRead, Lite, Namesrv, Pop,
+    ProducerRequest, PullMessage, QueryMessage, QueueRef, Request, SendMessage,
 };
 use super::types::{RegisterBroker, TopicConfig};
 use crate::sorted;
@@ -308,9 +308,16 @@ const LONG: Names = [
 fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal> {
     // An empty value means that the field is missing.
     let mut values: [&'a [u8]; 13] = [&[]; 13];
+    let mut attempt = None;
     let mut set = |index: usize, value| {
         if let Some(slot) = values.get_mut(index) {
             *slot = value;
+        } else if index == usize::from(b'z' - b'a') {
+            attempt = match value {
+                b"1" => Some(Attempt::First),
+                b"2" => Some(Attempt::Repeated),
+                _ => None,
+            };
         }
     };
     if names[0].len() == 1 {
@@ -339,6 +346,7 @@ fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal
             .transpose()?
             .filter(|_| frame.version() >= VERSION_MAX_RECONSUME),
         batch: frame.code() == rc::SEND_BATCH_MESSAGE || values[12] == b"true",
+        attempt,
         body: frame.body(),
     })
 }

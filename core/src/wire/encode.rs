@@ -510,6 +510,9 @@ fn send_fields(w: &mut Writer<'_>, send: &SendMessage<'_>) {
     if send.batch {
         w.bool("m", true);
     }
+    if let Some(attempt) = send.attempt {
+        w.int("z", attempt as i32);
+    }
 }
 
 fn pull_fields(w: &mut Writer<'_>, pull: &PullMessage<'_>) {

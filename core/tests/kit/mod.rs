@@ -71,6 +71,7 @@ pub fn message<'a>(topic: &'a str, properties: &'a str, body: &'a [u8]) -> SendM
         reconsume_times: 0,
         max_reconsume_times: None,
         batch: false,
+        attempt: None,
         body,
     }
 }

@@ -376,6 +376,10 @@ impl Oracle {
         }
         let uses_raft = self.uses_raft;
         let broker = self.broker(node);
+        // A retry gets the ack of its first attempt again, which must not weaken what that ack promised.
+        if at.iter().all(|at| broker.acks.get(at).is_some_and(|ack| ack.key == key)) {
+            return Ok(());
+        }
         broker.flushed_at_acks = (broker.flushed_at_acks.1, broker.flushed_at_acks.2, broker.flushed_at);
         if let Some(before) = at.iter().find_map(|at| broker.acks.get(at).filter(|entry| uses_raft && entry.key != key))
         {

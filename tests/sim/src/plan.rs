@@ -232,7 +232,7 @@ kinds! {
     Restore "restore",
     /// Sets `fileReservedTime` of broker `a` to `b` hours, and requests the deletion of expired segments.
     Retention "retention",
-    /// Creates or updates topic `b` on broker `a`, with the permission bits `c`.
+    /// Creates or updates topic `b` on broker `a`, with the permission bits `c`. Adding 16 sets `message.dedup`.
     SetTopic "set-topic",
     /// Deletes topic `b` on broker `a`.
     DeleteTopic "delete-topic",

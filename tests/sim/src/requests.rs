@@ -284,6 +284,7 @@ fn send_request<'a>(
         reconsume_times: 0,
         max_reconsume_times: None,
         batch: false,
+        attempt: None,
         body,
     })
 }

@@ -63,6 +63,7 @@ impl World {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
+            attempt: None,
             body: &self.body(number),
         });
         let mut frame = Vec::new();

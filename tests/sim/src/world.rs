@@ -23,6 +23,7 @@ use skylark_core::output::{Output, Resync};
 use skylark_core::session::Incoming;
 use skylark_core::store::{StoreCompletion, StoreRequest};
 use skylark_core::time::Now;
+use skylark_core::wire::request::{Attempt, Request};
 
 use crate::coverage::Coverage;
 use crate::disk::Faults;
@@ -505,7 +506,8 @@ impl World {
     pub fn handle_incoming(&mut self, node: usize, conn: ConnId, incoming: Incoming<'_>) -> bool {
         let now = self.nodes[node].now(self.time);
         match incoming {
-            Incoming::Request(call, request) => {
+            Incoming::Request(call, mut request) => {
+                self.imitate_apache_producer(node, &mut request);
                 if self.has_edges() {
                     self.check_commit(node, &request);
                 } else if light::IS_AVAILABLE {
@@ -535,6 +537,17 @@ impl World {
                 self.nodes[node].machine.as_mut().is_none_or(|machine| machine.replication(now, conn, frame))
             }
             Incoming::Refused(..) => true,
+        }
+    }
+
+    /// Removes the request for deduplication from a send to a topic with `message.dedup`.
+    fn imitate_apache_producer(&mut self, node: usize, request: &mut Request<'_>) {
+        if let (Request::Send(send), Some(Machine::Broker(broker, _))) = (request, &self.nodes[node].machine)
+            && let Some(config) = broker.topic_config(send.topic)
+            && config.attributes.iter().any(|(name, _)| name == "message.dedup")
+            && send.attempt.take() == Some(Attempt::Repeated)
+        {
+            self.cover("retry to a topic with message.dedup");
         }
     }
 

@@ -48,7 +48,7 @@ export class HookedProducer implements Producer {
 
   sendBatch(
     messages: readonly OutgoingMessage[],
-    options?: Omit<SendOptions, "oneway" | "until">,
+    options?: Omit<SendOptions, "oneway" | "until" | "dedupKey">,
   ): Promise<SendResult[]> {
     return this.#wrap(messages, (hooked) => this.#producer.sendBatch(hooked, options));
   }

@@ -20,6 +20,7 @@ const encoder = new TextEncoder();
 const HALF = "\u0003half";
 export const ZLIB = "\u0003zlib";
 export const BY = "\u0003by";
+const DEDUP = "\u0003dedup";
 
 /** How long the list of a topic's queues is used before it is asked for again, ms. The module does the same. */
 const LISTED = 30_000;
@@ -103,10 +104,15 @@ export class WasmProducer implements Producer {
   send(message: OutgoingMessage, options?: SendOptions): Promise<SendResult | void> {
     try {
       this.#client.admit();
-      const { signal, oneway = false, until = "stored", by, queue } = options ?? {};
+      const { signal, oneway = false, until = "stored", by, queue, dedupKey } = options ?? {};
       if (options !== undefined) checkOptions("send", options, SEND_OPTIONS);
-      const letter = letterOf(message, typeof queue === "function" ? undefined : queue, by);
+      let letter = letterOf(message, typeof queue === "function" ? undefined : queue, by);
       const outbox = this.#client.outbox;
+      if (dedupKey !== undefined) {
+        if (outbox !== undefined) throw new UsageError("cannot send with dedupKey: an outbox repeats sends itself; remove the option");
+        if (text(dedupKey, "dedupKey") === "") throw new UsageError("invalid dedupKey: use 1 to 255 bytes");
+        letter = marked(letter, DEDUP, dedupKey);
+      }
       if (outbox === undefined && until !== "stored") {
         throw new UsageError('cannot send: until: "kept" requires an outbox; connect with { outbox: true }');
       }
@@ -136,7 +142,7 @@ export class WasmProducer implements Producer {
     return this.#client.send(signal, new Single(this.id, letter, oneway));
   }
 
-  async sendBatch(messages: readonly OutgoingMessage[], options: Omit<SendOptions, "oneway" | "until"> = {}): Promise<SendResult[]> {
+  async sendBatch(messages: readonly OutgoingMessage[], options: Omit<SendOptions, "oneway" | "until" | "dedupKey"> = {}): Promise<SendResult[]> {
     const { signal, by } = options;
     this.#client.admit();
     checkOptions("sendBatch", options, BATCH_OPTIONS);

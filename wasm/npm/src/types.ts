@@ -186,6 +186,11 @@ export interface SendOptions {
    * message is not sent again when its broker fails, since it could come after later ones.
    */
   by?: string | undefined;
+  /**
+   * Makes the send safe to repeat. If the same sender has sent this key to the topic within the broker's `dedupWindowMs` (two minutes by
+   * default), the send returns the first result and stores nothing. The key has 1 to 255 bytes. A client with an outbox refuses it.
+   */
+  dedupKey?: string | undefined;
   /** Asks for no acknowledgement: the promise resolves when the message has left, and it may be lost. */
   oneway?: boolean | undefined;
   /** With an outbox: resolves when the message is "kept" in its storage, or when it is "stored" by a broker. Default: "stored". */
@@ -216,7 +221,7 @@ export interface Producer {
    * Sends messages of one topic together to one queue, in order; a result for each. All are stored, or none. Messages with more than 4 MiB
    * together go in several parts, one after the other; if one part fails, those before it are stored.
    */
-  sendBatch(messages: readonly OutgoingMessage[], options?: Omit<SendOptions, "oneway" | "until">): Promise<SendResult[]>;
+  sendBatch(messages: readonly OutgoingMessage[], options?: Omit<SendOptions, "oneway" | "until" | "dedupKey">): Promise<SendResult[]>;
   /**
    * Sends a message that consumers receive only if `work` succeeds: for a change in a database that others are to hear of. Resolves with what
    * `work` returned; if it throws, nobody receives the message, and the error is passed on. Give the producer a `check`, for the case that

@@ -17,11 +17,11 @@ const ALIASES: Readonly<Record<string, string>> = {
   clientId: "name instanceName",
   compress: "compression",
   concurrency: "partitionsConsumedConcurrently",
+  dedupKey: "msgID",
   delayLevel: "delayTimeLevel",
   deliverAt: "deliveryTimestamp",
   from: "fromBeginning deliver_policy consumeFromWhere",
   group: "groupId queue durable durable_name consumerGroup producerGroup",
-  idempotencyKey: "msgID",
   lite: "liteTopic liteTopics",
   oneway: "acks qos",
   ordered: "orderly",
@@ -42,7 +42,7 @@ const ALIASES: Readonly<Record<string, string>> = {
 /** Maps a call to the options that programs often pass to another call by mistake. */
 const OWNERS: Readonly<Record<string, string>> = {
   "the message": "body lite tag keys properties delay deliverAt delayLevel idempotencyKey",
-  "the options of send()": "by queue oneway until",
+  "the options of send()": "by queue oneway until dedupKey",
   "the options of producer()": "compress check timeout retries",
   "the options of consumer()": "group tags sql from prefetch prefetchBytes broadcast ordered allocate retries lite gap",
   "the options of run()": "concurrency failed timeout",

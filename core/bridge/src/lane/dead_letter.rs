@@ -127,6 +127,7 @@ impl Lane {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
+            attempt: None,
             body: if is_placeholder {
                 b"The message could not be stored. See the property BRIDGE_ERROR."
             } else {

@@ -238,6 +238,7 @@ impl Lane {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: batch.count > 1,
+            attempt: None,
             body: &[],
         });
         let mut write_body = |out: &mut Vec<u8>| {

@@ -138,6 +138,7 @@ fn to_send(draft: &Draft, write_queues: u32) -> SendMessage<'_> {
         reconsume_times: 0,
         max_reconsume_times: None,
         batch: false,
+        attempt: None,
         body: &draft.body,
     }
 }

@@ -148,6 +148,7 @@ impl<S: Store> Broker<S> {
             reconsume_times: attempts,
             max_reconsume_times: None,
             batch: false,
+            attempt: None,
             body: record.body,
         };
         let props =

@@ -46,13 +46,7 @@ impl<S: Store> Broker<S> {
         if !is_valid_name(name) {
             return Err(invalid_name("lane name", MAX_NAME));
         }
-        let owner = match self.clients.principals.get(&conn) {
-            Some(Principal::User(name)) => ("user", &**name),
-            Some(Principal::Token(subject)) => ("subject", &*subject.id),
-            // The operator keeps the lanes that were opened before authentication was enabled.
-            Some(Principal::Operator | Principal::Anonymous) | None => ("", ""),
-        };
-        let durable = LaneId::new(LaneKind::Durable, owner, name);
+        let durable = LaneId::new(LaneKind::Durable, self.owner_of(conn), name);
         Ok(if self.is_known_lane(durable) { durable } else { durable.with_kind(LaneKind::Transient) })
     }
 

@@ -8,11 +8,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::broker::machine::not_master;
-use crate::broker::tables::topics::RETRY;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, QueueOffset};
-use crate::record::properties::{self, BRIDGE_AT, LANE_ENTRY, REAL_QID, REAL_TOPIC, TIMER_OUT_MS, UNIQ_KEY};
-use crate::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC, offset_id};
+use crate::record::properties::{self, BRIDGE_AT, LANE_ENTRY, UNIQ_KEY};
+use crate::record::{Record, offset_id};
 use crate::store::light::lanes::{LaneId, parse_entry};
 use crate::store::{CacheMiss, ReadResult, Store};
 use crate::wire::body::lane::{LaneEntry, encode_entries};
@@ -104,17 +103,11 @@ impl<S: Store> Broker<S> {
         if record.topic == LANE_TOPIC {
             return Some((entry, Some((record.stored_at - record.born_at).max(0))));
         }
-        entry.queue_id = match record.topic {
-            SCHEDULE_TOPIC | TIMER_TOPIC => get(REAL_QID).and_then(|id| id.parse().ok()),
-            _ => u32::try_from(record.queue_id).ok(),
-        };
-        entry.queue_offset = record.queue_offset as u64;
+        let sent = self.response_for(record);
+        (entry.queue_id, entry.queue_offset) = (u32::try_from(sent.queue_id).ok(), sent.queue_offset);
         entry.msg_id = offset_id(&record.store_host, record.position);
-        if record.topic == TIMER_TOPIC
-            && let Some(topic) = get(REAL_TOPIC).filter(|topic| !topic.starts_with(RETRY))
-            && let Some(timer_out) = get(TIMER_OUT_MS).and_then(|ms| ms.parse::<i64>().ok())
-        {
-            entry.recall_handle = self.recall_handle(topic, timer_out.saturating_add(1), &entry.key);
+        if !entry.key.is_empty() {
+            entry.recall_handle = sent.recall_handle.into();
         }
         Some((entry, Some(0)))
     }

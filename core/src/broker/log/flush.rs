@@ -142,6 +142,7 @@ impl<S: Store, A> Log<S, A> {
             digest: self.queues.digest(),
             raft: self.flush.is_raft,
             light: self.light.checkpoint(),
+            dedup_bytes: self.dedup.bytes_before(visible),
         })
     }
 

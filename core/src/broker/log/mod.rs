@@ -56,6 +56,7 @@ use crate::record::properties::SystemProperties;
 use crate::store::commit_log::CommitLog;
 use crate::store::consume_queue::{ConsumeQueues, CqUnit, TopicKey};
 use crate::store::corruption::CorruptRange;
+use crate::store::dedup::DedupWindow;
 use crate::store::light::{LightKey, LightQueues};
 use crate::store::recovery::{RecoveredStore, Undispatched};
 use crate::store::{Store, StoreError, StoreRequest, StoreRequestKind, Table};
@@ -127,6 +128,7 @@ pub struct Log<S: Store, A> {
     retention: Retention,
     cap: Cap,
     index: IndexState,
+    pub dedup: DedupWindow,
     sizes: TopicSizes,
     truncation: Truncation,
     #[cfg(feature = "replication")]
@@ -155,6 +157,7 @@ impl<S: Store, A> Log<S, A> {
             light,
             undispatched,
             deliveries,
+            dedup,
             checkpoint,
             report,
             ..
@@ -176,6 +179,7 @@ impl<S: Store, A> Log<S, A> {
             entries: undispatched.into(),
             dispatched: 0,
             deliveries,
+            dedup,
             visibility,
             last_dispatched_at: Unix(checkpoint.log_time_ms),
             last,
@@ -257,6 +261,7 @@ impl<S: Store, A> Log<S, A> {
         let first = self.queues.next_offset(topic, queue_id);
         let (mut next, prefix) = (first, self.queues.key_prefix(topic));
         let (store, entries, index, light) = (&self.store, &mut self.entries, &mut self.index, &mut self.light);
+        let dedup = &mut self.dedup;
         let at = self.commit_log.append(
             len,
             |end| store.capacity(end),
@@ -267,6 +272,7 @@ impl<S: Store, A> Log<S, A> {
                     record.queue_offset = next;
                     record.write(position, out);
                     index.on_append(position, prefix, record, props);
+                    dedup.add(record.prepared_offset, position, record.stored_at);
                     if props.light {
                         light.reserve(position, record.topic, &[record.properties, record.extra]);
                     }

@@ -58,9 +58,13 @@ impl<S: Store, A> Log<S, A> {
     /// Returns the record at `at`. Returns `None` if no intact record starts there (STO-2), or if consumers may not
     /// read it yet.
     pub fn record_at(&self, at: LogPos) -> Result<Option<S::LogSlice>, CacheMiss> {
-        let visible = self.visible();
+        self.record_below(at, self.visible())
+    }
+
+    /// Returns the record at `at` if it is intact and ends at or before `end`.
+    pub fn record_below(&self, at: LogPos, end: LogPos) -> Result<Option<S::LogSlice>, CacheMiss> {
         let read = |len: usize| {
-            if at.0.saturating_add(len as u64) > visible.0 {
+            if at.0.saturating_add(len as u64) > end.0 {
                 return Ok(None);
             }
             match self.store.read(at, len) {

@@ -65,6 +65,7 @@ impl<S: Store, A> Log<S, A> {
                 .append(size, |end| self.store.capacity(end), |_, out| out.extend_from_slice(raw))
                 .map_err(|capacity| self.replica_append_error(size, capacity))?;
             self.last = Some(at);
+            self.dedup.add(record.prepared_offset, at, record.stored_at);
             if let QueueSlot::At(queue_id, offset) = QueueSlot::of(&record) {
                 let topic = self.queues.intern(record.topic);
                 let unit = CqUnit { at, size: size as u32, tags: record.tag_code(&config.delay_levels) };
@@ -188,6 +189,7 @@ impl<S: Store, A> Log<S, A> {
             self.queues.unassign_offset(entry.topic, entry.queue_id, entry.offset);
         }
         self.light.truncate(to);
+        self.dedup.truncate(to);
         self.index.clear_keys();
         self.dispatch_visible();
     }

@@ -215,6 +215,8 @@ pub struct Statistics {
     /// Number of failed sends: those refused with `SERVICE_NOT_AVAILABLE`, those that timed out, and those whose
     /// outcome is unknown.
     pub failed: u64,
+    /// Number of sends that stored nothing because they repeated an earlier one.
+    pub duplicates: u64,
     /// Number of runtime configuration changes.
     pub config_changes: i64,
     /// Send latency.

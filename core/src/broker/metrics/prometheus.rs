@@ -39,6 +39,9 @@ const LIGHT_QUEUES: MetricDesc = gauge("skylark_light_queues", "Number of light 
 const LIGHT_QUEUE_LIMIT: MetricDesc = gauge("skylark_light_queue_limit", "Maximum number of light queues");
 const LANES: MetricDesc = gauge("skylark_lanes", "Number of stored lanes, by kind");
 const OPEN_LANES: MetricDesc = gauge("skylark_open_lanes", "Number of lanes that a connection has open");
+const DUPLICATES: MetricDesc = counter("skylark_duplicate_sends_total", "Repeated sends that stored nothing");
+const EVICTED: MetricDesc =
+    counter("skylark_dedup_evictions_total", "Sends that left a full deduplication window early");
 const LOG_SIZE: MetricDesc = gauge("rocketmq_storage_size_bytes", "Size of the commit log in bytes");
 const TOPIC_SIZE: MetricDesc = gauge("skylark_topic_size_bytes", "Commit log bytes used by a topic");
 const IS_READY: MetricDesc = gauge("skylark_ready", "1 if the broker passes its readiness check, and 0 if not");
@@ -254,6 +257,8 @@ impl<S: Store> Broker<S> {
             metrics.add(LANES, &label("kind", name), self.log.lanes().count(kind) as u64);
         }
         metrics.add(OPEN_LANES, "", self.open_lane_count() as u64);
+        metrics.add(DUPLICATES, "", self.statistics.duplicates);
+        metrics.add(EVICTED, "", self.log.dedup.evicted);
         let success = label("invocation_status", "success");
         let [topics, groups] = &self.statistics.create_latency;
         metrics.add_histogram(TOPIC_CREATE_TIME, &format!("{success},is_system=\"false\""), CREATE_LATENCIES, topics);

@@ -11,6 +11,9 @@ use pops::HeldPop;
 use pulls::HeldPull;
 use reads::ParkedReads;
 
+use crate::sorted::Set;
+use crate::store::CacheMiss;
+
 /// All suspended requests. `F` is the callback that resumes a request once its data has been read from storage.
 #[derive(Debug)]
 pub struct ParkedRequests<F> {
@@ -20,10 +23,17 @@ pub struct ParkedRequests<F> {
     pub pops: ParkedReads<HeldPop>,
     /// Storage reads in progress, with the requests that wait for their data.
     pub loads: Loads<F>,
+    /// The loads that repeated sends have started since the last periodic scan.
+    pub dedup_loads: Set<CacheMiss>,
 }
 
 impl<F> Default for ParkedRequests<F> {
     fn default() -> Self {
-        Self { pulls: ParkedReads::default(), pops: ParkedReads::default(), loads: Loads::default() }
+        Self {
+            pulls: ParkedReads::default(),
+            pops: ParkedReads::default(),
+            loads: Loads::default(),
+            dedup_loads: Set::new(),
+        }
     }
 }

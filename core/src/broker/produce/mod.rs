@@ -1,5 +1,6 @@
 //! Handlers that store messages: sends, request-reply messages and recalls.
 
+mod dedup;
 pub mod light;
 mod priority;
 pub mod recall;

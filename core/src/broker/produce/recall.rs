@@ -91,6 +91,7 @@ impl<S: Store> Broker<S> {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
+            attempt: None,
             body: b"0",
         };
         // A cancellation message is never delivered, so the topic need not be writable, and no lite topic is needed.

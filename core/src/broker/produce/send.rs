@@ -36,7 +36,7 @@ use crate::store::light::lanes::EntryProperties;
 use crate::time::Now;
 use crate::wire::codes::Code;
 use crate::wire::reply::{Positions, Refusal, Reply, SendResponse};
-use crate::wire::request::SendMessage;
+use crate::wire::request::{Attempt, SendMessage};
 use crate::wire::types::TopicConfig;
 
 /// Maximum number of messages in a batch. The limit bounds the memory used for per-message state while the batch is
@@ -46,18 +46,35 @@ const MAX_BATCH: usize = 1 << 16;
 impl<S: Store> Broker<S> {
     pub(crate) fn send(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Admission {
         let before = self.statistics.stored();
-        let quota = |broker: &Self| Ok(broker.check_send_quota(now.mono, call.conn, send.topic)?);
-        let result = match self.check_writable_for(send).and_then(|()| quota(self)) {
-            Err(error) => Err(error),
-            Ok(()) if send.batch => self.store_batch(now, call, send),
-            Ok(()) => self.store_single(now, call, send),
-        };
+        let result = self.store(now, call, send);
         let stored = self.statistics.stored().since(before);
         self.charge_send_quota(now.mono, call.conn, send.topic, stored.count, stored.bytes);
         if let Err(PutError::Refused(_)) = result {
             self.on_send_refused(call.conn, send.properties);
         }
         self.finish_put(call, result)
+    }
+
+    fn store(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<(), PutError> {
+        let mut props = SystemProperties::parse(send.properties);
+        if let Some(fingerprint) = self.fingerprint(call.conn, send, &props) {
+            if self.acknowledge_duplicate(now, call, send, fingerprint)? {
+                return Ok(());
+            }
+            props.fingerprint = fingerprint.0;
+        }
+        self.check_writable_for(send)?;
+        self.check_send_quota(now.mono, call.conn, send.topic)?;
+        if send.batch {
+            self.store_batch(now, call, send, props)?;
+        } else {
+            self.store_single(now, call, send, props)?;
+        }
+        // The first attempt may still arrive, and must find this one.
+        if send.attempt == Some(Attempt::Repeated) {
+            self.log.dedup.link();
+        }
+        Ok(())
     }
 
     /// Finishes a send, given the result of appending its message. If the append was refused, sends the error response
@@ -89,20 +106,26 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    fn store_single(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<(), PutError> {
+    fn store_single(
+        &mut self,
+        now: Now,
+        call: Call,
+        send: &SendMessage<'_>,
+        props: SystemProperties<'_>,
+    ) -> Result<(), PutError> {
         if let Some((topic, properties)) = self.divert_to_dead_letters(now, call, send)? {
             self.store_single(
                 now,
                 call,
                 &SendMessage { topic: &topic, queue_id: 0, properties: &properties, ..*send },
+                SystemProperties::parse(&properties),
             )?;
             let origin = properties::get(send.properties, properties::RETRY_TOPIC).unwrap_or(send.topic);
             self.count_dead_letter(&topic[DLQ.len()..], origin);
             return Ok(());
         }
-        let mut props = SystemProperties::parse(send.properties);
         // A retried message is no longer a half message, but clients before 4.6.1 leave its `TRAN_MSG` property set.
-        props.half &= send.reconsume_times == 0;
+        let mut props = SystemProperties { half: props.half && send.reconsume_times == 0, ..props };
         let lane =
             props.has_lane.then(|| self.check_conditional_send(call.conn, send.properties, props.half)).transpose()?;
         self.validate_message(send, &props)?;
@@ -173,6 +196,7 @@ impl<S: Store> Broker<S> {
         let record = NewRecord {
             properties: &strip_reserved(send.properties, props),
             extra,
+            prepared_offset: props.fingerprint,
             ..self.new_record(now, born_host, send, destination)
         };
         let log = if props.has_light_properties() {
@@ -213,6 +237,7 @@ impl<S: Store> Broker<S> {
             topic: diversion.topic,
             properties: &text,
             extra: &all_extra,
+            prepared_offset: props.fingerprint,
             ..self.new_record(now, born_host, send, &diversion.destination)
         };
         let tags = diversion.due.unwrap_or_else(|| tag_code(props.tags));
@@ -228,8 +253,13 @@ impl<S: Store> Broker<S> {
     }
 
     #[inline(never)]
-    fn store_batch(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<(), PutError> {
-        let header = SystemProperties::parse(send.properties);
+    fn store_batch(
+        &mut self,
+        now: Now,
+        call: Call,
+        send: &SendMessage<'_>,
+        header: SystemProperties<'_>,
+    ) -> Result<(), PutError> {
         let lane = header
             .has_lane
             .then(|| self.check_conditional_send(call.conn, send.properties, header.half))
@@ -278,6 +308,7 @@ impl<S: Store> Broker<S> {
                 (NewRecord { flag: *flag, properties, body, ..common }, tag_code(props.tags), props)
             })
             .collect();
+        records[0].0.prepared_offset = header.fingerprint;
         let extras = lane.map(|first| EntryProperties::new(first, records.len(), &default_properties));
         if let Some(extras) = &extras {
             records.iter_mut().zip(extras.iter()).for_each(|((record, ..), extra)| record.extra = extra);

@@ -15,6 +15,7 @@ use crate::wire::reply::Refusal;
 const MESSAGE_TYPE: &str = "message.type";
 const RESERVE_TIME: &str = "reserve.time";
 const LITE_EXPIRATION: &str = "lite.topic.expiration";
+const DEDUP: &str = "message.dedup";
 const MINUTE_MS: i64 = 60_000;
 
 /// The values that an attribute accepts.
@@ -29,7 +30,7 @@ enum Values {
 }
 
 /// The supported attributes. Java: `TopicAttributes`.
-const ATTRIBUTES: [(&str, Values); 5] = [
+const ATTRIBUTES: [(&str, Values); 6] = [
     (
         MESSAGE_TYPE,
         Values::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY", "MIXED"]),
@@ -38,6 +39,7 @@ const ATTRIBUTES: [(&str, Values); 5] = [
     ("cleanup.policy", Values::OneOf(&["DELETE"])),
     (RESERVE_TIME, Values::Duration { unit: "hours", max: i64::MAX }),
     (LITE_EXPIRATION, Values::Duration { unit: "minutes", max: 30 * 24 * 60 }),
+    (DEDUP, Values::OneOf(&["true", "false"])),
 ];
 
 /// The kind of messages that a topic is for: its attribute `message.type`.
@@ -92,6 +94,8 @@ pub struct TopicPolicy {
     pub reserve_ms: Option<i64>,
     /// Whether the broker has recorded when it accepted the first lite topic.
     pub has_lite_since: bool,
+    /// Whether every send with a message ID is idempotent.
+    pub dedup: bool,
 }
 
 impl TopicPolicy {
@@ -106,6 +110,7 @@ impl TopicPolicy {
             lite_expiration_ms: duration(LITE_EXPIRATION, MINUTE_MS),
             reserve_ms: duration(RESERVE_TIME, 60 * MINUTE_MS),
             has_lite_since: get(LITE_SINCE).is_some(),
+            dedup: get(DEDUP) == Some("true"),
         }
     }
 
@@ -180,6 +185,7 @@ mod tests {
             lite_expiration_ms: Some(2_592_000_000),
             reserve_ms: Some(7_200_000),
             has_lite_since: false,
+            dedup: false,
         };
         assert_eq!(policy, expected);
         for off in ["-1", "0"] {

@@ -68,6 +68,8 @@ pub struct SendRules {
     pub is_lite: bool,
     /// Whether a message's priority selects its queue.
     pub is_priority: bool,
+    /// Whether every send with a message ID is idempotent.
+    pub dedup: bool,
     /// The exclusive upper bound for the queue id in a send request.
     pub queues: i32,
     /// The number of queues from which the broker chooses when a send request names no queue.
@@ -84,6 +86,7 @@ impl SendRules {
             order,
             is_lite: policy.is_lite(),
             is_priority: policy.is_priority(),
+            dedup: policy.dedup,
             queues: write_queues.max(read_queues),
             write_queues: write_queues.max(1) as u32,
         }

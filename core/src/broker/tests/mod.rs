@@ -6,6 +6,7 @@ mod admin;
 mod bridge_reports;
 mod config_pages;
 mod consumer_groups;
+mod dedup;
 mod deferred;
 #[cfg(feature = "grpc")]
 mod delivery;

@@ -19,6 +19,9 @@ use crate::time::Now;
 use crate::wire::codes::Code;
 use crate::wire::response::Response;
 
+/// Maximum time for which a send waits for the broker that may have its message, in ms.
+const MAX_PIN_MS: u64 = 30_000;
+
 fn timeout_error(send: &PendingSend) -> ClientError {
     ClientError::new(
         ErrorKind::Timeout,
@@ -74,7 +77,13 @@ impl Client {
             let latency = now.mono.ms_since(send.sent_at);
             self.producers.faulty.record_success(now.mono, &queue.broker, latency, self.config.avoid_slow);
         }
-        let keys = mem::take(&mut send.keys);
+        let mut keys = mem::take(&mut send.keys);
+        // The response to a repeated send names the message that the first one stored.
+        if let Some(first) = send.dedup_hash.and_then(|_| response.send_receipt().ok())
+            && !first.transaction_id.is_empty()
+        {
+            keys = Vec::from([first.transaction_id.into()]);
+        }
         let result =
             parse_send_results(&send.topic, send.queue.as_ref(), keys, status, response).map(|(results, handle)| {
                 send.recall_handle = handle;
@@ -86,6 +95,7 @@ impl Client {
     /// Handles a retryable failure of a send attempt. `maybe_stored` is `false` only if the message was certainly not
     /// stored.
     pub(crate) fn on_send_failed(&mut self, now: Now, id: SendId, error: ClientError, maybe_stored: bool) {
+        let is_in_doubt = maybe_stored && !matches!(error.kind, ErrorKind::Refused(code) if code != Code::SYSTEM_ERROR);
         if maybe_stored && error.kind != ErrorKind::Refused(Code::SYSTEM_BUSY) {
             self.producers.overtake(&mut self.timers, id);
         }
@@ -104,6 +114,14 @@ impl Client {
         // A send with a fixed queue or a sharding key gets only one attempt, because later sends could overtake it
         // during a backoff (ORD-2).
         send.attempts_left -= u32::from(maybe_stored || send.fixed_queue.is_some() || send.hash.is_some());
+        // A possible duplicate is better than a failure, so other brokers get the last third of the time, and the last of
+        // several retries.
+        if send.pinned_until.is_none() {
+            let pin_ms = (send.deadline.ms_since(now.mono) / 3 * 2).min(MAX_PIN_MS);
+            send.pinned_until = is_in_doubt.then(|| now.mono.plus_ms(pin_ms));
+        } else if maybe_stored && send.attempts_left == 1 {
+            send.pinned_until = Some(now.mono);
+        }
         if send.attempts_left == 0 || now.mono >= send.deadline {
             self.fail_send(now, id);
         } else if send.failures > self.routes.topic(&topic).brokers.len() || self.producers.retry_at > now.mono {
@@ -111,7 +129,8 @@ impl Client {
                 self.producers.retry_at =
                     now.mono.plus_ms(BACKOFF_MS + self.random.below(2 * BACKOFF_MS as usize) as u64);
             }
-            self.timers.set(self.producers.retry_at.min(send.deadline), Timer::Send(id));
+            let latest = send.pinned_until.filter(|until| now.mono < *until).unwrap_or(send.deadline);
+            self.timers.set(self.producers.retry_at.min(latest), Timer::Send(id));
         } else {
             self.try_send(now, id);
         }

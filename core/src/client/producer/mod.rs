@@ -2,10 +2,11 @@
 //!
 //! Queues are selected round-robin per producer group and topic, from a random start. A failed attempt is retried
 //! immediately on a different broker, and other sends avoid the failed one for a while. Once every broker has failed,
-//! retries back off.
+//! retries back off. An attempt that may have stored the message *pins* the send to its broker for a while instead,
+//! because only that broker can recognize the retry.
 //!
 //! A send fails when its timeout expires, its retries are exhausted, or a broker returns a non-retryable code. Only
-//! attempts that may have stored the message count as retries, because they can create duplicates.
+//! attempts that may have stored the message count as retries, because Apache's broker stores each of them.
 //! `SERVICE_NOT_AVAILABLE` (disk full, shutting down, or no longer the master) means that nothing was stored. So
 //! does a refusal by a rate quota, after which a client with tokens waits for the time that the broker names.
 
@@ -26,19 +27,20 @@ use super::config::{ClientConfig, SendOptions};
 use super::connections::Urgency;
 use super::error::{ClientError, ErrorKind};
 use super::message::{
-    self, DELAY, MessageQueue, OutgoingMessage, REPLY, RETRY_PREFIX, WAIT, check_group, check_message,
+    self, DEDUP, DELAY, MessageQueue, OutgoingMessage, REPLY, RETRY_PREFIX, WAIT, check_group, check_message,
 };
 use super::request_reply::REPLY_TO_CLIENT;
-use super::route_table::{DEFAULT_QUEUES, DEFAULT_TOPIC};
+use super::route_table::{CachedRoute, DEFAULT_QUEUES, DEFAULT_TOPIC};
 use super::timers::Timer;
 use super::{AssignId, Client, Purpose, Random, SendId};
 use crate::ids::RequestId;
 use crate::record::properties::LITE_TOPIC;
 use crate::record::unique_key::UniqueKeys;
-use crate::record::{batch, sys_flag};
+use crate::record::{batch, java_hash, sys_flag};
 use crate::sorted::{Map, Set};
 use crate::time::{Instant, Now, Unix};
-use crate::wire::request::{Request, SendMessage};
+use crate::wire::body::placement::dedup_broker;
+use crate::wire::request::{Attempt, Request, SendMessage};
 use lane::LaneStep;
 use lite::LiteTarget;
 use select_queue::{FaultyBrokers, by_hash, select_by_key, select_queue, sharding_hash};
@@ -86,6 +88,10 @@ struct PendingSend {
     fixed_queue: Option<MessageQueue>,
     /// The hash of the sharding key. The queue is selected on each attempt, because the topic's queues may change.
     hash: Option<i32>,
+    /// The hash of the deduplication key, which selects the broker unless the send has another reason to choose one.
+    dedup_hash: Option<i32>,
+    /// Set once an attempt may have stored the message. Until this time, retries go to that attempt's broker.
+    pinned_until: Option<Instant>,
     lite: Option<LiteTarget>,
     step: Option<Box<LaneStep>>,
     /// Whether the send waits for other sends to its lite topic.
@@ -152,6 +158,8 @@ impl PendingSend {
             born: now.wall,
             fixed_queue: None,
             hash: None,
+            dedup_hash: None,
+            pinned_until: None,
             lite: None,
             step: None,
             awaits_turn: false,
@@ -167,6 +175,25 @@ impl PendingSend {
             error: None,
             recall_handle: String::new(),
         })
+    }
+
+    /// Returns the broker that may have the message, and until when the send must use it. Returns `None` if the send is
+    /// free to choose, or if there is no other broker to choose.
+    fn required_broker<'a>(&'a self, topic: &'a CachedRoute, now: Instant) -> Option<(&'a Arc<str>, Instant)> {
+        let (broker, until) = match (self.dedup_hash, self.pinned_until) {
+            (Some(hash), None) => (dedup_broker(topic.dedup_brokers.iter(), hash)?, self.deadline),
+            (Some(_), Some(_)) => (&self.queue.as_ref()?.broker, self.deadline),
+            (None, until) => (&self.queue.as_ref()?.broker, until.filter(|until| now < *until)?),
+        };
+        (topic.write_queues_on(Some(broker)).len() < topic.write.len()).then_some((broker, until))
+    }
+
+    /// Returns `None` for a send that is never repeated, and so needs no place in the broker's deduplication window.
+    fn attempt(&self) -> Option<Attempt> {
+        if self.dedup_hash.is_some() || self.pinned_until.is_some() {
+            return Some(Attempt::Repeated);
+        }
+        (self.attempts_left > 1).then_some(Attempt::First)
     }
 }
 
@@ -269,6 +296,7 @@ impl Client {
         let (group, topic) = (self.producers.group(group), self.routes.name(&message.topic));
         let mut send = PendingSend::new(now, &self.config, group, topic, properties);
         (send.hash, send.lite) = (sharding_hash(&message), LiteTarget::of(&message));
+        send.dedup_hash = message.properties.get(DEDUP).map(|key| java_hash(key));
         send.is_reply = message.properties.contains_key(REPLY);
         (send.flag, send.sys_flag) = (message.flag, message.sys_flag());
         send.expects_callback = send.sys_flag & sys_flag::TRANSACTION_PREPARED != 0
@@ -301,9 +329,9 @@ impl Client {
         let (mut body, mut keys) = (Vec::new(), Vec::with_capacity(messages.len()));
         for message in messages {
             check_message(message, self.config.max_message_size)?;
-            if message.sys_flag() != 0 || message.properties.contains_key(REPLY) {
+            if message.sys_flag() != 0 || [REPLY, DEDUP].iter().any(|name| message.properties.contains_key(*name)) {
                 return Err(ClientError::usage(
-                    "a batch cannot contain a compressed, transactional or reply message; send it separately",
+                    "a batch cannot contain a compressed, transactional or reply message, or one with a deduplication key; send it separately",
                 ));
             }
         }
@@ -496,16 +524,24 @@ impl Client {
         let is_select = matches!(send.step.as_deref(), Some(LaneStep::Select));
         let key = (if is_select { Arc::from("") } else { send.group.clone() }, send.topic.clone());
         let cursor = self.producers.cursors.get_or_insert_with(key, || self.random.below(u32::MAX as usize));
+        let mut attempt_deadline = deadline;
         let queue = if let Some(queue) = &send.fixed_queue {
             Some(queue.clone())
         } else if let Some(lite) = &send.lite {
             topic.has_lite_sends = true;
-            let broker = topic.lite_broker.as_ref();
-            let start = topic.write.partition_point(|queue| Some(&queue.broker) < broker);
-            let end = topic.write.partition_point(|queue| Some(&queue.broker) <= broker);
-            by_hash(topic.write.get(start..end).unwrap_or_default(), lite.hash).cloned()
+            by_hash(topic.write_queues_on(topic.lite_broker.as_ref()), lite.hash).cloned()
         } else if let Some(hash) = send.hash {
             select_by_key(topic, hash, &mut self.events)
+        } else if let Some((broker, until)) = send.required_broker(topic, now.mono) {
+            let Some(queue) = by_hash(topic.write_queues_on(Some(broker)), send.dedup_hash.unwrap_or(id.0 as i32))
+            else {
+                let reason = format!(
+                    "broker '{broker}', which may already have this message, has no writable master; retry later, or run `skylark status --forget {broker}` if it is gone for good"
+                );
+                return self.on_send_failed(now, id, ClientError::new(ErrorKind::NoBroker, reason), false);
+            };
+            attempt_deadline = until;
+            Some(queue.clone())
         } else {
             let last = send.queue.as_ref().map(|queue| &*queue.broker);
             select_queue(&topic.write, cursor, last, (now.mono, &self.producers.faulty)).cloned()
@@ -541,12 +577,13 @@ impl Client {
             reconsume_times: send.reconsume_times,
             max_reconsume_times: send.max_reconsume_times,
             batch: send.batch,
+            attempt: send.attempt(),
             body: &send.body,
         };
         let request = if send.is_reply { Request::SendReply(request) } else { Request::Send(request) };
         let request = send.step.as_deref().and_then(LaneStep::request).map_or(request, Request::Lane);
         // Round up, because an attempt that timed out just before the send's deadline would be repeated.
-        let timeout = (send.deadline.0 - now.mono.0).div_ceil(1_000);
+        let timeout = (attempt_deadline.0 - now.mono.0).div_ceil(1_000);
         let request_id = self.connections.send_request(
             now.mono,
             &mut self.timers,

@@ -94,6 +94,43 @@ fn retryable_refusal_is_retried_on_another_broker() {
 }
 
 #[test]
+fn retry_waits_for_the_broker_that_may_have_the_message() {
+    // This test covers guarantee DEL-18.
+    for (key, down_ms, expected) in [(None, 1000, Some(true)), (None, 2500, Some(false)), (Some("k"), 3000, None)] {
+        let mut world = World::new(&["a", "b"]).topic("T", 2);
+        world.cluster.silent = [world.address("a"), world.address("b")].into();
+        let message = key.into_iter().fold(OutgoingMessage::new("T", "x"), OutgoingMessage::dedup_key);
+        let id = world.client.send(world.time(), "p", message, &SendOptions::default()).unwrap();
+        world.run();
+        let first = world.cluster.log.iter().find(|entry| entry.summary.starts_with("send")).unwrap().address.clone();
+        (world.cluster.silent, world.cluster.dead) = ([].into(), [first.clone()].into());
+        world.disconnect(&first);
+        world.advance(down_ms);
+        world.cluster.dead.clear();
+        world.advance(3000);
+        let is_same_broker = world.sent(id).ok().map(|sent| world.address(&sent[0].queue.broker) == first);
+        assert_eq!(is_same_broker, expected, "{key:?}, down for {down_ms} ms");
+    }
+}
+
+#[test]
+fn dedup_key_selects_the_same_broker_in_every_client() {
+    let brokers = |seed, names: &[&str]| {
+        let mut world = World::seeded(names, seed).topic("T", 2);
+        let broker = |key: u32| {
+            let message = OutgoingMessage::new("T", "x").dedup_key(key.to_string());
+            let id = world.client.send(world.time(), "p", message, &SendOptions::default()).unwrap();
+            world.run();
+            world.sent(id).unwrap()[0].queue.broker.to_string()
+        };
+        (0..90).map(broker).collect::<String>()
+    };
+    let (two, three) = (brokers(1, &["a", "b"]), brokers(2, &["c", "b", "a"]));
+    assert!(two.chars().zip(three.chars()).all(|(before, after)| before == after || after == 'c'));
+    assert!(["a", "b", "c"].iter().all(|name| three.matches(name).count() > 15), "{three}");
+}
+
+#[test]
 fn non_retryable_refusal_fails_immediately() {
     let mut world = World::new(&["a", "b"]).topic("T", 1);
     for broker in ["a", "b"] {
@@ -301,21 +338,6 @@ fn failing_sends_share_one_backoff() {
         assert_eq!(error.kind, ErrorKind::Connect);
         assert!(error.to_string().starts_with("after "), "{error}");
     }
-}
-
-#[test]
-fn lost_connection_triggers_retry() {
-    let mut world = World::new(&["a", "b"]).topic("T", 1);
-    let (a, b) = (world.address("a"), world.address("b"));
-    world.cluster.silent.extend([a.clone(), b.clone()]);
-    let id = send(&mut world, "T", "x");
-    world.advance(500);
-    world.cluster.silent.clear();
-    let first = world.cluster.log.iter().find(|entry| entry.summary == "send T/0").unwrap().address.clone();
-    world.disconnect(&first);
-    let result = world.sent(id).unwrap();
-    let target = world.address(&result[0].queue.broker);
-    assert_ne!(target, first);
 }
 
 #[test]

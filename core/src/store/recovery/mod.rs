@@ -34,6 +34,7 @@ use core::ops::Range;
 use super::checkpoint::{self, Checkpoint};
 use super::consume_queue::{ConsumeQueues, CqUnit, MAX_QUEUES, TopicKey};
 use super::corruption::CorruptRange;
+use super::dedup::{DedupWindow, MAX_RESTORED_BYTES};
 use super::light::replay::Replay;
 use super::light::{LightQueues, LightWrite};
 use super::trailer::TailScan;
@@ -172,6 +173,7 @@ pub struct RecoveredStore {
     pub undispatched: Vec<Undispatched>,
     /// The deliveries of deferred messages in the scanned part of the log, each with the end position of its record.
     pub deliveries: VecDeque<(LogPos, Delivery)>,
+    pub dedup: DedupWindow,
     /// A range after the end of the log that the backend must zero, because it holds garbage that could be mistaken for
     /// records.
     pub must_zero: Option<Range<LogPos>>,
@@ -208,6 +210,7 @@ impl RecoveredStore {
             light: LightQueues::new(segment, at, on_disk),
             undispatched: Vec::new(),
             deliveries: VecDeque::new(),
+            dedup: DedupWindow::default(),
             must_zero: None,
             stale: Vec::new(),
             checkpoint: Checkpoint::default(),
@@ -235,6 +238,8 @@ pub struct UnsupportedVersion(pub u32);
 #[derive(Debug, PartialEq, Eq)]
 enum Stage {
     QueueEnds(EndSearch),
+    /// Recovery reads the log before `trusted_end` from this position, to restore the deduplication window.
+    Window(LogPos),
     Log,
     /// Recovery found an invalid record and must decide whether it is a torn write or corruption. It searches from this
     /// position for flush trailers, small markers that record how far the log was flushed.
@@ -281,6 +286,7 @@ pub struct Recovery {
     raft: bool,
     undispatched: Vec<Undispatched>,
     deliveries: VecDeque<(LogPos, Delivery)>,
+    dedup: DedupWindow,
     report: RecoveryReport,
 }
 
@@ -318,6 +324,7 @@ impl Recovery {
             raft: false,
             undispatched: Vec::new(),
             deliveries: VecDeque::new(),
+            dedup: DedupWindow::default(),
             inventory,
         };
         // The checkpoint is of no use if it does not describe the stored light index.
@@ -368,6 +375,7 @@ impl Recovery {
             Stage::Finished | Stage::Log if self.needs_save() => {
                 RecoveryStep::Save(self.queues.poll_save(), self.light.poll_save())
             }
+            Stage::Window(at) => RecoveryStep::Load(CacheMiss::Log { at: *at, len: self.window_read_len(*at) }),
             Stage::Log => {
                 let len = (self.read_len as u64).min(self.segment_rest()) as usize;
                 RecoveryStep::Load(CacheMiss::Log { at: self.pos, len })
@@ -405,6 +413,7 @@ impl Recovery {
             (Stage::QueueEnds(search), Err(_)) if search.deleted_only => self.skip_unreadable_queue(search.queue),
             // If a queue file cannot be read, rebuild all queues from the log.
             (Stage::QueueEnds(_), Err(_)) => self.rebuild(),
+            (Stage::Window(at), loaded) => self.scan_window(*at, loaded.unwrap_or_default()),
             (Stage::Log, Ok(bytes)) => {
                 self.scan(bytes);
                 self.check_scan_end();
@@ -472,9 +481,11 @@ impl Recovery {
                 digest: self.queues.digest(),
                 raft: self.raft,
                 light: self.light.checkpoint(),
+                dedup_bytes: self.dedup.bytes_before(dispatched),
             },
             undispatched: self.undispatched,
             deliveries: self.deliveries,
+            dedup: self.dedup,
             report: core::mem::take(&mut self.report),
             queues: self.queues,
             light: self.light,
@@ -483,6 +494,7 @@ impl Recovery {
 
     /// Discards the queue state and starts a scan of the whole log.
     fn rebuild(&mut self) {
+        self.dedup = DedupWindow::default();
         self.queues = ConsumeQueues::new(true);
         self.light = LightQueues::new(self.inventory.segment, self.inventory.log.start, true);
         self.light.set_seed(self.seed);
@@ -508,12 +520,12 @@ impl Recovery {
     }
 
     fn start_scan(&mut self) {
-        self.stage = Stage::Log;
         (self.pos, self.read_len) = (self.trusted_end, WINDOW);
         self.report.scanned_from = self.trusted_end;
         // Drop the corrupt ranges that retention has deleted, and those that the scan will check again.
         self.report.corrupt.retain(|range| range.at < self.trusted_end && range.end() > self.inventory.log.start);
         self.light.on_corruption(self.report.corrupt.last().map_or(LogPos(0), |range| range.end()));
-        self.check_scan_end();
+        let bytes = self.checkpoint.map_or(0, |checkpoint| checkpoint.dedup_bytes.min(MAX_RESTORED_BYTES));
+        self.continue_window(LogPos(self.trusted_end.0.saturating_sub(bytes)).max(self.inventory.log.start));
     }
 }

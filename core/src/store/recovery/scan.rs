@@ -8,10 +8,36 @@ use crate::record::Record;
 use crate::record::delivery::Delivery;
 use crate::store::consume_queue::{CqUnit, MAX_GAP};
 use crate::store::corruption::{self, CorruptRange};
+use crate::store::index::keys::scan_records;
 use crate::store::trailer::TailScan;
 use crate::wire::ha::HAS_RAFT;
 
 impl Recovery {
+    /// Restores the deduplication window from `at` on, and then starts the scan at the checkpoint.
+    pub(super) fn continue_window(&mut self, at: LogPos) {
+        if at < self.trusted_end.min(self.inventory.log.end) {
+            self.stage = Stage::Window(at);
+        } else {
+            (self.stage, self.read_len) = (Stage::Log, WINDOW);
+            self.check_scan_end();
+        }
+    }
+
+    pub(super) fn window_read_len(&self, at: LogPos) -> usize {
+        let segment = self.inventory.segment;
+        (self.read_len as u64).min(segment - at.0 % segment).min(self.trusted_end.0 - at.0) as usize
+    }
+
+    /// Adds the records in `bytes` to the deduplication window. `bytes` is empty if the read has failed.
+    pub(super) fn scan_window(&mut self, at: LogPos, bytes: &[u8]) {
+        let (requested, dedup) = (self.window_read_len(at), &mut self.dedup);
+        let progress = scan_records(bytes, at, self.inventory.segment, bytes.len() < self.read_len, |record| {
+            dedup.add(record.prepared_offset, record.position, record.stored_at);
+        });
+        self.read_len = progress.needed.max(WINDOW);
+        self.continue_window(if bytes.is_empty() { at.plus(requested as u64) } else { progress.next });
+    }
+
     /// Returns the highest position up to which the log is known to have been flushed.
     fn durable_end(&self) -> LogPos {
         if planted(Bug::DamageIsTornTail) {
@@ -205,6 +231,7 @@ impl Recovery {
     fn dispatch(&mut self, record: &Record<'_>) {
         self.last_stored = self.last_stored.max(record.stored_at.0);
         self.last = self.last.max(Some(self.pos));
+        self.dedup.add(record.prepared_offset, self.pos, record.stored_at);
         let (queue_id, offset) = match QueueSlot::of(record) {
             QueueSlot::At(queue_id, offset) => (queue_id, offset),
             QueueSlot::Unqueued => return,

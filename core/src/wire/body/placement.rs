@@ -1,4 +1,5 @@
-//! The placement of lite topics, and the *absent brokers* of a route: those that had the topic when they went down.
+//! The placement of lite topics and deduplication keys, and the *absent brokers* of a route: those that had the topic when
+//! they went down.
 //!
 //! A Skylark NameServer adds the members `absentBrokers` and `liteBroker` to a route, which other clients ignore. If the
 //! topic has only absent brokers, their list ends the remark of `TOPIC_NOT_EXIST`, and starts with the home of the lite
@@ -32,6 +33,22 @@ pub fn lite_broker(route: &TopicRoute) -> Option<&str> {
 /// Returns the home that the NameServer has recorded for a parent's lite topics.
 pub fn recorded_home(route: &TopicRoute) -> Option<&str> {
     route.queues.iter().find(|queues| queues.sys_flag & HOME_FLAG != 0).map(|queues| &*queues.broker)
+}
+
+/// Returns the brokers that share a topic's deduplication keys. A broker that is down keeps its share, because it may have
+/// the first attempt of a send.
+pub fn dedup_brokers(route: &TopicRoute) -> impl Iterator<Item = &str> {
+    const WRITE: i32 = 2;
+    let has_share =
+        |queues: &&QueueData| queues.perm & WRITE != 0 && queues.write_queues > 0 || is_absent(route, &queues.broker);
+    route.queues.iter().filter(has_share).map(|queues| &*queues.broker)
+}
+
+/// Selects the broker for the Java hash of a deduplication key. With rendezvous hashing, a new broker moves only the keys
+/// that it takes over.
+pub fn dedup_broker<N: AsRef<str>>(brokers: impl Iterator<Item = N>, hash: i32) -> Option<N> {
+    let mix = |state: u64, byte| (state ^ state >> 32 ^ u64::from(byte)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    brokers.max_by_key(|name| name.as_ref().bytes().chain(hash.to_be_bytes()).fold(0, mix))
 }
 
 /// Parses a value in [`HOMES`].

@@ -60,8 +60,19 @@ pub struct SendMessage<'a> {
     pub max_reconsume_times: Option<i32>,
     /// Whether the body is a batch of messages, each with its own properties.
     pub batch: bool,
+    /// Set if the sender asks for deduplication. Apache's broker ignores the field.
+    pub attempt: Option<Attempt>,
     /// The message body or the encoded batch.
     pub body: &'a [u8],
+}
+
+/// What the sender of an idempotent send knows about earlier attempts: the header field `z`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    /// The send's key has never been used.
+    First = 1,
+    /// The broker may have a send with the same key.
+    Repeated = 2,
 }
 
 /// A request to pull messages from one queue, with long polling: code 11 or 361.

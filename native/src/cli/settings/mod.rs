@@ -430,6 +430,7 @@ mod tests {
             "maxUserLanes",
             "maxSubjectLanes",
             "laneExpirationDays",
+            "dedupWindowMs",
             "maxLogBytes",
             "whenLogFull",
         ];

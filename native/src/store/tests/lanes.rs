@@ -96,6 +96,7 @@ impl Node {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
+            attempt: None,
             body,
         };
         assert_eq!(self.request(&Request::Send(send)).map(|(code, _)| code), Some(Code::SUCCESS));

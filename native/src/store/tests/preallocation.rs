@@ -275,6 +275,7 @@ impl Harness {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
+            attempt: None,
             body: &body,
         }))
     }

@@ -104,6 +104,7 @@ impl World {
                 reconsume_times: 0,
                 max_reconsume_times: None,
                 batch: style == Style::Batch,
+                attempt: None,
                 body: &body,
             };
             if style != Style::Delayed {

@@ -134,6 +134,7 @@ impl LightClient {
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: flags.is_batch(),
+            attempt: None,
             body: &[],
         };
         if flags.is_batch() {

@@ -105,12 +105,20 @@ impl Oracle {
     }
 
     /// Records a message that the auditor found in its topic. If the message was deferred, checks that the topic has no
-    /// more copies of it than the broker received send requests for it.
+    /// more copies of it than the broker received send requests for it. A Raft group must have a plain message once,
+    /// however often its producer retried.
     ///
     /// A broker outside a Raft group is exempt after corruption or a full disk, because it may have lost the records
     /// that show what it has delivered.
     pub(super) fn check_delivered_once(&mut self, number: u64, queue_pos: QueuePosition) -> CheckResult {
         let broker = queue_pos.broker;
+        let is_plain = self.sent.get(&number).is_some_and(|sent| sent.half.is_none() && sent.delayed.is_none());
+        if self.uses_raft && is_plain {
+            let copies = self.deliveries.copies.entry((broker, number)).or_default();
+            if copies.insert(queue_pos) && copies.len() > 1 {
+                return Err(("DEL-18", format!("message {number} is stored at {copies:?}")));
+            }
+        }
         let is_exempt = self.was_corrupted(broker) || self.deliveries.limited_disks.contains(&broker);
         let Some(attempts) = self.deliveries.attempts.get(&(broker, number)).filter(|_| self.uses_raft || !is_exempt)
         else {

@@ -55,13 +55,13 @@ impl World {
                 self.operate(master, 0, Request::DeleteExpired);
             }
             (StepKind::SetTopic, Some(_)) => {
-                let (name, queues, perm) = (topic_name(b), cluster.queues as i32, c as i32);
+                let (name, queues, perm) = (topic_name(b), cluster.queues as i32, c as i32 % 16);
                 let config = TopicConfig {
                     name,
                     read_queues: queues,
                     write_queues: queues,
                     perm,
-                    attributes: Vec::new(),
+                    attributes: Vec::from_iter((c >= 16).then(|| ("message.dedup".into(), "true".into()))),
                     sys_flag: 0,
                     order: false,
                     filter_type: "SINGLE_TAG".into(),

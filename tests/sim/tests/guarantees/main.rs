@@ -10,6 +10,7 @@ mod arbitrary_input;
 mod bit_flips;
 mod bridges;
 mod crash_points;
+mod dedup;
 mod full_disk;
 mod order;
 mod replays;

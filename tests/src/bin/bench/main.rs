@@ -17,6 +17,7 @@ mod bridge;
 mod browser;
 mod catch_up;
 mod connections;
+mod dedup;
 mod dledger;
 mod grpc;
 mod inboxes;
@@ -85,7 +86,7 @@ struct Args {
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
-    /// lite, inboxes, bridge, grpc, and copies, which measures the cost of replication (default: all).
+    /// lite, inboxes, bridge, grpc, dedup, and copies, which measures the cost of replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
@@ -206,7 +207,7 @@ fn main() -> ExitCode {
     }
     let all = [
         &throughput::NAMES[..],
-        &[raft::NAME, catch_up::NAME, lite::NAME, inboxes::NAME, bridge::NAME, grpc::NAME],
+        &[raft::NAME, catch_up::NAME, lite::NAME, inboxes::NAME, bridge::NAME, grpc::NAME, dedup::NAME],
         &NAMES[..],
     ]
     .concat();
@@ -235,6 +236,9 @@ fn main() -> ExitCode {
     }
     if !raft_cases.is_empty() {
         raft::measure(&raft_cases, args.peers, args.rounds, args.seconds);
+    }
+    if is_selected(dedup::NAME) {
+        dedup::measure(args.rounds, args.seconds);
     }
     if !sizes.is_empty() {
         catch_up::measure(&sizes, args.backlog, args.rounds);

@@ -1,12 +1,14 @@
 //! Benchmark workloads: the requests to send, and how to recognize their responses. Requests are encoded once, and only
 //! the message ids change.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use skylark_core::ids::RequestId;
 use skylark_core::record::batch::{self, BatchEntry};
 use skylark_core::record::properties;
 use skylark_core::time::Unix;
 use skylark_core::wire::encode;
-use skylark_core::wire::request::{Request, SendMessage};
+use skylark_core::wire::request::{Attempt, Request, SendMessage};
 
 use crate::connections::{FrameLen, remoting_frame_len};
 
@@ -20,6 +22,8 @@ pub(crate) const QUEUES: i32 = 4;
 /// Template for message ids. Each request replaces the last eight digits with a counter.
 const KEY: &str = "7F00000100002A139A7C000000000000";
 const COUNTER_DIGITS: usize = 8;
+/// All workloads share the counter, so that no send repeats another.
+static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 /// Template for user names. Each request replaces the last eight characters with the number of a user.
 pub(crate) const USER: &str = "user-########";
 /// The step from one request's user to the next. It is a prime above any number of users, so a workload visits each
@@ -40,6 +44,7 @@ const SEND: SendMessage<'_> = SendMessage {
     reconsume_times: 0,
     max_reconsume_times: None,
     batch: false,
+    attempt: None,
     body: &[],
 };
 
@@ -80,7 +85,6 @@ pub(crate) struct Workload {
     pub(crate) request_id: fn(&[u8]) -> usize,
     /// Number of requests written so far.
     written: usize,
-    next_id: u32,
     /// Number of users that the requests are spread over.
     users: usize,
 }
@@ -95,7 +99,7 @@ impl Workload {
             |bytes: Vec<u8>| Frame { counter_positions: find(&bytes, KEY), user_positions: find(&bytes, USER), bytes };
         let frames = frames.into_iter().map(frame).collect();
         let (messages, request_id) = (messages as u64, remoting_request_id);
-        Self { frames, messages, greeting: "", frame_len, is_response, request_id, written: 0, next_id: 0, users: 1 }
+        Self { frames, messages, greeting: "", frame_len, is_response, request_id, written: 0, users: 1 }
     }
 
     /// Spreads the requests over `users` users, starting with user 0.
@@ -127,6 +131,11 @@ impl Workload {
 
     /// Like [`Self::sends`], with `count` distinct requests whose ids count from 0.
     pub(crate) fn numbered_sends(spec: SendSpec, count: usize) -> Self {
+        Self::attempts(spec, count, None)
+    }
+
+    /// Like [`Self::numbered_sends`], with the request for deduplication that Skylark's clients add.
+    pub(crate) fn attempts(spec: SendSpec, count: usize, attempt: Option<Attempt>) -> Self {
         let properties = format!("UNIQ_KEY\u{1}{KEY}\u{2}WAIT\u{1}true\u{2}");
         let (text, mut batch_body) = (vec![b'x'; spec.body], Vec::new());
         for _ in 0..spec.batch {
@@ -138,6 +147,7 @@ impl Workload {
                 queue_id: id % QUEUES,
                 properties: if is_batch { "" } else { &properties },
                 batch: is_batch,
+                attempt,
                 body: if is_batch { &batch_body } else { &text },
                 ..SEND
             });
@@ -217,8 +227,7 @@ impl Workload {
         }
         self.written += 1;
         for at in &frame.counter_positions {
-            write_hex(&mut out[from + at..], self.next_id);
-            self.next_id = self.next_id.wrapping_add(1);
+            write_hex(&mut out[from + at..], NEXT_ID.fetch_add(1, Ordering::Relaxed));
         }
     }
 }

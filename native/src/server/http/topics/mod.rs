@@ -85,7 +85,10 @@ impl Topics {
         let response = if head.method == Method::OPTIONS {
             empty(StatusCode::NO_CONTENT)
                 .with(header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST")
-                .with(header::ACCESS_CONTROL_ALLOW_HEADERS, "Authorization, Cache-Control, Content-Type, Last-Event-ID")
+                .with(
+                    header::ACCESS_CONTROL_ALLOW_HEADERS,
+                    "Authorization, Cache-Control, Content-Type, Idempotency-Key, Last-Event-ID",
+                )
                 .with(header::ACCESS_CONTROL_MAX_AGE, "600")
         } else {
             self.serve(router, peer, head, request).await.unwrap_or_else(ApiError::into_response)

@@ -12,7 +12,9 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use skylark_core::client::is_reserved_property;
-use skylark_core::record::properties::{self, ASSIGN, KEYS, LITE_TOPIC, SEPARATOR, SHARDING_KEY, TAGS, TIMER_DELAY_MS};
+use skylark_core::record::properties::{
+    self, ASSIGN, DEDUP_KEY, KEYS, LITE_TOPIC, MAX_DEDUP_KEY, SEPARATOR, SHARDING_KEY, TAGS, TIMER_DELAY_MS,
+};
 use skylark_core::record::{MAX_TOPIC, java_hash};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};
@@ -52,6 +54,8 @@ pub(super) struct SendParams {
     pub(super) properties: String,
     /// The Java hash of the ordering key.
     pub(super) order_hash: Option<i32>,
+    /// The Java hash of the `Idempotency-Key` header.
+    pub(super) dedup_hash: Option<i32>,
     pub(super) is_delayed: bool,
 }
 
@@ -179,6 +183,16 @@ fn parse_send(request: &Parts, target: &Target, query: &[(String, String)]) -> R
                 None => return Err(unknown(name, "tag, key, orderKey, delayMs, property.NAME and sub")),
             },
         }
+    }
+    for header in request.headers.get_all("idempotency-key") {
+        let key = std::str::from_utf8(header.as_bytes()).unwrap_or_default();
+        // The IETF draft puts the key in quotes, and most APIs do not.
+        let key = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(key);
+        if !(1..=MAX_DEDUP_KEY).contains(&key.len()) || params.dedup_hash.replace(java_hash(key)).is_some() {
+            let message = format!("invalid Idempotency-Key: send one header with 1 to {MAX_DEDUP_KEY} bytes of UTF-8");
+            return Err(ApiError::bad_request(message));
+        }
+        items.push((DEDUP_KEY, key));
     }
     let keys = keys.join(" ");
     // `encode` omits properties with an empty value.

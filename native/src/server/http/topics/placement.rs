@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use skylark_core::wire::body::TopicRoute;
-use skylark_core::wire::body::placement::{is_absent, lite_broker};
+use skylark_core::wire::body::placement::{dedup_broker, dedup_brokers, is_absent, lite_broker};
 
 use super::error::ApiError;
-use super::params::{Operation, Target};
+use super::params::{Operation, SendParams, Target};
 use crate::server::http::peer::Peer;
 
 /// The permission bits of a route's queues.
@@ -23,6 +23,8 @@ pub(super) enum Access<'a> {
     AnyQueue,
     /// A send with the hash of its ordering key.
     Keyed(i32),
+    /// A send with the hash of its idempotency key.
+    Idempotent(i32),
     /// A stream of a whole topic, or of its part on the named broker.
     Read(Option<&'a str>),
 }
@@ -30,13 +32,14 @@ pub(super) enum Access<'a> {
 impl<'a> Access<'a> {
     pub(super) fn of(target: &Target, operation: &'a Operation) -> Self {
         match operation {
-            Operation::Send(params) => Self::send(target, params.order_hash),
+            Operation::Send(params) => Self::send(target, params),
             Operation::Stream(params) => Self::stream(target, params.broker.as_deref()),
         }
     }
 
-    pub(super) fn send(target: &Target, order_hash: Option<i32>) -> Self {
-        if target.lite.is_some() { Self::Lite } else { order_hash.map_or(Self::AnyQueue, Self::Keyed) }
+    pub(super) fn send(target: &Target, params: &SendParams) -> Self {
+        let unordered = params.dedup_hash.map_or(Self::AnyQueue, Self::Idempotent);
+        if target.lite.is_some() { Self::Lite } else { params.order_hash.map_or(unordered, Self::Keyed) }
     }
 
     pub(super) fn stream(target: &Target, broker: Option<&'a str>) -> Self {
@@ -61,6 +64,7 @@ pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread
         Access::Lite => lite_broker(route).map(any_queue),
         Access::AnyQueue => write_queue(route, spread).map(|choice| any_queue(&choice.broker)),
         Access::Keyed(hash) => write_queue(route, hash),
+        Access::Idempotent(hash) => dedup_broker(dedup_brokers(route), hash).map(any_queue),
         Access::Read(Some(name)) if names.contains(&name) => Some(any_queue(name)),
         Access::Read(Some(name)) => return Err(not_on_broker(topic, name)),
         Access::Read(None) => {

@@ -14,7 +14,7 @@ use hyper::body::{Body, Bytes, Incoming};
 use serde_json::json;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Reply, SendResponse};
-use skylark_core::wire::request::{Request, SendMessage};
+use skylark_core::wire::request::{Attempt, Request, SendMessage};
 
 use super::auth::Caller;
 use super::error::ApiError;
@@ -52,12 +52,13 @@ pub(super) async fn send(
         reconsume_times: 0,
         max_reconsume_times: None,
         batch: false,
+        attempt: params.dedup_hash.map(|_| Attempt::Repeated),
         body: &[],
     };
     caller.permit(&Request::Send(message))?;
     peer.mark_established();
     let local = broker.local_state(&target.topic);
-    let queue_id = broker.place(peer, target, Access::send(target, params.order_hash), local, ROUTE_TTL).await?;
+    let queue_id = broker.place(peer, target, Access::send(target, params), local, ROUTE_TTL).await?;
     let upload = read_body(peer, body, local.max_message_size).await?;
     peer.state().has_upload = false;
 

@@ -70,7 +70,8 @@ final class Sender {
     private void sync() throws InterruptedException {
         for (int i = 0; i < count; i++) {
             long end = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(patienceMs);
-            while (!send(i, System.nanoTime() >= end)) {
+            Message message = Content.message(topic, tags, i);
+            while (!send(message, System.nanoTime() >= end)) {
                 TimeUnit.MILLISECONDS.sleep(100);
             }
             TimeUnit.MILLISECONDS.sleep(paceMs);
@@ -78,9 +79,9 @@ final class Sender {
     }
 
     /** Returns false when the message is to be sent again. */
-    private boolean send(int index, boolean last) throws InterruptedException {
+    private boolean send(Message message, boolean last) throws InterruptedException {
         try {
-            SendResult result = producer.send(Content.message(topic, tags, index));
+            SendResult result = producer.send(message);
             if (last || result.getSendStatus() == SendStatus.SEND_OK) {
                 accept(result, 1);
                 return true;

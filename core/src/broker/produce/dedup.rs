@@ -1,0 +1,182 @@
+//! Idempotent sends: a send that repeats one in the deduplication window gets the first result and stores nothing
+//! (DEL-18).
+//!
+//! Invariants:
+//! - A send is a duplicate only if the log has an intact record for each of its messages. In doubt, it is stored.
+//! - The response to a duplicate waits for the same watermarks as the response to a new message.
+
+use alloc::vec::Vec;
+
+use sha1::{Digest as _, Sha1};
+use twox_hash::XxHash64;
+
+use super::types::PutError;
+use crate::broker::Broker;
+use crate::broker::deferred::transaction::HALF_TOPIC;
+use crate::broker::log::{AppendResult, Watermark};
+use crate::broker::tables::topics::RETRY;
+use crate::ids::{Call, ConnId, LogPos};
+use crate::output::Output;
+use crate::record::batch::{self, BatchEntry};
+use crate::record::properties::{self, LITE_TOPIC, REAL_QID, REAL_TOPIC, SystemProperties, TIMER_OUT_MS, UNIQ_KEY};
+use crate::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
+use crate::store::dedup::Fingerprint;
+use crate::store::{CacheMiss, Store};
+use crate::time::Now;
+use crate::wire::codes::Code;
+use crate::wire::reply::{Positions, Reply, SendResponse};
+use crate::wire::request::{Attempt, SendMessage};
+
+/// Properties that tracing libraries can set anew for each attempt.
+const TRACE_PROPERTIES: [&str; 5] = ["traceparent", "tracestate", "TRACE_CONTEXT", "sw8", "sw8-x"];
+
+impl<S: Store> Broker<S> {
+    /// Returns the fingerprint of a send that is idempotent. `header` holds the parsed `send.properties`.
+    #[inline]
+    pub(super) fn fingerprint(
+        &mut self,
+        conn: ConnId,
+        send: &SendMessage<'_>,
+        header: &SystemProperties<'_>,
+    ) -> Option<Fingerprint> {
+        let is_requested =
+            send.attempt.is_some() || self.tables.topics.for_send(send.topic).is_some_and(|(_, rules)| rules.dedup);
+        // A lane needs an entry for every send.
+        if !is_requested || header.has_lane || self.config.dedup_window_ms == 0 {
+            return None;
+        }
+        fingerprint(self.owner_of(conn), send, header)
+    }
+
+    /// Responds to a send and returns `true` if the log already has its messages.
+    pub(super) fn acknowledge_duplicate(
+        &mut self,
+        now: Now,
+        call: Call,
+        send: &SendMessage<'_>,
+        fingerprint: Fingerprint,
+    ) -> Result<bool, PutError> {
+        // A first attempt can only have been overtaken by its retry, whose entry is linked already.
+        if send.attempt != Some(Attempt::First) {
+            self.log.dedup.link();
+        }
+        let Some(at) = self.log.dedup.find(fingerprint) else { return Ok(false) };
+        self.check_accepts_writes()?;
+        if at >= self.log.watermark(Watermark::Written) || self.log.is_truncating() {
+            return Err(PutError::WouldBlock);
+        }
+        let response = match self.first_response(now, send, at) {
+            Ok(Some(response)) => response,
+            // A record that is still missing after one load is unreadable.
+            Err(missing)
+                if self.parked.dedup_loads.insert(missing.clone()) || self.parked.loads.is_loading(&missing) =>
+            {
+                self.out.extend(self.parked.loads.start(missing, None).map(Output::Store));
+                return Err(PutError::WouldBlock);
+            }
+            _ => return Ok(false),
+        };
+        self.statistics.duplicates += 1;
+        // The log keeps acks in log order, so the response waits for the whole log.
+        let end = self.log.end();
+        self.park_ack(now, call, &AppendResult { at: end, end, first: 0 }, true, Reply::Sent(response));
+        self.dispatch_and_ack(now);
+        Ok(true)
+    }
+
+    /// Returns the response to `send` if its messages are the records that start at `at`.
+    #[cold]
+    fn first_response(
+        &self,
+        now: Now,
+        send: &SendMessage<'_>,
+        mut at: LogPos,
+    ) -> Result<Option<SendResponse>, CacheMiss> {
+        let (mut positions, mut first) = (Vec::new(), None);
+        for message in messages(send) {
+            let slice = self.log.record_below(at, self.log.watermark(Watermark::Written))?;
+            let Some(Ok((record, _))) = slice.as_ref().map(|slice| Record::parse(slice.as_ref())) else {
+                return Ok(None);
+            };
+            let key = |text| SystemProperties::parse(text).send_key();
+            let (offset, transactions) = (record.queue_offset as u64, &self.deferred.transactions);
+            // The broker would ignore the commit of a half message that it has rolled back.
+            let is_resolved = record.topic == HALF_TOPIC
+                && (transactions.next_op_to_replay().is_some() || transactions.first_open_from(offset) != offset);
+            if key(record.properties) != key(message.properties)
+                || send.attempt.is_none() && record.body != message.body
+                || destination(&record).0 != send.topic
+                || now.wall - record.stored_at > self.config.dedup_window_ms as i64
+                || self.tables.deleted.was_deleted_after(send.topic, at)
+                || is_resolved
+            {
+                return Ok(None);
+            }
+            first.get_or_insert_with(|| self.response_for(&record));
+            positions.push(at);
+            at = at.plus(record.size() as u64);
+        }
+        let batch =
+            |first| SendResponse { positions: Positions::Many(positions.into()), unique_key: "".into(), ..first };
+        Ok(if send.batch { first.map(batch) } else { first })
+    }
+
+    /// Returns the response that the send of a stored message got.
+    pub(crate) fn response_for(&self, record: &Record<'_>) -> SendResponse {
+        let get = |name| properties::get(record.properties, name);
+        let ((topic, queue_id), key) = (destination(record), get(UNIQ_KEY).unwrap_or_default());
+        let is_recallable = record.topic == TIMER_TOPIC && !topic.starts_with(RETRY);
+        let timer_out = get(TIMER_OUT_MS).and_then(|ms| ms.parse::<i64>().ok()).filter(|_| is_recallable);
+        let handle = timer_out.map(|ms| self.recall_handle(topic, ms.saturating_add(1), key));
+        SendResponse {
+            code: Code::SUCCESS,
+            host: record.store_host,
+            positions: Positions::One(record.position),
+            queue_id,
+            queue_offset: record.queue_offset as u64,
+            unique_key: key.into(),
+            recall_handle: handle.unwrap_or_default().into(),
+        }
+    }
+}
+
+/// Hashes a send's owner, topic, lite topic and key. Records store the result, so it must not change between releases.
+///
+/// An unmodified client can reuse a message ID, so the content of its messages counts as well.
+#[inline(never)]
+fn fingerprint(owner: (&str, &str), send: &SendMessage<'_>, header: &SystemProperties<'_>) -> Option<Fingerprint> {
+    let first = messages(send).next()?.properties;
+    let props = if send.batch { &SystemProperties::parse(first) } else { header };
+    let lite = props.has_lite.then(|| properties::get(first, LITE_TOPIC)).flatten().unwrap_or_default();
+    let mut hasher = Sha1::new();
+    for part in [owner.0, owner.1, send.topic, lite, props.send_key()?] {
+        hasher.update(part);
+        // UTF-8 never has this byte.
+        hasher.update([0xFF]);
+    }
+    if send.attempt.is_none() {
+        for message in messages(send) {
+            let hash = |seed, text: &str| XxHash64::oneshot(seed, text.as_bytes());
+            // Apache's Go client encodes the properties in a random order.
+            let properties = properties::iter(message.properties)
+                .filter(|(name, _)| *name != UNIQ_KEY && !TRACE_PROPERTIES.contains(name))
+                .fold(message.flag as u64, |sum, (name, value)| sum.wrapping_add(hash(hash(0, name), value)));
+            hasher.update(XxHash64::oneshot(properties, message.body).to_be_bytes());
+        }
+    }
+    hasher.finalize().first_chunk().map(|hash| Fingerprint::new(i64::from_be_bytes(*hash)))
+}
+
+fn messages<'a>(send: &SendMessage<'a>) -> impl Iterator<Item = BatchEntry<'a>> {
+    let single = BatchEntry { flag: send.flag, body: send.body, properties: send.properties };
+    batch::entries(if send.batch { send.body } else { &[] }).flatten().chain((!send.batch).then_some(single))
+}
+
+/// Returns the topic and queue to which a stored message was sent.
+fn destination<'a>(record: &Record<'a>) -> (&'a str, i32) {
+    let get = |name| properties::get(record.properties, name).unwrap_or_default();
+    match record.topic {
+        SCHEDULE_TOPIC | TIMER_TOPIC | HALF_TOPIC => (get(REAL_TOPIC), get(REAL_QID).parse().unwrap_or(-1)),
+        topic => (topic, record.queue_id),
+    }
+}
