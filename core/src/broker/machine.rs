@@ -174,17 +174,21 @@ impl<S: Store> Broker<S> {
         recovered.light.sweep();
         let saved_user_count = saved.users.len();
         let access = AccessControl::new(config.auth.clone(), &config.cluster, saved.users);
+        let timer_cursor = saved.timer.map_or(0, |checkpoint| checkpoint.queue_offset);
+        let mut progress = DeliveryProgress::restore(&saved.delays);
+        if !recovered.report.corrupt.is_empty() && config.role != Role::Slave && !config.raft.enabled {
+            recovered.deliveries.iter().for_each(|(_, delivery)| progress.record(*delivery));
+            progress.reserve_offsets(queues, timer_cursor);
+        }
         let timer_topic = queues.topic_key(TIMER_TOPIC);
         let mut timer_checkpoint = saved.timer;
-        // New messages reuse the offsets of corrupt records at the end of the timer topic.
+        // The timer files can be newer than a restored log.
         if let Some(checkpoint) =
             timer_checkpoint.as_mut().filter(|_| config.role != Role::Slave && !config.raft.enabled)
         {
-            let end = timer_topic.map_or(0, |key| queues.next_offset(key, 0));
-            checkpoint.queue_offset = checkpoint.queue_offset.min(end);
+            checkpoint.queue_offset = timer_cursor.min(timer_topic.map_or(0, |key| queues.next_offset(key, 0)));
         }
         let timer = TimerWheel::new(timer_topic, timer_checkpoint);
-        let mut progress = DeliveryProgress::restore(&saved.delays);
         progress.add_mark(timer.saved_mark());
         let deferred = Deferred::new(progress, timer, Transactions::new(queues, &saved.offsets));
         let topics = Topics::restore(saved.topics, |name| queues.intern(name));
@@ -281,7 +285,6 @@ impl<S: Store> Broker<S> {
         broker.reload_lite_groups();
         // A Raft node saves only committed progress, and gets the same records back from its peers if it has lost some.
         if !broker.config.raft.enabled || broker.config.raft.members.len() == 1 {
-            // Recovery can also find the delivery of a corrupt record, whose offset the next message reuses.
             broker.record_deliveries();
             broker.deferred.progress.clamp(broker.log.queues());
         }

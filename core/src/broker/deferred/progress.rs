@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use crate::ids::QueueOffset;
 use crate::record::delivery::Delivery;
 use crate::record::{SCHEDULE_TOPIC, TIMER_TOPIC};
-use crate::store::consume_queue::ConsumeQueues;
+use crate::store::consume_queue::{ConsumeQueues, MAX_GAP};
 use crate::time::Unix;
 use crate::wire::body::DelayTable;
 use crate::wire::types::DataVersion;
@@ -78,6 +78,20 @@ impl DeliveryProgress {
         });
         for (offset, slot) in offsets.take(MAX_TIMER_DELIVERIES) {
             self.record(Delivery::Timer { offset, slot });
+        }
+    }
+
+    /// Keeps new messages from the offsets of corrupt records at the end of the holding topics. The log, the saved progress
+    /// or the timer checkpoint, which has read up to `timer_cursor`, would mark such a message as finished after a crash.
+    pub fn reserve_offsets(&self, queues: &mut ConsumeQueues, timer_cursor: QueueOffset) {
+        let timers = self.marks.iter().map(|mark| mark.offset).chain(self.timers.keys().last().map(|last| last + 1));
+        let levels = self.levels().map(|(index, next)| (SCHEDULE_TOPIC, index.into(), next));
+        for (topic, id, next) in levels.chain([(TIMER_TOPIC, 0, timers.fold(timer_cursor, u64::max))]) {
+            let end = queues.topic_key(topic).map_or(0, |key| queues.next_offset(key, id));
+            if (end + 1..end + MAX_GAP).contains(&next) {
+                let key = queues.intern(topic);
+                queues.advance_next_offset(key, id, next);
+            }
         }
     }
 

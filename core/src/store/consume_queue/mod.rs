@@ -45,7 +45,7 @@ const CACHED_PER_QUEUE: (usize, usize) = (32, 4096);
 pub const MAX_QUEUES: u32 = 1 << 16;
 /// Maximum number of offsets that may be missing between two consecutive messages of a queue, for example because their
 /// records are corrupt. Each missing offset gets a placeholder entry.
-pub(super) const MAX_GAP: u64 = 1 << 16;
+pub(crate) const MAX_GAP: u64 = 1 << 16;
 
 /// An interned topic name. Keys are assigned sequentially from 0 and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -250,9 +250,9 @@ fn sent(reply: &Reply<ChunkSlice>) -> &SendResponse {
 }
 
 #[test]
-fn a_message_that_reuses_the_offset_of_a_corrupt_one_is_delivered() {
-    for delay in [("DELAY", "1"), ("TIMER_DELAY_SEC", "1")] {
-        let mut node = RestartableBroker::new();
+fn message_after_a_corrupt_one_is_delivered() {
+    for (name, crashes) in [("DELAY", 0), ("DELAY", 1), ("TIMER_DELAY_SEC", 0), ("TIMER_DELAY_SEC", 1)] {
+        let (mut node, delay) = (RestartableBroker::new(), (name, "1"));
         node.send("0", &[]);
         let body_at = node.log.len() + 88;
         node.send("1000", &[delay]);
@@ -260,8 +260,9 @@ fn a_message_that_reuses_the_offset_of_a_corrupt_one_is_delivered() {
         node.log[body_at] ^= 1;
         node.restart(Shutdown::Kill);
         node.send("4000", &[delay]);
+        (0..crashes).for_each(|_| node.restart(Shutdown::Kill));
         node.run(3000);
-        assert_eq!(node.delivered().get(&4000), Some(&1), "{delay:?}");
+        assert_eq!(node.delivered().get(&4000), Some(&1), "{name}, {crashes} more crashes");
     }
 }
 
