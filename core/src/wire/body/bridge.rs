@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::object::{Value, objects};
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};
 
@@ -13,39 +14,39 @@ pub const MAX_NAME: usize = 64;
 /// The decoder truncates addresses, topic names and errors to this many bytes.
 pub const MAX_TEXT: usize = 512;
 
-/// A snapshot of a bridge's state.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BridgeStatus {
-    pub name: String,
-    /// The address of the remote cluster, without credentials.
-    pub remote: String,
-    pub topics: Vec<BridgedTopic>,
-}
+objects! {
+    /// A snapshot of a bridge's state.
+    BridgeStatus {
+        name: String = "name" [read = read_text],
+        /// The address of the remote cluster, without credentials.
+        remote: String = "remote" [read = read_text],
+        topics: Vec<BridgedTopic> = "topics" [read = read_topics],
+    }
 
-/// The state of one copied topic, summed over its queues. The counts start at 0 when the bridge starts.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BridgedTopic {
-    pub direction: Direction,
-    /// The topic that is read. A lite topic has the form `parent/name`.
-    pub source: String,
-    /// The topic that is written, in the same form.
-    pub destination: String,
-    pub state: BridgeState,
-    /// Whether the destination prevents duplicates, or `None` before the bridge has reached it.
-    pub exactly_once: Option<bool>,
-    /// The number of messages that the destination does not have yet, or `None` if the source cannot be asked.
-    pub lag: Option<u64>,
-    /// The age of the oldest of those messages in ms, or `None` if there is none or its age is unknown.
-    pub age_ms: Option<u64>,
-    /// The most recent error, with its remedy. It can outlast its cause, which `state` shows.
-    pub error: Option<String>,
-    pub copied: u64,
-    /// Messages that were not copied because they had already passed this bridge.
-    pub skipped: u64,
-    /// Messages that the destination refused permanently.
-    pub dead_lettered: u64,
-    /// Messages that the source deleted before they were copied.
-    pub lost: u64,
+    /// The state of one copied topic, summed over its queues. The counts start at 0 when the bridge starts.
+    BridgedTopic {
+        direction: Direction = "direction",
+        /// The topic that is read. A lite topic has the form `parent/name`.
+        source: String = "source" [read = read_text],
+        /// The topic that is written, in the same form.
+        destination: String = "destination" [read = read_text],
+        state: BridgeState = "state",
+        /// Whether the destination prevents duplicates, or `None` before the bridge has reached it.
+        exactly_once: Option<bool> = "exactlyOnce",
+        /// The most recent error, with its remedy. It can outlast its cause, which `state` shows.
+        error: Option<String> = "error" [read = read_error],
+        /// The number of messages that the destination does not have yet, or `None` if the source cannot be asked.
+        lag: Option<u64> = "lag" [write = write_count],
+        /// The age of the oldest of those messages in ms, or `None` if there is none or its age is unknown.
+        age_ms: Option<u64> = "ageMs" [write = write_count],
+        copied: u64 = "copied" [write = write_count],
+        /// Messages that were not copied because they had already passed this bridge.
+        skipped: u64 = "skipped" [write = write_count],
+        /// Messages that the destination refused permanently.
+        dead_lettered: u64 = "deadLettered" [write = write_count],
+        /// Messages that the source deleted before they were copied.
+        lost: u64 = "lost" [write = write_count],
+    }
 }
 
 /// The direction in which a topic is copied.
@@ -116,103 +117,50 @@ pub fn is_valid_name(name: &str) -> bool {
 }
 
 impl BridgeStatus {
-    /// Encodes the status as JSON. Unknown values are omitted.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.str("name", &self.name);
-            o.str("remote", &self.remote);
-            o.list("topics", &self.topics, |out, topic| json::object(out, |o| topic.write(o)));
-        });
-        out
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        Self::read(&mut Reader::new(bytes))
-    }
-
     /// Decodes the `bridges` of a `GET_BROKER_HISTORY` response.
     pub fn decode_history(bytes: &[u8]) -> Result<Vec<Self>, WireError> {
-        super::read_member(bytes, "bridges", |r| {
-            let mut bridges = Vec::new();
-            r.list(|r| super::try_push(&mut bridges, Self::read(r)?))?;
-            Ok(bridges)
-        })
-    }
-
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let mut status = Self::default();
-        r.object(|r, key| {
-            match &*key {
-                "name" => status.name = read_text(r)?,
-                "remote" => status.remote = read_text(r)?,
-                "topics" => r.list(|r| {
-                    if status.topics.len() == MAX_TOPICS {
-                        return Err(WireError::TooLong { item: "number of bridged topics", max: MAX_TOPICS });
-                    }
-                    status.topics.push(BridgedTopic::read(r)?);
-                    Ok(())
-                })?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(status)
+        super::read_member(bytes, "bridges", Vec::read)
     }
 }
 
-impl BridgedTopic {
-    fn write(&self, o: &mut Object<'_>) {
-        o.str("direction", self.direction.name());
-        o.str("source", &self.source);
-        o.str("destination", &self.destination);
-        o.str("state", self.state.name());
-        if let Some(exactly_once) = self.exactly_once {
-            o.bool("exactlyOnce", exactly_once);
-        }
-        if let Some(error) = &self.error {
-            o.str("error", error);
-        }
-        for (key, value) in [
-            ("lag", self.lag),
-            ("ageMs", self.age_ms),
-            ("copied", Some(self.copied)),
-            ("skipped", Some(self.skipped)),
-            ("deadLettered", Some(self.dead_lettered)),
-            ("lost", Some(self.lost)),
-        ] {
-            if let Some(value) = value {
-                o.int(key, i64::try_from(value).unwrap_or(i64::MAX));
-            }
-        }
+impl Value for Direction {
+    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(if r.text()? == "in" { Self::In } else { Self::Out })
     }
 
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let count = |r: &mut Reader<'_>| r.i64().map(|value| value.max(0) as u64);
-        let mut topic = Self::default();
-        r.object(|r, key| {
-            match &*key {
-                "direction" => topic.direction = if r.text()? == "in" { Direction::In } else { Direction::Out },
-                "source" => topic.source = read_text(r)?,
-                "destination" => topic.destination = read_text(r)?,
-                "state" => {
-                    let name = r.text()?;
-                    topic.state = BridgeState::ALL.into_iter().find(|state| state.name() == name).unwrap_or_default();
-                }
-                "exactlyOnce" => topic.exactly_once = Some(r.bool()?),
-                "error" => topic.error = Some(read_text(r)?),
-                "lag" => topic.lag = Some(count(r)?),
-                "ageMs" => topic.age_ms = Some(count(r)?),
-                "copied" => topic.copied = count(r)?,
-                "skipped" => topic.skipped = count(r)?,
-                "deadLettered" => topic.dead_lettered = count(r)?,
-                "lost" => topic.lost = count(r)?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(topic)
+    fn write(&self, out: &mut Vec<u8>) {
+        json::string(out, self.name());
     }
+}
+
+impl Value for BridgeState {
+    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let name = r.text()?;
+        Ok(Self::ALL.into_iter().find(|state| state.name() == name).unwrap_or_default())
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        json::string(out, self.name());
+    }
+}
+
+fn write_count(o: &mut Object<'_>, key: &str, count: &(impl Copy + Into<Option<u64>>)) {
+    o.put(key, &(*count).into().map(|count| i64::try_from(count).unwrap_or(i64::MAX)));
+}
+
+fn read_topics(r: &mut Reader<'_>) -> Result<Vec<BridgedTopic>, WireError> {
+    let mut topics = Vec::new();
+    r.list(|r| {
+        if topics.len() == MAX_TOPICS {
+            return Err(WireError::TooLong { item: "number of bridged topics", max: MAX_TOPICS });
+        }
+        BridgedTopic::read(r).map(|topic| topics.push(topic))
+    })?;
+    Ok(topics)
+}
+
+fn read_error(r: &mut Reader<'_>) -> Result<Option<String>, WireError> {
+    read_text(r).map(Some)
 }
 
 fn read_text(r: &mut Reader<'_>) -> Result<String, WireError> {

@@ -4,8 +4,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::heartbeat::write_subscription;
-use crate::wire::json::{self, Object};
+use super::object::{codecs, encode_object, members, write_nonempty};
+use crate::wire::json;
 use crate::wire::types::{DataVersion, Subscription};
 
 /// The totals of a statistic over one time window.
@@ -19,13 +19,11 @@ pub struct StatsItem {
     pub tps: f64,
 }
 
-impl StatsItem {
-    fn write(self, o: &mut Object<'_>) {
-        o.float("avgpt", self.average);
-        o.int("sum", self.sum);
-        o.float("tps", self.tps);
-    }
-}
+members!(StatsItem, Self::default(), {
+    average = "avgpt",
+    sum = "sum",
+    tps = "tps",
+});
 
 /// The response to `VIEW_BROKER_STATS_DATA`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -38,17 +36,12 @@ pub struct Statistic {
     pub day: StatsItem,
 }
 
-impl Statistic {
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.object("statsDay", |o| self.day.write(o));
-            o.object("statsHour", |o| self.hour.write(o));
-            o.object("statsMinute", |o| self.minute.write(o));
-        });
-        out
-    }
-}
+members!(Statistic, Self::default(), {
+    day = "statsDay",
+    hour = "statsHour",
+    minute = "statsMinute",
+});
+codecs!(Statistic);
 
 /// A ConsumeQueue entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,11 +71,8 @@ pub struct QueueEntries<'a> {
 
 impl QueueEntries<'_> {
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            if let Some(filter) = &self.filter {
-                o.str("filterData", filter);
-            }
+        encode_object(|o| {
+            o.put("filterData", &self.filter);
             o.int("maxQueueIndex", self.max);
             o.int("minQueueIndex", self.min);
             o.list("queueData", &self.entries, |out, entry| {
@@ -94,10 +84,9 @@ impl QueueEntries<'_> {
                 });
             });
             if let Some(subscription) = self.subscription {
-                o.with("subscriptionData", |out| write_subscription(out, subscription));
+                o.put("subscriptionData", subscription);
             }
-        });
-        out
+        })
     }
 }
 
@@ -131,16 +120,13 @@ pub struct HaStatus {
 
 impl HaStatus {
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
+        encode_object(|o| {
             let master = self.master.as_deref().unwrap_or_default();
             o.object("haClientRuntimeInfo", |o| {
                 o.bool("activated", !master.is_empty());
                 o.int("lastReadTimestamp", 0);
                 o.int("lastWriteTimestamp", 0);
-                if !master.is_empty() {
-                    o.str("masterAddr", master);
-                }
+                write_nonempty(o, "masterAddr", master);
                 o.int("maxOffset", if self.master.is_some() { self.end } else { 0 });
                 o.int("transferredByteInSecond", 0);
             });
@@ -161,17 +147,15 @@ impl HaStatus {
             if let Some(raft) = &self.raft {
                 o.object("raft", |o| raft.write(o));
             }
-        });
-        out
+        })
     }
 }
 
 /// Encodes the response to `GET_TIMER_METRICS`: the number of pending timer messages per topic, as of the version's
 /// timestamp.
 pub fn encode_timer_metrics<'a>(version: &DataVersion, topics: impl IntoIterator<Item = (&'a str, i64)>) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
-        o.object("dataVersion", |o| version.write(o));
+    encode_object(|o| {
+        o.put("dataVersion", version);
         o.object("timingCount", |o| {
             for (topic, count) in topics {
                 o.object(topic, |o| {
@@ -180,8 +164,7 @@ pub fn encode_timer_metrics<'a>(version: &DataVersion, topics: impl IntoIterator
                 });
             }
         });
-    });
-    out
+    })
 }
 
 #[cfg(test)]

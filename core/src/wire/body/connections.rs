@@ -5,7 +5,7 @@ use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::heartbeat::write_subscription;
+use super::object::encode_object;
 use super::try_push;
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
@@ -36,9 +36,7 @@ impl Connection<'_> {
 
 /// Encodes the response to `GET_PRODUCER_CONNECTION_LIST`: a producer group's connections.
 pub fn encode_connections<'a>(connections: impl IntoIterator<Item = Connection<'a>>) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| o.list("connectionSet", connections, |out, connection| connection.write(out)));
-    out
+    encode_object(|o| o.list("connectionSet", connections, |out, connection| connection.write(out)))
 }
 
 /// The group-level fields of the response to `GET_CONSUMER_CONNECTION_LIST`.
@@ -61,8 +59,7 @@ impl ConsumerConnections<'_> {
         connections: impl IntoIterator<Item = Connection<'a>>,
         subscriptions: impl IntoIterator<Item = &'a Subscription>,
     ) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
+        encode_object(|o| {
             o.list("connectionSet", connections, |out, connection| connection.write(out));
             o.str("consumeFromWhere", self.from);
             o.str("consumeType", self.consume_type);
@@ -75,11 +72,10 @@ impl ConsumerConnections<'_> {
             o.str("messageModel", if self.broadcast { "BROADCASTING" } else { "CLUSTERING" });
             o.object("subscriptionTable", |o| {
                 for subscription in subscriptions {
-                    o.with(&subscription.topic, |out| write_subscription(out, subscription));
+                    o.put(&subscription.topic, subscription);
                 }
             });
-        });
-        out
+        })
     }
 }
 
@@ -123,8 +119,7 @@ impl GroupMembers {
 pub fn encode_producers<'a, P: IntoIterator<Item = (Connection<'a>, i64)>>(
     groups: impl IntoIterator<Item = (&'a str, P)>,
 ) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         o.object("data", |o| {
             for (group, producers) in groups {
                 o.list(group, producers, |out, (producer, last_heartbeat)| {
@@ -139,8 +134,7 @@ pub fn encode_producers<'a, P: IntoIterator<Item = (Connection<'a>, i64)>>(
                 });
             }
         });
-    });
-    out
+    })
 }
 
 /// Extracts the raw JSON table of queue offsets from a consumer's response to `GET_CONSUMER_STATUS_FROM_CLIENT`.
@@ -154,16 +148,14 @@ pub fn client_offsets(bytes: &[u8]) -> Option<&str> {
 
 /// Encodes the response to `INVOKE_BROKER_TO_GET_CONSUMER_STATUS`: each client id with its raw offset table.
 pub fn encode_member_offsets(members: &[(String, String)]) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         o.object("consumerTable", |o| {
             for (client_id, table) in members {
                 o.with(client_id, |out| out.extend_from_slice(table.as_bytes()));
             }
         });
         o.object("messageQueueTable", |_| {});
-    });
-    out
+    })
 }
 
 #[cfg(test)]

@@ -4,21 +4,24 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::object::{Value, codecs, encode_object, members, objects};
 use super::{MessageQueue, read_member};
 use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
+use crate::wire::json;
 
-/// A consumer group's offsets in one queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ConsumeOffset {
-    /// The queue's next write offset.
-    pub broker: i64,
-    /// The committed offset, which is the next offset to consume.
-    pub consumer: i64,
-    /// The next offset to pull.
-    pub pull: i64,
-    /// The store time of the last consumed message, in Unix milliseconds.
-    pub last_timestamp: i64,
+objects! {
+    /// A consumer group's offsets in one queue.
+    #[derive(Copy)]
+    ConsumeOffset {
+        /// The queue's next write offset.
+        broker: i64 = "brokerOffset",
+        /// The committed offset, which is the next offset to consume.
+        consumer: i64 = "consumerOffset",
+        /// The store time of the last consumed message, in Unix milliseconds.
+        last_timestamp: i64 = "lastTimestamp",
+        /// The next offset to pull.
+        pull: i64 = "pullOffset",
+    }
 }
 
 /// A consumer group's offsets on one broker: the response to `GET_CONSUME_STATS`.
@@ -30,62 +33,11 @@ pub struct ConsumeStats {
     pub consume_tps: f64,
 }
 
-impl ConsumeStats {
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        self.write(&mut out);
-        out
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        json::object(out, |o| {
-            o.float("consumeTps", self.consume_tps);
-            o.object("offsetTable", |o| {
-                for (queue, offset) in &self.queues {
-                    o.raw_key(
-                        |out| queue.write(out),
-                        |out| {
-                            json::object(out, |o| {
-                                o.int("brokerOffset", offset.broker);
-                                o.int("consumerOffset", offset.consumer);
-                                o.int("lastTimestamp", offset.last_timestamp);
-                                o.int("pullOffset", offset.pull);
-                            });
-                        },
-                    );
-                }
-            });
-        });
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut stats = Self::default();
-        Reader::new(bytes).object(|r, key| {
-            match &*key {
-                "consumeTps" => stats.consume_tps = r.f64()?,
-                "offsetTable" => {
-                    stats.queues = MessageQueue::read_table(r, |r| {
-                        let mut offset = ConsumeOffset::default();
-                        r.object(|r, key| {
-                            match &*key {
-                                "brokerOffset" => offset.broker = r.i64()?,
-                                "consumerOffset" => offset.consumer = r.i64()?,
-                                "lastTimestamp" => offset.last_timestamp = r.i64()?,
-                                "pullOffset" => offset.pull = r.i64()?,
-                                _ => r.skip()?,
-                            }
-                            Ok(())
-                        })?;
-                        Ok(offset)
-                    })?;
-                }
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(stats)
-    }
-}
+members!(ConsumeStats, Self::default(), {
+    consume_tps = "consumeTps",
+    queues = "offsetTable",
+});
+codecs!(ConsumeStats);
 
 /// Encodes the response to `GET_BROKER_CONSUME_STATS`: each group's offsets by topic, the total lag and the total
 /// number of in-flight messages.
@@ -94,81 +46,57 @@ pub fn encode_all_consume_stats(
     groups: &[(String, Vec<ConsumeStats>)],
     (lag, in_flight): (i64, i64),
 ) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         o.str("brokerAddr", broker);
         o.list("consumeStatsList", groups, |out, (group, topics)| {
-            json::object(out, |o| o.list(group, topics, |out, topic| topic.write(out)));
+            json::object(out, |o| o.put(group, topics));
         });
         o.int("totalDiff", lag);
         o.int("totalInflightDiff", in_flight);
-    });
-    out
+    })
 }
 
-/// The time range of a queue's messages and a consumer group's position in it. Times are in Unix milliseconds, or 0 if
-/// there is no such message.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TimeSpan {
-    pub queue: MessageQueue,
-    /// The store time of the first message.
-    pub first: i64,
-    /// The store time of the last message.
-    pub last: i64,
-    /// The store time of the last message that the group consumed.
-    pub consumed: i64,
-    /// The age of the group's next unconsumed message, in milliseconds.
-    pub delay: i64,
+objects! {
+    /// The time range of a queue's messages and a consumer group's position in it. Times are in Unix milliseconds,
+    /// or 0 if there is no such message.
+    TimeSpan {
+        /// The store time of the last message that the group consumed.
+        consumed: i64 = "consumeTimeStamp",
+        /// The age of the group's next unconsumed message, in milliseconds.
+        delay: i64 = "delayTime",
+        /// The store time of the last message.
+        last: i64 = "maxTimeStamp",
+        queue: MessageQueue = "messageQueue",
+        /// The store time of the first message.
+        first: i64 = "minTimeStamp",
+    }
 }
 
 /// Encodes the response to `QUERY_CONSUME_TIME_SPAN`.
 pub fn encode_time_spans(spans: &[TimeSpan]) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
-        o.list("consumeTimeSpanSet", spans, |out, span| {
-            json::object(out, |o| {
-                o.int("consumeTimeStamp", span.consumed);
-                o.int("delayTime", span.delay);
-                o.int("maxTimeStamp", span.last);
-                o.with("messageQueue", |out| span.queue.write(out));
-                o.int("minTimeStamp", span.first);
-            });
-        });
-    });
-    out
+    encode_object(|o| o.list("consumeTimeSpanSet", spans, |out, span| span.write(out)))
 }
 
 /// Encodes the response to `QUERY_CORRECTION_OFFSET`: an offset per queue id.
 pub fn encode_correction_offsets(offsets: impl IntoIterator<Item = (u32, i64)>) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         o.object("correctionOffsets", |o| {
             for (queue, offset) in offsets {
                 o.raw_key(|out| json::int(out, queue.into()), |out| json::int(out, offset));
             }
         });
-    });
-    out
+    })
 }
 
 /// Encodes the new offset of each queue, for the response to `INVOKE_BROKER_TO_RESET_OFFSET` and the body of
 /// `RESET_CONSUMER_CLIENT_OFFSET`.
 pub fn encode_queue_offsets(offsets: &[(MessageQueue, i64)]) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
-        o.object("offsetTable", |o| {
-            for (queue, offset) in offsets {
-                o.raw_key(|out| queue.write(out), |out| json::int(out, *offset));
-            }
-        });
-    });
-    out
+    encode_object(|o| o.with("offsetTable", |out| super::topics::write_queue_table(out, offsets)))
 }
 
 /// Like [`encode_queue_offsets`], but as a list, which the C++ client expects.
 pub fn encode_queue_offset_list(offsets: &[(MessageQueue, i64)]) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         o.list("offsetTable", offsets, |out, (queue, offset)| {
             json::object(out, |o| {
                 o.str("brokerName", &queue.broker);
@@ -177,16 +105,12 @@ pub fn encode_queue_offset_list(offsets: &[(MessageQueue, i64)]) -> Vec<u8> {
                 o.str("topic", &queue.topic);
             });
         });
-    });
-    out
+    })
 }
 
 /// Decodes the response to `INVOKE_BROKER_TO_RESET_OFFSET`.
 pub fn queue_offsets(bytes: &[u8]) -> Result<Vec<(MessageQueue, i64)>, WireError> {
-    fn offset(r: &mut Reader<'_>) -> Result<i64, WireError> {
-        r.i64()
-    }
-    read_member(bytes, "offsetTable", |r| MessageQueue::read_table(r, offset))
+    read_member(bytes, "offsetTable", Vec::read)
 }
 
 #[cfg(test)]

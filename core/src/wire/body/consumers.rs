@@ -3,120 +3,69 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::heartbeat::{read_subscription, write_subscription};
-use super::{GroupConfig, MessageQueue, read_member, read_strings, try_push};
+use super::object::{Value, encode_object, objects};
+use super::{GroupConfig, MessageQueue, read_member};
 use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
 use crate::wire::types::Subscription;
 
 /// Decodes the body of `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST`: `{"groupConfigList":[..]}`.
 pub fn group_configs(bytes: &[u8]) -> Result<Vec<GroupConfig>, WireError> {
-    read_member(bytes, "groupConfigList", |r| {
-        let mut configs = Vec::new();
-        r.list(|r| {
-            let config = GroupConfig::read(r)?;
-            try_push(&mut configs, config)
-        })?;
-        Ok(configs)
-    })
+    read_member(bytes, "groupConfigList", Value::read)
 }
 
 /// Decodes the subscription in a `CHECK_CLIENT_CONFIG` body, if there is one.
 pub fn checked_subscription(bytes: &[u8]) -> Result<Option<Subscription>, WireError> {
-    read_member(bytes, "subscriptionData", |r| if r.null() { Ok(None) } else { read_subscription(r).map(Some) })
+    read_member(bytes, "subscriptionData", Value::read)
 }
 
-/// The body of `LOCK_BATCH_MQ` and `UNLOCK_BATCH_MQ`: the queues that a client wants to lock or unlock.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LockRequest {
-    /// The consumer group.
-    pub group: String,
-    pub client_id: String,
-    pub queues: Vec<MessageQueue>,
-}
-
-impl LockRequest {
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut request = Self::default();
-        Reader::new(bytes).object(|r, key| {
-            match &*key {
-                "clientId" => request.client_id = r.string()?,
-                "consumerGroup" => request.group = r.string()?,
-                "mqSet" => r.list(|r| {
-                    let queue = MessageQueue::read(r)?;
-                    try_push(&mut request.queues, queue)
-                })?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(request)
-    }
-
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.str("clientId", &self.client_id);
-            o.str("consumerGroup", &self.group);
-            o.list("mqSet", &self.queues, |out, queue| queue.write(out));
-        });
-        out
+objects! {
+    /// The body of `LOCK_BATCH_MQ` and `UNLOCK_BATCH_MQ`: the queues that a client wants to lock or unlock.
+    LockRequest {
+        client_id: String = "clientId",
+        /// The consumer group.
+        group: String = "consumerGroup",
+        queues: Vec<MessageQueue> = "mqSet",
     }
 }
 
 /// Decodes the response to `LOCK_BATCH_MQ`.
 pub fn locked_queues(bytes: &[u8]) -> Result<Vec<MessageQueue>, WireError> {
-    read_member(bytes, "lockOKMQSet", |r| {
-        let mut queues = Vec::new();
-        r.list(|r| {
-            let queue = MessageQueue::read(r)?;
-            try_push(&mut queues, queue)
-        })?;
-        Ok(queues)
-    })
+    read_member(bytes, "lockOKMQSet", Value::read)
 }
 
 /// Encodes the response to `LOCK_BATCH_MQ`: the queues that the client has locked.
 pub fn encode_locked_queues(queues: &[MessageQueue]) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| o.list("lockOKMQSet", queues, |out, queue| queue.write(out)));
-    out
+    encode_object(|o| o.list("lockOKMQSet", queues, |out, queue| queue.write(out)))
 }
 
 /// Encodes the response to `QUERY_TOPIC_CONSUME_BY_WHO`: `{"groupList":[..]}`.
 pub fn encode_topic_groups<'a>(groups: impl IntoIterator<Item = &'a str>) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| o.strings("groupList", groups));
-    out
+    encode_object(|o| o.strings("groupList", groups))
 }
 
 /// Decodes the response to `QUERY_TOPIC_CONSUME_BY_WHO`.
 pub fn topic_groups(bytes: &[u8]) -> Result<Vec<String>, WireError> {
-    read_member(bytes, "groupList", read_strings)
+    read_member(bytes, "groupList", Value::read)
 }
 
 /// Encodes the response to `QUERY_SUBSCRIPTION_BY_CONSUMER`: a group's subscription to a topic.
 pub fn encode_group_subscription(group: &str, topic: &str, subscription: Option<&Subscription>) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         o.str("group", group);
         if let Some(subscription) = subscription {
-            o.with("subscriptionData", |out| write_subscription(out, subscription));
+            o.put("subscriptionData", subscription);
         }
         o.str("topic", topic);
-    });
-    out
+    })
 }
 
 /// Encodes the response to `UPDATE_AND_GET_GROUP_FORBIDDEN`: whether a group may read a topic.
 pub fn encode_readable(group: &str, topic: &str, readable: bool) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         o.str("group", group);
         o.bool("readable", readable);
         o.str("topic", topic);
-    });
-    out
+    })
 }
 
 #[cfg(test)]

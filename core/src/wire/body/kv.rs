@@ -4,55 +4,22 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{read_member, try_push};
+use super::object::{encode_object, objects};
+use super::read_member;
 use crate::wire::WireError;
-use crate::wire::json;
 
-/// A table of strings, `{"table":{"key":"value"}}`. Used for a broker's runtime info and a NameServer's ordered-topic
-/// configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyValues {
-    /// The key-value pairs in wire order.
-    pub entries: Vec<(String, String)>,
-}
-
-impl KeyValues {
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.object("table", |o| {
-                for (key, value) in &self.entries {
-                    o.str(key, value);
-                }
-            });
-        });
-        out
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let entries = read_member(bytes, "table", |r| {
-            let mut entries = Vec::new();
-            r.object(|r, key| {
-                let value = r.string()?;
-                try_push(&mut entries, (key.into_owned(), value))
-            })?;
-            Ok(entries)
-        })?;
-        Ok(Self { entries })
+objects! {
+    /// A table of strings, `{"table":{"key":"value"}}`. Used for a broker's runtime info and a NameServer's
+    /// ordered-topic configuration.
+    KeyValues {
+        /// The key-value pairs in wire order.
+        entries: Vec<(String, String)> = "table",
     }
 }
 
 /// Encodes `kvConfig.json`, which maps each namespace to its keys and values.
 pub fn encode_kv_config(table: &BTreeMap<String, BTreeMap<String, String>>) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
-        o.object("configTable", |o| {
-            for (namespace, keys) in table {
-                o.object(namespace, |o| keys.iter().for_each(|(key, value)| o.str(key, value)));
-            }
-        });
-    });
-    out
+    encode_object(|o| o.put("configTable", table))
 }
 
 /// Decodes `kvConfig.json`, calling `each` with every namespace, key and value. An error from `each` stops the

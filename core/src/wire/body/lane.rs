@@ -3,23 +3,25 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{read_member, try_push};
+use super::object::{Value, encode_object, objects, read_object, write_nonempty};
+use super::read_member;
 use crate::wire::WireError;
-use crate::wire::json::{self, Object, Reader};
+use crate::wire::json::{self, Reader};
 
-/// The response to `OPEN_LANE`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LaneState {
-    /// The index of the first readable entry. Equals `end` if no entry is readable.
-    pub start: u64,
-    /// The index of the next entry.
-    pub end: u64,
-    /// Whether the broker knows of any entry of the lane, even one that has expired.
-    pub exists: bool,
-    /// The entry before `end`, unless it has expired.
-    pub last: Option<LaneEntry>,
-    /// The id of another writer that had the lane open on a live connection.
-    pub displaced: Option<String>,
+objects! {
+    /// The response to `OPEN_LANE`.
+    LaneState {
+        /// The id of another writer that had the lane open on a live connection.
+        displaced: Option<String> = "displaced",
+        /// The index of the next entry.
+        end: u64 = "end" [read = read_index],
+        /// Whether the broker knows of any entry of the lane, even one that has expired.
+        exists: bool = "exists",
+        /// The entry before `end`, unless it has expired.
+        last: Option<LaneEntry> = "last",
+        /// The index of the first readable entry. Equals `end` if no entry is readable.
+        start: u64 = "start" [read = read_index],
+    }
 }
 
 /// A message or a marker in a lane. If its record is corrupt, only `index` is set.
@@ -41,90 +43,46 @@ pub struct LaneEntry {
     pub recall_handle: String,
 }
 
-impl LaneState {
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            if let Some(writer) = &self.displaced {
-                o.str("displaced", writer);
-            }
-            o.int("end", self.end as i64);
-            o.bool("exists", self.exists);
-            if let Some(last) = &self.last {
-                o.object("last", |o| last.write(o));
-            }
-            o.int("start", self.start as i64);
-        });
-        out
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut state = Self::default();
-        Reader::new(bytes).object(|r, key| {
-            match &*key {
-                "displaced" => state.displaced = Some(r.string()?),
-                "end" => state.end = read_index(r)?,
-                "exists" => state.exists = r.bool()?,
-                "last" => state.last = Some(LaneEntry::read(r)?),
-                "start" => state.start = read_index(r)?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(state)
-    }
-}
-
 /// Encodes the response to `READ_LANE`: `{"entries":[..]}`.
 pub fn encode_entries(entries: &[LaneEntry]) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| o.list("entries", entries, |out, entry| json::object(out, |o| entry.write(o))));
-    out
+    encode_object(|o| o.list("entries", entries, |out, entry| entry.write(out)))
 }
 
 /// Decodes the response to `READ_LANE`.
 pub fn decode_entries(bytes: &[u8]) -> Result<Vec<LaneEntry>, WireError> {
-    read_member(bytes, "entries", |r| {
-        let mut entries = Vec::new();
-        r.list(|r| try_push(&mut entries, LaneEntry::read(r)?))?;
-        Ok(entries)
-    })
+    read_member(bytes, "entries", Vec::read)
 }
 
-impl LaneEntry {
-    fn write(&self, o: &mut Object<'_>) {
-        o.int("index", self.index as i64);
-        o.str("key", &self.key);
-        if !self.msg_id.is_empty() {
-            o.str("msgId", &self.msg_id);
-        }
-        o.str("position", &self.position);
-        if let Some(queue_id) = self.queue_id {
-            o.int("queueId", queue_id);
-            o.int("queueOffset", self.queue_offset as i64);
-        }
-        if !self.recall_handle.is_empty() {
-            o.str("recallHandle", &self.recall_handle);
-        }
+impl Value for LaneEntry {
+    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        read_object!(r, Self::default(), {
+            index = "index" [read = read_index],
+            key = "key",
+            msg_id = "msgId",
+            position = "position",
+            queue_id = "queueId" [read = read_queue_id],
+            queue_offset = "queueOffset" [read = read_index],
+            recall_handle = "recallHandle",
+        })
     }
 
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let mut entry = Self::default();
-        r.object(|r, key| {
-            match &*key {
-                "index" => entry.index = read_index(r)?,
-                "key" => entry.key = r.string()?,
-                "msgId" => entry.msg_id = r.string()?,
-                "queueOffset" => entry.queue_offset = read_index(r)?,
-                "recallHandle" => entry.recall_handle = r.string()?,
-                "position" => entry.position = r.string()?,
-                "queueId" => entry.queue_id = u32::try_from(r.i32()?).ok(),
-                _ => r.skip()?,
+    fn write(&self, out: &mut Vec<u8>) {
+        json::object(out, |o| {
+            o.put("index", &self.index);
+            o.str("key", &self.key);
+            write_nonempty(o, "msgId", &self.msg_id);
+            o.str("position", &self.position);
+            if let Some(queue_id) = self.queue_id {
+                o.int("queueId", queue_id);
+                o.put("queueOffset", &self.queue_offset);
             }
-            Ok(())
-        })?;
-        Ok(entry)
+            write_nonempty(o, "recallHandle", &self.recall_handle);
+        });
     }
+}
+
+fn read_queue_id(r: &mut Reader<'_>) -> Result<Option<u32>, WireError> {
+    Ok(u32::try_from(r.i32()?).ok())
 }
 
 fn read_index(r: &mut Reader<'_>) -> Result<u64, WireError> {

@@ -4,9 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::object::{Value, objects};
-use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
+use super::object::objects;
 
 objects! {
     LossTable {

@@ -5,8 +5,8 @@
 //! unknown keys, use defaults for missing keys, and accept the lenient syntax of `wire::json`. The number of decoded
 //! entries is limited (SEC-8).
 //!
-//! A body has an `encode_*` function instead of a struct if the struct would only repeat the arguments. A body that
-//! Skylark never reads has no decoder.
+//! A body has an `encode_*` function instead of a struct if the struct would only repeat the arguments. The macros in
+//! `object` generate the codecs of plain objects.
 
 pub mod bridge;
 pub mod broker_stats;
@@ -35,8 +35,9 @@ pub mod topics;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use self::object::{codecs, encode_object, members, objects};
 use super::WireError;
-use super::json::{self, Object, Reader};
+use super::json::Reader;
 use super::types::DataVersion;
 
 pub use connections::GroupMembers;
@@ -61,94 +62,34 @@ fn try_push<T>(list: &mut Vec<T>, item: T) -> Result<(), WireError> {
     Ok(())
 }
 
-fn read_strings(r: &mut Reader<'_>) -> Result<Vec<String>, WireError> {
-    let mut list = Vec::new();
-    r.list(|r| {
-        let text = r.string()?;
-        try_push(&mut list, text)
-    })?;
-    Ok(list)
-}
-
-impl DataVersion {
-    /// Encodes the version as JSON, for the request and response of `QUERY_DATA_VERSION` and a field of the
-    /// `GET_BROKER_CONFIG` response.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| self.write(o));
-        out
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        Self::read(&mut Reader::new(bytes))
-    }
-
-    fn write(&self, o: &mut Object<'_>) {
-        o.int("counter", self.counter);
-        o.int("stateVersion", self.state_version);
-        o.int("timestamp", self.timestamp);
-    }
-
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let mut version = Self::default();
-        r.object(|r, key| {
-            match &*key {
-                "counter" => version.counter = r.i64()?,
-                "stateVersion" => version.state_version = r.i64()?,
-                "timestamp" => version.timestamp = r.i64()?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(version)
-    }
-}
+members!(DataVersion, Self::default(), {
+    counter = "counter",
+    state_version = "stateVersion",
+    timestamp = "timestamp",
+});
+codecs!(DataVersion);
 
 /// Encodes `{"topicList":[..]}`, the response to every request that lists topics. Some responses also include a broker
 /// address.
 pub fn encode_topics<T: AsRef<str>>(broker: Option<&str>, topics: impl IntoIterator<Item = T>) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         if let Some(address) = broker {
             o.str("brokerAddr", address);
         }
         o.strings("topicList", topics);
-    });
-    out
+    })
 }
 
-/// The response to `GET_ALL_TOPIC_LIST_FROM_NAMESERVER`: `{"topicList":[..]}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TopicList {
-    pub topics: Vec<String>,
-}
-
-impl TopicList {
-    pub fn encode(&self) -> Vec<u8> {
-        encode_topics(None, &self.topics)
+objects! {
+    /// The response to `GET_ALL_TOPIC_LIST_FROM_NAMESERVER`: `{"topicList":[..]}`.
+    TopicList {
+        topics: Vec<String> = "topicList",
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        Ok(Self { topics: read_member(bytes, "topicList", read_strings)? })
-    }
-}
-
-/// The response to `GET_CONSUMER_LIST_BY_GROUP`: `{"consumerIdList":[..]}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConsumerIds {
-    /// Client ids.
-    pub ids: Vec<String>,
-}
-
-impl ConsumerIds {
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| o.strings("consumerIdList", &self.ids));
-        out
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        Ok(Self { ids: read_member(bytes, "consumerIdList", read_strings)? })
+    /// The response to `GET_CONSUMER_LIST_BY_GROUP`: `{"consumerIdList":[..]}`.
+    ConsumerIds {
+        /// Client ids.
+        ids: Vec<String> = "consumerIdList",
     }
 }
 

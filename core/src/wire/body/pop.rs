@@ -5,9 +5,10 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::object::{Value, codecs, encode_object, members, read_object};
 use super::{MAX_ENTRIES, MessageQueue, read_member, try_push};
 use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
+use crate::wire::json::{self, Object, Reader};
 
 /// An ack for messages that were popped together from one queue (`BATCH_ACK_MESSAGE`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,36 +96,29 @@ pub struct AssignmentQuery {
 
 impl AssignmentQuery {
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut query = Self::default();
-        Reader::new(bytes).object(|r, key| {
-            match &*key {
-                "topic" => query.topic = r.string()?,
-                "consumerGroup" => query.group = r.string()?,
-                "clientId" => query.client = r.string()?,
-                "strategyName" => query.strategy = r.string()?,
-                "messageModel" => query.broadcasting = r.text()? == "BROADCASTING",
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(query)
+        let is_broadcasting = |r: &mut Reader<'_>| r.text().map(|model| model == "BROADCASTING");
+        read_object!(Reader::new(bytes), Self::default(), {
+            topic = "topic",
+            group = "consumerGroup",
+            client = "clientId",
+            strategy = "strategyName",
+            broadcasting = "messageModel" [read = is_broadcasting],
+        })
     }
 }
 
 /// Encodes the response to `QUERY_ASSIGNMENT`. If `queues` is `None`, the consumer keeps its current assignment.
 pub fn encode_assignments(queues: Option<&[MessageQueue]>, mode: ConsumeMode) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         if let Some(queues) = queues {
             o.list("messageQueueAssignments", queues, |out, queue| {
                 json::object(out, |o| {
-                    o.with("messageQueue", |out| queue.write(out));
-                    o.str("mode", mode.name());
+                    o.put("messageQueue", queue);
+                    write_mode(o, "mode", &mode.pop);
                 });
             });
         }
-    });
-    out
+    })
 }
 
 /// Whether a consumer group pulls or pops a topic, and how its members share queues in pop mode.
@@ -137,10 +131,13 @@ pub struct ConsumeMode {
     pub share: i32,
 }
 
-impl ConsumeMode {
-    fn name(self) -> &'static str {
-        if self.pop { "POP" } else { "PULL" }
-    }
+fn read_mode(r: &mut Reader<'_>) -> Result<bool, WireError> {
+    Ok(r.text()? == "POP")
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "`members!` passes a reference")]
+fn write_mode(o: &mut Object<'_>, key: &str, is_pop: &bool) {
+    o.str(key, if *is_pop { "POP" } else { "PULL" });
 }
 
 /// The body of `SET_MESSAGE_REQUEST_MODE`, which sets a group's consume mode for a topic.
@@ -152,37 +149,13 @@ pub struct RequestMode {
     pub mode: ConsumeMode,
 }
 
-impl RequestMode {
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.str("consumerGroup", &self.group);
-            o.str("mode", self.mode.name());
-            o.int("popShareQueueNum", self.mode.share);
-            o.str("topic", &self.topic);
-        });
-        out
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        Self::read(&mut Reader::new(bytes))
-    }
-
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let mut request = Self::default();
-        r.object(|r, key| {
-            match &*key {
-                "topic" => request.topic = r.string()?,
-                "consumerGroup" => request.group = r.string()?,
-                "mode" => request.mode.pop = r.text()? == "POP",
-                "popShareQueueNum" => request.mode.share = r.i32()?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(request)
-    }
-}
+members!(RequestMode, Self::default(), {
+    group = "consumerGroup",
+    mode.pop = "mode" [read = read_mode] [write = write_mode],
+    mode.share = "popShareQueueNum",
+    topic = "topic",
+});
+codecs!(RequestMode);
 
 /// The consume modes that operators have set. Stored in `messageRequestMode.json` and returned by
 /// `GET_ALL_MESSAGE_REQUEST_MODE`.
@@ -195,20 +168,18 @@ pub struct ModeTable {
 impl ModeTable {
     pub fn encode(&self) -> Vec<u8> {
         let modes: Vec<_> = self.modes.iter().collect();
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
+        encode_object(|o| {
             o.object("messageRequestModeMap", |o| {
                 for topic in modes.chunk_by(|a, b| a.0.0 == b.0.0) {
                     o.object(&topic[0].0.0, |o| {
                         for ((topic, group), mode) in topic {
                             let entry = RequestMode { topic: topic.clone(), group: group.clone(), mode: **mode };
-                            o.with(group, |out| out.extend_from_slice(&entry.encode()));
+                            o.put(group, &entry);
                         }
                     });
                 }
             });
-        });
-        out
+        })
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {

@@ -58,9 +58,7 @@ impl MemberState {
 impl RaftHealth {
     /// Writes the `raft` object of a `GET_BROKER_HA_STATUS` response, which is Skylark's own addition.
     pub(super) fn write(&self, o: &mut Object<'_>) {
-        if let Some(leader) = &self.leader {
-            o.str("leader", leader);
-        }
+        o.put("leader", &self.leader);
         o.int("term", self.term as i64);
         o.int("toleratedFailures", self.tolerated_failures as i64);
         o.list("members", &self.members, |out, member| {
@@ -68,12 +66,8 @@ impl RaftHealth {
                 o.str("id", &member.id);
                 o.str("address", &member.address);
                 o.str("state", member.state.name());
-                if let Some(ms) = member.last_contact_ms {
-                    o.int("lastContactMs", ms as i64);
-                }
-                if let Some(bytes) = member.lag_bytes {
-                    o.int("lagBytes", bytes as i64);
-                }
+                o.put("lastContactMs", &member.last_contact_ms);
+                o.put("lagBytes", &member.lag_bytes);
             });
         });
     }

@@ -3,10 +3,11 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::object::{codecs, members, objects, write_nonempty};
 use super::try_push;
 use crate::wire::WireError;
 use crate::wire::id::{base64, from_base64};
-use crate::wire::json::{self, Reader};
+use crate::wire::json::{self, Object, Reader};
 
 /// The persistent state of a Raft node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,25 +52,25 @@ impl core::fmt::Debug for LogKey {
     }
 }
 
-/// A setting that an admin request has changed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SettingOverride {
-    pub key: String,
-    pub value: String,
-    /// The index of the leader's last entry at the time of the change.
-    pub version: u64,
-    /// The value in this node's startup configuration at the time of the change.
-    pub configured: String,
-}
+objects! {
+    /// A setting that an admin request has changed.
+    SettingOverride {
+        key: String = "key",
+        value: String = "value",
+        /// The index of the leader's last entry at the time of the change.
+        version: u64 = "version",
+        /// The value in this node's startup configuration at the time of the change.
+        configured: String = "configured",
+    }
 
-/// A queue whose messages have all been deleted.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EmptyQueue {
-    pub topic: String,
-    /// The queue id.
-    pub queue: u32,
-    /// The offset of the queue's next message.
-    pub next: u64,
+    /// A queue whose messages have all been deleted.
+    EmptyQueue {
+        topic: String = "topic",
+        /// The queue id.
+        queue: u32 = "queue",
+        /// The offset of the queue's next message.
+        next: u64 = "next",
+    }
 }
 
 impl EmptyQueue {
@@ -85,129 +86,64 @@ impl EmptyQueue {
     }
 }
 
-/// A member of a Raft group.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RaftMember {
-    /// The Raft node id, which is the number in its `dLegerSelfId` plus one.
-    pub id: u64,
-    /// Whether the node is a learner, which receives the log but does not vote.
-    pub is_learner: bool,
-    /// The `host:port` at which peers reach the node.
-    pub address: String,
+objects! {
+    /// A member of a Raft group.
+    RaftMember {
+        /// The Raft node id, which is the number in its `dLegerSelfId` plus one.
+        id: u64 = "id",
+        /// Whether the node is a learner, which receives the log but does not vote.
+        is_learner: bool = "learns",
+        /// The `host:port` at which peers reach the node.
+        address: String = "address",
+    }
 }
+
+members!(RaftMeta, Self::default(), {
+    group = "group" [write = write_nonempty],
+    group_id = "groupId" [read = read_group_id] [write = write_group_id],
+    term = "term",
+    vote = "vote",
+    min_vote_entry.0 = "needsTerm",
+    min_vote_entry.1 = "needsIndex",
+    lacks_tables = "lacksTables",
+    members = "members",
+    empty_queues = "emptied",
+    tables_in_log = "tablesInLog",
+    tables_outdated = "tablesOutdated",
+    keys = "keys" [read = read_keys] [write = write_keys],
+    settings = "settings",
+});
+codecs!(RaftMeta);
 
 impl RaftMeta {
     /// Encodes `replica.json`.
     pub fn to_file(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            if !self.group.is_empty() {
-                o.str("group", &self.group);
-            }
-            if self.group_id != 0 {
-                o.str("groupId", &alloc::format!("{:016x}", self.group_id));
-            }
-            o.int("term", self.term as i64);
-            o.int("vote", self.vote as i64);
-            o.int("needsTerm", self.min_vote_entry.0 as i64);
-            o.int("needsIndex", self.min_vote_entry.1 as i64);
-            o.bool("lacksTables", self.lacks_tables);
-            o.list("members", &self.members, |out, member| {
-                json::object(out, |o| {
-                    o.int("id", member.id as i64);
-                    o.bool("learns", member.is_learner);
-                    o.str("address", &member.address);
-                });
-            });
-            o.list("emptied", &self.empty_queues, |out, queue| {
-                json::object(out, |o| {
-                    o.str("topic", &queue.topic);
-                    o.int("queue", i64::from(queue.queue));
-                    o.int("next", queue.next as i64);
-                });
-            });
-            o.bool("tablesInLog", self.tables_in_log);
-            o.bool("tablesOutdated", self.tables_outdated);
-            o.list("keys", &self.keys, |out, key| json::object(out, |o| o.str("key", &base64(&key.0))));
-            o.list("settings", &self.settings, |out, setting| {
-                json::object(out, |o| {
-                    o.str("key", &setting.key);
-                    o.str("value", &setting.value);
-                    o.int("version", setting.version as i64);
-                    o.str("configured", &setting.configured);
-                });
-            });
-        });
-        json::pretty(&out)
+        json::pretty(&self.encode())
     }
+}
 
-    /// Decodes `replica.json`.
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut meta = Self::default();
-        Reader::new(bytes).object(|r, key| {
-            let number = |r: &mut Reader<'_>| r.i64().map(|number| number.max(0) as u64);
-            match &*key {
-                "group" => meta.group = r.string()?,
-                "groupId" => {
-                    let invalid = |_| WireError::Malformed { item: "Raft group ID", at: 0 };
-                    meta.group_id = u64::from_str_radix(&r.string()?, 16).map_err(invalid)?;
-                }
-                "term" => meta.term = number(r)?,
-                "vote" => meta.vote = number(r)?,
-                "needsTerm" => meta.min_vote_entry.0 = number(r)?,
-                "needsIndex" => meta.min_vote_entry.1 = number(r)?,
-                "lacksTables" => meta.lacks_tables = r.bool()?,
-                "members" => r.list(|r| {
-                    let mut member = RaftMember::default();
-                    r.object(|r, key| {
-                        match &*key {
-                            "id" => member.id = number(r)?,
-                            "learns" => member.is_learner = r.bool()?,
-                            "address" => member.address = r.string()?,
-                            _ => r.skip()?,
-                        }
-                        Ok(())
-                    })?;
-                    try_push(&mut meta.members, member)
-                })?,
-                "emptied" => r.list(|r| {
-                    let mut queue = EmptyQueue::default();
-                    r.object(|r, key| {
-                        match &*key {
-                            "topic" => queue.topic = r.string()?,
-                            "queue" => queue.queue = number(r)? as u32,
-                            "next" => queue.next = number(r)?,
-                            _ => r.skip()?,
-                        }
-                        Ok(())
-                    })?;
-                    try_push(&mut meta.empty_queues, queue)
-                })?,
-                "tablesInLog" => meta.tables_in_log = r.bool()?,
-                "tablesOutdated" => meta.tables_outdated = r.bool()?,
-                "keys" => r.list(|r| {
-                    r.object(|r, _| {
-                        let key = from_base64(&r.text()?).and_then(|bytes| bytes.try_into().ok());
-                        try_push(&mut meta.keys, LogKey(key.ok_or(WireError::Malformed { item: "log key", at: 0 })?))
-                    })
-                })?,
-                "settings" => r.list(|r| {
-                    let mut setting = SettingOverride::default();
-                    r.object(|r, key| match &*key {
-                        "key" => r.string().map(|text| setting.key = text),
-                        "value" => r.string().map(|text| setting.value = text),
-                        "version" => number(r).map(|version| setting.version = version),
-                        "configured" => r.string().map(|text| setting.configured = text),
-                        _ => r.skip(),
-                    })?;
-                    try_push(&mut meta.settings, setting)
-                })?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(meta)
-    }
+fn read_group_id(r: &mut Reader<'_>) -> Result<u64, WireError> {
+    u64::from_str_radix(&r.text()?, 16).map_err(|_| WireError::Malformed { item: "Raft group ID", at: 0 })
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "`members!` passes a reference")]
+fn write_group_id(o: &mut Object<'_>, key: &str, id: &u64) {
+    o.put(key, &(*id != 0).then(|| alloc::format!("{id:016x}")));
+}
+
+fn read_keys(r: &mut Reader<'_>) -> Result<Vec<LogKey>, WireError> {
+    let mut keys = Vec::new();
+    r.list(|r| {
+        r.object(|r, _| {
+            let key = from_base64(&r.text()?).and_then(|bytes| bytes.try_into().ok());
+            try_push(&mut keys, LogKey(key.ok_or(WireError::Malformed { item: "log key", at: 0 })?))
+        })
+    })?;
+    Ok(keys)
+}
+
+fn write_keys(o: &mut Object<'_>, key: &str, keys: &[LogKey]) {
+    o.list(key, keys, |out, key| json::object(out, |o| o.str("key", &base64(&key.0))));
 }
 
 #[cfg(test)]

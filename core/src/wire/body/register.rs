@@ -4,14 +4,13 @@
 //! The decompressed size is limited (SEC-9).
 
 use alloc::borrow::ToOwned;
-use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::object::{Value, encode_object, read_sorted};
 use super::topics::write_table;
 use super::{TopicConfigTable, try_push};
-use crate::sorted;
 use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
+use crate::wire::json::Reader;
 use crate::wire::types::{DataVersion, RegisterBroker, TopicConfig};
 
 /// Maximum decompressed size of a registration, in bytes.
@@ -19,12 +18,10 @@ pub const MAX_INFLATED: usize = 16 << 20;
 
 /// Encodes a registration body as JSON.
 pub fn encode(broker: &RegisterBroker) -> Vec<u8> {
-    let mut out = Vec::new();
-    json::object(&mut out, |o| {
+    encode_object(|o| {
         o.list("filterServerList", [(); 0], |_, ()| {});
         o.object("topicConfigSerializeWrapper", |o| write_table(&broker.version, &broker.topics, o));
-    });
-    out
+    })
 }
 
 /// Decodes the body of a broker registration, which is either JSON or compressed.
@@ -108,14 +105,6 @@ fn parse_topic(text: &str) -> Option<TopicConfig> {
     let write_queues = next()?.parse().ok()?;
     let perm = next()?.parse().ok()?;
     let filter_type = next()?.to_owned();
-    let mut attributes: Vec<(String, String)> = Vec::new();
-    if let Some(json) = next() {
-        let result = Reader::new(json.as_bytes()).object(|r, key| {
-            let value = r.string()?;
-            try_push(&mut attributes, (key.into_owned(), value))
-        });
-        result.ok()?;
-    }
-    sorted::sort(&mut attributes);
+    let attributes = next().map_or(Ok(Vec::new()), |json| read_sorted(&mut Reader::new(json.as_bytes()))).ok()?;
     Some(TopicConfig { name, read_queues, write_queues, perm, sys_flag: 0, order: false, filter_type, attributes })
 }

@@ -6,7 +6,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{read_strings, try_push};
+use super::object::{Value, encode_object, members};
+use super::try_push;
 use crate::sorted;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};
@@ -49,15 +50,13 @@ impl BrokerData {
 
     /// Encodes the response to `GET_BROKER_MEMBER_GROUP`. The response does not include the `acting_master` field.
     pub fn encode_members(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
+        encode_object(|o| {
             o.object("brokerMemberGroup", |o| {
                 self.write_addresses(o, true);
                 o.str("brokerName", &self.name);
                 o.str("cluster", &self.cluster);
             });
-        });
-        out
+        })
     }
 
     fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
@@ -107,6 +106,14 @@ pub struct QueueData {
     pub sys_flag: i32,
 }
 
+members!(QueueData, Self::default(), {
+    broker = "brokerName",
+    perm = "perm",
+    read_queues = "readQueueNums",
+    sys_flag = "topicSysFlag" | "topicSynFlag",
+    write_queues = "writeQueueNums",
+});
+
 /// The brokers and queues of a topic, as reported by a NameServer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicRoute {
@@ -132,8 +139,7 @@ impl TopicRoute {
     }
 
     pub(crate) fn encode_with_placement(&self, standard: bool, absent: &[&str], home: Option<&str>) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
+        encode_object(|o| {
             if !absent.is_empty() {
                 o.strings(super::placement::ABSENT_KEY, absent);
             }
@@ -142,45 +148,17 @@ impl TopicRoute {
             if let Some(home) = home {
                 o.str(super::placement::HOME_KEY, home);
             }
-            if let Some(conf) = &self.order_conf {
-                o.str("orderTopicConf", conf);
-            }
-            o.list("queueDatas", &self.queues, |out, q| {
-                json::object(out, |o| {
-                    o.str("brokerName", &q.broker);
-                    o.int("perm", q.perm);
-                    o.int("readQueueNums", q.read_queues);
-                    o.int("topicSysFlag", q.sys_flag);
-                    o.int("writeQueueNums", q.write_queues);
-                });
-            });
-        });
-        out
+            o.put("orderTopicConf", &self.order_conf);
+            o.put("queueDatas", &self.queues);
+        })
     }
 
     /// Decodes a route from JSON, with quoted or unquoted broker ids.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut route = Self::default();
         Reader::new(bytes).object(|r, key| match &*key {
-            "brokerDatas" => r.list(|r| {
-                let data = BrokerData::read(r)?;
-                try_push(&mut route.brokers, data)
-            }),
-            "queueDatas" => r.list(|r| {
-                let mut q = QueueData::default();
-                r.object(|r, key| {
-                    match &*key {
-                        "brokerName" => q.broker = r.string()?,
-                        "perm" => q.perm = r.i32()?,
-                        "readQueueNums" => q.read_queues = r.i32()?,
-                        "topicSysFlag" | "topicSynFlag" => q.sys_flag = r.i32()?,
-                        "writeQueueNums" => q.write_queues = r.i32()?,
-                        _ => r.skip()?,
-                    }
-                    Ok(())
-                })?;
-                try_push(&mut route.queues, q)
-            }),
+            "brokerDatas" => r.list(|r| try_push(&mut route.brokers, BrokerData::read(r)?)),
+            "queueDatas" => Vec::read(r).map(|queues| route.queues = queues),
             "orderTopicConf" => {
                 route.order_conf = Some(r.string()?).filter(|conf| !conf.is_empty());
                 Ok(())
@@ -203,20 +181,14 @@ pub struct ClusterInfo {
 impl ClusterInfo {
     /// Encodes the cluster info as JSON.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
+        encode_object(|o| {
             o.object("brokerAddrTable", |o| {
                 for broker in &self.brokers {
                     o.object(&broker.name, |o| broker.write(o, true));
                 }
             });
-            o.object("clusterAddrTable", |o| {
-                for (cluster, names) in &self.clusters {
-                    o.strings(cluster, names);
-                }
-            });
-        });
-        out
+            o.put("clusterAddrTable", &self.clusters);
+        })
     }
 
     /// Decodes cluster info from JSON.
@@ -228,10 +200,7 @@ impl ClusterInfo {
                 data.name = name.into_owned();
                 try_push(&mut info.brokers, data)
             }),
-            "clusterAddrTable" => r.object(|r, cluster| {
-                let names = read_strings(r)?;
-                try_push(&mut info.clusters, (cluster.into_owned(), names))
-            }),
+            "clusterAddrTable" => Vec::read(r).map(|clusters| info.clusters = clusters),
             _ => r.skip(),
         })?;
         Ok(info)

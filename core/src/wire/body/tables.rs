@@ -10,6 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use super::object::{Value, codecs, encode_object, members, read_sorted, write_nonempty};
 use super::try_push;
 use crate::sorted;
 use crate::time::Unix;
@@ -42,9 +43,7 @@ pub struct LightGroupOffsets {
 
 impl LightGroupOffsets {
     fn write(&self, o: &mut Object<'_>) {
-        o.object(&format!("{}@{}", self.prefix, self.group), |o| {
-            self.offsets.iter().for_each(|(name, offset)| o.int(name, *offset));
-        });
+        o.put(&format!("{}@{}", self.prefix, self.group), &self.offsets);
     }
 
     /// The number of offsets may exceed the usual limit for lists. The size of the input still bounds it.
@@ -92,9 +91,7 @@ impl SavedInFlight {
         let key = format!("{}@{}@{}", self.topic, self.group, self.queue);
         o.object(&key, |o| {
             o.int("next", self.next);
-            if let Some(attempt) = &self.ordered_attempt {
-                o.str("order", attempt);
-            }
+            o.put("order", &self.ordered_attempt);
             let mut text = String::new();
             for InFlightRange { first, count, popped_at, visible_at, redeliveries } in &self.ranges {
                 let _ = write!(text, "{first} {count} {} {visible_at} {redeliveries};", popped_at.0);
@@ -148,9 +145,8 @@ pub struct GroupOffsets {
 impl OffsetTable {
     /// Encodes `consumerOffset.json`.
     pub fn to_file(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.object("dataVersion", |o| self.version.write(o));
+        json::pretty(&encode_object(|o| {
+            o.put("dataVersion", &self.version);
             if !self.in_flight.is_empty() {
                 o.object("inFlight", |o| self.in_flight.iter().for_each(|saved| saved.write(o)));
             }
@@ -175,8 +171,7 @@ impl OffsetTable {
                     });
                 }
             });
-        });
-        json::pretty(&out)
+        }))
     }
 
     /// Decodes `consumerOffset.json`.
@@ -230,9 +225,7 @@ fn write_rows<const N: usize>(o: &mut Object<'_>, key: &str, rows: &[[i64; N]]) 
     for (at, number) in rows.as_flattened().iter().enumerate() {
         let _ = write!(text, "{number}{}", if (at + 1) % N == 0 { ';' } else { ' ' });
     }
-    if !text.is_empty() {
-        o.str(key, &text);
-    }
+    write_nonempty(o, key, &text);
 }
 
 fn read_rows<const N: usize>(r: &mut Reader<'_>) -> Result<Vec<[i64; N]>, WireError> {
@@ -246,9 +239,8 @@ fn read_rows<const N: usize>(r: &mut Reader<'_>) -> Result<Vec<[i64; N]>, WireEr
 impl DelayTable {
     /// Encodes `delayOffset.json`.
     pub fn to_file(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.object("dataVersion", |o| self.version.write(o));
+        json::pretty(&encode_object(|o| {
+            o.put("dataVersion", &self.version);
             o.object("offsetTable", |o| {
                 for (level, offset) in &self.levels {
                     o.raw_key(|out| json::int(out, (*level).into()), |out| json::int(out, *offset));
@@ -256,8 +248,7 @@ impl DelayTable {
             });
             write_rows(o, "timerDelivered", &self.timer_ranges);
             write_rows(o, "timerFinished", &self.timer_marks);
-        });
-        json::pretty(&out)
+        }))
     }
 
     /// Decodes `delayOffset.json`.
@@ -317,6 +308,8 @@ pub struct GroupConfig {
     pub attributes: Vec<(String, String)>,
 }
 
+const DEFAULT_POLICY: &str = r#"{"type":"CUSTOMIZED"}"#;
+
 impl GroupConfig {
     /// Creates the default settings for a group.
     pub fn new(name: &str) -> Self {
@@ -333,76 +326,43 @@ impl GroupConfig {
             notify: true,
             consume_timeout_minute: 15,
             sys_flag: 0,
-            retry_policy: r#"{"type":"CUSTOMIZED"}"#.to_owned(),
+            retry_policy: DEFAULT_POLICY.to_owned(),
             subscriptions: String::new(),
             attributes: Vec::new(),
         }
     }
+}
 
-    /// Encodes the settings as JSON.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| self.write(o));
-        out
-    }
+members!(GroupConfig, Self::new(""), {
+    attributes = "attributes" [read = read_sorted],
+    broker_id = "brokerId",
+    broadcast_enable = "consumeBroadcastEnable",
+    consume_enable = "consumeEnable",
+    from_min_enable = "consumeFromMinEnable",
+    orderly = "consumeMessageOrderly",
+    consume_timeout_minute = "consumeTimeoutMinute",
+    name = "groupName",
+    retry_policy = "groupRetryPolicy" [read = read_policy] [write = write_raw],
+    sys_flag = "groupSysFlag",
+    notify = "notifyConsumerIdsChangedEnable",
+    retry_max = "retryMaxTimes",
+    retry_queues = "retryQueueNums",
+    subscriptions = "subscriptionDataSet" [read = read_subscriptions] [write = write_raw],
+    slow_broker_id = "whichBrokerWhenConsumeSlowly",
+});
+codecs!(GroupConfig);
 
-    /// Decodes the settings from JSON, using defaults for missing fields.
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        Self::read(&mut Reader::new(bytes))
-    }
+fn read_policy(r: &mut Reader<'_>) -> Result<String, WireError> {
+    if r.at_object() { r.raw().map(compact) } else { r.skip().map(|()| DEFAULT_POLICY.into()) }
+}
 
-    fn write(&self, o: &mut Object<'_>) {
-        o.object("attributes", |o| {
-            for (key, value) in &self.attributes {
-                o.str(key, value);
-            }
-        });
-        o.int("brokerId", self.broker_id);
-        o.bool("consumeBroadcastEnable", self.broadcast_enable);
-        o.bool("consumeEnable", self.consume_enable);
-        o.bool("consumeFromMinEnable", self.from_min_enable);
-        o.bool("consumeMessageOrderly", self.orderly);
-        o.int("consumeTimeoutMinute", self.consume_timeout_minute);
-        o.str("groupName", &self.name);
-        o.with("groupRetryPolicy", |out| out.extend_from_slice(self.retry_policy.as_bytes()));
-        o.int("groupSysFlag", self.sys_flag);
-        o.bool("notifyConsumerIdsChangedEnable", self.notify);
-        o.int("retryMaxTimes", self.retry_max);
-        o.int("retryQueueNums", self.retry_queues);
-        if !self.subscriptions.is_empty() {
-            o.with("subscriptionDataSet", |out| out.extend_from_slice(self.subscriptions.as_bytes()));
-        }
-        o.int("whichBrokerWhenConsumeSlowly", self.slow_broker_id);
-    }
+fn read_subscriptions(r: &mut Reader<'_>) -> Result<String, WireError> {
+    if r.at_list() { r.raw().map(compact) } else { r.skip().map(|()| String::new()) }
+}
 
-    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let mut config = Self::new("");
-        r.object(|r, key| {
-            match &*key {
-                "attributes" => r.object(|r, key| {
-                    let value = r.string()?;
-                    try_push(&mut config.attributes, (key.into_owned(), value))
-                })?,
-                "brokerId" => config.broker_id = r.i64()?,
-                "consumeBroadcastEnable" => config.broadcast_enable = r.bool()?,
-                "consumeEnable" => config.consume_enable = r.bool()?,
-                "consumeFromMinEnable" => config.from_min_enable = r.bool()?,
-                "consumeMessageOrderly" => config.orderly = r.bool()?,
-                "consumeTimeoutMinute" => config.consume_timeout_minute = r.i32()?,
-                "groupName" => config.name = r.string()?,
-                "groupRetryPolicy" if r.at_object() => config.retry_policy = compact(r.raw()?),
-                "groupSysFlag" => config.sys_flag = r.i32()?,
-                "notifyConsumerIdsChangedEnable" => config.notify = r.bool()?,
-                "retryMaxTimes" => config.retry_max = r.i32()?,
-                "retryQueueNums" => config.retry_queues = r.i32()?,
-                "subscriptionDataSet" if r.at_list() => config.subscriptions = compact(r.raw()?),
-                "whichBrokerWhenConsumeSlowly" => config.slow_broker_id = r.i64()?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        sorted::sort(&mut config.attributes);
-        Ok(config)
+fn write_raw(o: &mut Object<'_>, key: &str, json: &str) {
+    if !json.is_empty() {
+        o.with(key, |out| out.extend_from_slice(json.as_bytes()));
     }
 }
 
@@ -424,9 +384,8 @@ impl GroupTable {
 
     /// Encodes the response to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.object("dataVersion", |o| self.version.write(o));
+        encode_object(|o| {
+            o.put("dataVersion", &self.version);
             o.object("forbiddenTable", |o| {
                 for group in self.forbidden.chunk_by(|a, b| a.0 == b.0) {
                     o.object(&group[0].0, |o| {
@@ -438,11 +397,10 @@ impl GroupTable {
             });
             o.object("subscriptionGroupTable", |o| {
                 for group in &self.groups {
-                    o.object(&group.name, |o| group.write(o));
+                    o.put(&group.name, group);
                 }
             });
-        });
-        out
+        })
     }
 
     /// Decodes `subscriptionGroup.json` or the response to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.

@@ -4,6 +4,7 @@ use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::object::{Value, codecs, encode_object, members, objects, read_sorted};
 use super::{read_member, try_push};
 use crate::sorted;
 use crate::wire::WireError;
@@ -20,44 +21,25 @@ pub struct MessageQueue {
     pub queue_id: i32,
 }
 
-impl MessageQueue {
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
-        json::object(out, |o| {
-            o.str("brokerName", &self.broker);
-            o.int("queueId", self.queue_id);
-            o.str("topic", &self.topic);
-        });
-    }
+members!(MessageQueue, Self::default(), {
+    broker = "brokerName",
+    queue_id = "queueId",
+    topic = "topic",
+});
 
-    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let mut queue = Self::default();
-        r.object(|r, key| {
-            match &*key {
-                "brokerName" => queue.broker = r.string()?,
-                "queueId" => queue.queue_id = r.i32()?,
-                "topic" => queue.topic = r.string()?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(queue)
-    }
-
-    /// Reads a JSON map whose keys are message queues. Accepts three forms: `{{...}: value}`, `{"{...}": value}` and
-    /// `[[{...}, value]]`, where `{...}` is a queue.
-    pub(super) fn read_table<T>(
-        r: &mut Reader<'_>,
-        mut value: impl FnMut(&mut Reader<'_>) -> Result<T, WireError>,
-    ) -> Result<Vec<(Self, T)>, WireError> {
+/// A JSON map whose keys are message queues. The decoder accepts three forms: `{{...}: value}`, `{"{...}": value}` and
+/// `[[{...}, value]]`, where `{...}` is a queue.
+impl<T: Value> Value for Vec<(MessageQueue, T)> {
+    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
         let mut table = Vec::new();
         if r.at_list() {
             r.list(|r| {
                 let (mut queue, mut found) = (None, None);
                 r.list(|r| {
                     if queue.is_none() {
-                        queue = Some(Self::read(r)?);
+                        queue = Some(MessageQueue::read(r)?);
                     } else if found.is_none() {
-                        found = Some(value(r)?);
+                        found = Some(T::read(r)?);
                     } else {
                         r.skip()?;
                     }
@@ -70,80 +52,64 @@ impl MessageQueue {
             })?;
         } else {
             r.object(|r, key| {
-                let queue = Self::read(&mut Reader::new(key.as_bytes()))?;
-                let found = value(r)?;
+                let queue = MessageQueue::read(&mut Reader::new(key.as_bytes()))?;
+                let found = T::read(r)?;
                 try_push(&mut table, (queue, found))
             })?;
         }
         Ok(table)
     }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        write_queue_table(out, self);
+    }
 }
+
+pub(super) fn write_queue_table(out: &mut Vec<u8>, table: &[(MessageQueue, impl Value)]) {
+    json::object(out, |o| {
+        for (queue, value) in table {
+            o.raw_key(|out| queue.write(out), |out| value.write(out));
+        }
+    });
+}
+
+members!(TopicConfig, default_topic(), {
+    attributes = "attributes" [read = read_sorted],
+    order = "order",
+    perm = "perm",
+    read_queues = "readQueueNums",
+    filter_type = "topicFilterType" [read = read_filter_type],
+    name = "topicName",
+    sys_flag = "topicSysFlag",
+    write_queues = "writeQueueNums",
+});
 
 impl TopicConfig {
     /// Encodes the configuration as JSON, as in the response to `GET_TOPIC_CONFIG`.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        json::object(&mut out, |o| self.write(o));
+        self.write(&mut out);
         out
     }
+}
 
-    fn write(&self, o: &mut Object<'_>) {
-        o.object("attributes", |o| {
-            for (key, value) in &self.attributes {
-                o.str(key, value);
-            }
-        });
-        o.bool("order", self.order);
-        o.int("perm", self.perm);
-        o.int("readQueueNums", self.read_queues);
-        o.str("topicFilterType", &self.filter_type);
-        o.str("topicName", &self.name);
-        o.int("topicSysFlag", self.sys_flag);
-        o.int("writeQueueNums", self.write_queues);
-    }
+fn default_topic() -> TopicConfig {
+    let (name, filter_type, attributes) = (String::new(), "SINGLE_TAG".into(), Vec::new());
+    TopicConfig { name, read_queues: 16, write_queues: 16, perm: 6, sys_flag: 0, order: false, filter_type, attributes }
+}
 
-    /// Reads a topic configuration. Also returns the fastjson `$ref` path if the attributes are a reference to another
-    /// topic's attributes.
-    fn read(r: &mut Reader<'_>) -> Result<(Self, Option<String>), WireError> {
-        let mut config = Self {
-            name: String::new(),
-            read_queues: 16,
-            write_queues: 16,
-            perm: 6,
-            sys_flag: 0,
-            order: false,
-            filter_type: "SINGLE_TAG".to_owned(),
-            attributes: Vec::new(),
-        };
-        let mut reference = None;
-        r.object(|r, key| {
-            match &*key {
-                "attributes" => r.object(|r, key| {
-                    let value = r.string()?;
-                    if key == "$ref" {
-                        reference = Some(value);
-                        return Ok(());
-                    }
-                    try_push(&mut config.attributes, (key.into_owned(), value))
-                })?,
-                "order" => config.order = r.bool()?,
-                "perm" => config.perm = r.i32()?,
-                "readQueueNums" => config.read_queues = r.i32()?,
-                "topicFilterType" => {
-                    // Java may encode the enum as its ordinal.
-                    config.filter_type =
-                        if matches!(&*r.text()?, "MULTI_TAG" | "1") { "MULTI_TAG" } else { "SINGLE_TAG" }.into();
-                }
-                "topicName" => config.name = r.string()?,
-                "topicSysFlag" => config.sys_flag = r.i32()?,
-                "writeQueueNums" => config.write_queues = r.i32()?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        sorted::sort(&mut config.attributes);
-        Ok((config, reference))
-    }
+/// Java may encode the enum as its ordinal.
+fn read_filter_type(r: &mut Reader<'_>) -> Result<String, WireError> {
+    Ok(if matches!(&*r.text()?, "MULTI_TAG" | "1") { "MULTI_TAG" } else { "SINGLE_TAG" }.into())
+}
+
+/// Reads a topic configuration. Also returns the fastjson `$ref` path if the attributes are a reference to another
+/// topic's attributes.
+fn read_topic(r: &mut Reader<'_>) -> Result<(TopicConfig, Option<String>), WireError> {
+    let mut config = TopicConfig::read(r)?;
+    let reference = config.attributes.iter().rfind(|(key, _)| key == "$ref").map(|(_, path)| path.clone());
+    config.attributes.retain(|(key, _)| key != "$ref");
+    Ok((config, reference))
 }
 
 /// A broker's topic configurations, as used in the response to `GET_ALL_TOPIC_CONFIG`, in registrations and in
@@ -165,7 +131,7 @@ impl TopicConfigTable {
             "topicConfigTable" => {
                 let mut refs = Vec::new();
                 r.object(|r, name| {
-                    let (mut config, path) = TopicConfig::read(r)?;
+                    let (mut config, path) = read_topic(r)?;
                     config.name = name.into_owned();
                     if let Some(path) = path {
                         refs.push((self.topics.len(), path));
@@ -197,19 +163,15 @@ impl TopicConfigTable {
 
     /// Encodes the response to `GET_ALL_TOPIC_CONFIG`.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
+        encode_object(|o| {
             self.write(o);
             o.object("topicQueueMappingDetailMap", |_| {});
-        });
-        out
+        })
     }
 
     /// Encodes `topics.json`.
     pub fn to_file(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| self.write(o));
-        json::pretty(&out)
+        json::pretty(&encode_object(|o| self.write(o)))
     }
 
     /// Decodes `topics.json` or the response to `GET_ALL_TOPIC_CONFIG`.
@@ -226,7 +188,7 @@ pub fn topic_configs(bytes: &[u8]) -> Result<Vec<TopicConfig>, WireError> {
     read_member(bytes, "topicConfigList", |r| {
         let mut configs = Vec::new();
         r.list(|r| {
-            let (mut config, _) = TopicConfig::read(r)?;
+            let (mut config, _) = read_topic(r)?;
             for (name, value) in &mut config.attributes {
                 if name.starts_with('-') {
                     value.clear();
@@ -241,23 +203,25 @@ pub fn topic_configs(bytes: &[u8]) -> Result<Vec<TopicConfig>, WireError> {
 }
 
 pub(super) fn write_table(version: &DataVersion, topics: &[TopicConfig], o: &mut Object<'_>) {
-    o.object("dataVersion", |o| version.write(o));
+    o.put("dataVersion", version);
     o.object("topicConfigTable", |o| {
         for topic in topics {
-            o.object(&topic.name, |o| topic.write(o));
+            o.put(&topic.name, topic);
         }
     });
 }
 
-/// The offset range of one queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueStats {
-    /// The oldest retained offset.
-    pub min: i64,
-    /// The next write offset.
-    pub max: i64,
-    /// The store time of the last message in Unix milliseconds, or 0 if there is none.
-    pub last_update: i64,
+objects! {
+    /// The offset range of one queue.
+    #[derive(Copy)]
+    QueueStats {
+        /// The store time of the last message in Unix milliseconds, or 0 if there is none.
+        last_update: i64 = "lastUpdateTimestamp",
+        /// The next write offset.
+        max: i64 = "maxOffset",
+        /// The oldest retained offset.
+        min: i64 = "minOffset",
+    }
 }
 
 /// A topic's queues on one broker: the response to `GET_TOPIC_STATS_INFO`.
@@ -269,53 +233,8 @@ pub struct TopicStats {
     pub put_tps: f64,
 }
 
-impl TopicStats {
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        json::object(&mut out, |o| {
-            o.object("offsetTable", |o| {
-                for (queue, stats) in &self.queues {
-                    o.raw_key(
-                        |out| queue.write(out),
-                        |out| {
-                            json::object(out, |o| {
-                                o.int("lastUpdateTimestamp", stats.last_update);
-                                o.int("maxOffset", stats.max);
-                                o.int("minOffset", stats.min);
-                            });
-                        },
-                    );
-                }
-            });
-            o.float("topicPutTps", self.put_tps);
-        });
-        out
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut topic_stats = Self::default();
-        Reader::new(bytes).object(|r, key| {
-            match &*key {
-                "offsetTable" => {
-                    topic_stats.queues = MessageQueue::read_table(r, |r| {
-                        let mut stats = QueueStats::default();
-                        r.object(|r, key| {
-                            match &*key {
-                                "lastUpdateTimestamp" => stats.last_update = r.i64()?,
-                                "maxOffset" => stats.max = r.i64()?,
-                                "minOffset" => stats.min = r.i64()?,
-                                _ => r.skip()?,
-                            }
-                            Ok(())
-                        })?;
-                        Ok(stats)
-                    })?;
-                }
-                "topicPutTps" => topic_stats.put_tps = r.f64()?,
-                _ => r.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(topic_stats)
-    }
-}
+members!(TopicStats, Self::default(), {
+    queues = "offsetTable",
+    put_tps = "topicPutTps",
+});
+codecs!(TopicStats);
