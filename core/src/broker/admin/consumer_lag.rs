@@ -23,7 +23,7 @@ use crate::wire::reply::Reply;
 
 impl<S: Store> Broker<S> {
     /// Returns a consumer group's offsets in the named topics. If no topic is named, covers every topic in which the
-    /// group has offsets.
+    /// group has offsets or waiting retries.
     pub(crate) fn consume_stats(
         &mut self,
         call: Call,
@@ -35,6 +35,7 @@ impl<S: Store> Broker<S> {
         let mut names: Vec<String> = named.map(String::from).collect();
         if names.is_empty() {
             names = self.topics_of_group(group);
+            names.extend(self.uncommitted_retry_topic(group));
         }
         let (group, selected) = (String::from(group), names.clone());
         self.with_current_bounds(call, &|topic| selected.iter().any(|name| name == topic), move |broker| {

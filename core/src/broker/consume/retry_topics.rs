@@ -218,6 +218,15 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Returns a group's own retry topic if retries wait there and the group has never committed an offset in it.
+    pub(crate) fn uncommitted_retry_topic(&self, group: &str) -> Option<String> {
+        Some(format!("{RETRY}{group}")).filter(|name| {
+            !self.has_namesake_offsets(name)
+                && self.has_waiting_retries(group, name)
+                && self.retry_owners(name).is_empty()
+        })
+    }
+
     fn has_waiting_retries(&self, group: &str, name: &str) -> bool {
         let Some(key) = self.tables.topics.get(name).map(|topic| topic.key) else { return false };
         (0..self.log.queues().queue_count(key)).any(|id| self.next_retry(group, key, id).is_some())

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::broker::tests::consumer_groups::consumer_heartbeat;
-use crate::wire::request::Pop;
+use crate::wire::body::ConsumeStats;
+use crate::wire::request::{Admin, Pop};
 use crate::wire::types::Subscription;
 
 const PULL: ConnId = ConnId(20);
@@ -39,25 +40,69 @@ impl Fixture {
         fixture.run(INVISIBLE_MS + REVIVE_MS);
         fixture
     }
+
+    /// Creates a broker whose pull consumer has sent one message back. The retry is not due yet.
+    fn with_send_back() -> Self {
+        let mut fixture = Self::new(Mode::Unordered);
+        fixture.send("a0");
+        fixture.join(PULL, "G", &["T", "%RETRY%G"]);
+        let (queue, max_reconsume_times) = (QueueRef { topic: "T", queue_id: 0 }, None);
+        let (group, origin_topic) = ("G", "T");
+        fixture.ok(Request::SendBack {
+            position: 0,
+            group,
+            delay_level: 0,
+            origin_id: "",
+            origin_topic,
+            max_reconsume_times,
+            failure: None,
+        });
+        fixture.ok(Request::UpdateOffset { group, queue, offset: 1, last_read: None });
+        fixture
+    }
+
+    /// Resets each topic in which the broker reports lag, as `skylark group reset --to latest` does, and lists them.
+    fn reset_to_latest(&mut self) -> Vec<String> {
+        let request = Request::ConsumeStats { group: "G", topic: None, topics: None };
+        let Some(Reply::Body(body)) = self.request(ConnId(1), request) else { panic!("expected statistics") };
+        let queues = ConsumeStats::decode(&body).expect("statistics").queues.into_iter();
+        let topics: Vec<_> = queues.filter(|(_, at)| at.broker > at.consumer).map(|(queue, _)| queue.topic).collect();
+        for topic in &topics {
+            let reset =
+                Admin::ResetOffset { group: "G", topic, queue_id: None, offset: None, timestamp: -1, force: true };
+            assert_eq!(self.code(Request::Admin(reset)), Code::SUCCESS);
+        }
+        topics
+    }
+}
+
+#[test]
+fn a_reset_to_latest_skips_pop_retries() {
+    for is_in_flight in [false, true] {
+        let mut fixture = Fixture::with_waiting_retry();
+        if is_in_flight {
+            assert_eq!(text(&fixture.receive(SIMPLE)), "a0#2");
+        }
+        assert_eq!(fixture.reset_to_latest(), ["%RETRY%G_T"]);
+        fixture.run(INVISIBLE_MS + REVIVE_MS);
+        fixture.send("a1");
+        assert_eq!(text(&fixture.receive(SIMPLE)), "a1#1");
+        fixture.run(INVISIBLE_MS + REVIVE_MS);
+        assert_eq!(fixture.consume(SIMPLE), "a1#2", "later failures are still retried");
+    }
+}
+
+#[test]
+fn a_reset_to_latest_skips_retries_that_the_group_has_never_pulled() {
+    let mut fixture = Fixture::with_send_back();
+    fixture.run(20_000);
+    assert_eq!(fixture.reset_to_latest(), ["%RETRY%G"]);
+    assert_eq!(fixture.world.broker.tables.offsets.get("G", "%RETRY%G", 0), Some(1));
 }
 
 #[test]
 fn retries_follow_a_group_from_pull_to_grpc() {
-    let mut fixture = Fixture::new(Mode::Unordered);
-    fixture.send("a0");
-    fixture.join(PULL, "G", &["T", "%RETRY%G"]);
-    let (queue, max_reconsume_times) = (QueueRef { topic: "T", queue_id: 0 }, None);
-    let (group, origin_topic) = ("G", "T");
-    fixture.ok(Request::SendBack {
-        position: 0,
-        group,
-        delay_level: 0,
-        origin_id: "",
-        origin_topic,
-        max_reconsume_times,
-        failure: None,
-    });
-    fixture.ok(Request::UpdateOffset { group, queue, offset: 1, last_read: None });
+    let mut fixture = Fixture::with_send_back();
     fixture.close(Consumer { conn: PULL, ..SIMPLE });
     fixture.join(SIMPLE.conn, "G", &["T"]);
     assert_eq!(fixture.consume(SIMPLE), "", "the retry is not due");
