@@ -7,7 +7,7 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::scan::PullBatch;
+use super::scan::{PullBatch, ScanLimits};
 use crate::broker::Broker;
 use crate::broker::clients::filter::Filter;
 use crate::broker::tables::topics::Topic;
@@ -117,7 +117,7 @@ impl<S: Store> Broker<S> {
         &self,
         name: &str,
         from: QueueOffset,
-        limits: (usize, usize),
+        limits: ScanLimits,
         filter: &Filter,
     ) -> Result<PullBatch<S::LogSlice>, CacheMiss> {
         let end = self.live_light_state(name).map_or(0, |state| state.max);
@@ -129,7 +129,7 @@ impl<S: Store> Broker<S> {
             }
             Ok(())
         };
-        let mut batch = self.scan((from, end), limits, filter, &mut read_units, |bytes, unit, offset| {
+        let mut batch = self.scan(from..end, limits, filter, &mut read_units, |bytes, unit, offset| {
             Record::parse(bytes).is_ok_and(|(record, _)| {
                 record.position == unit.at && properties::light_offset(record.properties, name) == Some(offset)
             })

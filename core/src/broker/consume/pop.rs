@@ -20,7 +20,7 @@ use core::ops::Range;
 
 use super::batch::{PopResponse, pop_reply};
 use super::failure::Failure;
-use super::scan::PullBatch;
+use super::scan::{PullBatch, ScanLimits};
 use crate::broker::clients::filter::Filter;
 use crate::broker::clients::quotas::QuotaKey;
 use crate::broker::machine::not_master;
@@ -218,7 +218,7 @@ impl<S: Store> Broker<S> {
         if is_full || is_notification {
             return Ok(());
         }
-        let limits = (pop.max - count, self.config.max_transfer_bytes - batch.bytes);
+        let limits = ScanLimits { messages: pop.max - count, bytes: self.config.max_transfer_bytes - batch.bytes };
         let mut scanned = match self.scan_queue((key, id), start as u64, limits, &pop.filter) {
             Ok(scanned) => scanned,
             Err(missing) => {
@@ -239,7 +239,7 @@ impl<S: Store> Broker<S> {
                 !is_other_groups_retry(topic, requested_topic, item.as_ref()) && !is_deleted(item.as_ref())
             });
         }
-        let mut messages = self.select_messages(now, pop, (key, group_queue), &mut scanned);
+        let mut messages = self.select_messages(now, pop, key, group_queue, &mut scanned);
         let next = scanned.next as i64;
         if next <= start {
             return Ok(());
@@ -272,19 +272,14 @@ impl<S: Store> Broker<S> {
         &mut self,
         now: Now,
         pop: &HeldPop,
-        (key, group_queue): (TopicKey, &GroupQueue),
+        key: TopicKey,
+        group_queue: &GroupQueue,
         scanned: &mut PullBatch<S::LogSlice>,
     ) -> Vec<DeliveredMessage> {
         let is_retry_topic = pop.retry == Some(key);
         #[cfg(feature = "grpc")]
         if let Protocol::Grpc(receiver) = &pop.protocol {
-            return self.select_for_receiver(
-                now,
-                (receiver, pop.order.as_deref()),
-                group_queue,
-                is_retry_topic,
-                scanned,
-            );
+            return self.select_for_receiver(now, receiver, pop.order.as_deref(), group_queue, is_retry_topic, scanned);
         }
         let describe = |slice: &S::LogSlice| {
             let (queue_id, offset) = (group_queue.2 as i32, record::queue_offset(slice.as_ref()));
@@ -319,7 +314,7 @@ impl<S: Store> Broker<S> {
             && pop.retry != Some(queue.0)
             && offsets.end - offsets.start < MAX_FILTERED_BACKLOG
             && self
-                .scan_queue(queue, offsets.start as u64, (1, 0), &pop.filter)
+                .scan_queue(queue, offsets.start as u64, ScanLimits::ONE, &pop.filter)
                 .is_ok_and(|scanned| scanned.slices.is_empty() && scanned.next as i64 == offsets.end)
     }
 

@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::restart::PositionCheck;
-use super::scan::PullBatch;
+use super::scan::{PullBatch, ScanLimits};
 use super::source::Source;
 use crate::broker::clients::filter::Filter;
 use crate::broker::clients::groups::ConsumerGroup;
@@ -313,7 +313,7 @@ impl<S: Store> Broker<S> {
         } else if offset as u64 > max {
             (Code::PULL_OFFSET_MOVED, "OFFSET_OVERFLOW_BADLY", max, Vec::new())
         } else {
-            let (from, limits) = (offset as u64, (pull.max, pull.max_bytes));
+            let (from, limits) = (offset as u64, ScanLimits { messages: pull.max, bytes: pull.max_bytes });
             let mut batch = match &pull.source {
                 Source::Queue(topic, id) => self.scan_queue((*topic, *id), from, limits, &pull.filter),
                 Source::Light(name) => self.scan_light(name, from, limits, &pull.filter),

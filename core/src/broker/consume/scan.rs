@@ -6,6 +6,7 @@
 //! - The next offset of a scan skips the entries that the filter rejected.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use crate::broker::Broker;
 use crate::broker::clients::filter::Filter;
@@ -22,6 +23,17 @@ const MAX_SCAN_UNITS: u64 = 800;
 const SCAN_BATCH: usize = 64;
 /// Maximum number of bytes that the SQL92 filter examines in one scan. The last message may exceed the limit.
 const MAX_FILTER_BYTES: usize = 8 << 20;
+
+/// The most that one scan collects. The first match is always included, whatever its size.
+#[derive(Clone, Copy)]
+pub(crate) struct ScanLimits {
+    pub messages: usize,
+    pub bytes: usize,
+}
+
+impl ScanLimits {
+    pub const ONE: Self = Self { messages: 1, bytes: usize::MAX };
+}
 
 /// The result of scanning a queue.
 pub(crate) struct PullBatch<L> {
@@ -40,19 +52,18 @@ impl<L> PullBatch<L> {
 }
 
 impl<S: Store> Broker<S> {
-    /// Scans a queue from `from` and collects matching records, up to `limits`: a number of messages and a number of
-    /// bytes. The first match is always included, whatever its size. A cache miss ends the scan early. A miss at `from`
-    /// is returned as `Err`, so that the caller can load the data and retry.
+    /// Scans a queue from `from` and collects matching records. A cache miss ends the scan early. A miss at
+    /// `from` is returned as `Err`, so that the caller can load the data and retry.
     pub(crate) fn scan_queue(
         &self,
         (topic, queue_id): (TopicKey, u32),
         from: QueueOffset,
-        limits: (usize, usize),
+        limits: ScanLimits,
         filter: &Filter,
     ) -> Result<PullBatch<S::LogSlice>, CacheMiss> {
         let queues = self.log.queues();
         self.scan(
-            (from, queues.bounds(topic, queue_id).max),
+            from..queues.bounds(topic, queue_id).max,
             limits,
             filter,
             &mut |offset, count, units| queues.read(topic, queue_id, offset, count, units),
@@ -64,8 +75,8 @@ impl<S: Store> Broker<S> {
     /// entries, starting at a given offset. `is_expected` checks that a record is the one that its entry refers to.
     pub(super) fn scan(
         &self,
-        (from, end): (QueueOffset, QueueOffset),
-        (max, max_bytes): (usize, usize),
+        Range { start: from, end }: Range<QueueOffset>,
+        limits: ScanLimits,
         filter: &Filter,
         read_units: &mut impl FnMut(QueueOffset, usize, &mut Vec<CqUnit>) -> Result<(), CacheMiss>,
         is_expected: impl Fn(&[u8], &CqUnit, QueueOffset) -> bool,
@@ -73,7 +84,7 @@ impl<S: Store> Broker<S> {
         let mut batch = PullBatch::empty(from);
         let end = end.min(from.saturating_add(MAX_SCAN_UNITS));
         let (mut bytes, mut work) = (0, 0);
-        let mut units: Vec<CqUnit> = Vec::with_capacity(SCAN_BATCH.min(max));
+        let mut units: Vec<CqUnit> = Vec::with_capacity(SCAN_BATCH.min(limits.messages));
         while batch.next < end {
             units.clear();
             if let Err(missing) = read_units(batch.next, SCAN_BATCH.min((end - batch.next) as usize), &mut units) {
@@ -89,7 +100,7 @@ impl<S: Store> Broker<S> {
                     return if batch.next == from { Err(missing) } else { Ok(batch) };
                 }
                 if unit.size > 0 && filter.matches(unit.tags) {
-                    let full = batch.slices.len() == max || bytes + unit.size as usize > max_bytes;
+                    let full = batch.slices.len() == limits.messages || bytes + unit.size as usize > limits.bytes;
                     if full && !batch.slices.is_empty() {
                         return Ok(batch);
                     }

@@ -56,7 +56,7 @@ impl<S: Store> Broker<S> {
             topic: topic.clone(),
             wildcard: None,
         };
-        self.apply_lite_change(now, (conn, &sender), &change, &[])
+        self.apply_lite_change(now, conn, &sender, &change, &[])
     }
 
     /// Returns the retry count and the latest failure of a message, or `None` if it is not in flight under this pop time.

@@ -184,7 +184,8 @@ impl<S: Store> Broker<S> {
         call: Call,
         topic: &str,
         prefix: Option<&str>,
-        (cursor, limit): (Option<i64>, Option<i32>),
+        cursor: Option<i64>,
+        limit: Option<i32>,
     ) -> HandlerResult<S::LogSlice> {
         self.existing_topic(topic)?;
         let first = usize::try_from(cursor.unwrap_or(0)).map_err(|_| {

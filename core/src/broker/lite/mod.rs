@@ -60,7 +60,7 @@ impl<S: Store> Broker<S> {
             Lite::ClientInfo { topic, group, client, max } => self.lite_client_info(topic, group, client, max),
             Lite::GroupInfo { group, lite, top } => self.lite_group_info(call, group, lite, top),
             Lite::Dispatch { group, client: _ } => self.dispatch_lite_group(group),
-            Lite::List { topic, prefix, cursor, limit } => self.list_lite_topics(call, topic, prefix, (cursor, limit)),
+            Lite::List { topic, prefix, cursor, limit } => self.list_lite_topics(call, topic, prefix, cursor, limit),
         };
         self.serve_lite_pops(now);
         result

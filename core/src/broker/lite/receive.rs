@@ -21,6 +21,7 @@ use crate::broker::consume::batch::PopResponse;
 use crate::broker::consume::failure::Failure;
 use crate::broker::consume::pop_requests::{MAX_HOLD_MS, check_pop_limits};
 use crate::broker::consume::receipt::Change;
+use crate::broker::consume::scan::ScanLimits;
 use crate::broker::deferred::RETRY_MS;
 use crate::broker::machine::not_master;
 use crate::broker::parked::loads::LoadWaiter;
@@ -245,10 +246,10 @@ impl<S: Store> Broker<S> {
             self.set_light_offset(group, queue, end);
             return Ok(());
         }
-        let limits = (
-            pop.max_per_topic().min(pop.max - batch.delivered.slices.len()),
-            self.config.max_transfer_bytes - batch.bytes,
-        );
+        let limits = ScanLimits {
+            messages: pop.max_per_topic().min(pop.max - batch.delivered.slices.len()),
+            bytes: self.config.max_transfer_bytes - batch.bytes,
+        };
         let mut scanned = self.scan_light(queue, from, limits, &Filter::All)?;
         self.log.record_corruption(core::mem::take(&mut scanned.corrupt));
         let previous = self.lite.leases.take(key);

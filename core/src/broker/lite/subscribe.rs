@@ -77,7 +77,7 @@ impl<S: Store> Broker<S> {
                 return Ok(None);
             }
             let starts = core::mem::take(&mut pending.starts);
-            self.apply_lite_change(now, (pending.call.conn, &pending.sender), &change, &starts)?;
+            self.apply_lite_change(now, pending.call.conn, &pending.sender, &change, &starts)?;
         }
         self.reply_when_committed(pending.call, Reply::Done)
     }
@@ -113,7 +113,8 @@ impl<S: Store> Broker<S> {
     pub(super) fn apply_lite_change(
         &mut self,
         now: Now,
-        (conn, sender): (ConnId, &(Principal, IpAddr)),
+        conn: ConnId,
+        sender: &(Principal, IpAddr),
         change: &SubscriptionChange,
         starts: &[Option<QueueOffset>],
     ) -> Result<(), Refusal> {

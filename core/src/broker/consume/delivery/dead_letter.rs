@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 use crate::broker::clients::filter::Filter;
 use crate::broker::consume::failure::Failure;
 use crate::broker::consume::receipt::{Receipt, Source};
+use crate::broker::consume::scan::ScanLimits;
 use crate::broker::machine::not_master;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::Call;
@@ -64,7 +65,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the record of a delivery, or `None` if it is deleted or corrupt.
     fn read_delivered(&mut self, receipt: &Receipt) -> Result<Option<S::LogSlice>, CacheMiss> {
-        let (offset, limits) = (receipt.offset as u64, (1, usize::MAX));
+        let (offset, limits) = (receipt.offset as u64, ScanLimits::ONE);
         let mut scanned = match &receipt.source {
             Source::Queue((_, topic, id)) => {
                 let Some(key) = self.log.queues().topic_key(topic) else { return Ok(None) };

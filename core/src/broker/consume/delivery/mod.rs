@@ -79,8 +79,7 @@ impl<S: Store> Broker<S> {
                     max,
                     poll_ms,
                 };
-                let filter = (expression_type.unwrap_or_default(), expression.unwrap_or_default());
-                self.receive(now, call, receiver, filter)
+                self.receive(now, call, receiver, expression_type.unwrap_or_default(), expression.unwrap_or_default())
             }
             Delivery::Ack { group, queue, is_retry_topic, offset, popped_at, lite } => {
                 let source = self.delivery_source(group, queue, is_retry_topic, lite);

@@ -64,7 +64,8 @@ impl<S: Store> Broker<S> {
         now: Now,
         call: Call,
         mut receiver: ReceiveOptions,
-        (expression_type, expression): (&str, &str),
+        expression_type: &str,
+        expression: &str,
     ) -> HandlerResult<S::LogSlice> {
         check_pop_limits(receiver.max, receiver.attempt.as_deref())?;
         if receiver.client.len() > MAX_CLIENT_ID_LEN {
@@ -126,7 +127,8 @@ impl<S: Store> Broker<S> {
     pub(in crate::broker::consume) fn select_for_receiver(
         &mut self,
         now: Now,
-        (receiver, order): (&ReceiveOptions, Option<&str>),
+        receiver: &ReceiveOptions,
+        order: Option<&str>,
         group_queue: &GroupQueue,
         is_retry_topic: bool,
         scanned: &mut PullBatch<S::LogSlice>,
