@@ -704,10 +704,10 @@ impl<S: Store> Broker<S> {
             Request::QueryOffset { group, queue, zero_if_none } => self.query_offset(call, group, queue, zero_if_none),
             Request::ClaimQueue { group, queue, claim } => self.claim_queue(call, group, queue, claim),
             Request::UpdateOffset { group, queue, offset, last_read } => {
-                self.update_offset(call, group, queue, (offset, last_read))
+                self.update_offset(call, group, queue, offset, last_read)
             }
             Request::SearchOffset { queue, timestamp, boundary, lite } => {
-                self.search_offset(call, (queue, lite), timestamp, boundary)
+                self.search_offset(call, queue, lite, timestamp, boundary)
             }
             Request::MaxOffset(queue) => self.max_offset(queue),
             Request::MinOffset(queue) => self.min_offset(call, queue),

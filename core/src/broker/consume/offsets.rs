@@ -157,7 +157,8 @@ impl<S: Store> Broker<S> {
         call: Call,
         group: &str,
         queue: QueueRef<'_>,
-        (offset, last_read): (i64, Option<LastRead>),
+        offset: i64,
+        last_read: Option<LastRead>,
     ) -> HandlerResult<S::LogSlice> {
         if self.is_raft_follower() {
             return Err(not_master());
@@ -244,7 +245,8 @@ impl<S: Store> Broker<S> {
     pub(crate) fn search_offset(
         &mut self,
         call: Call,
-        (queue, lite): (QueueRef<'_>, Option<&str>),
+        queue: QueueRef<'_>,
+        lite: Option<&str>,
         at: Unix,
         boundary: Boundary,
     ) -> HandlerResult<S::LogSlice> {
