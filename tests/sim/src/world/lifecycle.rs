@@ -126,7 +126,7 @@ impl World {
     ///
     /// Does nothing unless every peer has an intact copy of the affected segment and no peer has ever been corrupted.
     /// The node needs such a copy if it later loses its ConsumeQueue files. It then truncates its log at the corrupt
-    /// byte and fetches the rest from a peer.
+    /// byte and fetches the rest from a peer, so one peer must also have the rest.
     pub(super) fn corrupt_member(&mut self, of: usize, down: u64) {
         let (members, random) = (self.members(of), self.nodes[of].random.next());
         let (node, random) = (members[(random % members.len() as u64) as usize], random >> 8);
@@ -140,7 +140,7 @@ impl World {
             let theirs = node::log_segments(&self.nodes[*other].disk);
             !is_corrupt && theirs.get(&name).is_some_and(|theirs| theirs.starts_with(bytes))
         };
-        if members.iter().filter(|other| **other != node).all(is_intact) {
+        if members.iter().filter(|other| **other != node).all(is_intact) && self.has_complete_peer(of, node) {
             self.kill(node, false, down);
             let path = format!("{STORE}/commitlog/{name}");
             if self.nodes[node].disk.corrupt(&path, at % segment, |byte| byte ^ 0x10) {
