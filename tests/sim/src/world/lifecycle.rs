@@ -492,7 +492,8 @@ impl World {
                 if disk.injected_faults().is_empty() && !self.is_healing() {
                     self.cover("store failed to open");
                 }
-                if self.is_healing() {
+                // Events at the very end of the plan still run before the disks are healed.
+                if self.time > self.plan.cluster.seconds * 1_000_000 {
                     return self.record_violation("STO-6", format!("broker {node} cannot open its store: {reason}"));
                 }
                 self.kill(node, false, 2_000_000);
