@@ -57,8 +57,10 @@ fn requests_are_redirected_to_the_broker_that_clients_use() {
     assert_eq!(events.body(), "on a");
     get(&b.broker, "/topics/both?broker=b", &[&resume(&events.start_id)]).assert_error(400, "bad_request", "another");
 
-    let redirects = [&a, &b].map(|to| post(&to.broker, "/topics/both", &["Idempotency-Key: k"], b"").status == 307);
-    assert_ne!(redirects[0], redirects[1], "one broker owns an idempotency key");
+    for path in ["/topics/both", "/topics/new"] {
+        let redirects = [&a, &b].map(|to| post(&to.broker, path, &["Idempotency-Key: k"], b"").status == 307);
+        assert_ne!(redirects[0], redirects[1], "one broker owns an idempotency key");
+    }
 
     // A broker keeps serving with the routes that it has.
     cluster.namesrv.kill();

@@ -110,7 +110,9 @@ export class WasmProducer implements Producer {
       const outbox = this.#client.outbox;
       if (dedupKey !== undefined) {
         if (outbox !== undefined) throw new UsageError("cannot send with dedupKey: an outbox repeats sends itself; remove the option");
-        if (text(dedupKey, "dedupKey") === "") throw new UsageError("invalid dedupKey: use 1 to 255 bytes");
+        if (!/^[^\p{Cc}\p{Cs}]+$/u.test(text(dedupKey, "dedupKey")) || encoder.encode(dedupKey).length > 255) {
+          throw new UsageError("invalid dedupKey: use 1 to 255 bytes of valid Unicode, without control characters");
+        }
         letter = marked(letter, DEDUP, dedupKey);
       }
       if (outbox === undefined && until !== "stored") {
@@ -246,6 +248,9 @@ export class WasmProducer implements Producer {
 function checkOptions(call: string, options: object | undefined, known: readonly string[]): void {
   if ((options as Pick<OutgoingMessage, "lite"> | undefined)?.lite !== undefined) {
     throw new UsageError(`invalid ${call} option: lite is a message field; write { topic, lite, body }`);
+  }
+  if (call !== "send" && (options as SendOptions | undefined)?.dedupKey !== undefined) {
+    throw new UsageError(`invalid ${call} option: only send() takes a dedupKey; send the messages with send(), or remove the option`);
   }
   warnUnknown(call, options, known);
 }

@@ -175,6 +175,13 @@ test("compressed bodies keep their order and are received as they were", async (
   assert.deepEqual(received.map(({ idempotencyKey }) => idempotencyKey), ["0", "1", "2"]);
 });
 
+test("a dedupKey returns the first result, and is refused where it cannot work", async () => {
+  const [producer, message] = [client.producer(), { topic: "once", body: "x" }];
+  assert.deepEqual(await producer.send(message, { dedupKey: "é" }), await other.producer().send(message, { dedupKey: "é" }));
+  for (const dedupKey of ["", "\ud800", "é".repeat(128)]) await assert.rejects(producer.send(message, { dedupKey }), /invalid dedupKey/);
+  await assert.rejects(producer.sendBatch([message], { dedupKey: "k" }), UsageError);
+});
+
 test("a batch that is too large for one request goes in several", async () => {
   const body = new Uint8Array(1 << 20);
   const batch = Array.from({ length: 9 }, () => ({ topic: "large", body }));

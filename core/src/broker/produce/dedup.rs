@@ -76,6 +76,11 @@ impl<S: Store> Broker<S> {
             }
             _ => return Ok(false),
         };
+        // A repeat after a recall schedules the message again.
+        let is_recalled = |handle: &str| self.log.dedup.find(recall_fingerprint(handle)) > Some(at);
+        if send.attempt != Some(Attempt::First) && is_recalled(&response.recall_handle) {
+            return Ok(false);
+        }
         self.statistics.duplicates += 1;
         // The log keeps acks in log order, so the response waits for the whole log.
         let end = self.log.end();
@@ -164,7 +169,16 @@ fn fingerprint(owner: (&str, &str), send: &SendMessage<'_>, header: &SystemPrope
             hasher.update(XxHash64::oneshot(properties, message.body).to_be_bytes());
         }
     }
-    hasher.finalize().first_chunk().map(|hash| Fingerprint::new(i64::from_be_bytes(*hash)))
+    Some(finish(hasher))
+}
+
+/// Returns the fingerprint under which the window holds the recall of a timer message.
+pub(super) fn recall_fingerprint(handle: &str) -> Fingerprint {
+    finish(Sha1::new_with_prefix(handle))
+}
+
+fn finish(hasher: Sha1) -> Fingerprint {
+    Fingerprint::new(hasher.finalize().first_chunk().map_or(0, |hash| i64::from_be_bytes(*hash)))
 }
 
 fn messages<'a>(send: &SendMessage<'a>) -> impl Iterator<Item = BatchEntry<'a>> {

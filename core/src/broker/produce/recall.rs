@@ -8,6 +8,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::dedup::recall_fingerprint;
 use super::types::PutError;
 use crate::broker::{Broker, not_supported};
 use crate::ids::Call;
@@ -96,7 +97,8 @@ impl<S: Store> Broker<S> {
         };
         // A cancellation message is never delivered, so the topic need not be writable, and no lite topic is needed.
         let destination = self.resolve_destination(&send, 0, true)?;
-        let stored = self.put(now, self.peer(call.conn), &send, &SystemProperties::parse(&text), &destination, "")?;
+        let props = SystemProperties { fingerprint: recall_fingerprint(handle).0, ..SystemProperties::parse(&text) };
+        let stored = self.put(now, self.peer(call.conn), &send, &props, &destination, "")?;
         // The Java client records a trace event for a recall only if the response includes the region.
         let fields = [("msgId", key.to_string()), (MSG_REGION, "DefaultRegion".to_string())].into();
         let fields = GenericResponse { code: Code::SUCCESS, fields, body: Vec::new(), slices: Vec::new() };

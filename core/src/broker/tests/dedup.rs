@@ -115,3 +115,11 @@ fn torn_batch_and_rolled_back_message_are_stored_again() {
     world.request(Request::Producer(end));
     assert!(stores(&mut world, 1, half));
 }
+
+#[test]
+fn recalled_message_is_stored_again() {
+    let (mut world, send) = (World::plain(), repeated("__DEDUP_KEY\u{1}k\u{2}TIMER_DELAY_SEC\u{1}900", b"x"));
+    let Some(Reply::Sent(sent)) = world.request(Request::Send(send)) else { panic!("expected a send response") };
+    world.request(Request::Producer(ProducerRequest::Recall { group: None, topic: "T", handle: &sent.recall_handle }));
+    assert_eq!([stores(&mut world, 1, send), stores(&mut world, 1, send)], [true, false]);
+}

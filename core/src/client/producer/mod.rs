@@ -531,14 +531,18 @@ impl Client {
             topic.has_lite_sends = true;
             by_hash(topic.write_queues_on(topic.lite_broker.as_ref()), lite.hash).cloned()
         } else if let Some(hash) = send.hash {
+            // Sharding keys move while a broker is down, so a repeat could miss the first attempt.
+            let is_down = |broker: &&Arc<str>| topic.write_queues_on(Some(broker)).is_empty();
+            if let Some(broker) = send.dedup_hash.and_then(|_| topic.dedup_brokers.iter().find(is_down)) {
+                let error = no_master(broker);
+                return self.on_send_failed(now, id, error, false);
+            }
             select_by_key(topic, hash, &mut self.events)
         } else if let Some((broker, until)) = send.required_broker(topic, now.mono) {
             let Some(queue) = by_hash(topic.write_queues_on(Some(broker)), send.dedup_hash.unwrap_or(id.0 as i32))
             else {
-                let reason = format!(
-                    "broker '{broker}', which may already have this message, has no writable master; retry later, or run `skylark status --forget {broker}` if it is gone for good"
-                );
-                return self.on_send_failed(now, id, ClientError::new(ErrorKind::NoBroker, reason), false);
+                let error = no_master(broker);
+                return self.on_send_failed(now, id, error, false);
             };
             attempt_deadline = until;
             Some(queue.clone())
@@ -626,4 +630,11 @@ impl Client {
         entry.waiting.push_back(id);
         self.refresh_route(now, &topic);
     }
+}
+
+fn no_master(broker: &str) -> ClientError {
+    let reason = format!(
+        "broker '{broker}', which may already have this message, has no writable master; retry later, or run `skylark status --forget {broker}` if it is gone for good"
+    );
+    ClientError::new(ErrorKind::NoBroker, reason)
 }

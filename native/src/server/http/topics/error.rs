@@ -71,8 +71,9 @@ impl ApiError {
 
     /// Returns the error for a send whose message may be stored, but is not known to be durable.
     pub(super) fn unconfirmed(cause: &str) -> Self {
-        let message =
-            format!("{cause}; the message may still be delivered, so sending it again can create a duplicate");
+        let message = format!(
+            "{cause}; the message may still be delivered, so a retry can create a duplicate unless it repeats an Idempotency-Key"
+        );
         Self::new(StatusCode::GATEWAY_TIMEOUT, "unconfirmed", message)
     }
 

@@ -235,7 +235,11 @@ impl BrokerTopics {
             return Ok(-1);
         }
         loop {
-            let route = self.routes.get(&target.topic, max_age).await.map_err(ApiError::unavailable)?;
+            let mut route = self.routes.get(&target.topic, max_age).await.map_err(ApiError::unavailable)?;
+            // Two attempts must not create the topic on two brokers.
+            if route.is_none() && local.queues.is_none() && matches!(access, Access::Idempotent(_)) {
+                route = self.routes.get(DEFAULT_TOPIC, max_age).await.map_err(ApiError::unavailable)?;
+            }
             let result = self.place_by(route.as_deref(), peer, target, access, local);
             if result.is_ok() || max_age <= FRESH_ROUTE_TTL {
                 return result;
@@ -252,12 +256,14 @@ impl BrokerTopics {
         access: Access<'_>,
         local: LocalState,
     ) -> Result<i32, ApiError> {
-        let Some(route) = route.filter(|route| !route.brokers.is_empty() || matches!(access, Access::Lite)) else {
+        let Some(route) =
+            route.filter(|route| !route.brokers.is_empty() || matches!(access, Access::Lite | Access::Idempotent(_)))
+        else {
             // No NameServer lists the topic, so it is on this broker or nowhere.
             return match access {
                 _ if !local.is_master => Err(ApiError::not_master()),
                 Access::Read(Some(name)) if name != self.name => Err(placement::not_on_broker(&target.topic, name)),
-                Access::Keyed(hash) => {
+                Access::Keyed { hash, .. } => {
                     Ok(placement::queue_of(hash, local.queues.map_or(send::DEFAULT_QUEUES, |(_, write)| write)))
                 }
                 _ => Ok(-1),

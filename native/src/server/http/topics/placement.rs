@@ -22,7 +22,7 @@ pub(super) enum Access<'a> {
     /// A send that any writable broker can store.
     AnyQueue,
     /// A send with the hash of its ordering key.
-    Keyed(i32),
+    Keyed { hash: i32, is_idempotent: bool },
     /// A send with the hash of its idempotency key.
     Idempotent(i32),
     /// A stream of a whole topic, or of its part on the named broker.
@@ -39,7 +39,8 @@ impl<'a> Access<'a> {
 
     pub(super) fn send(target: &Target, params: &SendParams) -> Self {
         let unordered = params.dedup_hash.map_or(Self::AnyQueue, Self::Idempotent);
-        if target.lite.is_some() { Self::Lite } else { params.order_hash.map_or(unordered, Self::Keyed) }
+        let keyed = |hash| Self::Keyed { hash, is_idempotent: params.dedup_hash.is_some() };
+        if target.lite.is_some() { Self::Lite } else { params.order_hash.map_or(unordered, keyed) }
     }
 
     pub(super) fn stream(target: &Target, broker: Option<&'a str>) -> Self {
@@ -63,7 +64,14 @@ pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread
     let choice = match access {
         Access::Lite => lite_broker(route).map(any_queue),
         Access::AnyQueue => write_queue(route, spread).map(|choice| any_queue(&choice.broker)),
-        Access::Keyed(hash) => write_queue(route, hash),
+        Access::Keyed { hash, is_idempotent } => {
+            // Ordering keys move while a broker is down, so a repeat could miss the first attempt.
+            let down = dedup_brokers(route).find(|broker| is_idempotent && master_of(route, broker).is_none());
+            if let Some(broker) = down {
+                return Err(no_master(broker));
+            }
+            write_queue(route, hash)
+        }
         Access::Idempotent(hash) => dedup_broker(dedup_brokers(route), hash).map(any_queue),
         Access::Read(Some(name)) if names.contains(&name) => Some(any_queue(name)),
         Access::Read(Some(name)) => return Err(not_on_broker(topic, name)),
@@ -119,12 +127,16 @@ pub(super) fn redirect(route: &TopicRoute, broker: &str, peer: &Peer, target: &T
     let is_valid =
         |address: &&str| address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".:-_[]".contains(&byte));
     let Some(address) = master_of(route, broker).filter(is_valid) else {
-        return ApiError::unavailable(format!("broker [{broker}] has no master or Raft leader; retry later"));
+        return no_master(broker);
     };
     let scheme = if peer.is_tls { "https" } else { "http" };
     let message = format!("broker [{broker}] serves this request; repeat it, with its credentials, at the location");
     let location = Some(format!("{scheme}://{address}{}", target.uri));
     ApiError { location, ..ApiError::new(StatusCode::TEMPORARY_REDIRECT, "moved", message) }
+}
+
+fn no_master(broker: &str) -> ApiError {
+    ApiError::unavailable(format!("broker [{broker}] has no master or Raft leader; retry later"))
 }
 
 pub(super) fn not_on_broker(topic: &str, broker: &str) -> ApiError {
@@ -164,10 +176,16 @@ mod tests {
     #[test]
     fn ordering_key_selects_the_same_queue_as_a_client() {
         for (hash, broker, queue) in [(0, "a", 0), (1, "a", 1), (6, "b", 0), (-7, "b", 1), (i32::MIN, "a", 0)] {
-            assert_eq!(chosen(&route(), Access::Keyed(hash)), (broker.into(), queue), "{hash}");
+            assert_eq!(
+                chosen(&route(), Access::Keyed { hash, is_idempotent: false }),
+                (broker.into(), queue),
+                "{hash}"
+            );
         }
         let ordered = TopicRoute { order_conf: Some("c:1;b:3".into()), ..route() };
-        assert_eq!(chosen(&ordered, Access::Keyed(3)), ("c".into(), 0));
+        assert_eq!(chosen(&ordered, Access::Keyed { hash: 3, is_idempotent: false }), ("c".into(), 0));
+        let repeat = choose(&route(), "t", Access::Keyed { hash: 0, is_idempotent: true }, 0);
+        assert_eq!(repeat.expect_err("c may have the first attempt").status, 503);
     }
 
     #[test]
