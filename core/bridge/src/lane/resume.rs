@@ -192,7 +192,10 @@ impl Lane {
     fn finish_search(&mut self, cx: &mut Context, search: &Search) {
         let offset = search.best.map_or(0, |(_, position)| position.offset + 1);
         if let Some((_, position)) = search.best.filter(|(index, _)| index + 1 == self.writer.lane_end) {
-            return self.start_copying(offset, position.run);
+            // A deleted record was not compared, and a restore can bring back a different one. A run must not have a
+            // mismatch before a match.
+            let run = if position.offset < self.progress.start { self.writer.lane_end } else { position.run };
+            return self.start_copying(offset, run);
         }
         self.progress.forget_losses();
         if search.has_bounds && offset.max(self.progress.start) >= self.progress.end {
