@@ -169,7 +169,8 @@ impl<S: Store> Broker<S> {
             self.tables.offsets.next_pop_offset(now.mono, group_queue, pop.order.as_deref(), limits)
         } else {
             let first = match if topic.starts_with(RETRY) { PopStart::First } else { pop.start } {
-                PopStart::First => min,
+                // A Raft leader trims the queues of a deleted topic only once the deletion is committed.
+                PopStart::First => min.max(self.tables.deleted.first_offset(topic, id) as i64),
                 PopStart::End => max,
                 PopStart::Recent => match self.initial_offset(key, id) {
                     Ok(first) => first.unwrap_or((max - 1).max(min)),
