@@ -35,7 +35,9 @@ impl World {
         self.resend_stalled();
         for node in 0..self.nodes.len() {
             self.heal_disk(node);
-            self.nodes[node].paused_until = 0;
+            if self.nodes[node].paused_until > self.time {
+                self.resume(node);
+            }
             // Undo backward clock jumps, which would otherwise delay deferred messages.
             self.nodes[node].skew += std::mem::take(&mut self.nodes[node].set_back_ms);
             self.nodes[node].disk.crash_at(None);
