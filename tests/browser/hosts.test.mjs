@@ -18,6 +18,8 @@ const RUNTIMES = /** @type {const} */ (["node", "deno", "bun", "workerd"]);
 const MIB = 1 << 20;
 const run = promisify(execFile);
 const { jwks, tokens } = publicKeyTokens();
+// An installation blocks the event loop, so it must not run beside the concurrent tests.
+for (const runtime of RUNTIMES) installRuntime(runtime);
 
 describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
   test("a Durable Object stays within 128 MB with a backlog and with large messages", async (t) => {

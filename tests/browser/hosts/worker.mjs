@@ -13,18 +13,23 @@ WebAssembly.instantiate = async (module, imports) => {
 };
 
 export class Shop extends BrokerObject {
-  #isInAlarm = false;
+  /** `getAlarm` also returns null from just before the handler starts until it ends. */
+  #hasAlarm = false;
+
+  constructor(ctx, env) {
+    super(ctx, env);
+    for (const name of ["setAlarm", "deleteAlarm"]) {
+      const original = ctx.storage[name].bind(ctx.storage);
+      ctx.storage[name] = (...args) => {
+        this.#hasAlarm = name === "setAlarm";
+        return original(...args);
+      };
+    }
+  }
 
   options() {
     starts++;
     return JSON.parse(this.env.OPTIONS);
-  }
-
-  async alarm() {
-    // `getAlarm` returns null while the handler runs.
-    this.#isInAlarm = true;
-    await super.alarm();
-    this.#isInAlarm = false;
   }
 
   async state() {
@@ -32,7 +37,7 @@ export class Shop extends BrokerObject {
     const { storage } = this.ctx;
     const rowBytes = storage.sql.exec("SELECT max(length(value)) AS bytes FROM skylark").one().bytes;
     const alarm = await storage.getAlarm();
-    return { starts, alarm: this.#isInAlarm ? Date.now() : alarm, wasmBytes, rowBytes };
+    return { starts, alarm: alarm ?? (this.#hasAlarm ? Date.now() : null), wasmBytes, rowBytes };
   }
 }
 
