@@ -91,12 +91,13 @@ impl RaftStorage {
         (self.get(self.last()).map_or(0, |meta| meta.term), self.last())
     }
 
-    /// Returns whether an uncommitted entry removes node `id` from the group.
+    /// Returns whether an uncommitted entry removes node `id` from the group, and no later one adds it again.
     pub fn has_pending_removal(&self, id: u64) -> bool {
         let uncommitted = self.list.iter().skip((self.commit_index - self.anchor.0) as usize);
         let changes =
             uncommitted.filter(|meta| meta.is_conf_change).flat_map(|meta| decode_conf_change(&meta.data).changes);
-        changes.into_iter().any(|change| change.node_id == id && change.change_type == ConfChangeType::RemoveNode)
+        let last = changes.rev().find(|change| change.node_id == id);
+        last.is_some_and(|change| change.change_type == ConfChangeType::RemoveNode)
     }
 
     pub fn push(&mut self, meta: EntryMeta) {
