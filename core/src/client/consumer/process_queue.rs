@@ -56,6 +56,9 @@ pub(crate) struct ProcessQueue {
     pub(super) pulled_at: Instant,
     /// The time at which a broker last served a pull, or at which the position was set.
     pub(super) served_at: Instant,
+    /// The time at which the last served pull was sent, or at which the position was set. A paused client can read a
+    /// response long after the broker sent it, so `served_at` would understate the age of the position.
+    pub(super) requested_at: Instant,
     /// The address of the last pull.
     pub(super) source: alloc::string::String,
     /// Whether that broker has served a pull since the position was set or a connection was lost.
@@ -104,8 +107,9 @@ const VERIFY_AFTER_MS: u64 = 100;
 impl ProcessQueue {
     /// Returns what the broker needs to verify the position, unless it has just served it.
     pub(super) fn last_read(&self, now: Now) -> Option<LastRead> {
-        let (age_ms, message) = (now.mono.ms_since(self.served_at), self.window.as_ref()?.last_read);
-        (!self.is_served || self.is_on_slave || age_ms >= VERIFY_AFTER_MS).then_some(LastRead { age_ms, message })
+        let (age_ms, message) = (now.mono.ms_since(self.requested_at), self.window.as_ref()?.last_read);
+        let has_paused = now.mono.ms_since(self.served_at) >= VERIFY_AFTER_MS;
+        (!self.is_served || self.is_on_slave || has_paused).then_some(LastRead { age_ms, message })
     }
 
     pub(crate) fn new(group: GroupId, queue: MessageQueue, existed: bool, skips_commits: bool, ordered: bool) -> Self {
@@ -122,6 +126,7 @@ impl ProcessQueue {
             in_flight: None,
             pulled_at: Instant(0),
             served_at: Instant(0),
+            requested_at: Instant(0),
             source: alloc::string::String::new(),
             is_served: false,
             is_on_slave: false,

@@ -219,6 +219,7 @@ impl Client {
         assigned.seeks_first &= is_redirect;
         if !is_redirect {
             (assigned.served_at, assigned.is_served) = (now.mono, true);
+            assigned.requested_at = assigned.pulled_at;
         }
         match response.code {
             Code::SUCCESS => {

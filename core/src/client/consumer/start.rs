@@ -211,6 +211,7 @@ impl Client {
             let window = assigned.window.insert(AckWindow::new(offset));
             window.last_read = assigned.resume_at.take().and_then(|cursor| Some((offset as i64 - 1, cursor.stored?)));
             (assigned.seek_to, assigned.served_at, assigned.is_served) = (None, now.mono, false);
+            assigned.requested_at = now.mono;
             (assigned.undecoded, assigned.highest_acked, assigned.waiting_since) = (None, 0, None);
             (assigned.is_failing, assigned.seeks_first) = (false, false);
             let (group, topic) = (assigned.group, assigned.queue.topic.clone());

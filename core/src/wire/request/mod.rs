@@ -109,7 +109,7 @@ pub struct PullMessage<'a> {
 /// The origin of the offset in a pull or a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastRead {
-    /// The time since the consumer set its position or a broker last served it, in ms.
+    /// The time since the consumer set its position or sent the last pull that a broker served, in ms.
     pub age_ms: u64,
     /// The offset and store time of the last message that the consumer received.
     pub message: Option<(i64, Unix)>,
