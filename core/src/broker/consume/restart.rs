@@ -51,6 +51,8 @@ pub(super) struct PositionCheck {
     last: Option<(i64, Unix)>,
     /// The offsets that the position skips if their messages were stored after the restart.
     unverified: Range<u64>,
+    /// The offsets to search for the restart if the consumer's last message is gone.
+    before_last: Range<u64>,
     probes: Probes,
 }
 
@@ -69,7 +71,9 @@ impl<S: Store> Broker<S> {
             None => self.unverified_from(group, source).filter(|_| cannot_seek()),
         };
         let (end, last) = (offset.max(0) as u64, last_read.and_then(|last| last.message));
-        PositionCheck { offset, last, unverified: start.unwrap_or(end).min(end)..end, probes: Probes::new() }
+        let before_last = 0..last.map_or(0, |(last, _)| last.max(0) as u64);
+        let unverified = start.unwrap_or(end).min(end)..end;
+        PositionCheck { offset, last, unverified, before_last, probes: Probes::new() }
     }
 
     /// Returns the first offset below a position that new messages have reused, or will.
@@ -90,12 +94,14 @@ impl<S: Store> Broker<S> {
         if (self.is_slave() || last < end) && found.is_none_or(|found| found == stored) {
             return Ok(since_restart);
         }
+        // A clock jump can falsify both the time since the restart and the order of store times.
+        self.search_restart(source, &mut check.before_last)?;
         let newer = Unix(stored.0.saturating_add(1));
         let first_newer = match source {
             Source::Queue(topic, id) => self.log.offset_at((*topic, *id), newer, Boundary::Lower, &mut check.probes)?,
             Source::Light(name) => self.search_light(name, newer, Boundary::Lower)? as i64,
         };
-        Ok(Some(first_newer.min(last).min(since_restart.unwrap_or(last))))
+        Ok(Some(first_newer.min(check.before_last.start as i64).min(since_restart.unwrap_or(last))))
     }
 
     /// Returns whether a group consists of push consumers, or may not have sent its heartbeat yet.
