@@ -65,7 +65,9 @@ pub fn shrink(plan: &Plan, id: &str, mut progress: impl FnMut(&Plan, u32)) -> (P
             let mut smaller = best.clone();
             if let Some(setting) = smaller.cluster.setting(name).filter(|setting| value < **setting) {
                 *setting = value;
-                if fails(&smaller) {
+                // A group without a consumer always violates DEL-1, which would hide the original failure.
+                let has_empty_group = name == "consumers" && value < smaller.cluster.groups;
+                if !has_empty_group && fails(&smaller) {
                     best = smaller;
                     break;
                 }
