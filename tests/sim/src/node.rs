@@ -119,6 +119,8 @@ pub struct Node {
     /// Whether the operator has retired this broker or not added it yet. It runs again for the final check.
     pub is_retired: bool,
     pub backup: Option<SimFs>,
+    /// The offsets that were on disk when each topic was last deleted.
+    pub offsets_at_deletion: BTreeMap<String, OffsetTable>,
     /// Highest commit log offset that any earlier incarnation of this node flushed.
     pub flushed: u64,
     /// Whether a byte of the log was corrupted. The corruption may still be undetected.
@@ -163,6 +165,7 @@ impl Node {
             removing: false,
             is_retired: false,
             backup: None,
+            offsets_at_deletion: BTreeMap::new(),
             flushed: 0,
             corrupted: false,
             messages: 0,

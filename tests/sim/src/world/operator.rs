@@ -70,6 +70,10 @@ impl World {
             }
             (StepKind::DeleteTopic, Some(status)) => {
                 let topic = &topic_name(b);
+                for node in nodes {
+                    let host = &mut self.nodes[node];
+                    host.offsets_at_deletion.insert(topic.clone(), node::offset_table(&host.disk));
+                }
                 self.operate(master, 0, Request::Admin(Admin::DeleteTopic { topic }));
                 self.oracle.on_deletion(broker, topic, status.log.end.0);
             }
@@ -93,8 +97,11 @@ impl World {
 
     /// Tells the ledger that `node` keeps no record below `start`.
     pub(super) fn observe_log_start(&mut self, node: usize, start: u64) {
-        let entries = node::offset_table(&self.nodes[node].disk).entries.into_iter();
-        let subscriptions: Vec<_> = entries.map(|entry| (entry.group, entry.topic)).collect();
+        let host = &self.nodes[node];
+        let saved = node::offset_table(&host.disk);
+        // Deleting a topic removes its offsets, but the file keeps them until the next save.
+        let entries = saved.entries.iter().filter(|entry| host.offsets_at_deletion.get(&entry.topic) != Some(&saved));
+        let subscriptions: Vec<_> = entries.map(|entry| (entry.group.clone(), entry.topic.clone())).collect();
         self.oracle.on_log_start(self.logical_broker(node).unwrap_or(node), start, &subscriptions);
     }
 }
