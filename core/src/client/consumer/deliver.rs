@@ -39,6 +39,12 @@ impl Client {
         let mut has_acked = false;
         for offset in offsets {
             let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
+            // After a truncation, a late ack can name an offset that now belongs to an undelivered message.
+            if (assigned.lock.is_some() || assigned.revoked_at.is_some())
+                && assigned.unacked_mut(*offset).is_some_and(|unacked| unacked.state == DeliveryState::Queued)
+            {
+                continue;
+            }
             let Some(unacked) = assigned.window.as_mut().and_then(|window| window.ack(*offset)) else { continue };
             has_acked = true;
             assigned.highest_acked = assigned.highest_acked.max(*offset);
