@@ -96,6 +96,27 @@ impl Oracle {
         }
     }
 
+    /// Records the log `segments` of a promoted slave. If the slave had diverged, it has other records in place of the
+    /// master's unreplicated ones, so the end of its log does not reveal their loss.
+    pub fn on_promoted(&mut self, broker: usize, segments: &BTreeMap<String, Vec<u8>>) {
+        let acks = &self.brokers.entry(broker).or_default().acks;
+        let bytes_at = |at: u64| {
+            segments.iter().find_map(|(name, bytes)| {
+                let offset = at.checked_sub(name.parse().ok()?)?;
+                bytes.get(offset as usize..).filter(|rest| !rest.is_empty())
+            })
+        };
+        for (body, copies) in &mut self.ledger.copies {
+            for copy in copies.iter_mut().filter(|copy| copy.broker == broker) {
+                let Some(bytes) = bytes_at(copy.range.start) else { continue };
+                let is_present = Record::parse(bytes).is_ok_and(|(record, _)| record.body.starts_with(body));
+                if !is_present && acks.get(&copy.range.start).is_none_or(|ack| !ack.replicated) {
+                    copy.fate.get_or_insert(Fate::Truncated);
+                }
+            }
+        }
+    }
+
     /// Records that the log of `broker` starts at `start`. `subscriptions` has each group and topic with a saved offset.
     pub fn on_log_start(&mut self, broker: usize, start: u64, subscriptions: &[(String, String)]) {
         let deletions = &self.brokers.entry(broker).or_default().deletions;

@@ -117,7 +117,9 @@ impl World {
         self.nodes[node].disk.crash_at(None);
         self.heal_disk(node);
         self.oracle.on_disk_replaced(node, &node::offset_table(&self.nodes[node].disk));
-        let start = node::log_segments(&self.nodes[node].disk).keys().find_map(|name| name.parse().ok()).unwrap_or(0);
+        let segments = node::log_segments(&self.nodes[node].disk);
+        self.oracle.on_promoted(node, &segments);
+        let start = segments.keys().find_map(|name| name.parse().ok()).unwrap_or(0);
         self.oracle.on_trimmed(node, start);
         self.observe_log_start(node, start);
     }
