@@ -286,7 +286,14 @@ fn persist_recovery<F: FileSystem>(
     let (log_dir, queue_dir) = (dir.join("commitlog"), dir.join("consumequeue"));
     let maybe_unflushed =
         log.trailer(recovered.end).unwrap_or_default().max(recovered.report.scanned_from)..recovered.end;
-    if let Some(range) = recovered.must_zero.take().filter(|_| !planted(Bug::CutComesBack)) {
+    if let Some(mut range) = recovered.must_zero.take().filter(|_| !planted(Bug::CutComesBack)) {
+        // The range may hold the only trailer that shows that a corrupt record was flushed. Without one, a recovery
+        // before the next checkpoint would truncate the log at that record (STO-3).
+        let corrupt_end = recovered.report.corrupt.iter().map(|corrupt| corrupt.at.plus(corrupt.len)).max();
+        if let Some(flushed) = corrupt_end.filter(|flushed| *flushed <= range.start) {
+            range.start =
+                log.write_trailer(range.start, flushed).map_err(io_error("write a flush trailer in", &log_dir))?;
+        }
         let had_garbage = log.zero(range).map_err(io_error("truncate the incomplete end of the log in", &log_dir))?;
         recovered.report.torn |= had_garbage;
     }

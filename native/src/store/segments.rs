@@ -509,6 +509,18 @@ impl<F: FileSystem> Segments<F> {
         trailer::decode(&bytes, end)
     }
 
+    /// Durably writes a flush trailer at `end`. Returns the position after it, or `end` if the segment or the disk has no
+    /// space for it.
+    pub fn write_trailer(&self, end: LogPos, flushed: LogPos) -> io::Result<LogPos> {
+        let (offset, len) = (end.0 % self.size, TRAILER_LEN as u64);
+        let Some(segment) = self.segment(end).filter(|_| offset + len <= self.size) else { return Ok(end) };
+        match segment.file.write_at(&trailer::encode(end, flushed), offset) {
+            Ok(()) => segment.file.sync_data().map(|()| end.plus(len)),
+            Err(error) if is_disk_full(&error) => Ok(end),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Reads `range` and writes it back, so that the next flush covers it. After a failed flush, the page cache may
     /// hold pages that are marked clean but are not on disk, and no later flush would otherwise write them (DUR-5).
     pub fn rewrite(&self, range: Range<LogPos>) -> io::Result<()> {
