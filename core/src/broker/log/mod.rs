@@ -59,6 +59,7 @@ use crate::store::corruption::CorruptRange;
 use crate::store::dedup::DedupWindow;
 use crate::store::light::{LightKey, LightQueues};
 use crate::store::recovery::{RecoveredStore, Undispatched};
+use crate::store::trailer::TRAILER_LEN;
 use crate::store::{Store, StoreError, StoreRequest, StoreRequestKind, Table};
 use crate::time::{Instant, Now, Unix, earliest};
 use crate::wire::ha::HAS_REPLICATION;
@@ -307,6 +308,10 @@ impl<S: Store, A> Log<S, A> {
                 Ok(buffer) => {
                     if self.commit_log.handle_written(at, buffer).is_some() {
                         self.dispatch_visible();
+                        // Without space for a flush trailer, only a checkpoint shows recovery how far the log is flushed.
+                        if self.segment_size() - self.end().0 % self.segment_size() < TRAILER_LEN as u64 {
+                            self.request_checkpoint(now);
+                        }
                     }
                 }
                 Err(error) => self.fail(error),
