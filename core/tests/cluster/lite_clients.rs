@@ -418,7 +418,8 @@ fn consumers_that_run_across_a_restore_get_every_new_message() {
         let received = member.take(&mut world);
         let mut bodies: Vec<_> = received.iter().filter_map(Message::text).collect();
         bodies.sort_unstable();
-        assert_eq!(bodies, new, "lite: {is_lite}");
+        // The second broker has stored a0 since its own start, so it cannot know that the consumer has it.
+        assert_eq!(bodies, [&["a0"], new].concat(), "lite: {is_lite}");
         assert!(world.events.iter().any(|(_, event)| matches!(event, Event::Gap { .. })));
     }
 }
