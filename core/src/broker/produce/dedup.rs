@@ -27,7 +27,7 @@ use crate::wire::codes::Code;
 use crate::wire::reply::{Positions, Reply, SendResponse};
 use crate::wire::request::{Attempt, SendMessage};
 
-/// Properties that tracing libraries can set anew for each attempt.
+/// Properties that tracing libraries can change for each attempt.
 const TRACE_PROPERTIES: [&str; 5] = ["traceparent", "tracestate", "TRACE_CONTEXT", "sw8", "sw8-x"];
 
 impl<S: Store> Broker<S> {

@@ -634,7 +634,7 @@ impl Client {
 
 fn no_master(broker: &str) -> ClientError {
     let reason = format!(
-        "broker '{broker}', which may already have this message, has no writable master; retry later, or run `skylark status --forget {broker}` if it is gone for good"
+        "broker '{broker}', which may already have this message, has no writable master; retry later, or run `skylark status --forget {broker}` if it will not return"
     );
     ClientError::new(ErrorKind::NoBroker, reason)
 }

@@ -66,7 +66,7 @@ pub struct SendMessage<'a> {
     pub body: &'a [u8],
 }
 
-/// What the sender of an idempotent send knows about earlier attempts: the header field `z`.
+/// Tells the broker whether an idempotent send has had earlier attempts: the header field `z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
     /// The send's key has never been used.
