@@ -27,7 +27,8 @@ pub(crate) fn check_exemptions(files: &[(String, String)]) -> Vec<(&'static str,
         let message = "cannot read `files.includes`; the file must exist and be plain JSON".to_owned();
         return vec![(CONFIG, Violation { line: 0, message })];
     };
-    let exempt = includes.iter().filter_map(|entry| entry.as_str()?.strip_prefix('!'));
+    let exempt =
+        includes.iter().filter(|entry| *entry != "!!target").filter_map(|entry| entry.as_str()?.strip_prefix('!'));
     exempt
         .filter(|exempt| files.iter().all(|(path, _)| path != exempt))
         .map(|exempt| {
