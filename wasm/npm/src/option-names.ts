@@ -69,9 +69,20 @@ export function hasOnlyCommonFields(message: OutgoingMessage): boolean {
   return true;
 }
 
-export const SEND_OPTIONS = namesOf<SendOptions>({ by: true, signal: true, queue: true, oneway: true, until: true, dedupKey: true });
+export const SEND_OPTIONS = namesOf<SendOptions>({
+  by: true,
+  signal: true,
+  queue: true,
+  oneway: true,
+  until: true,
+  dedupKey: true,
+});
 
-export const BATCH_OPTIONS = namesOf<Omit<SendOptions, "oneway" | "until" | "dedupKey">>({ by: true, signal: true, queue: true });
+export const BATCH_OPTIONS = namesOf<Omit<SendOptions, "oneway" | "until" | "dedupKey">>({
+  by: true,
+  signal: true,
+  queue: true,
+});
 
 export const TRANSACTION_OPTIONS = namesOf<TransactionOptions>({ by: true });
 
