@@ -217,6 +217,7 @@ pub struct Oracle {
     queue_by_key: BTreeMap<(u64, u64), QueuePosition>,
     /// Whether each logical broker is a Raft group. If so, each node of the group has its own clock and store.
     uses_raft: bool,
+    has_slaves: bool,
     topics: u64,
     first_broker: usize,
     sent: BTreeMap<u64, SendRecord>,
@@ -262,6 +263,7 @@ impl Oracle {
             orderly_groups: (plan.cluster.ordered * plan.cluster.groups) as usize,
             queue_by_key: BTreeMap::new(),
             uses_raft: plan.cluster.members > 0,
+            has_slaves: plan.cluster.slaves > 0,
             topics: plan.cluster.topics,
             first_broker: plan.cluster.namesrvs as usize,
             sent: BTreeMap::new(),
@@ -577,8 +579,11 @@ impl Oracle {
             self.check_not_recalled(number)?;
             self.check_delivered_once(number, reported.queue_pos)?;
         }
+        let has_slaves = self.has_slaves;
         let broker = self.broker(reported.queue_pos.broker);
-        if broker.lost_permanently.contains(&(reported.position, reported.key.clone())) {
+        // A slave serves the tail that its master has lost until the two have compared their logs.
+        let may_be_from_slave = has_slaves && time < broker.started_at + 1_000_000;
+        if !may_be_from_slave && broker.lost_permanently.contains(&(reported.position, reported.key.clone())) {
             let description = format!("message {number} at {reported:?} was truncated from the log but reappeared");
             return Err(("STO-5", description));
         }
