@@ -66,7 +66,7 @@ fn requests_are_redirected_to_the_broker_that_clients_use() {
     cluster.namesrv.kill();
     post(&a.broker, "/topics/both?orderKey=0", &[], b"without a NameServer").ok();
     assert_eq!(events.body(), "without a NameServer");
-    get(&a.broker, "/topics/TBW102", &[]).assert_error(503, "unavailable", "NameServer");
+    get(&a.broker, "/topics/never-looked-up", &[]).assert_error(503, "unavailable", "NameServer");
 }
 
 #[test]
