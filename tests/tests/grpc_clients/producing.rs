@@ -168,7 +168,9 @@ pub(super) fn message_group_keeps_its_order_across_languages(cx: &Context<'_>) {
     cx.set_up_on_one_master("FIFO", 8);
     cx.create_group(&cx.name, json!({"consumeMessageOrderly": true}));
     let drivers = Driver::all();
-    let open = |driver| Driver::open(driver, cx.arguments("producer", &Value::Null)).expect("producer");
+    // Behind a proxy, the endpoint depends on the client.
+    let arguments = |driver| Context { driver, name: cx.name.clone(), ..*cx }.arguments("producer", &Value::Null);
+    let open = |driver| Driver::open(driver, arguments(driver)).expect("producer");
     let producers: Vec<_> = drivers.iter().map(|driver| open(driver)).collect();
     let sent: Vec<String> = (0..12).map(|number| number.to_string()).collect();
     for (body, producer) in sent.iter().zip(producers.iter().cycle()) {
