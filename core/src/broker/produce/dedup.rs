@@ -164,7 +164,7 @@ fn fingerprint(owner: (&str, &str), send: &SendMessage<'_>, header: &SystemPrope
             let hash = |seed, text: &str| XxHash64::oneshot(seed, text.as_bytes());
             // Apache's Go client encodes the properties in a random order.
             let properties = properties::iter(message.properties)
-                .filter(|(name, _)| *name != UNIQ_KEY && !TRACE_PROPERTIES.contains(name))
+                .filter(|(name, _)| !TRACE_PROPERTIES.contains(name))
                 .fold(message.flag as u64, |sum, (name, value)| sum.wrapping_add(hash(hash(0, name), value)));
             hasher.update(XxHash64::oneshot(properties, message.body).to_be_bytes());
         }
