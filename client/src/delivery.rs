@@ -130,7 +130,11 @@ impl Delivery {
     fn settle(&self, report: impl FnOnce(&mut Client, Now, ConsumerId, &MessageQueue, u64)) {
         let DeliveryState { handle, consumer, queue, message, is_settled, .. } = &*self.0;
         if !is_settled.swap(true, Ordering::Relaxed) {
-            handle.shared.with(|state, now| report(&mut state.machine, now, *consumer, queue, message.offset));
+            handle.shared.with(|state, now| {
+                if !state.machine.is_replaced(*consumer, queue, message) {
+                    report(&mut state.machine, now, *consumer, queue, message.offset);
+                }
+            });
         }
     }
 }

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::process_queue::{DeliveryState, PopOutcome, Unacked};
 use super::received::{Batch, Received};
 use crate::client::error::{ClientError, corrupt_message};
-use crate::client::message::MessageQueue;
+use crate::client::message::{Message, MessageQueue};
 use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, ConsumerId, Event};
 use crate::time::Now;
@@ -33,6 +33,13 @@ impl Client {
             }
         }
         self.process_pending(now);
+    }
+
+    /// Returns whether the offset of a delivered message now belongs to another message, as it can after a restore.
+    pub fn is_replaced(&mut self, consumer: ConsumerId, queue: &MessageQueue, message: &Message) -> bool {
+        let assigned = self.consumers.assignment(consumer, queue).and_then(|id| self.consumers.assigned.get_mut(&id));
+        let unacked = assigned.and_then(|assigned| assigned.unacked_mut(message.offset));
+        unacked.is_some_and(|unacked| unacked.message.stored != message.stored)
     }
 
     pub(crate) fn apply_acks(&mut self, now: Now, assign: AssignId, offsets: &[u64]) {
