@@ -133,6 +133,7 @@ fn replies_round_trip_in_both_serializations() {
             min: 0,
             max: i64::MAX,
             suggested_broker: 0,
+            previous: None,
             slices,
         };
         round_trip_reply(binary, &Reply::Pulled(pulled), |response| {

@@ -234,6 +234,9 @@ fn write_other_response<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut
             w.int("minOffset", pulled.min);
             w.int("nextBeginOffset", pulled.next);
             w.int("suggestWhichBrokerId", pulled.suggested_broker);
+            if let Some(stored) = pulled.previous {
+                w.int("lastStoreTimestamp", stored.0);
+            }
         }
         Reply::Queried { last_indexed: (time, at), .. } => {
             w.int("indexLastUpdatePhyoffset", at.0 as i64);

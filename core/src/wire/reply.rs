@@ -90,8 +90,17 @@ pub struct PullResponse<L> {
     pub max: i64,
     /// The id of the broker to pull from next. The master has id 0.
     pub suggested_broker: i64,
+    /// The store time of the message before `next`, which identifies the log's history. A Skylark extension.
+    pub previous: Option<Unix>,
     /// The records, in order. Their concatenation is the frame body.
     pub slices: Vec<L>,
+}
+
+impl<L> PullResponse<L> {
+    /// Creates a response without messages or offset bounds.
+    pub const fn empty(code: Code, remark: &'static str, next: i64) -> Self {
+        Self { code, remark, next, min: 0, max: 0, suggested_broker: 0, previous: None, slices: Vec::new() }
+    }
 }
 
 /// A response with arbitrary header fields, a body and records, for requests that have no dedicated variant.

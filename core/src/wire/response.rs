@@ -6,6 +6,7 @@ use super::WireError;
 use super::codes::Code;
 use super::decimal::{parse_i32, parse_i64};
 use super::frame::Frame;
+use crate::time::Unix;
 
 /// A response that borrows from its frame.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +46,8 @@ pub struct PullReceipt<'a> {
     pub max: i64,
     /// The id of the broker to pull from next.
     pub suggested_broker: i64,
+    /// The store time of the message before `next`, if the broker reports it.
+    pub previous: Option<Unix>,
     /// The messages as a sequence of records, for `Record::parse`.
     pub records: &'a [u8],
 }
@@ -99,6 +102,7 @@ impl<'a> Response<'a> {
             min: self.long("minOffset")?,
             max: self.long("maxOffset")?,
             suggested_broker: self.long("suggestWhichBrokerId")?,
+            previous: self.long("lastStoreTimestamp").ok().map(Unix),
             records: self.body,
         })
     }

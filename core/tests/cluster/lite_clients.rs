@@ -26,10 +26,7 @@ fn cluster() -> World {
 }
 
 fn cluster_with(edit: impl FnOnce(&mut BrokerConfig)) -> World {
-    start_cluster(World::new(), edit)
-}
-
-fn start_cluster(mut world: World, edit: impl FnOnce(&mut BrokerConfig)) -> World {
+    let mut world = World::new();
     let names = [world.namesrv()];
     let broker = world.broker(&names, edit);
     world.as_broker(broker).handle_authenticated(TEST, &Principal::Operator);
@@ -420,14 +417,18 @@ fn consumers_that_run_across_a_restore_get_every_new_message() {
         bodies.sort_unstable();
         // The second broker has stored a0 since its own start, so it cannot know that the consumer has it.
         assert_eq!(bodies, [&["a0"], new].concat(), "lite: {is_lite}");
+        let mut is_replaced = |m: &Message| world.as_client(client).is_replaced(member.1, &m.queue, m);
+        assert!(!is_lite || is_replaced(&old[1]), "a late ack must not settle the new message");
+        assert!(!received.iter().any(is_replaced));
         assert!(world.events.iter().any(|(_, event)| matches!(event, Event::Gap { .. })));
     }
 }
 
 #[test]
 fn saved_cursors_and_consumers_without_a_message_get_every_message_after_a_restore() {
-    // This test covers guarantee ORD-1.
-    let mut world = cluster();
+    // This test covers guarantee ORD-1. The second broker is older than the positions, so its start reveals nothing,
+    // as after a second restart or a failover.
+    let [mut world, mut restored] = [cluster(), cluster()];
     send(&mut world, &["a0", "a1"]);
     let client = world.client(&[0]);
     let saved = read(&mut world, client, "a", (StartFrom::First, None), "*").take(&mut world)[0].cursor().to_string();
@@ -441,9 +442,7 @@ fn saved_cursors_and_consumers_without_a_message_get_every_message_after_a_resto
     world.run(5000);
     world.kill(1);
 
-    let mut restored = World::new();
-    restored.now = world.now;
-    let mut restored = start_cluster(restored, |_| {});
+    restored.run(world.now.mono.ms_since(restored.now.mono));
     send(&mut restored, &["ax", "ay", "az"]);
     restored.isolate(1, &[0, 2]);
     world.run(restored.now.mono.ms_since(world.now.mono));

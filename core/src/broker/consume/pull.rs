@@ -49,17 +49,8 @@ const HOLD_AFTER_UNFILTERED_MS: u64 = 1000;
 impl<S: Store> Broker<S> {
     pub(crate) fn pull(&mut self, now: Now, call: Call, pull: &PullMessage<'_>) -> HandlerResult<S::LogSlice> {
         if self.is_slave() && !self.config.slave_read {
-            let (code, remark, next) = (Code::PULL_RETRY_IMMEDIATELY, "SLAVE_READ_DISABLED", pull.offset);
-            let (min, max, suggested_broker) = (0, 0, 0);
-            return Ok(Some(Reply::Pulled(PullResponse {
-                code,
-                remark,
-                next,
-                min,
-                max,
-                suggested_broker,
-                slices: Vec::new(),
-            })));
+            let response = PullResponse::empty(Code::PULL_RETRY_IMMEDIATELY, "SLAVE_READ_DISABLED", pull.offset);
+            return Ok(Some(Reply::Pulled(response)));
         }
         let topic = &*light::addressed_topic(pull.topic, pull.lite);
         let held = self.validate_pull(now, call, pull, topic)?;
@@ -83,7 +74,14 @@ impl<S: Store> Broker<S> {
         commit: Option<i64>,
         mut check: PositionCheck,
     ) -> HandlerResult<S::LogSlice> {
-        match self.first_reused(&pull.source, &mut check) {
+        let reused = self.first_reused(&pull.source, &mut check).and_then(|reused| {
+            if check.needs_previous && reused.is_none() {
+                // Load the record, so that the response has its store time.
+                self.stored_before(&pull.source, pull.offset)?;
+            }
+            Ok(reused)
+        });
+        match reused {
             Ok(None) => self.mark_verified(&pull.group, &pull.source),
             Ok(Some(next)) => return Ok(Some(self.offset_reused(&pull.source, next.min(commit.unwrap_or(next))))),
             Err(missing) => {
@@ -112,8 +110,8 @@ impl<S: Store> Broker<S> {
                 .map(|state| OffsetRange { min: state.base, max: state.max })
                 .unwrap_or_default(),
         };
-        let (code, remark, min, max) = (Code::PULL_OFFSET_MOVED, "OFFSET_REUSED", min as i64, max as i64);
-        Reply::Pulled(PullResponse { code, remark, next, min, max, suggested_broker: 0, slices: Vec::new() })
+        let response = PullResponse::empty(Code::PULL_OFFSET_MOVED, "OFFSET_REUSED", next);
+        Reply::Pulled(PullResponse { min: min as i64, max: max as i64, ..response })
     }
 
     /// Returns the id of the broker that the consumer should pull from next. Suggests a slave if the consumer lags so
@@ -158,6 +156,7 @@ impl<S: Store> Broker<S> {
                 .filter(|b| *b > 0)
                 .map_or(self.config.max_transfer_bytes, |b| b as usize)
                 .min(self.config.max_transfer_bytes),
+            reports_previous: pull.last_read.is_some() || !matches!(filter, None | Some(Filter::All)),
             is_unfiltered: filter.is_none(),
             filter: filter.unwrap_or(Filter::All),
             started_at: now.mono,
@@ -355,6 +354,7 @@ impl<S: Store> Broker<S> {
             min: min as i64,
             max: max as i64,
             suggested_broker: self.suggested_broker_id(&pull, slices.is_empty()),
+            previous: pull.reports_previous.then(|| self.stored_before(&pull.source, next as i64).ok()?).flatten(),
             slices,
         })))
     }

@@ -2,7 +2,8 @@
 //!
 //! A position from before the restart cannot lie beyond a message that was stored after it. The broker recognizes such a
 //! position in pulls and commits, in two ways:
-//! - Skylark's clients send the age of their position, and the store time of their last message.
+//! - Skylark's clients send the age of their position, and the store time of the message before it. Pull responses
+//!   supply that time if the client has not received the message.
 //! - A push consumer in clustering mode cannot seek. If its group's first pull or periodic commit in a queue is beyond the
 //!   committed offset, the consumer has kept that position.
 
@@ -47,6 +48,8 @@ impl Restart {
 /// The state of the check of one position, which continues after a cache miss.
 pub(super) struct PositionCheck {
     pub offset: i64,
+    /// Whether the consumer verifies its position, but knows no message before it yet.
+    pub needs_previous: bool,
     /// The offset and store time of the consumer's last message.
     last: Option<(i64, Unix)>,
     /// The offsets that the position skips if their messages were stored after the restart.
@@ -73,7 +76,17 @@ impl<S: Store> Broker<S> {
         let (end, last) = (offset.max(0) as u64, last_read.and_then(|last| last.message));
         let before_last = 0..last.map_or(0, |(last, _)| last.max(0) as u64);
         let unverified = start.unwrap_or(end).min(end)..end;
-        PositionCheck { offset, last, unverified, before_last, probes: Probes::new() }
+        let needs_previous = last_read.is_some() && last.is_none();
+        PositionCheck { offset, needs_previous, last, unverified, before_last, probes: Probes::new() }
+    }
+
+    /// Returns the store time of the visible message that precedes `offset`.
+    pub(super) fn stored_before(&self, source: &Source, offset: i64) -> Result<Option<Unix>, CacheMiss> {
+        match source {
+            _ if offset <= 0 => Ok(None),
+            Source::Queue(topic, id) => self.log.stored_at(*topic, *id, offset as u64 - 1),
+            Source::Light(name) => self.light_stored_at(name, offset as u64 - 1),
+        }
     }
 
     /// Returns the first offset below a position that new messages have reused, or will.
@@ -81,15 +94,11 @@ impl<S: Store> Broker<S> {
         self.search_restart(source, &mut check.unverified)?;
         let since_restart = Some(check.unverified.start as i64).filter(|first| *first < check.offset);
         let Some((last @ 0.., stored)) = check.last else { return Ok(since_restart) };
-        let found = match source {
-            Source::Queue(topic, id) => {
-                // A replica may still truncate its invisible messages.
-                let invisible =
-                    || self.log.undispatched_stored_at(*topic, *id, last as u64).filter(|_| !self.is_slave());
-                self.log.stored_at(*topic, *id, last as u64)?.or_else(invisible)
-            }
-            Source::Light(name) => self.light_stored_at(name, last as u64)?,
-        };
+        let found = self.stored_before(source, last.saturating_add(1))?.or_else(|| match source {
+            // A replica may still truncate its invisible messages.
+            Source::Queue(topic, id) if !self.is_slave() => self.log.undispatched_stored_at(*topic, *id, last as u64),
+            _ => None,
+        });
         let end = self.source_end(source).unwrap_or(0).max(self.invisible_end(source) as i64);
         if (self.is_slave() || last < end) && found.is_none_or(|found| found == stored) {
             return Ok(since_restart);

@@ -29,6 +29,8 @@ pub struct HeldPull {
     pub filter: Filter,
     /// Whether `filter` passes everything because the broker lacks the consumer's latest subscription.
     pub is_unfiltered: bool,
+    /// Whether the consumer may need `PullResponse::previous`.
+    pub reports_previous: bool,
     /// The time at which the pull arrived or was last woken.
     pub started_at: Instant,
     /// The latest time to respond. For a pull without long polling, this time has already passed.

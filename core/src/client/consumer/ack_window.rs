@@ -25,7 +25,7 @@ pub(crate) struct AckWindow<T> {
     /// The unacked messages, in offset order.
     unacked: VecDeque<Entry<T>>,
     bytes: usize,
-    /// The offset and store time of the last received message.
+    /// The offset and store time of the last known message before `position`.
     pub(super) last_read: Option<(i64, Unix)>,
 }
 

@@ -112,6 +112,12 @@ impl ProcessQueue {
         (!self.is_served || self.is_on_slave || has_paused).then_some(LastRead { age_ms, message })
     }
 
+    /// Returns whether the next pull must return at once, to report the store time of the message before the position.
+    pub(super) fn needs_previous(&self) -> bool {
+        !self.is_served
+            && self.window.as_ref().is_some_and(|window| window.position() > 0 && window.last_read.is_none())
+    }
+
     pub(crate) fn new(group: GroupId, queue: MessageQueue, existed: bool, skips_commits: bool, ordered: bool) -> Self {
         Self {
             group,

@@ -126,10 +126,10 @@ impl Client {
         let commit_offset = window.commit_offset();
         let should_commit = master && commit_offset > 0 && !assigned.skips_commits;
         // After an error, ask for an immediate response, so that the recovery is reported without delay.
-        let suspend = if assigned.is_failing { 0 } else { pull_flag::SUSPEND };
+        let suspend = if assigned.is_failing || assigned.needs_previous() { 0 } else { pull_flag::SUSPEND };
         let is_reader = !group.is_member();
         let subscription = if is_reader { pull_flag::SUBSCRIPTION } else { 0 };
-        let is_long = is_reader && !assigned.is_failing;
+        let is_long = is_reader && suspend != 0;
         let extra_ms = if is_long { READER_POLL_MS.saturating_sub(self.config.pull_suspend) } else { 0 };
         let request = Request::Pull(PullMessage {
             group: &group.name,
@@ -167,6 +167,7 @@ impl Client {
         assigned.in_flight = None;
         let queue = assigned.queue.clone();
         let is_immediate = now.mono.ms_since(assigned.pulled_at) < MIN_LONG_POLL_MS;
+        let needed_previous = assigned.needs_previous();
         let result = match response.code {
             Code::SUCCESS | Code::PULL_NOT_FOUND | Code::PULL_RETRY_IMMEDIATELY | Code::PULL_OFFSET_MOVED => {
                 match response.pull_receipt() {
@@ -247,7 +248,7 @@ impl Client {
                     // onward. Earlier messages are still valid; pull the unacked ones again.
                     to = next.min(window.commit_offset());
                     *window = AckWindow::new(to);
-                    assigned.highest_acked = 0;
+                    (assigned.highest_acked, assigned.is_served) = (0, false);
                     self.report_lost(group, &queue);
                 }
                 if !seeks_first && response.remark != "OFFSET_RESET" {
@@ -260,13 +261,17 @@ impl Client {
             }
             _ => {
                 window.advance(next);
-                if is_immediate && next <= previous_position {
+                if is_immediate && next <= previous_position && (is_redirect || !needed_previous) {
                     self.timers.set(now.mono.plus_ms(IDLE_MS), Timer::Queue(assign));
                 }
                 if is_redirect {
                     self.refresh_route_throttled(now, &queue.topic);
                 }
             }
+        }
+        let window = self.consumers.assigned.get_mut(&assign).and_then(|assigned| assigned.window.as_mut());
+        if let Some((window, stored)) = window.filter(|window| window.position() == next).zip(result.previous) {
+            window.last_read = Some((result.next - 1, stored));
         }
         self.clear_consumer_error(group, &queue.topic);
         self.pull_next(now, assign);

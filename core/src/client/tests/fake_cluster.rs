@@ -56,6 +56,7 @@ impl Cluster {
             min: numbers.1,
             max: numbers.2,
             suggested_broker: 0,
+            previous: None,
             slices,
         })
     }
@@ -191,6 +192,7 @@ impl Cluster {
                     min: 0,
                     max: pull.offset,
                     suggested_broker: 0,
+                    previous: None,
                     slices: Vec::new(),
                 })
             }

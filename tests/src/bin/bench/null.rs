@@ -143,6 +143,7 @@ pub(crate) fn serve(flushes: Option<&Path>) {
             min: 0,
             max: i64::MAX,
             suggested_broker: 0,
+            previous: None,
             slices: vec![vec![b'x'; RECORD_OVERHEAD + BODY]; PULL_BATCH as usize],
         })
     };
