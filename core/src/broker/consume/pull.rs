@@ -59,6 +59,12 @@ impl<S: Store> Broker<S> {
         if reset {
             return self.run_pull(now, held);
         }
+        // A replica cannot verify a position that it has not reached. If it held the pull, the messages that arrive
+        // below the position could differ from those that the consumer has read.
+        if self.is_slave() && pull.last_read.is_some() && pull.offset > self.source_end(&held.source).unwrap_or(0) {
+            let response = PullResponse::empty(Code::PULL_RETRY_IMMEDIATELY, "OFFSET_NOT_REPLICATED", pull.offset);
+            return Ok(Some(Reply::Pulled(response)));
+        }
         let is_push = || self.is_push_group(pull.group) == Some(true);
         let check = self.position_check(pull.group, &held.source, pull.offset, pull.last_read, is_push);
         self.pull_if_valid(now, held, topic, commit.then_some(pull.commit_offset), check)

@@ -214,7 +214,7 @@ impl Client {
         let group = assigned.group;
         let moved_in_place = response.code == Code::PULL_OFFSET_MOVED && next == previous_position;
         let is_repeat = core::mem::replace(&mut assigned.moved_in_place, moved_in_place);
-        // A replica that serves no reads responds like this, without looking at the queue.
+        // A replica responds like this if it serves no reads or has not reached the position.
         let is_redirect = response.code == Code::PULL_RETRY_IMMEDIATELY && next <= previous_position;
         let seeks_first = assigned.seeks_first;
         assigned.seeks_first &= is_redirect;
