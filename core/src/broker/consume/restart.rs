@@ -52,6 +52,8 @@ pub(super) struct PositionCheck {
     pub needs_previous: bool,
     /// The offset and store time of the consumer's last message.
     last: Option<(i64, Unix)>,
+    /// The time since the consumer obtained the position, in ms.
+    age_ms: i64,
     /// The offsets that the position skips if their messages were stored after the restart.
     unverified: Range<u64>,
     /// The offsets to search for the restart if the consumer's last message is gone.
@@ -76,8 +78,9 @@ impl<S: Store> Broker<S> {
         let (end, last) = (offset.max(0) as u64, last_read.and_then(|last| last.message));
         let before_last = 0..last.map_or(0, |(last, _)| last.max(0) as u64);
         let unverified = start.unwrap_or(end).min(end)..end;
+        let age_ms = last_read.map_or(0, |last| last.age_ms as i64);
         let needs_previous = last_read.is_some() && last.is_none();
-        PositionCheck { offset, needs_previous, last, unverified, before_last, probes: Probes::new() }
+        PositionCheck { offset, needs_previous, last, age_ms, unverified, before_last, probes: Probes::new() }
     }
 
     /// Returns the store time of the visible message that precedes `offset`.
@@ -105,7 +108,8 @@ impl<S: Store> Broker<S> {
         }
         // A clock jump can falsify both the time since the restart and the order of store times.
         self.search_restart(source, &mut check.before_last)?;
-        let newer = Unix(stored.0.saturating_add(1));
+        // If the clock was set back, new messages seem older than the lost one, but not older than the position.
+        let newer = Unix(stored.0.min(self.now.wall.0.saturating_sub(check.age_ms)).saturating_add(1));
         let first_newer = match source {
             Source::Queue(topic, id) => self.log.offset_at((*topic, *id), newer, Boundary::Lower, &mut check.probes)?,
             Source::Light(name) => self.search_light(name, newer, Boundary::Lower)? as i64,

@@ -225,3 +225,17 @@ fn push_group_that_runs_across_a_restore_moves_back_unless_it_chose_its_position
         assert_eq!(world.expect_pull(Request::Pull(pull("T", 6))).code, Code::PULL_NOT_FOUND);
     }
 }
+
+#[test]
+fn consumer_of_a_lost_message_gets_new_messages_with_earlier_store_times() {
+    // This test covers guarantee ORD-1.
+    let mut world = World::plain();
+    world.send_ok("T", "", b"old");
+    world.advance(10_000);
+    world.send_ok("T", "", b"new");
+    // The broker no longer knows the restart that lost the message, and its clock was set back since.
+    world.broker.restart = None;
+    let message = Some((5, Unix(world.now.wall.0 + 30_000)));
+    let last_read = Some(crate::wire::request::LastRead { age_ms: 5_000, message });
+    assert_eq!(world.expect_pull(Request::Pull(PullMessage { last_read, ..pull("T", 6) })).next, 1);
+}
