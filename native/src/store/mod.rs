@@ -286,10 +286,10 @@ fn persist_recovery<F: FileSystem>(
     let (log_dir, queue_dir) = (dir.join("commitlog"), dir.join("consumequeue"));
     let maybe_unflushed =
         log.trailer(recovered.end).unwrap_or_default().max(recovered.report.scanned_from)..recovered.end;
+    let corrupt_end = recovered.report.corrupt.iter().map(|corrupt| corrupt.at.plus(corrupt.len)).max();
     if let Some(mut range) = recovered.must_zero.take().filter(|_| !planted(Bug::CutComesBack)) {
         // The range may hold the only trailer that shows that a corrupt record was flushed. Without one, a recovery
         // before the next checkpoint would truncate the log at that record (STO-3).
-        let corrupt_end = recovered.report.corrupt.iter().map(|corrupt| corrupt.at.plus(corrupt.len)).max();
         if let Some(flushed) = corrupt_end.filter(|flushed| *flushed <= range.start) {
             range.start =
                 log.write_trailer(range.start, flushed).map_err(io_error("write a flush trailer in", &log_dir))?;
@@ -302,7 +302,8 @@ fn persist_recovery<F: FileSystem>(
     }
     let mut bytes = recovered.checkpoint.encode(&recovered.report.corrupt);
     set_index_time(&mut bytes, index_flushed_at);
-    let unchanged = checkpoint.is_some_and(|stored| stored == bytes);
+    let stored = checkpoint.unwrap_or_default();
+    let unchanged = stored == bytes;
     // Skip the flush only after a clean shutdown. After a crash, there may be unflushed data even if the checkpoint is
     // unchanged.
     if recovered.report.clean && unchanged {
@@ -313,8 +314,19 @@ fn persist_recovery<F: FileSystem>(
     }
     log.flush_from(recovered.report.scanned_from).map_err(io_error("flush the log in", &log_dir))?;
     units.flush().map_err(io_error("flush the consume queues in", &queue_dir))?;
-    if unchanged || recovered.defers_checkpoint() {
+    if unchanged {
         return Ok(());
+    }
+    if recovered.defers_checkpoint() {
+        // The next batch overwrites the trailer, so the old checkpoint must show that corrupt records were flushed.
+        let flushed = corrupt_end.unwrap_or_default().min(recovered.checkpoint.flushed);
+        bytes = match Checkpoint::decode(&stored) {
+            CheckpointFile::Valid(old, corrupt) if old.flushed < flushed => {
+                Checkpoint { flushed, ..old }.encode(&corrupt)
+            }
+            _ => return Ok(()),
+        };
+        set_index_time(&mut bytes, index_time(&stored));
     }
     match tables::write(files, dir, Table::Checkpoint, &bytes) {
         // A full disk is not fatal here: without the checkpoint, the next recovery repeats this work.
