@@ -96,9 +96,9 @@ impl Oracle {
         }
     }
 
-    /// Records the log `segments` of a promoted slave. If the slave had diverged, it has other records in place of the
-    /// master's unreplicated ones, so the end of its log does not reveal their loss.
-    pub fn on_promoted(&mut self, broker: usize, segments: &BTreeMap<String, Vec<u8>>) {
+    /// Records the log `segments` of a promoted slave or a restored backup. If that log had diverged, it has other
+    /// records in place of the master's unreplicated ones, so its end does not reveal their loss.
+    pub fn on_log_replaced(&mut self, broker: usize, segments: &BTreeMap<String, Vec<u8>>) {
         let acks = &self.brokers.entry(broker).or_default().acks;
         let bytes_at = |at: u64| {
             segments.iter().find_map(|(name, bytes)| {

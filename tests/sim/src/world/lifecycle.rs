@@ -118,7 +118,7 @@ impl World {
         self.heal_disk(node);
         self.oracle.on_disk_replaced(node, &node::offset_table(&self.nodes[node].disk));
         let segments = node::log_segments(&self.nodes[node].disk);
-        self.oracle.on_promoted(node, &segments);
+        self.oracle.on_log_replaced(node, &segments);
         let start = segments.keys().find_map(|name| name.parse().ok()).unwrap_or(0);
         self.oracle.on_trimmed(node, start);
         self.observe_log_start(node, start);

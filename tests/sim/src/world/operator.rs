@@ -35,6 +35,7 @@ impl World {
                 self.cover("backup restored");
                 self.replace_disk(broker, backup, b * 1000);
                 self.oracle.on_disk_replaced(broker, &node::offset_table(&self.nodes[broker].disk));
+                self.oracle.on_log_replaced(broker, &node::log_segments(&self.nodes[broker].disk));
             }
             (StepKind::Retire, _) => {
                 for node in nodes {
