@@ -31,7 +31,7 @@ const KEYS: u64 = 1_000;
 /// An action that a simulated application or operator performs later.
 pub enum ScheduledAction {
     /// Ack or nack a pulled message.
-    Finish { consumer: ConsumerId, queue: MessageQueue, offset: u64, number: u64, nack: NackMode },
+    Finish { consumer: ConsumerId, queue: MessageQueue, message: Box<Message>, number: u64, nack: NackMode },
     /// Commit or roll back a transaction.
     EndTransaction { conn: ConnId, half: OpenTransaction },
     /// Ack or nack a popped message.
@@ -245,7 +245,8 @@ impl World {
 
     pub fn run_action(&mut self, node: usize, action: ScheduledAction) {
         match action {
-            ScheduledAction::Finish { consumer, queue, offset, number, nack } => {
+            ScheduledAction::Finish { consumer, queue, message, number, nack } => {
+                let offset = message.offset;
                 if let Role::Consumer { group } = self.nodes[node].role {
                     let is_redelivered = matches!(nack, NackMode::Once | NackMode::Always);
                     self.oracle.on_consumed(group, number, Self::queue_position(&queue, offset), is_redelivered);
@@ -253,7 +254,9 @@ impl World {
                 self.stats.dead_lettered += u64::from(nack == NackMode::Last);
                 let policy = RetryPolicy { delay: Some(1_000), retries: Some(POISON_RETRIES) };
                 self.with(node, |machine, now| {
-                    if let Machine::Client(client) = machine {
+                    if let Machine::Client(client) = machine
+                        && !client.is_replaced(consumer, &queue, &message)
+                    {
                         match nack {
                             NackMode::No => client.ack(now, consumer, &queue, offset),
                             NackMode::Once => client.nack(now, consumer, &queue, offset),
@@ -343,7 +346,7 @@ impl World {
             }
             ClientEvent::Messages { consumer, queue, batch } => {
                 for message in batch {
-                    self.on_delivered(node, consumer, &queue, &message.to_message());
+                    self.on_delivered(node, consumer, &queue, message.to_message());
                 }
             }
             ClientEvent::Assigned { queues, .. } => {
@@ -362,7 +365,7 @@ impl World {
         self.oracle.set_clocks(self.nodes[self.brokers()].iter().map(|broker| broker.wall(time).0));
     }
 
-    fn on_delivered(&mut self, node: usize, consumer: ConsumerId, queue: &MessageQueue, message: &Message) {
+    fn on_delivered(&mut self, node: usize, consumer: ConsumerId, queue: &MessageQueue, message: Message) {
         self.stats.delivered += 1;
         self.nodes[node].messages += 1;
         let number = message.body.as_ref().ok().and_then(|body| body.first_chunk()).map(|b| u64::from_be_bytes(*b));
@@ -387,8 +390,9 @@ impl World {
             key: message.message_id.clone(),
         };
         let Role::Consumer { group } = self.nodes[node].role else {
-            let (incarnation, offset, queue) = (self.nodes[node].incarnation, message.offset, queue.clone());
-            let action = ScheduledAction::Finish { consumer, queue, offset, number, nack: NackMode::No };
+            let (incarnation, queue) = (self.nodes[node].incarnation, queue.clone());
+            let action =
+                ScheduledAction::Finish { consumer, queue, message: Box::new(message), number, nack: NackMode::No };
             self.push(self.time + 1000, Event::Work { node, incarnation, action });
             self.coverage.hit_if(reported.queue_pos.topic == DISCARDED, "half message discarded");
             let check = self.oracle.on_audit_read(self.time, number, reported);
@@ -420,8 +424,8 @@ impl World {
                     (_, true) => NackMode::Once,
                     _ => NackMode::No,
                 };
-                let (incarnation, offset, queue) = (self.nodes[node].incarnation, message.offset, queue.clone());
-                let action = ScheduledAction::Finish { consumer, queue, offset, number, nack };
+                let (incarnation, queue) = (self.nodes[node].incarnation, queue.clone());
+                let action = ScheduledAction::Finish { consumer, queue, message: Box::new(message), number, nack };
                 self.push(self.time + work * 1000, Event::Work { node, incarnation, action });
             }
             Err((id, description)) => self.record_violation(id, description),

@@ -136,7 +136,7 @@ impl Client {
         match response.code {
             // `FLUSH_SLAVE_TIMEOUT` means that the master has stored the message but a slave has not yet.
             Code::SUCCESS | Code::FLUSH_SLAVE_TIMEOUT => {
-                self.apply_acks(now, assign, &[offset]);
+                self.on_retry_copy_sent(now, assign, offset, true);
                 self.find_retry_topic(now, assign);
             }
             Code::REQUEST_CODE_NOT_SUPPORTED => self.schedule_redelivery(now, assign, offset),
@@ -193,7 +193,9 @@ impl Client {
 
     /// Acks a nacked message if its copy was stored in the retry topic, and otherwise schedules a local redelivery.
     pub(crate) fn on_retry_copy_sent(&mut self, now: Now, assign: AssignId, offset: u64, stored: bool) {
-        if stored {
+        // After a truncation, the offset can belong to another message.
+        let unacked = self.consumers.assigned.get_mut(&assign).and_then(|assigned| assigned.unacked_mut(offset));
+        if stored && matches!(unacked, Some(Unacked { state: DeliveryState::SendingBack(_), .. })) {
             self.apply_acks(now, assign, &[offset]);
         } else {
             self.schedule_redelivery(now, assign, offset);

@@ -213,8 +213,8 @@ impl World {
                     self.stats.delivered += 1;
                     self.nodes[node].messages += 1;
                     let at = self.time + 1000 * self.nodes[node].random.between(0, self.plan.cluster.work);
-                    let (queue, offset) = (queue.clone(), message.offset);
-                    let action = ScheduledAction::Finish { consumer, queue, offset, number, nack: NackMode::No };
+                    let (queue, message) = (queue.clone(), Box::new(message));
+                    let action = ScheduledAction::Finish { consumer, queue, message, number, nack: NackMode::No };
                     self.push(at, world::Event::Work { node, incarnation, action });
                 }
             }
