@@ -190,6 +190,10 @@ impl Oracle {
         self.failed.remove(&node);
         if let Some(broker) = self.brokers.get_mut(&node) {
             broker.lossy |= power;
+            // A promoted slave's log stays unflushed until the broker has opened it.
+            if power && broker.replaced_disk {
+                self.on_slave_power_loss(node);
+            }
         }
     }
 
