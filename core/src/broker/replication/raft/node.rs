@@ -34,6 +34,8 @@ pub const TICK_MS: u64 = 100;
 const HEARTBEAT_TICKS: usize = 2;
 /// Number of election timeouts for which a node that needs a snapshot lets the other nodes try to elect a leader.
 const YIELD_ELECTION_TIMEOUTS: usize = 20;
+/// Number of election timeouts for which a learner lets the voters try to elect a leader.
+const LEARNER_ELECTION_TIMEOUTS: usize = 10;
 /// Maximum number of log bytes in one append message.
 const MAX_APPEND_BYTES: u64 = 256 << 10;
 /// Maximum number of append messages in flight to one peer.
@@ -376,7 +378,25 @@ impl RaftNode {
             // Raft forgets a silent leader only when it starts an election.
             raft.leader_id = raft::INVALID_ID;
         }
+        if may_campaign {
+            self.campaign_as_learner();
+        }
         self.retry_stalled_snapshots();
+    }
+
+    /// Starts an election if this node is a learner and the voters have failed to elect a leader. A voter that has lost
+    /// its disk votes only for the longest log, which may be a learner's.
+    ///
+    /// The learner's own vote does not count, so it needs a majority of the voters like any other candidate.
+    fn campaign_as_learner(&mut self) {
+        let (id, ticks) = (self.id, LEARNER_ELECTION_TIMEOUTS * self.election_ticks);
+        let Some(raw) = self.raw_mut().filter(|raw| raw.raft.election_elapsed >= ticks) else { return };
+        let members = &raw.store().state.conf_state;
+        // The `raft` crate assumes that the leader of a group with one voter is that voter.
+        if members.learners.contains(&id) && members.voters.len() > 1 {
+            raw.raft.election_elapsed = 0;
+            let _ = raw.campaign();
+        }
     }
 
     /// Reports stalled snapshot transfers to Raft as failed, so that Raft retries them. Raft sends nothing else to a
