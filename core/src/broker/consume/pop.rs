@@ -219,6 +219,11 @@ impl<S: Store> Broker<S> {
         if is_full || is_notification {
             return Ok(());
         }
+        if pop.kind != PopKind::Peek {
+            // If the pop timed out, its messages would expire undelivered, and their retry copies would delay the next
+            // pop in turn.
+            self.check_commit_delay()?;
+        }
         let limits = ScanLimits { messages: pop.max - count, bytes: self.config.max_transfer_bytes - batch.bytes };
         let mut scanned = match self.scan_queue((key, id), start as u64, limits, &pop.filter) {
             Ok(scanned) => scanned,

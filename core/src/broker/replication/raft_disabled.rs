@@ -95,6 +95,10 @@ impl<S: Store> Broker<S> {
         Ok(Some(reply))
     }
 
+    pub(crate) fn check_commit_delay(&self) -> Result<(), Refusal> {
+        Ok(())
+    }
+
     pub(crate) fn agree_on_deletion(&mut self, own: PlannedDeletion) -> PlannedDeletion {
         own
     }

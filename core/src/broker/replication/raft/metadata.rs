@@ -49,7 +49,11 @@ impl<S: Store> Broker<S> {
         while self.propose_entry() {
             has_proposed = true;
             self.append_ready_entries();
-            if self.leader_state().is_some_and(|leader| !leader.has_changes()) {
+            let (proposal, committed) = ((self.log.end(), self.now.mono), self.log.watermark(Watermark::Committed));
+            let Some(leader) = self.leader_state() else { break };
+            while leader.proposals.pop_front_if(|(end, _)| *end <= committed).is_some() {}
+            leader.proposals.push_back(proposal);
+            if !leader.has_changes() {
                 self.park_commit_waiters();
             }
         }
@@ -115,6 +119,18 @@ impl<S: Store> Broker<S> {
         }
         self.commit_waiters.push(PendingAck { call, reply, started_at: self.now.mono });
         Ok(None)
+    }
+
+    /// Refuses a request if an earlier entry has been uncommitted for longer than the request could wait for its own.
+    pub(crate) fn check_commit_delay(&self) -> Result<(), Refusal> {
+        let leader = self.replication.raft.as_ref().and_then(|node| node.serving.as_deref());
+        let committed = self.log.watermark(Watermark::Committed);
+        let oldest = leader.and_then(|leader| leader.proposals.iter().find(|(end, _)| *end > committed));
+        if oldest.is_some_and(|(_, at)| at.plus_ms(self.config.slave_timeout) <= self.now.mono) {
+            let reason = "Raft replication is more than slaveTimeout behind; retry the request";
+            return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
+        }
+        Ok(())
     }
 
     /// Makes the deferred responses wait for the commit of the last entry.

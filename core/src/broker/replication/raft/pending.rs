@@ -4,7 +4,7 @@
 //! keeps a second copy of the tables, to which it applies only committed entries. That copy is what the node saves, and
 //! what it returns to if it loses the leadership.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -12,6 +12,7 @@ use super::change::Change;
 use super::keys::Nonce;
 use crate::broker::tables::Tables;
 use crate::broker::tables::offsets::in_flight::GroupQueue;
+use crate::ids::LogPos;
 use crate::time::{Instant, Now};
 use crate::wire::body::LogKey;
 
@@ -58,6 +59,8 @@ pub struct LeaderState {
     pub payload: Vec<u8>,
     /// Earliest time at which changes that no client waits for get an entry of their own.
     pub propose_at: Instant,
+    /// The end position and proposal time of recent entries, including all uncommitted ones.
+    pub proposals: VecDeque<(LogPos, Instant)>,
     /// A lower bound for the index at which this leader's latest snapshot starts.
     pub snapshot_index: u64,
     term: u64,
@@ -74,7 +77,17 @@ impl LeaderState {
         tables.groups.forbidden_changes.start();
         tables.offsets.start_tracking();
         let (rows, in_flight) = (BTreeMap::new(), BTreeMap::new());
-        Self { committed, rows, in_flight, payload: Vec::new(), propose_at: now, snapshot_index: 0, term, serial: 0 }
+        Self {
+            committed,
+            rows,
+            in_flight,
+            payload: Vec::new(),
+            propose_at: now,
+            proposals: VecDeque::new(),
+            snapshot_index: 0,
+            term,
+            serial: 0,
+        }
     }
 
     /// Queues a row of the broker's tables.
