@@ -175,8 +175,13 @@ impl World {
 
     /// Runs the light queue part of the final check. `second` is the time since the faults were healed. The client
     /// first reads every queue on every replica, and then adds a message to each queue to reveal its next offset.
-    pub fn audit_light_queues(&mut self, second: u64) {
+    ///
+    /// Returns `false` if the check must wait for a slave. The caller then repeats the call with the same `second`.
+    pub fn audit_light_queues(&mut self, second: u64) -> bool {
         if second == 6 && self.light_node().is_some() {
+            if !self.oracle.can_start_light_audit() {
+                return false;
+            }
             self.oracle.start_light_audit();
             self.with_light_client(LightClient::start_audit);
         } else if second == 8 {
@@ -184,6 +189,7 @@ impl World {
                 (0..TARGETS.len() as u64).for_each(|target| self.send_light(broker, 1, target * 16));
             }
         }
+        true
     }
 
     fn light_node(&self) -> Option<usize> {

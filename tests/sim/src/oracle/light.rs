@@ -8,7 +8,7 @@
 mod groups;
 mod reads;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 pub use reads::{LightPull, LightRecord};
@@ -57,6 +57,8 @@ struct LightBroker {
     lowest_loss: Option<u64>,
     /// The parts of a promoted slave's log that may differ from the log of its last master.
     uncertain: Vec<Range<u64>>,
+    /// The slaves that may have a tail that the master has lost, because they have not rejoined it since.
+    stale_slaves: BTreeSet<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -234,6 +236,7 @@ impl Oracle {
         let Some(model) = self.light.brokers.get_mut(&broker) else { return };
         if may_have_lost_tail {
             model.lowest_loss = Some(model.lowest_loss.map_or(log_end, |lowest| lowest.min(log_end)));
+            model.stale_slaves.extend(&model.replicas[1..]);
         }
         // A promoted slave may still have a tail that its master lost earlier, and may lack a recent deletion.
         let kept_end = model.lowest_loss.filter(|_| was_replaced).unwrap_or(log_end);
@@ -250,6 +253,18 @@ impl Oracle {
         for message in self.light.messages.values_mut().filter(|message| message.broker == broker) {
             message.acked_position.take_if(|position| !is_kept(*position));
         }
+    }
+
+    /// Records that `slave` has compared its log with that of `broker` and has started to replicate.
+    pub fn on_light_slave_joined(&mut self, broker: usize, slave: usize) {
+        if let Some(model) = self.light.brokers.get_mut(&broker) {
+            model.stale_slaves.remove(&slave);
+        }
+    }
+
+    /// Returns whether no slave that the final check covers can still serve a tail that its master has lost.
+    pub fn can_start_light_audit(&self) -> bool {
+        self.light.brokers.iter().all(|(broker, model)| model.stale_slaves.is_empty() || self.was_corrupted(*broker))
     }
 
     /// Records that the log byte at `at` was corrupted on a Raft node.

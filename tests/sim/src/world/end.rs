@@ -54,7 +54,7 @@ impl World {
 
     fn verify_cluster(&mut self, end: u64) {
         self.oracle.require_settings_check(self.time);
-        let mut elapsed = 0;
+        let (mut elapsed, mut audit_delay) = (0, 0);
         let stale_seconds = self.stale_until.saturating_sub(end).div_ceil(1_000_000);
         // The bandwidth limit outlasts the faults, and each retry of a large message is another record to replicate.
         let large_bytes = 4 * self.large_bodies.values().sum::<u64>();
@@ -67,12 +67,13 @@ impl World {
             if second % 5 == 1 {
                 self.probe();
             }
-            if light::IS_AVAILABLE {
-                self.audit_light_queues(second);
+            if light::IS_AVAILABLE && !self.audit_light_queues(second - audit_delay) {
+                audit_delay += 1;
             }
             elapsed = second;
-            let recovered =
-                second > 8 && self.oracle.has_recovered(self.brokers()) && self.missing_light_message().is_none();
+            let recovered = second > 8 + audit_delay
+                && self.oracle.has_recovered(self.brokers())
+                && self.missing_light_message().is_none();
             if recovered && self.diverged_log().is_none() && self.diverged_tables().is_none() {
                 break;
             }

@@ -346,7 +346,14 @@ impl World {
                 self.restart_with_resync(node, Resync::ResetTo(LogPos(0)));
             }
             ServerEvent::Repaired { .. } => self.cover("corrupt record repaired"),
-            ServerEvent::SlaveJoined { .. } => self.cover("slave started replicating"),
+            ServerEvent::SlaveJoined { slave, .. } => {
+                self.cover("slave started replicating");
+                if light::IS_AVAILABLE
+                    && let Some(slave) = node::from_address(slave)
+                {
+                    self.oracle.on_light_slave_joined(node, slave);
+                }
+            }
             ServerEvent::BrokerDown { address, .. } => {
                 let broker = node::from_address(address).unwrap_or(usize::MAX);
                 self.trace.record_event(self.time, "forgot", node, broker as u64);
