@@ -4,6 +4,7 @@
 //! Invariants:
 //! - A pull at an offset that is not served gets `PULL_OFFSET_MOVED`, so that the consumer learns of the gap.
 //! - So does a pull at a position from before a restore (`restart`).
+//! - A slave does not move a consumer group past messages that its master may still have.
 //! - A pull of a light queue creates no consumer group. A pull by [`READER_GROUP`] stores nothing at all.
 
 use alloc::format;
@@ -311,6 +312,8 @@ impl<S: Store> Broker<S> {
         } else if max == 0 {
             let code = if offset == 0 { Code::PULL_NOT_FOUND } else { Code::PULL_OFFSET_MOVED };
             (code, "NO_MESSAGE_IN_QUEUE", 0, Vec::new())
+        } else if (0..min as i64).contains(&offset) && self.defers_gap_to_master(&pull.group) {
+            (Code::PULL_RETRY_IMMEDIATELY, "OFFSET_TOO_SMALL", offset as u64, Vec::new())
         } else if offset < min as i64 {
             (Code::PULL_OFFSET_MOVED, "OFFSET_TOO_SMALL", min, Vec::new())
         } else if at_end {
@@ -363,6 +366,16 @@ impl<S: Store> Broker<S> {
             previous: pull.reports_previous.then(|| self.stored_before(&pull.source, next as i64).ok()?).flatten(),
             slices,
         })))
+    }
+
+    /// Returns whether a pull below this slave's minimum offset must go to the master, whose log may start earlier.
+    ///
+    /// Readers and tools get the gap instead, because they commit no offset and may be unable to switch brokers.
+    fn defers_gap_to_master(&self, group: &str) -> bool {
+        self.is_slave()
+            && self.replication.master.as_ref().is_some_and(|master| master.log_start < self.log.start())
+            && group != READER_GROUP
+            && group != TOOLS_GROUP
     }
 
     /// Returns the offset after a queue's last record, counting those that are not visible yet. Returns 0 for a light

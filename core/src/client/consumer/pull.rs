@@ -214,7 +214,7 @@ impl Client {
         let group = assigned.group;
         let moved_in_place = response.code == Code::PULL_OFFSET_MOVED && next == previous_position;
         let is_repeat = core::mem::replace(&mut assigned.moved_in_place, moved_in_place);
-        // A replica responds like this if it serves no reads or has not reached the position.
+        // A replica responds like this if it serves no reads, or if only its master may have the position.
         let is_redirect = response.code == Code::PULL_RETRY_IMMEDIATELY && next <= previous_position;
         let seeks_first = assigned.seeks_first;
         assigned.seeks_first &= is_redirect;
@@ -261,7 +261,10 @@ impl Client {
             }
             _ => {
                 window.advance(next);
-                if is_immediate && next <= previous_position && (is_redirect || !needed_previous) {
+                let switches_to_master = assigned.is_on_slave
+                    && matches!(self.routes.pull_address(&queue.broker, assigned.suggested), Some((_, true)));
+                let has_progress = if is_redirect { switches_to_master } else { needed_previous };
+                if is_immediate && next <= previous_position && !has_progress {
                     self.timers.set(now.mono.plus_ms(IDLE_MS), Timer::Queue(assign));
                 }
                 if is_redirect {

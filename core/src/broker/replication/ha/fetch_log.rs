@@ -207,7 +207,9 @@ impl<S: Store> Broker<S> {
                 }
             }
             MasterQuery::LogEnd => {
-                master.tables_valid_at = log_range(response).map(|log| log.end);
+                let log = log_range(response);
+                master.log_start = log.as_ref().map_or(master.log_start, |log| log.start);
+                master.tables_valid_at = log.map(|log| log.end);
                 if master.tables_valid_at.is_none() {
                     master.tables.clear();
                     master.next_sync_at = now.mono.plus_ms(ERROR_BACKOFF_MS);

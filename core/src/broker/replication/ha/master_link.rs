@@ -163,6 +163,8 @@ pub struct MasterLink {
     pub pending: Option<PendingQuery>,
     /// State of log replication.
     pub fetch: FetchState,
+    /// The start of the master's log at the last table synchronization, or 0 before the first one.
+    pub log_start: LogPos,
     /// Whether the master sent data that does not continue the local log.
     pub diverged: bool,
     /// Whether the master's log ends before the local log.
@@ -206,6 +208,7 @@ impl MasterLink {
             state: LinkState::Down(now),
             pending: None,
             fetch: FetchState::Down(now),
+            log_start: LogPos(0),
             diverged: false,
             is_shorter: false,
             lacks_last: false,
