@@ -69,6 +69,10 @@ impl<S: Store> Broker<S> {
             Some(key) => self.read_cq_unit((key, *id), offset as u64)?,
             None => CqUnit::GAP,
         };
+        // The count would take the message for one that the consumer has acknowledged.
+        if self.is_loss_uncounted(unit.at) {
+            return Err(Blocked::Retry);
+        }
         let message = self.tables.offsets.in_flight_message(group_queue, offset).cloned();
         if let Some(message) = message.filter(|_| unit.size > 0 && !planted(Bug::ForgottenPop)) {
             self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {

@@ -243,6 +243,12 @@ impl<S: Store> Broker<S> {
         Next::Continue(Stage::Deleting { has_started: false })
     }
 
+    /// Returns whether retention is deleting the record at `at`, and has yet to count its loss.
+    pub(crate) fn is_loss_uncounted(&self, at: LogPos) -> bool {
+        let run = self.retention.run.as_ref().filter(|run| at < run.limit);
+        run.is_some_and(|run| matches!(run.stage, Stage::Deleting { has_started: true } | Stage::Counting(_)))
+    }
+
     fn count_losses(&self, run: &mut Run, tally: &mut Tally) -> Result<(), Pause> {
         let mut budget = Budget::new();
         while let Some((_, head)) = run.lost_heads.last() {

@@ -148,6 +148,26 @@ fn sorted_bodies(messages: &[Popped]) -> Vec<&str> {
 }
 
 #[test]
+fn pop_that_expires_while_retention_deletes_its_message_is_reported() {
+    // This test covers guarantee DUR-11.
+    let mut world = World::with_topic(BrokerConfig { max_log_bytes: 4 << 20, ..BrokerConfig::default() }, &[]);
+    world.send_with("T", "a", &[]);
+    world.send_with("T", "b", &[]);
+    world.send_large("other", 80);
+    let popped = decode(world.request(POP.request()));
+    world.request(popped[1].change_invisible(1000));
+    world.hold = |request| matches!(request, StoreRequest::DeleteSegments { .. });
+    world.broker.log.force_space(50_000);
+    world.broker.log.request_space(world.now.mono, 50_000);
+    world.advance(100);
+    let deleted = world.broker.store_mut().execute(world.held.pop().expect("a deletion"));
+    world.advance(2000);
+    world.broker.handle_store_completion(world.now, deleted);
+    world.drain();
+    assert_eq!(world.broker.losses.table.losses[0].messages, 2);
+}
+
+#[test]
 fn messages_are_popped_once_and_acked_individually() {
     let mut node = RestartableBroker::new();
     for body in ["1", "2", "3"] {
