@@ -4,12 +4,14 @@
 //! makes it rebuild the index from the log. Before a rebuild, recovery *salvages* what the log no longer shows from all
 //! valid blocks: the floors, and the offsets of queues whose messages retention has deleted.
 
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use core::ops::Range;
 
 use super::block::{self, Block, Head, MAX_BLOCK};
 use super::seek::LightLoad;
 use super::{LightCheckpoint, LightKey, LightQueues};
-use crate::ids::LogPos;
+use crate::ids::{LogPos, QueueOffset};
 
 /// Read size, in bytes.
 const WINDOW: u64 = 1 << 20;
@@ -55,6 +57,9 @@ impl Scan {
 pub struct Replay {
     scan: Scan,
     is_salvage: bool,
+    /// The offsets before the start of the log, of each salvaged queue that continues in the log. Only the log shows which
+    /// later entries still exist, because a replica may have truncated it.
+    trimmed: BTreeMap<Box<str>, Range<QueueOffset>>,
 }
 
 impl Replay {
@@ -62,7 +67,7 @@ impl Replay {
     pub fn resume(queues: &mut LightQueues, checkpoint: LightCheckpoint, covered: LogPos) -> Self {
         queues.is_used = true;
         queues.index.resume(checkpoint, covered);
-        Self { scan: Scan(checkpoint.replay_from..checkpoint.end), is_salvage: false }
+        Self { scan: Scan(checkpoint.replay_from..checkpoint.end), is_salvage: false, trimmed: BTreeMap::new() }
     }
 
     /// Starts a salvage of the `stored` range into the empty `queues`. The new index starts after that range and after
@@ -70,7 +75,11 @@ impl Replay {
     pub fn salvage(queues: &mut LightQueues, stored: Range<u64>, checkpointed: u64) -> Self {
         queues.is_used = true;
         queues.index.restart_after(stored.end.max(checkpointed));
-        Self { scan: Scan(if queues.log_start > LogPos(0) { stored } else { 0..0 }), is_salvage: true }
+        Self {
+            scan: Scan(if queues.log_start > LogPos(0) { stored } else { 0..0 }),
+            is_salvage: true,
+            trimmed: BTreeMap::new(),
+        }
     }
 
     /// Returns the next load, or `None` if nothing is left to read.
@@ -82,12 +91,24 @@ impl Replay {
     #[must_use]
     pub fn handle_loaded(&mut self, queues: &mut LightQueues, bytes: Option<&[u8]>) -> bool {
         let is_salvage = self.is_salvage;
-        let invalid = self.scan.handle_read(bytes, &mut |at, block| queues.apply(at, block, is_salvage));
+        let invalid = self.scan.handle_read(bytes, &mut |at, block| {
+            if is_salvage {
+                self.trimmed.extend(offsets_before(&block, queues.log_start));
+            }
+            queues.apply(at, block, is_salvage);
+        });
         if self.scan.0.is_empty() {
-            if is_salvage { queues.finish_salvage() } else { queues.trim(queues.log_start) }
+            if is_salvage { queues.finish_salvage(&self.trimmed) } else { queues.trim(queues.log_start) }
         }
         is_salvage || invalid.is_none()
     }
+}
+
+/// Returns a queue's name and its offsets before `position`, if it has any and `block` has the next entry.
+fn offsets_before(block: &Block<'_>, position: LogPos) -> Option<(Box<str>, Range<QueueOffset>)> {
+    let Block::Queue { name, head, entries } = block else { return None };
+    let offsets = head.base..head.max + entries.iter().position(|entry| entry.unit.at >= position)? as u64;
+    ((head.blocks == 0 || head.last_at < position) && !offsets.is_empty()).then(|| ((*name).into(), offsets))
 }
 
 impl LightQueues {
@@ -118,11 +139,14 @@ impl LightQueues {
     }
 
     /// Empties the salvaged queues, drops those that the log holds in full, and writes the others to the new index.
-    fn finish_salvage(&mut self) {
+    fn finish_salvage(&mut self, trimmed: &BTreeMap<Box<str>, Range<QueueOffset>>) {
         self.table.floors().for_each(|(name, floor)| self.index.tail.removed(&name, floor));
         for key in (0..self.table.slots()).map(|slot| LightKey(slot as u32)) {
             let queue = &mut self.table[key];
-            let Head { base, min, min_at, max, last_at, last_stored, .. } = queue.head;
+            let Head { base, min, min_at, mut max, mut last_at, last_stored, .. } = queue.head;
+            if let Some(offsets) = trimmed.get(&queue.name).filter(|offsets| offsets.start == base) {
+                (max, last_at) = (offsets.end, LogPos(self.log_start.0 - 1));
+            }
             if max > 0 && min == base && min_at >= self.log_start {
                 self.table.remove(key);
             } else if max > 0 {

@@ -515,6 +515,20 @@ fn a_restored_queue_is_removed_only_by_a_deletion_after_its_messages() {
 }
 
 #[test]
+fn a_rebuild_forgets_truncated_entries_but_not_trimmed_ones() {
+    let mut fixture = Fixture::new();
+    // In the second round, the new entries follow an empty queue.
+    for _ in 0..2 {
+        (0..3).for_each(|_| _ = fixture.send(&lite(0)));
+        fixture.checkpoint();
+        fixture.trim(1);
+        fixture.visible = 1;
+        assert!(fixture.restart(true));
+        assert_eq!(fixture.bounds(&lite(0)), Some((0, 1)));
+    }
+}
+
+#[test]
 fn an_index_in_memory_needs_no_load_and_shrinks_with_the_log() {
     let mut fixture = Fixture { queues: LightQueues::new(SEGMENT, LogPos(0), false), ..Fixture::new() };
     (0..20_000).for_each(|n| _ = fixture.send(&lite(n % 2)));
