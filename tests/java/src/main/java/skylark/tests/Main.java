@@ -108,6 +108,8 @@ public final class Main {
         try {
             receiver.start();
             List<Thread> threads = new ArrayList<>();
+            // Connect first. Client 5 opens two connections when threads race, which reorders one-way sends.
+            producer.maxOffset(producer.fetchPublishMessageQueues(topics.get(0)).get(0));
             for (int i = 0; i < modes.length; i++) {
                 Sender sender = sender(producer, topics.get(i), Content.TAGS);
                 String mode = modes[i];
