@@ -171,13 +171,12 @@ fn run_one(project: &Project, suite: &'static Suite, run: &Run<'_>) -> Outcome {
     Outcome { name: suite.name, duration: result.ok(), tests: log.lines().filter_map(parse_test_time).collect() }
 }
 
-/// Returns the last lines of a suite's log, indented.
+/// Returns the last lines of a suite's log, indented and without the passed tests.
 fn log_tail(log: &str, path: &Path) -> String {
     const MAX_LINES: usize = 400;
-    let from = log.lines().count().saturating_sub(MAX_LINES);
-    let head =
-        if from > 0 { format!("    (the first {from} lines are in {})\n", path.display()) } else { String::new() };
-    log.lines().skip(from).fold(head, |tail, line| tail + "    " + line + "\n")
+    let lines: Vec<_> = log.lines().filter(|line| parse_test_time(line.trim_start()).is_none()).collect();
+    let head = format!("    (the full log is in {})\n", path.display());
+    lines[lines.len().saturating_sub(MAX_LINES)..].iter().fold(head, |tail, line| tail + "    " + line + "\n")
 }
 
 /// Returns the seconds and the name of a passed test, from a line of nextest or of Node.js's `spec` reporter.
