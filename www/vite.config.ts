@@ -41,8 +41,12 @@ export default defineConfig(() => {
       rolldownOptions: {
         external: [/client\.inline\.js$/],
         input: { index: at("index.html"), sw: at("src/offline.ts") },
-        // A service worker serves what lies beside it and below.
-        output: { entryFileNames: ({ name }) => (name === "sw" ? "sw.js" : "assets/[name]-[hash].js") },
+        output: {
+          // A service worker serves what lies beside it and below.
+          entryFileNames: ({ name }) => (name === "sw" ? "sw.js" : "assets/[name]-[hash].js"),
+          // The package's modules that every page loads compress better as one file.
+          codeSplitting: { groups: [{ name: "client", test: /skylark-mq/, tags: ["$initial" as const] }] },
+        },
       },
     },
     worker: { format: "es" },
