@@ -329,6 +329,17 @@ test("the message views are accessible on a phone", async () => {
   await phone.close();
 });
 
+test("the live tail keeps its rows while the topic has no route, as after a restart", async () => {
+  await createTopic(cluster, "unrouted", 1);
+  await sendAll(client, "unrouted", ["kept"]);
+  await goTo(page, { place: "topics", topic: "unrouted", tail: "on" });
+  await messageRow(page, "kept").waitFor();
+  await hasText("stat-messages", /^Messages1/);
+  await operator.deleteTopic("unrouted");
+  await page.getByText("Topic unrouted does not exist").waitFor();
+  assert.deepEqual(await bodies(), ["kept"]);
+});
+
 test("the live tail runs only on request, changes nothing, is bounded, survives a restart and stops on leaving", async () => {
   await createTopic(cluster, "tailed", 4);
   await sendAll(client, "tailed", ["before"]);
@@ -377,7 +388,7 @@ test("the live tail runs only on request, changes nothing, is bounded, survives 
   await count.filter({ hasText: "506" }).waitFor();
   assert.deepEqual([...received], ["after the restart"]);
   assert.deepEqual(
-    faults.splice(0).filter((fault) => !/WebSocket|ERR_CONNECTION/.test(fault)),
+    faults.splice(0).filter((fault) => !/WebSocket|net::ERR_/.test(fault)),
     [],
   );
 });

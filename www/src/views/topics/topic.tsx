@@ -41,7 +41,7 @@ export function TopicPage(props: { readonly topic: string }): JSX.Element {
   const summary = createMemo(() => monitor.topics().find(({ name }) => name === topic));
   const isMissing = createMemo(() => polled.value()?.brokers.length === 0 && polled.value()?.failures.length === 0);
   const description = (): TopicDescription | null => (isMissing() ? null : polled.value());
-  // A dialog keeps its input while the topic's brokers are unregistered, as during a restart.
+  // Dialogs and the live tail keep their state while the topic's brokers are unregistered, as during a restart.
   const lastKnown = createMemo<TopicDescription | null>((last) => description() ?? last, null);
   const liteTopics = countLiteTopics(session, topic);
   const isLite = createMemo(() => hasLiteType(lastKnown()));
@@ -103,7 +103,8 @@ export function TopicPage(props: { readonly topic: string }): JSX.Element {
       actions={actions}
     >
       <ErrorNotice error={polled.error()} />
-      <Show when={!isMissing() || summary()} fallback={missing()}>
+      <Show when={!isMissing() || summary() || (route().tail === "on" && lastKnown())} fallback={missing()}>
+        <ErrorNotice error={isMissing() && !summary() ? s().notFound(escapeControls(topic)) : ""} />
         <Figures topic={topic} summary={summary()} description={description()} />
         <Tabs
           base={topicRoute(topic)}
