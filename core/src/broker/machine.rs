@@ -575,6 +575,7 @@ impl<S: Store> Machine for Broker<S> {
 
     fn handle_timeout(&mut self, now: Now) {
         self.set_time(now);
+        self.deferred.on_timeout();
         while let Some(pull) = self.parked.pulls.take_due(now.mono) {
             self.wake_pulls(now, alloc::vec![pull]);
         }

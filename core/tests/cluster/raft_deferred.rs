@@ -76,6 +76,26 @@ fn reelected_leader_delivers_again_what_it_could_not_commit() {
 }
 
 #[test]
+fn burst_of_due_messages_waits_for_replication() {
+    let mut world = World::new();
+    let members = start_group(&mut world, 3);
+    let leader = elect(&mut world, &members);
+    let start = world.as_broker(leader).status().end.0;
+    for _ in 0..3000 {
+        send_deferred(&mut world, leader, "DELAY", 1, "x");
+    }
+    world.run(900);
+    world.isolate(leader, &members);
+    world.run(300);
+    let status = world.as_broker(leader).status();
+    let (burst, uncommitted) = (status.visible.0 - start, status.end.0 - status.visible.0);
+    assert!((1..burst / 4).contains(&uncommitted), "{uncommitted} of {burst} bytes");
+    world.blocked.clear();
+    world.run(10_000);
+    assert_eq!(world.request(leader, Request::MaxOffset(QUEUE)), Some(Reply::Offset(3001)));
+}
+
+#[test]
 fn followers_keep_their_timer_wheels_current() {
     let mut world = World::new();
     let members = start_group(&mut world, 3);

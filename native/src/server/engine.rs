@@ -630,6 +630,8 @@ impl<M: ServerMachine> Engine<M> {
                             machine.handle_timeout(now);
                         }
                     });
+                    // A backlog of background work makes the next deadline due at once.
+                    tokio::task::yield_now().await;
                 }
                 () = self.rearm.notified() => {}
             }

@@ -9,7 +9,7 @@
 //! - The saved progress covers only deliveries that are flushed to the log, and recovery finds the later ones in the
 //!   log. A crash therefore neither loses nor repeats a delay-level or timer message (DEL-1, DEL-2).
 //! - A message whose queue is no longer readable goes to another queue of its topic.
-//! - Unfinished work always resumes, either at a deadline or when a storage request completes.
+//! - Unfinished work always resumes, at a deadline, when a storage request completes or when the log is committed.
 
 use alloc::vec::Vec;
 
@@ -124,7 +124,7 @@ impl<S: Store> Broker<S> {
         if !self.has_timer_wheel() || self.stopping {
             return;
         }
-        let Some(first) = self.deferred.start_iteration(now.mono) else { return };
+        let Some(first) = self.deferred.start_iteration(now.mono, self.log.visible()..self.log.end()) else { return };
         let mut budget = DeliveryBudget { work: BUDGET.0, bytes: BUDGET.1 };
         #[cfg(feature = "raft")]
         if self.is_slave() {
@@ -153,6 +153,7 @@ impl<S: Store> Broker<S> {
             let at = result.unwrap_or_else(|blocked| blocked.resume_at(now));
             next = next.into_iter().chain(at).min();
         }
+        self.deferred.pace(exhausted_at.is_some(), self.log.visible()..self.log.end());
         self.deferred.finish_iteration(next, exhausted_at.map_or(0, |index| (index + 1) % source_count));
     }
 

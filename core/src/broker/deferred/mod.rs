@@ -12,12 +12,14 @@ pub mod transaction;
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use delay_levels::DelayProgress;
 use progress::DeliveryProgress;
 use timer::TimerWheel;
 use transaction::Transactions;
 
+use crate::ids::LogPos;
 use crate::record::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use crate::store::consume_queue::{ConsumeQueues, TopicKey};
 use crate::time::{Instant, Now};
@@ -41,6 +43,20 @@ pub struct DeliveryPlan {
     pub is_carried: bool,
 }
 
+/// Number of consecutive iterations that may spend their whole budget before the delivery loop pauses.
+const MAX_FULL_ITERATIONS: u8 = 8;
+
+/// Keeps a backlog of due messages from outrunning replication and the disk, and from starving other input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pace {
+    /// The loop runs. This many consecutive iterations have spent their budget.
+    Running(u8),
+    /// The loop waits until its deliveries, which end at this position, are visible.
+    AwaitsLog(LogPos),
+    /// The loop waits for the next timeout, so that the driver serves connections first.
+    AwaitsTimeout,
+}
+
 /// The state of all messages that the broker delivers later (delay-level, timer and transactional), and the time of the
 /// next scan for due messages.
 #[derive(Debug)]
@@ -53,6 +69,7 @@ pub struct Deferred {
     /// The index of the source (a delay level, the timer wheel, transaction checks or expired pops) that runs first in
     /// the next iteration. Rotating it keeps one source's backlog from starving the others.
     first_source: usize,
+    pace: Pace,
     pub progress: DeliveryProgress,
     pub levels: DelayProgress,
     pub timer: TimerWheel,
@@ -69,6 +86,7 @@ impl Deferred {
             due: None,
             awaits_storage: false,
             first_source: 0,
+            pace: Pace::Running(0),
             progress,
             levels,
             timer,
@@ -110,7 +128,12 @@ impl Deferred {
     /// Starts a scan for deferred messages that are ready for delivery, or returns `None` if no scan is due. The scan
     /// visits several sources, such as each delay level and the timer wheel. Returns the index of the source to visit
     /// first.
-    pub fn start_iteration(&mut self, now: Instant) -> Option<usize> {
+    pub fn start_iteration(&mut self, now: Instant, invisible: Range<LogPos>) -> Option<usize> {
+        // A Raft node may have truncated the deliveries.
+        if matches!(self.pace, Pace::AwaitsLog(end) if end.min(invisible.end) <= invisible.start) {
+            self.pace = Pace::AwaitsTimeout;
+        }
+        let Pace::Running(_) = self.pace else { return None };
         let due = self.due.is_some_and(|due| due <= now);
         (core::mem::take(&mut self.needs_rescan) || due).then_some(self.first_source)
     }
@@ -123,8 +146,28 @@ impl Deferred {
         (self.due, self.first_source) = (next, first);
     }
 
+    /// Records whether an iteration spent its budget. Its deliveries are in the `invisible` part of the log.
+    pub fn pace(&mut self, is_spent: bool, invisible: Range<LogPos>) {
+        self.pace = match self.pace {
+            _ if !is_spent => Pace::Running(0),
+            Pace::Running(count) if count + 1 < MAX_FULL_ITERATIONS => Pace::Running(count + 1),
+            _ if invisible.is_empty() => Pace::AwaitsTimeout,
+            _ => Pace::AwaitsLog(invisible.end),
+        };
+    }
+
+    pub fn on_timeout(&mut self) {
+        if self.pace == Pace::AwaitsTimeout {
+            self.pace = Pace::Running(0);
+        }
+    }
+
     /// Returns when the broker must next look for deferred messages that are due.
     pub fn deadline(&self) -> Option<Instant> {
-        if self.needs_rescan { Some(Instant(0)) } else { self.due }
+        match self.pace {
+            Pace::AwaitsLog(_) => None,
+            Pace::Running(_) if !self.needs_rescan => self.due,
+            _ => Some(Instant(0)),
+        }
     }
 }

@@ -77,6 +77,7 @@ fn one_levels_backlog_does_not_starve_others() {
     node.send("5000", &[("DELAY", "2")]);
     node.send_at(1_500);
     node.advance_to(node.now.mono.plus_ms(5_000));
+    node.run(0);
     let bodies: Vec<String> = node.records("T").into_iter().map(|(body, ..)| body).collect();
     assert_eq!(bodies.len(), 2_002);
     for late in ["5000", "1500"] {
