@@ -10,7 +10,7 @@ use skylark_core::ids::{Call, ConnAddrs, ConnId, LoadId, LogPos, RequestId};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::settings::{TlsMode, TlsServer};
 use skylark_core::store::light::LightWrite;
-use skylark_core::store::{CacheMiss, StoreCompletion, StoreRequest, StoreRequestKind};
+use skylark_core::store::{CacheMiss, StoreCompletion, StoreRequest, StoreRequestKind, Table};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::encode;
 use skylark_core::wire::reply::Reply;
@@ -119,7 +119,7 @@ impl StoreExecutor for NullStorage {
     }
 }
 
-/// A storage backend that blocks ConsumeQueue writes and index queries until the log has been flushed.
+/// A storage backend that blocks ConsumeQueue writes and index queries until a log flush or a table write.
 struct FlushFirst {
     flush: mpsc::SyncSender<()>,
     flushed: Mutex<mpsc::Receiver<()>>,
@@ -142,9 +142,9 @@ impl StoreExecutor for FlushFirst {
                 let _ = self.done.try_send(flushed.is_ok());
                 StoreCompletion::Loaded { id, result: Ok(Vec::new()) }
             }
-            StoreRequest::Flush => {
+            StoreRequest::Flush | StoreRequest::WriteTable { .. } => {
                 self.flush.send(()).expect("the receiver is alive");
-                StoreCompletion::Stored { kind: StoreRequestKind::Flush, result: Ok(None) }
+                StoreCompletion::Stored { kind: request.kind().expect("a write"), result: Ok(None) }
             }
             other => unreachable!("{other:?}"),
         }
@@ -161,16 +161,24 @@ fn flush_does_not_wait_for_queue_writes_or_index_queries() {
         StoreRequest::Load { id: LoadId(n), miss: CacheMiss::Index { topic, key, start, end, max, catch_up_to } }
     };
     for earlier_requests in [vec![queue_write], (0..100).map(query).collect()] {
-        assert_flush_is_not_blocked(earlier_requests);
+        assert_not_blocked(StoreRequest::Flush, earlier_requests);
     }
 }
 
-fn assert_flush_is_not_blocked(earlier_requests: Vec<StoreRequest>) {
+#[test]
+fn votes_and_tables_do_not_wait_for_queue_writes() {
+    for table in [Table::Replica, Table::Topics] {
+        let queue_write = StoreRequest::WriteUnits { runs: vec![], light: LightWrite::default(), flush: true };
+        assert_not_blocked(StoreRequest::WriteTable { table, bytes: vec![] }, vec![queue_write]);
+    }
+}
+
+fn assert_not_blocked(request: StoreRequest, earlier_requests: Vec<StoreRequest>) {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.max_blocking_threads(4).enable_all().build().expect("runtime");
     let (flush, flushed) = mpsc::sync_channel(1);
     let (done, result) = mpsc::sync_channel(1);
-    let out = earlier_requests.into_iter().chain([StoreRequest::Flush]).map(Output::Store).collect();
+    let out = earlier_requests.into_iter().chain([request]).map(Output::Store).collect();
     let storage = FlushFirst { flush, flushed: Mutex::new(flushed), done };
     let _guard = runtime.enter();
     Engine::start(

@@ -21,7 +21,7 @@ use std::time::Duration;
 use skylark_core::broker::metrics::prometheus::Metrics;
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId};
 use skylark_core::output::{Output, Resync, ServerEvent};
-use skylark_core::store::{CacheMiss, StoreCompletion, StoreError, StoreRequest};
+use skylark_core::store::{CacheMiss, StoreCompletion, StoreError, StoreRequest, Table};
 use skylark_core::time::Now;
 use tokio::sync::{Notify, watch};
 
@@ -129,9 +129,9 @@ pub struct Engine<M: ServerMachine> {
     /// Whether a log flush runs on the task of the connection that triggered it. Otherwise it runs on a background I/O
     /// queue.
     flush_inline: bool,
-    /// I/O queues for log flushes (0), the index (1) and other writes (2). Separate queues keep a flush from waiting
-    /// behind ConsumeQueue writes or index queries, and limit index queries to one blocking thread.
-    io_queues: [Mutex<IoQueue>; 3],
+    /// I/O queues for log flushes (0), the index (1), other derived data (2), tables (3) and the Raft vote (4). Separate
+    /// queues keep acks and elections from waiting behind derived data, and limit index queries to one blocking thread.
+    io_queues: [Mutex<IoQueue>; 5],
     clock: Clock,
     /// TLS connector for outgoing connections. `None` means plaintext.
     tls: Option<Connector>,
@@ -536,8 +536,10 @@ impl<M: ServerMachine> Engine<M> {
             }
             StoreRequest::UpgradeFormat
             | StoreRequest::WriteUnits { .. }
-            | StoreRequest::WriteTable { .. }
+            | StoreRequest::WriteTable { table: Table::Checkpoint | Table::TimerCheck, .. }
             | StoreRequest::Timer { .. } => 2,
+            StoreRequest::WriteTable { table: Table::Replica, .. } => 4,
+            StoreRequest::WriteTable { .. } => 3,
         };
         self.enqueue(index, request);
         None
