@@ -254,6 +254,8 @@ pub struct BrokerConfig {
     pub client_quota: Quota,
     /// The rate limit for one token subject, applied separately to its sends and its reads.
     pub subject_quota: Quota,
+    /// Percentage of the light queue limit that one token subject may create in a day, or 0 for no limit.
+    pub subject_lite_percent: usize,
     /// Maximum message body size in bytes. Apache RocketMQ setting: `maxMessageSize`. Default: 4 MiB.
     pub max_message_size: usize,
     /// Time that a send waits for its flush before it returns `FLUSH_DISK_TIMEOUT`, in ms. Apache RocketMQ setting: `syncFlushTimeout`.
@@ -370,6 +372,7 @@ impl Default for BrokerConfig {
             max_topic_bytes: 0,
             client_quota: Quota::default(),
             subject_quota: Quota { messages: 1000, bytes: 1 << 20 },
+            subject_lite_percent: 1,
             max_message_size: 4 << 20,
             sync_flush_timeout: 5000,
             flush_interval: 500,

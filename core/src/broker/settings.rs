@@ -109,8 +109,9 @@ settings_with_tls! {
     "topicStoredBytes" "" live max_topic_bytes = bytes(0..=1 << 50), "Maximum bytes stored for one topic; 0 means unlimited. At the limit, sends are refused until retention deletes messages.";
     "clientMessagesPerSecond" "" live client_quota.messages = number(0..=1_000_000), "Maximum messages per second for one connection, applied separately to sends and pulls; 0 means unlimited.";
     "clientBytesPerSecond" "" live client_quota.bytes = bytes(0..=1 << 40), "Maximum bytes per second for one connection, applied separately to sends and pulls; 0 means unlimited.";
-    "subjectMessagesPerSecond" "" live subject_quota.messages = number(0..=1_000_000), "Maximum messages per second for one token subject, applied separately to sends and reads; 0 means unlimited.";
-    "subjectBytesPerSecond" "" live subject_quota.bytes = bytes(0..=1 << 40), "Maximum bytes per second for one token subject, applied separately to sends and reads; 0 means unlimited.";
+    "subjectMessagesPerSecond" "" live subject_quota.messages = number(0..=1_000_000), "Maximum messages per second that one token subject may send; 0 means unlimited. It may read eight times as much.";
+    "subjectBytesPerSecond" "" live subject_quota.bytes = bytes(0..=1 << 40), "Maximum bytes per second that one token subject may send; 0 means unlimited. It may read eight times as much.";
+    "subjectLiteTopicPercent" "" live subject_lite_percent = number(0..=100), "Percentage of `maxLightQueues` that one token subject may create in a day; 0 means unlimited.";
     "maxMessageSize" "" live max_message_size = bytes(1..=MAX_BODY as i64), "Maximum message body size in bytes.";
     "messageDelayLevel" "" fixed delay_levels = levels() as format_levels, "Delay for each message delay level, starting at level 1, as a space-separated list such as `1s 5m 2h 1d`.";
     "timerMaxDelaySec" "" live timer_max_delay = number(1..=366 * 86_400), "Maximum delay of a timer message, in seconds.";

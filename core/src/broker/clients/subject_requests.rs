@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A token holder creates a topic or a consumer group only if the role has the `Create` permission for it.
 //! - Every message that a token holder sends has the token's subject in `__SUBJECT`.
-//! - Quotas count per subject, across all its connections.
+//! - Quotas count per subject, across all its connections. A compressed body counts with its expanded size.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -11,19 +11,24 @@ use alloc::sync::Arc;
 use super::throttle::quota_exceeded;
 use crate::auth::{Principal, Subject, is_read_request};
 use crate::broker::Broker;
+use crate::broker::config::Quota;
 use crate::ids::{Call, ConnId};
 use crate::machine::Admission;
-use crate::record::properties;
+use crate::record::compression::{CompressionError, decompress};
+use crate::record::{batch, properties, sys_flag};
 use crate::store::Store;
 use crate::time::Now;
 use crate::wire::codes::Code;
 use crate::wire::encode;
 use crate::wire::reply::{Refusal, Reply};
-use crate::wire::request::{Lane, Request};
+use crate::wire::request::{Lane, Request, SendMessage};
 
 const QUOTA_SETTINGS: &str = "subjectMessagesPerSecond, subjectBytesPerSecond";
 /// Maximum length of a token holder's client ID in bytes.
 const MAX_CLIENT_ID: usize = 255;
+/// Ratio of a subject's read quota to its send quota. One sender then cannot keep a user's tabs behind.
+const READ_FACTOR: u64 = 8;
+const DAY_MS: u64 = 86_400_000;
 
 impl<S: Store> Broker<S> {
     /// Returns the subject of the connection's token, if it has one.
@@ -47,19 +52,49 @@ impl<S: Store> Broker<S> {
             self.finish(call, Err(refusal));
             return Admission::Accepted;
         }
+        let (name, quota) = (&subject.name, self.config.subject_quota);
+        let max = self.config.max_message_size;
+        let expanded = match &request {
+            Request::Send(send) | Request::SendReply(send) => expanded_size(send, max),
+            _ => Some(0),
+        };
+        let Some(expanded) = expanded else {
+            // The charge limits how often a subject can make the broker do this work.
+            self.clients.subjects.sends.charge(now.mono, Arc::clone(name), quota, 1, max as u64);
+            let remark = format!(
+                "the compressed body is corrupt or expands to more than {max} bytes (maxMessageSize); send a smaller body"
+            );
+            self.finish(call, Err(Refusal::new(Code::MESSAGE_ILLEGAL, remark)));
+            return Admission::Accepted;
+        };
         let before = self.statistics.stored();
         let admission = if let Request::Send(_) = request {
-            // The send path removes the sender's own `__SUBJECT`, and appends the default properties to every message.
-            let len = self.defaults.default_properties.len();
-            self.defaults.default_properties += &properties::encode([(properties::SUBJECT, &*subject.id)]);
-            let admission = self.route_request(now, call, request);
-            self.defaults.default_properties.truncate(len);
-            admission
+            self.send_as(now, call, request, subject)
         } else {
             self.route_request(now, call, request)
         };
-        let (stored, quota) = (self.statistics.stored().since(before), self.config.subject_quota);
-        self.clients.subjects.sends.charge(now.mono, Arc::clone(&subject.name), quota, stored.count, stored.bytes);
+        if admission == Admission::Accepted {
+            let stored = self.statistics.stored().since(before);
+            let (count, bytes) = (stored.count.max((expanded > 0).into()), stored.bytes.max(expanded as u64));
+            self.clients.subjects.sends.charge(now.mono, Arc::clone(name), quota, count, bytes);
+        }
+        admission
+    }
+
+    fn send_as(&mut self, now: Now, call: Call, send: Request<'_>, subject: &Subject) -> Admission {
+        let (subjects, end) = (&mut self.clients.subjects, self.log.end());
+        let (created, reset_at) = subjects.created.get(&subject.name).copied().unwrap_or((0, now.mono.plus_ms(DAY_MS)));
+        let share = self.config.light_queue_limit().div_ceil(100) * self.config.subject_lite_percent;
+        subjects.creatable = (share > 0).then(|| share.saturating_sub(created));
+        // The send path removes the sender's own `__SUBJECT`, and appends the default properties to every message.
+        let len = self.defaults.default_properties.len();
+        self.defaults.default_properties += &properties::encode([(properties::SUBJECT, &*subject.id)]);
+        let admission = self.route_request(now, call, send);
+        self.defaults.default_properties.truncate(len);
+        let total = self.clients.subjects.creatable.take().map_or(0, |left| share - left);
+        if total > created && self.log.end() > end {
+            self.clients.subjects.created.insert(Arc::clone(&subject.name), (total, reset_at));
+        }
         admission
     }
 
@@ -116,14 +151,32 @@ impl<S: Store> Broker<S> {
         if self.clients.subjects.revoked.contains(&conn) {
             *reply = Reply::Refused(revoked());
         } else {
+            let sends = self.config.subject_quota;
             self.clients.subjects.reads.charge(
                 self.now.mono,
                 name,
-                self.config.subject_quota,
+                Quota { messages: sends.messages * READ_FACTOR, bytes: sends.bytes * READ_FACTOR },
                 count as u64,
                 bytes as u64,
             );
         }
+    }
+}
+
+/// Returns the total size of a send's compressed bodies after decompression, or `None` if one is corrupt or they exceed
+/// `max` together.
+fn expanded_size(send: &SendMessage<'_>, max: usize) -> Option<usize> {
+    let add = |total: usize, body: &[u8]| match decompress(send.sys_flag, body, max.checked_sub(total)?) {
+        Ok(plain) => Some(total + plain.len()),
+        Err(CompressionError::Unsupported) => Some(total),
+        Err(_) => None,
+    };
+    if send.sys_flag & sys_flag::COMPRESSED == 0 {
+        Some(0)
+    } else if send.batch {
+        batch::entries(send.body).map_while(Result::ok).map(|entry| entry.body).try_fold(0, add)
+    } else {
+        add(0, send.body)
     }
 }
 

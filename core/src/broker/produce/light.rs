@@ -245,6 +245,10 @@ impl<S: Store> Broker<S> {
             }
             new += usize::from(is_new);
         }
+        if let Some(creatable) = &mut self.clients.subjects.creatable {
+            let remark = "the token's subject has created too many lite topics in a day; use existing ones, or raise subjectLiteTopicPercent";
+            *creatable = creatable.checked_sub(new).ok_or_else(|| Refusal::new(Code::LMQ_QUOTA_EXCEEDED, remark))?;
+        }
         if new == 0 || self.log.allocated_light_count() + new <= limit {
             return Ok(new > 0);
         }

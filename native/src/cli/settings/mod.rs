@@ -420,6 +420,7 @@ mod tests {
             "maxLiteOffsets",
             "maxLocks",
             "maxSubjectConnections",
+            "subjectLiteTopicPercent",
             "maxInFlight",
             "topicStoredBytes",
             "haSlaves",

@@ -265,16 +265,47 @@ fn quotas_count_per_subject_across_connections() {
     for conn in [ALICE, ALICE_AGAIN, ALICE, BOB, OPERATOR, OPERATOR, OPERATOR, OPERATOR] {
         world.send(conn, "news", &[], b"x");
     }
-    world.ok(ALICE, read("news", 0));
+    for _tab in 0..3 {
+        world.ok(ALICE, read("news", 0));
+    }
     world.world.broker.handle_closed(world.world.now, ALICE_AGAIN);
     world.world.broker.handle_authenticated(ALICE_AGAIN, &principal("alice"));
     let send = Request::Send(message("news", "", b"x"));
     world.assert_refused(ALICE_AGAIN, send.clone(), Code::SYSTEM_BUSY, "subjectMessagesPerSecond");
-    world.assert_refused(ALICE_AGAIN, read("news", 0), Code::FLOW_CONTROL, "retry after 3001 ms");
+    world.assert_refused(ALICE_AGAIN, read("news", 0), Code::FLOW_CONTROL, "retry after 501 ms");
     world.ok(BOB, read("news", 0));
     world.advance(3);
     world.ok(ALICE, send);
     world.ok(ALICE, read("news", 0));
+}
+
+#[test]
+fn compressed_body_counts_with_its_expanded_size() {
+    let mut world = TokenWorld::new(BrokerConfig::default());
+    world.allow("Topic:news", "Pub");
+    let [fits, too_large] = [2 << 20, 5 << 20].map(|len| miniz_oxide::deflate::compress_to_vec_zlib(&vec![0; len], 1));
+    let send = |body| Request::Send(SendMessage { sys_flag: 1, ..message("news", "", body) });
+    world.ok(ALICE, send(&fits));
+    world.assert_refused(BOB, send(&too_large), Code::MESSAGE_ILLEGAL, "maxMessageSize");
+    for conn in [ALICE, BOB] {
+        world.assert_refused(conn, send(&fits), Code::SYSTEM_BUSY, "subjectBytesPerSecond");
+    }
+    world.ok(OPERATOR, send(&too_large));
+}
+
+#[test]
+fn subject_creates_only_its_share_of_the_lite_topics() {
+    let mut world = TokenWorld::new(BrokerConfig { max_light_queues: 200, ..BrokerConfig::default() });
+    world.allow("Topic:inbox/*", "Pub");
+    let lite = |name| [(properties::LITE_TOPIC, name)];
+    for (conn, name) in [(ALICE, "a"), (ALICE, "a"), (ALICE_AGAIN, "b"), (BOB, "c"), (ALICE, "c")] {
+        world.send(conn, "inbox", &lite(name), b"x");
+    }
+    let text = encode(lite("d"));
+    let send = Request::Send(message("inbox", &text, b"x"));
+    world.assert_refused(ALICE, send.clone(), Code::LMQ_QUOTA_EXCEEDED, "subjectLiteTopicPercent");
+    world.world.tick(86_400_000);
+    world.ok(ALICE, send);
 }
 
 #[test]
