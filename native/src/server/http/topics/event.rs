@@ -4,9 +4,9 @@
 //! - An event's data is one JSON object on one line, so no message can break the framing.
 //! - A body is encoded in chunks as the client reads them, so a slow reader holds little memory (SEC-10).
 
-use std::borrow::Cow;
 use std::io::Write as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +16,6 @@ use skylark_core::record::properties::{KEYS, LITE_TOPIC, SHARDING_KEY, SUBJECT, 
 use skylark_core::record::{self, Record, sys_flag};
 use tokio::sync::mpsc;
 
-use super::error::ApiError;
 use super::params::{CONTENT_TYPE_PROPERTY, is_user_property};
 use super::position::Position;
 use crate::server::http::peer::{Charge, Peer};
@@ -30,6 +29,8 @@ const MAX_ESCAPE: usize = 6;
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// Maximum size of a decompressed body. Client libraries have the same default.
 const MAX_DECOMPRESSED: usize = 16 << 20;
+/// Interval between attempts to reserve memory.
+const MEMORY_RETRY: Duration = Duration::from_millis(50);
 
 /// The sending side of an event stream.
 pub(super) struct EventWriter {
@@ -56,25 +57,28 @@ impl EventWriter {
         let _ = write!(self.buffer, ": keep-alive\nid: {position}\n\n");
     }
 
-    /// Reserves the memory for a batch of messages whose records have `bytes` bytes. [`Self::flush`] ends the batch.
-    pub(super) fn start_batch(&mut self, bytes: usize) -> Result<(), ApiError> {
-        let charge = self.peer.charge(MAX_ESCAPE * bytes.min(CHUNKS_IN_FLIGHT * CHUNK_BYTES));
-        self.charge = Some(Arc::new(charge.ok_or_else(ApiError::overloaded)?));
-        Ok(())
+    /// Reserves the memory for a batch of messages whose records have `bytes` bytes, and waits if other connections hold
+    /// it. [`Self::flush`] ends the batch.
+    pub(super) async fn start_batch(&mut self, bytes: usize) {
+        loop {
+            self.charge = self.peer.charge(MAX_ESCAPE * bytes.min(CHUNKS_IN_FLIGHT * CHUNK_BYTES)).map(Arc::new);
+            if self.charge.is_some() {
+                return;
+            }
+            tokio::time::sleep(MEMORY_RETRY).await;
+        }
     }
 
-    /// Writes the event for a record at `offset` of `queue`, and advances `position` past it. After an error, nothing
-    /// was written.
+    /// Writes the event for a record at `offset` of `queue`, and advances `position` past it.
     pub(super) async fn message(
         &mut self,
         record: &Record<'_>,
         (queue, offset): (usize, i64),
         position: &mut Position,
-    ) -> Result<(), ApiError> {
+    ) {
         let mut fields = describe(record, queue, offset);
-        let (body, compression) = decompress(record);
-        let copied = if let Cow::Owned(body) = &body { body.capacity() } else { 0 };
-        let _charge = self.peer.charge(copied).ok_or_else(ApiError::overloaded)?;
+        let plain = decompress(record).and_then(|plain| Some((self.peer.charge(plain.len())?, plain)));
+        let (body, compression) = plain.as_ref().map_or((record.body, compression(record)), |(_, plain)| (plain, None));
         if let Some(compression) = compression {
             fields["compression"] = compression.into();
         }
@@ -84,7 +88,7 @@ impl EventWriter {
         drop(fields);
         // Reopen the object, to append the body as its last field.
         self.buffer.pop();
-        if let Some(mut text) = std::str::from_utf8(&body).ok().filter(|_| compression.is_none()) {
+        if let Some(mut text) = std::str::from_utf8(body).ok().filter(|_| compression.is_none()) {
             self.buffer.extend_from_slice(b",\"body\":\"");
             while !text.is_empty() {
                 let (chunk, rest) = text.split_at(text.floor_char_boundary(CHUNK_BYTES));
@@ -99,7 +103,6 @@ impl EventWriter {
             }
         }
         self.append(b"\"}\n\n").await;
-        Ok(())
     }
 
     /// Passes the buffered events to the connection. Waits while the client is behind.
@@ -147,15 +150,40 @@ fn describe(record: &Record<'_>, queue: usize, offset: i64) -> Value {
     fields
 }
 
-/// Returns a record's body, and the name of its compression if it could not be decompressed.
-fn decompress<'a>(record: &Record<'a>) -> (Cow<'a, [u8]>, Option<&'static str>) {
-    let compression = match record.sys_flag & sys_flag::COMPRESSION {
-        _ if record.sys_flag & sys_flag::COMPRESSED == 0 => return (Cow::Borrowed(record.body), None),
+/// Returns the name of the algorithm with which a record's body is compressed.
+fn compression(record: &Record<'_>) -> Option<&'static str> {
+    (record.sys_flag & sys_flag::COMPRESSED != 0).then_some(match record.sys_flag & sys_flag::COMPRESSION {
         0 | sys_flag::ZLIB => "zlib",
         sys_flag::LZ4 => "lz4",
         sys_flag::ZSTD => "zstd",
         _ => "unknown",
-    };
-    let body = record::compression::decompress(record.sys_flag, record.body, MAX_DECOMPRESSED);
-    body.map_or((Cow::Borrowed(record.body), Some(compression)), |body| (Cow::Owned(body), None))
+    })
+}
+
+fn decompress(record: &Record<'_>) -> Option<Box<[u8]>> {
+    compression(record)?;
+    record::compression::decompress(record.sys_flag, record.body, MAX_DECOMPRESSED).ok().map(Vec::into)
+}
+
+#[cfg(test)]
+mod tests {
+    use skylark_core::ids::ConnAddrs;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::server::budget::Budgets;
+
+    #[tokio::test(start_paused = true)]
+    async fn batch_waits_for_memory() {
+        let (budgets, address) = (Arc::new(Budgets::default()), ([127, 0, 0, 1], 1).into());
+        let mut other = budgets.admit_established();
+        assert!(other.resize(256 << 20));
+        let peer = Peer::new(ConnAddrs::new(address, address), false, budgets.admit_established(), Instant::now());
+        let mut writer = EventWriter::new(peer, mpsc::channel(1).0);
+        let mut batch = Box::pin(writer.start_batch(300 << 10));
+        assert!(tokio::time::timeout(10 * MEMORY_RETRY, &mut batch).await.is_err());
+        drop(other);
+        batch.await;
+        assert!(writer.charge.is_some());
+    }
 }

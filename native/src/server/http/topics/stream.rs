@@ -329,14 +329,14 @@ impl Stream {
         };
         self.update_time();
         if !slices.is_empty() {
+            self.writer.start_batch(slices.iter().map(|slice| slice.as_ref().len()).sum()).await;
             // The permission may have been revoked while the pull or its response was waiting.
             self.session.caller.permit(&self.subscription.pull(queue, offset))?;
-            self.writer.start_batch(slices.iter().map(|slice| slice.as_ref().len()).sum())?;
         }
         for slice in &slices {
             let (record, _) = Record::parse(slice.as_ref()).map_err(|_| ApiError::unexpected_reply())?;
             if let Some(offset) = self.subscription.offset_of(&record) {
-                self.writer.message(&record, (queue, offset), &mut self.position).await?;
+                self.writer.message(&record, (queue, offset), &mut self.position).await;
             }
         }
         self.position.offsets[queue] = next;
