@@ -68,6 +68,9 @@ macro_rules! settings {
 }
 pub(crate) use settings;
 
+/// The default of `maxConnections`.
+pub const DEFAULT_MAX_CONNECTIONS: usize = 16_384;
+
 /// Defines a settings table and appends the settings that all servers share: those for tokens, in the configuration's
 /// `auth.tokens` field, and the [`TlsServer`] settings, in its `tls` field.
 macro_rules! settings_with_tls {

@@ -54,7 +54,9 @@ impl Gateway {
         loop {
             let (stream, peer, reservation) = next_connection(&socket, &budgets).await;
             let (gateway, site) = (Arc::clone(&gateway), Arc::clone(&site));
-            tokio::spawn(async move { gateway.handle_connection(site, stream, peer, reservation).await });
+            tokio::spawn(
+                reservation.until_evicted(|it| async move { gateway.handle_connection(site, stream, peer, it).await }),
+            );
         }
     }
 

@@ -106,6 +106,9 @@ impl Machine for TestMachine {
 }
 
 impl ServerMachine for TestMachine {
+    fn max_connections(&self) -> usize {
+        usize::MAX
+    }
     fn unready_reason(&self) -> Option<&'static str> {
         self.stopping.then_some("shutting down")
     }
@@ -574,4 +577,32 @@ fn unverified_connection_times_out_on_partial_frame_sec_7() {
             assert!(started.elapsed() < Duration::from_mins(1), "{:?}", started.elapsed());
         }
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn connection_without_credentials_is_closed_sec_7() {
+    use skylark_core::auth::{AccessControl, AuthConfig, Users};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let engine = Engine::start(TestMachine::default(), None, false, Clock::default(), None, Box::new(|_| ()));
+    let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "--listen").await.expect("a free port");
+    let listener = listener.with_tls(tls::Acceptor::start(&TlsServer::default()).expect("no files"));
+    let (address, router) = (listener.address(), HttpRouter::new(true, String::new(), Vec::new(), &[]));
+    let auth = AuthConfig { authentication: true, ..AuthConfig::default() };
+    router.acl().set(&Arc::new(AccessControl::new(auth, "", Users::default())));
+    tokio::spawn(listener.serve(engine, Arc::new(router)));
+    // A silent peer, and one that repeats a refused request. The clock is virtual.
+    for request in [Vec::new(), encode_requests(&[Request::MaxOffset(queue(7))])] {
+        let (mut reader, mut writer) = tokio::net::TcpStream::connect(address).await.expect("connects").into_split();
+        let mut responses = Vec::new();
+        let repeat = async {
+            for _ in 0..60 {
+                let _ = writer.write_all(&request).await;
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        tokio::select! {
+            () = repeat => panic!("the connection is still open"),
+            _ = reader.read_to_end(&mut responses) => assert_eq!(responses.is_empty(), request.is_empty()),
+        }
+    }
 }

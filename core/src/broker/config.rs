@@ -311,6 +311,8 @@ pub struct BrokerConfig {
     pub hold: Option<Hold>,
     /// TLS for incoming connections, used by the driver.
     pub tls: TlsServer,
+    /// Maximum number of connections, which the driver enforces.
+    pub max_connections: usize,
     /// TLS for connections to NameServers, used by the driver.
     pub tls_client: TlsClient,
 }
@@ -395,6 +397,7 @@ impl Default for BrokerConfig {
             when_log_full: WhenLogFull::Refuse,
             hold: None,
             tls: TlsServer::default(),
+            max_connections: crate::settings::DEFAULT_MAX_CONNECTIONS,
             tls_client: TlsClient::default(),
         }
     }

@@ -53,6 +53,7 @@ settings_with_tls! {
     "namesrvAddr" "namesrv" fixed namesrvs = addresses() as format_addresses, "NameServer addresses to register with, separated by `;`. The NAMESRV_ADDR environment variable changes the default.";
     "bindAddress" "-" fixed listen_ip = ip(), "IP address to listen on.";
     "listenPort" "-" fixed listen_port = number(0..=65_535), "Port to listen on; 0 picks a free port.";
+    "maxConnections" "" fixed max_connections = number(64..=1_000_000), "Maximum number of connections to this server. Each also needs a file descriptor.";
     "enableVipPort" "" fixed vip_port = boolean(), "Also listen on listenPort - 2, for clients that use the VIP channel, and fail to start if that port is in use. Otherwise, the broker tries that port only if listenPort is 10911 or haSlaves is set.";
     "brokerIP1" "advertise" fixed advertise = advertised() as format_advertised, "Address advertised to clients, as HOST or HOST:PORT, if it differs from the listen address.";
     "brokerPermission" "" live permission = number(0..=6), "Broker permission bits: 4 is read-only, 2 is write-only, and 6 is read-write. Without write permission, producers stop routing messages to this broker, but the broker still accepts direct sends, except to ordered topics.";

@@ -47,6 +47,8 @@ pub struct NamesrvConfig {
     pub scan_interval: u64,
     /// TLS settings for the listen port. The network layer applies them, not the NameServer state machine.
     pub tls: TlsServer,
+    /// Maximum number of connections, which the driver enforces.
+    pub max_connections: usize,
 }
 
 impl Default for NamesrvConfig {
@@ -66,6 +68,7 @@ impl Default for NamesrvConfig {
             auth: AuthConfig::default(),
             scan_interval: 10_000,
             tls: TlsServer::default(),
+            max_connections: crate::settings::DEFAULT_MAX_CONNECTIONS,
         }
     }
 }
@@ -75,6 +78,7 @@ settings_with_tls! {
     SETTINGS: NamesrvConfig;
     "bindAddress" "-" fixed listen_ip = ip(), "IP address to listen on.";
     "listenPort" "-" fixed listen_port = number(0..=65_535), "Port to listen on; 0 selects a free port.";
+    "maxConnections" "" fixed max_connections = number(64..=1_000_000), "Maximum number of connections to this server. Each also needs a file descriptor.";
     "orderMessageEnable" "" live order_in_routes = boolean(), "Include an ordered topic's fixed list of brokers and queue counts in its route. The lists are stored in the ORDER_TOPIC_CONFIG key-value namespace.";
     "returnOrderTopicConfigToBroker" "" live order_to_brokers = boolean(), "Tell each broker which topics are ordered when it registers, by sending it the ORDER_TOPIC_CONFIG key-value namespace.";
     "supportActingMaster" "" live acting_master = boolean(), "While a master is down, advertise one of its slaves as the master in topic routes.";

@@ -132,6 +132,11 @@ impl NameServer {
         self.routes.broker_count()
     }
 
+    /// Returns the current settings.
+    pub fn config(&self) -> &NamesrvConfig {
+        &self.config
+    }
+
     /// Returns the access control state.
     pub fn access(&self) -> &Arc<AccessControl> {
         &self.access

@@ -107,6 +107,11 @@ impl ConnAcl {
         Self { shared, peer_ip: peer_ip.to_canonical(), operator, version: 0, access: None, refused_tokens: 0 }
     }
 
+    /// Returns whether the client must present credentials.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.shared.is_enabled() && !self.operator
+    }
+
     /// Authenticates and authorizes the requests in `frames`, which `session` must already have split.
     pub(crate) fn check(&mut self, session: &mut Session, frames: &[u8]) {
         let version = self.shared.version.load(Ordering::Acquire);

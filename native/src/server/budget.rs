@@ -2,17 +2,20 @@
 //!
 //! A connection is *unverified* until it has sent one complete, valid frame. All unverified connections of a listener
 //! share a small memory budget, their number is limited per source address, and their first frame must arrive before a
-//! deadline. Exceeding a limit closes only the connection that exceeded it. After its first valid frame, a connection
+//! deadline. At a limit, the oldest unverified connection is evicted for a newer one. After its first valid frame, a connection
 //! is *established* and uses the listener's larger budget. Connections with a token have a third budget and limits
 //! per subject, so that token holders cannot crowd out each other or the users with access keys. Established
 //! gRPC connections have a budget of their own too, because each of them buffers many requests at once.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use futures::future::{AbortHandle, Abortable};
+use skylark_core::settings::DEFAULT_MAX_CONNECTIONS;
 
 /// Number of buffer bytes per connection that do not count toward any memory budget.
 pub const FREE_BYTES: usize = 8 << 10;
@@ -30,10 +33,8 @@ const MAX_PER_ADDRESS: usize = 1024;
 /// Total buffer bytes for the connections from one address that have not yet sent a valid frame, and for those of
 /// one token subject. The limit exceeds the maximum frame size, because a client's first request may be a large message.
 const ADDRESS_BYTES: usize = 18 << 20;
-/// Maximum number of connections per listener.
-const MAX_CONNECTIONS: usize = 16_384;
-/// Maximum number of connections with a token per listener.
-const MAX_TOKEN_CONNECTIONS: usize = MAX_CONNECTIONS - 1024;
+/// One in this many connections is reserved for clients without a token.
+const NON_TOKEN_SHARE: usize = 16;
 /// Base timeout for a new connection to send its first valid frame. One second is added for every [`MIN_RATE`] bytes of
 /// the frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,44 +63,100 @@ impl Pool {
     }
 }
 
+/// The connections of a listener that have not yet sent a valid frame.
+#[derive(Debug, Default)]
+struct Unverified {
+    next_id: u64,
+    /// The connections by id, and therefore oldest first.
+    entries: BTreeMap<u64, Entry>,
+    addresses: Usage<IpAddr>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    address: IpAddr,
+    bytes: usize,
+    task: Option<AbortHandle>,
+}
+
+impl Unverified {
+    fn remove(&mut self, id: u64) -> Option<Entry> {
+        let entry = self.entries.remove(&id)?;
+        release(&mut self.addresses, &entry.address, entry.bytes);
+        self.bytes -= entry.bytes;
+        Some(entry)
+    }
+
+    /// Closes the oldest matching connection whose id is below `before`. Returns `None` if there is none.
+    fn evict(&mut self, before: u64, matches: impl Fn(&Entry) -> bool) -> Option<()> {
+        let (&id, _) = self.entries.range(..before).find(|(_, entry)| matches(entry))?;
+        let Entry { address, task, .. } = self.remove(id)?;
+        tracing::debug!(%address, "connection closed: a newer unverified connection needs its place");
+        task.inspect(AbortHandle::abort);
+        Some(())
+    }
+
+    fn resize(&mut self, id: u64, bytes: usize) -> Option<()> {
+        let &Entry { address, bytes: before, .. } = self.entries.get(&id).filter(|_| bytes <= ADDRESS_BYTES)?;
+        while self.addresses.get(&address)?.1 - before + bytes > ADDRESS_BYTES {
+            self.evict(id, |entry| entry.bytes > 0 && entry.address == address)?;
+        }
+        while self.bytes - before + bytes > UNVERIFIED_BYTES {
+            self.evict(id, |entry| entry.bytes > 0)?;
+        }
+        for total in [&mut self.bytes, &mut self.addresses.get_mut(&address)?.1, &mut self.entries.get_mut(&id)?.bytes]
+        {
+            *total = *total - before + bytes;
+        }
+        Some(())
+    }
+}
+
 /// The memory budgets and connection counts of one listener.
 #[derive(Debug, Default)]
 pub struct Budgets {
-    unverified: Pool,
+    /// The limit on connections, if it is not the default.
+    max_connections: Option<usize>,
+    unverified: Mutex<Unverified>,
     established: Pool,
     grpc: Pool,
     connections: Pool,
     token_bytes: Pool,
     token_connections: Pool,
-    /// For each token subject: the number of its connections, and the total size of their buffers in bytes.
-    subjects: Usage<Arc<str>>,
-    /// For each source address: the number of connections that have not yet sent a valid frame, and the total size of
-    /// their buffers in bytes.
-    addresses: Usage<IpAddr>,
+    subjects: Mutex<Usage<Arc<str>>>,
 }
 
 impl Budgets {
-    /// Admits a new connection, which counts as unverified until it sends a valid frame. Returns `None` if the peer's
-    /// address or the listener is at its connection limit.
+    pub fn new(max_connections: usize) -> Arc<Self> {
+        Arc::new(Self { max_connections: Some(max_connections), ..Self::default() })
+    }
+
+    fn max_connections(&self) -> usize {
+        self.max_connections.unwrap_or(DEFAULT_MAX_CONNECTIONS)
+    }
+
+    /// Admits a new connection, which counts as unverified until it sends a valid frame. Returns `None` if established
+    /// connections fill the listener. Serve the connection with [`Reservation::until_evicted`].
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> Option<Reservation> {
-        if !self.connections.try_acquire(1, MAX_CONNECTIONS) {
-            return None;
+        let (address, mut unverified) = (address_key(address), lock(&self.unverified));
+        let id = unverified.next_id;
+        if unverified.addresses.get(&address).is_some_and(|(count, _)| *count >= MAX_PER_ADDRESS) {
+            unverified.evict(id, |entry| entry.address == address)?;
+        } else if self.connections() >= self.max_connections() {
+            unverified.evict(id, |_| true)?;
         }
-        let address = address_key(address);
-        let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
-        let (count, _) = addresses.entry(address).or_default();
-        if *count >= MAX_PER_ADDRESS {
-            self.connections.release(1);
-            return None;
-        }
-        *count += 1;
-        Some(Reservation {
-            budgets: Arc::clone(self),
-            unverified_address: Some(address),
-            subject: None,
-            is_grpc: false,
-            reserved: 0,
-        })
+        unverified.next_id += 1;
+        unverified.entries.insert(id, Entry { address, bytes: 0, task: None });
+        unverified.addresses.entry(address).or_default().0 += 1;
+        let mut reservation = self.admit_established();
+        reservation.unverified_id = Some(id);
+        Some(reservation)
+    }
+
+    /// Closes the oldest unverified connection, if there is one.
+    pub fn evict_oldest(&self) {
+        lock(&self.unverified).evict(u64::MAX, |_| true);
     }
 
     /// Returns the number of open connections.
@@ -111,7 +168,7 @@ impl Budgets {
     /// send a valid frame first, and no connection limit applies to it.
     pub fn admit_established(self: &Arc<Self>) -> Reservation {
         self.connections.used.fetch_add(1, Ordering::Relaxed);
-        Reservation { budgets: Arc::clone(self), unverified_address: None, subject: None, is_grpc: false, reserved: 0 }
+        Reservation { budgets: Arc::clone(self), unverified_id: None, subject: None, is_grpc: false, reserved: 0 }
     }
 }
 
@@ -120,7 +177,7 @@ impl Budgets {
 #[derive(Debug)]
 pub struct Reservation {
     budgets: Arc<Budgets>,
-    unverified_address: Option<IpAddr>,
+    unverified_id: Option<u64>,
     /// The subject name of the connection's token. A connection with a subject is established.
     subject: Option<Arc<str>>,
     is_grpc: bool,
@@ -130,7 +187,19 @@ pub struct Reservation {
 impl Reservation {
     /// Returns `true` until the connection has sent a valid frame.
     pub fn is_unverified(&self) -> bool {
-        self.unverified_address.is_some()
+        self.unverified_id.is_some()
+    }
+
+    /// Runs the connection's future, and drops it if the connection is evicted.
+    pub fn until_evicted<F: Future>(self, serve: impl FnOnce(Self) -> F) -> Abortable<F> {
+        let (task, registration) = AbortHandle::new_pair();
+        if let Some(id) = self.unverified_id {
+            match lock(&self.budgets.unverified).entries.get_mut(&id) {
+                Some(entry) => entry.task = Some(task),
+                None => task.abort(),
+            }
+        }
+        Abortable::new(serve(self), registration)
     }
 
     /// Selects the budget for gRPC connections, which applies once this unverified connection is established.
@@ -147,13 +216,16 @@ impl Reservation {
         if bytes == self.reserved {
             return true;
         }
+        if let Some(id) = self.unverified_id {
+            return lock(&self.budgets.unverified).resize(id, bytes).inspect(|()| self.reserved = bytes).is_some();
+        }
         let (pool, max) = self.pool();
-        if !self.charge_owner(self.reserved, bytes) {
+        if !self.charge_subject(self.reserved, bytes) {
             return false;
         }
         if bytes > self.reserved {
             if !pool.try_acquire(bytes - self.reserved, max) {
-                self.charge_owner(bytes, self.reserved);
+                self.charge_subject(bytes, self.reserved);
                 return false;
             }
         } else {
@@ -166,12 +238,10 @@ impl Reservation {
     /// Moves this connection's reserved memory from the budget for unverified connections to the budget for established
     /// ones. Call this after the first valid frame.
     pub fn mark_established(&mut self) {
-        let Some(address) = self.unverified_address else { return };
-        release(&self.budgets.addresses, &address, self.reserved);
+        let Some(id) = self.unverified_id.take() else { return };
+        lock(&self.budgets.unverified).remove(id);
         // Charge the memory to the budget for established connections even if that exceeds the limit, because the
         // buffers are already allocated. The limit applies when this connection next requests more memory.
-        self.budgets.unverified.release(self.reserved);
-        self.unverified_address = None;
         self.pool().0.used.fetch_add(self.reserved, Ordering::Relaxed);
     }
 
@@ -182,12 +252,13 @@ impl Reservation {
             return Ok(());
         }
         let budgets = Arc::clone(&self.budgets);
-        let mut subjects = budgets.subjects.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subjects = lock(&budgets.subjects);
         if subjects.get(name).is_some_and(|(count, _)| *count >= max) {
             return Err("the token's subject has too many connections (maxSubjectConnections); close one, then retry");
         }
-        if !budgets.token_connections.try_acquire(1, MAX_TOKEN_CONNECTIONS) {
-            return Err("the server has reached its limit of connections with tokens; retry later");
+        let total = budgets.max_connections();
+        if !budgets.token_connections.try_acquire(1, total - total / NON_TOKEN_SHARE) {
+            return Err("the server has reached its limit of connections with tokens (maxConnections); retry later");
         }
         let (count, bytes) = subjects.entry(Arc::clone(name)).or_default();
         (*count, *bytes) = (*count + 1, *bytes + self.reserved);
@@ -198,24 +269,20 @@ impl Reservation {
         Ok(())
     }
 
-    /// Updates the memory that the connection's address or subject uses, when the connection goes from `before` to `after`
+    /// Updates the memory that the connection's subject uses, when the connection goes from `before` to `after`
     /// bytes. Returns `false` if an increase would exceed [`ADDRESS_BYTES`].
-    fn charge_owner(&self, before: usize, after: usize) -> bool {
-        match (&self.unverified_address, &self.subject) {
-            (Some(address), _) => charge(&self.budgets.addresses, address, before, after),
-            (_, Some(subject)) => charge(&self.budgets.subjects, subject, before, after),
-            _ => true,
-        }
+    fn charge_subject(&self, before: usize, after: usize) -> bool {
+        self.subject.as_ref().is_none_or(|subject| charge(&mut lock(&self.budgets.subjects), subject, before, after))
     }
 
     /// Removes the connection from its memory budget, and from the counts of its address or subject.
     fn release(&mut self) {
-        self.pool().0.release(self.reserved);
-        if let Some(address) = self.unverified_address.take() {
-            release(&self.budgets.addresses, &address, self.reserved);
+        match self.unverified_id.take() {
+            Some(id) => drop(lock(&self.budgets.unverified).remove(id)),
+            None => self.pool().0.release(self.reserved),
         }
         if let Some(subject) = self.subject.take() {
-            release(&self.budgets.subjects, &subject, self.reserved);
+            release(&mut lock(&self.budgets.subjects), &subject, self.reserved);
             self.budgets.token_connections.release(1);
         }
     }
@@ -223,8 +290,6 @@ impl Reservation {
     fn pool(&self) -> (&Pool, usize) {
         if self.subject.is_some() {
             (&self.budgets.token_bytes, ESTABLISHED_BYTES)
-        } else if self.is_unverified() {
-            (&self.budgets.unverified, UNVERIFIED_BYTES)
         } else if self.is_grpc {
             (&self.budgets.grpc, GRPC_BYTES)
         } else {
@@ -234,10 +299,13 @@ impl Reservation {
 }
 
 /// The number of connections and the total size of their buffers, by address or by subject.
-type Usage<K> = Mutex<HashMap<K, (usize, usize)>>;
+type Usage<K> = HashMap<K, (usize, usize)>;
 
-fn charge<K: Eq + Hash>(usage: &Usage<K>, key: &K, before: usize, after: usize) -> bool {
-    let mut usage = usage.lock().unwrap_or_else(PoisonError::into_inner);
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn charge<K: Eq + Hash>(usage: &mut Usage<K>, key: &K, before: usize, after: usize) -> bool {
     let Some((_, bytes)) = usage.get_mut(key) else { return false };
     let total = *bytes - before + after;
     let fits = after <= before || total <= ADDRESS_BYTES;
@@ -247,8 +315,7 @@ fn charge<K: Eq + Hash>(usage: &Usage<K>, key: &K, before: usize, after: usize) 
     fits
 }
 
-fn release<K: Eq + Hash>(usage: &Usage<K>, key: &K, reserved: usize) {
-    let mut usage = usage.lock().unwrap_or_else(PoisonError::into_inner);
+fn release<K: Eq + Hash>(usage: &mut Usage<K>, key: &K, reserved: usize) {
     if let Some((count, bytes)) = usage.get_mut(key) {
         *bytes -= reserved;
         *count -= 1;
@@ -281,20 +348,26 @@ mod tests {
     const A: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
     const B: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
+    fn is_evicted(reservation: Reservation) -> bool {
+        reservation.until_evicted(|_| async {}).is_aborted()
+    }
+
     #[test]
     fn unverified_and_established_connections_have_separate_budgets_sec_7() {
         let budgets = Arc::new(Budgets::default());
         let mut reservations: Vec<_> =
             (1..=5).map(|n| budgets.admit(Ipv4Addr::new(127, 0, 0, n).into()).expect("admitted")).collect();
         assert!(!reservations[0].resize(ADDRESS_BYTES + FREE_BYTES + 1), "one address must not use the whole budget");
-        assert!(reservations[..4].iter_mut().all(|reservation| reservation.resize(ADDRESS_BYTES + FREE_BYTES)));
-        assert!(!reservations[4].resize(FREE_BYTES + 1));
-        reservations[0].mark_established();
-        assert!(reservations[4].resize(ADDRESS_BYTES + FREE_BYTES));
+        assert!(reservations[1..].iter_mut().all(|reservation| reservation.resize(ADDRESS_BYTES + FREE_BYTES)));
+        assert!(!reservations[0].resize(FREE_BYTES + 1), "the oldest connection evicts no other");
+        reservations[4].mark_established();
+        assert!(reservations[0].resize(ADDRESS_BYTES + FREE_BYTES));
+        assert!(budgets.admit([127, 0, 0, 6].into()).expect("admitted").resize(FREE_BYTES + 1));
+        assert!(is_evicted(reservations.remove(0)) && !is_evicted(reservations.remove(0)));
         drop(reservations);
-        assert_eq!(budgets.unverified.used.load(Ordering::Relaxed), 0);
+        assert_eq!(lock(&budgets.unverified).bytes, 0);
         assert_eq!(budgets.established.used.load(Ordering::Relaxed), 0);
-        assert!(budgets.addresses.lock().expect("lock").is_empty());
+        assert!(lock(&budgets.unverified).addresses.is_empty());
     }
 
     #[test]
@@ -325,7 +398,7 @@ mod tests {
         assert!(second.resize(FREE_BYTES + 1) && third.assign_subject(&alice, 2).is_ok());
         assert_eq!(budgets.established.used.load(Ordering::Relaxed), 0, "other connections keep their budget");
         drop((first, second, third));
-        for pool in [&budgets.unverified, &budgets.token_bytes, &budgets.token_connections] {
+        for pool in [&budgets.token_bytes, &budgets.token_connections] {
             assert_eq!(pool.used.load(Ordering::Relaxed), 0);
         }
         assert!(budgets.subjects.lock().expect("lock").is_empty());
@@ -336,16 +409,28 @@ mod tests {
         let budgets = Arc::new(Budgets::default());
         let admit = |host: u16| budgets.admit(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, host).into());
         let (mut first, mut second) = (admit(1).expect("admitted"), admit(2).expect("admitted"));
-        assert!(first.resize(ADDRESS_BYTES + FREE_BYTES) && !second.resize(FREE_BYTES + 1));
+        assert!(first.resize(ADDRESS_BYTES + FREE_BYTES) && second.resize(FREE_BYTES + 1));
+        assert!(is_evicted(first));
     }
 
     #[test]
     fn connection_limit_applies_per_address_sec_7() {
         let budgets = Arc::new(Budgets::default());
         let mut reservations: Vec<_> = (0..MAX_PER_ADDRESS).map(|_| budgets.admit(A).expect("admitted")).collect();
-        assert!(budgets.admit(A).is_none());
-        assert!(budgets.admit(B).is_some());
         reservations[0].mark_established();
-        assert!(budgets.admit(A).is_some());
+        reservations.extend([B, A, A].map(|address| budgets.admit(address).expect("admitted")));
+        let evicted: Vec<_> = reservations.drain(..3).map(is_evicted).collect();
+        assert_eq!(evicted, [false, true, false]);
+    }
+
+    #[test]
+    fn only_unverified_connections_give_way_at_the_connection_limit() {
+        let budgets = Budgets::new(1);
+        let idle = budgets.admit(A).expect("admitted").until_evicted(|held| async { drop(held) });
+        let mut user = budgets.admit(B).expect("admitted");
+        assert!(idle.is_aborted());
+        drop(idle);
+        user.mark_established();
+        assert!(budgets.admit(A).is_none());
     }
 }

@@ -166,6 +166,7 @@ impl<M: ServerMachine> Engine<M> {
         tls: Option<Connector>,
         on_event: EventHandler,
     ) -> Arc<Self> {
+        let budgets = Budgets::new(machine.max_connections());
         let engine = Arc::new(Self {
             inner: Mutex::new(Inner {
                 machine,
@@ -180,7 +181,7 @@ impl<M: ServerMachine> Engine<M> {
             clock,
             tls,
             next_conn: AtomicU64::new(1),
-            budgets: Arc::default(),
+            budgets,
             metrics_cache: tokio::sync::Mutex::default(),
             on_event,
             timer_deadline: AtomicU64::new(u64::MAX),

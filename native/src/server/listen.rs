@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
 use crate::server::acl::ConnAcl;
-use crate::server::budget::{Budgets, Reservation};
+use crate::server::budget::{Budgets, Reservation, frame_timeout};
 use crate::server::conn::{Connection, IDLE_TIMEOUT};
 use crate::server::descriptors::check_unreserved;
 use crate::server::engine::Engine;
@@ -239,8 +239,10 @@ impl Listener {
         loop {
             let (stream, peer, reservation) = next_connection(&self.socket, &budgets).await;
             let (socket, addrs) = (Socket::Plain(stream), ConnAddrs::new(peer, self.address));
-            let connection = HttpConnection { socket, addrs, reservation, bytes: Vec::new(), lacks_tls: false };
-            tokio::spawn(connection.serve(Arc::clone(&site)));
+            tokio::spawn(reservation.until_evicted(|reservation| {
+                HttpConnection { socket, addrs, reservation, bytes: Vec::new(), lacks_tls: false }
+                    .serve(Arc::clone(&site))
+            }));
         }
     }
 }
@@ -257,7 +259,7 @@ struct Services<M: ServerMachine> {
 async fn accept<M: ServerMachine>(listener: TcpListener, services: &Arc<Services<M>>) {
     loop {
         let (stream, peer, reservation) = next_connection(&listener, services.engine.budgets()).await;
-        tokio::spawn(handle_connection(Arc::clone(services), stream, peer, reservation));
+        tokio::spawn(reservation.until_evicted(|it| handle_connection(Arc::clone(services), stream, peer, it)));
     }
 }
 
@@ -270,7 +272,10 @@ pub(crate) async fn next_connection(
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let has_descriptor = budgets.connections() < MIN_CONNECTIONS || check_unreserved(&stream).is_ok();
-                if has_descriptor && let Some(reservation) = budgets.admit(peer.ip()) {
+                if !has_descriptor {
+                    // Free a descriptor for the client's next attempt.
+                    budgets.evict_oldest();
+                } else if let Some(reservation) = budgets.admit(peer.ip()) {
                     configure_stream(&stream);
                     return (stream, peer, reservation);
                 }
@@ -296,12 +301,12 @@ async fn handle_connection<M: ServerMachine>(
     let Ok(local) = stream.local_addr() else { return };
     // Allocate no buffers until the peer sends data. The futures below are boxed, so that the task of a silent
     // connection stays small.
-    if !matches!(tokio::time::timeout(IDLE_TIMEOUT, stream.readable()).await, Ok(Ok(()))) {
-        return;
-    }
+    let mut first = [0];
+    let timeout = if site.router.acl().is_enabled() { frame_timeout(0) } else { IDLE_TIMEOUT };
+    let Ok(Ok(1)) = tokio::time::timeout(timeout, stream.peek(&mut first)).await else { return };
     let mut only_tls = false;
     let mut stream = match tls {
-        Some(tls) if starts_with(&stream, TLS_HANDSHAKE_BYTE).await => {
+        Some(tls) if first == [TLS_HANDSHAKE_BYTE] => {
             if !reservation.resize(tls::HANDSHAKE_BYTES) {
                 debug!(%peer, "connection rejected: too many TLS handshakes in progress");
                 return;
@@ -323,7 +328,7 @@ async fn handle_connection<M: ServerMachine>(
             Socket::Plain(stream)
         }
     };
-    let Ok(Ok(mut bytes)) = tokio::time::timeout(IDLE_TIMEOUT, read_first_bytes(&mut stream)).await else { return };
+    let Ok(Ok(mut bytes)) = tokio::time::timeout(timeout, read_first_bytes(&mut stream)).await else { return };
     let (addrs, mut operator) = (ConnAddrs::new(peer, local), false);
     let websocket = match bytes.first() {
         Some(0) if !only_tls => None,
@@ -386,11 +391,6 @@ pub(crate) fn configure_stream(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 << 10);
-}
-
-async fn starts_with(stream: &TcpStream, byte: u8) -> bool {
-    let mut first = [0];
-    matches!(stream.peek(&mut first).await, Ok(1)) && first == [byte]
 }
 
 #[cfg(test)]
@@ -456,9 +456,10 @@ mod tests {
             (stream, String::from_utf8_lossy(&status_line).into_owned())
         };
         // The client never finishes reading the first response, so the 12 MiB file stays in the server's memory. The
-        // second request then exceeds the memory budget for this client address.
-        let (first, second) = (request(), request());
-        assert_eq!([first.1, second.1], ["HTTP/1.1 200", "HTTP/1.1 503"]);
+        // second request needs that memory.
+        let (mut first, second) = (request(), request());
+        assert_eq!([first.1, second.1], ["HTTP/1.1 200"; 2]);
+        assert!(first.0.read_exact(&mut vec![0; 12 << 20]).is_err());
     }
 
     #[cfg(target_os = "linux")]

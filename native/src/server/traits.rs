@@ -24,6 +24,8 @@ pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
     fn unready_reason(&self) -> Option<&'static str> {
         None
     }
+    /// Returns the maximum number of connections.
+    fn max_connections(&self) -> usize;
     /// Returns the lines that follow the first line of the `/readyz` response.
     fn readiness_details(&self) -> String {
         String::new()
@@ -72,6 +74,9 @@ where
     fn unready_reason(&self) -> Option<&'static str> {
         Broker::unhealthy_reason(self)
     }
+    fn max_connections(&self) -> usize {
+        self.config().max_connections
+    }
     fn readiness_details(&self) -> String {
         self.raft_health().map(|health| health.to_string()).unwrap_or_default()
     }
@@ -89,7 +94,11 @@ where
     }
 }
 
-impl ServerMachine for NameServer {}
+impl ServerMachine for NameServer {
+    fn max_connections(&self) -> usize {
+        self.config().max_connections
+    }
+}
 
 /// Removes the log slices from `reply` and returns them in the order in which they follow its header on the wire.
 pub(crate) fn take_log_slices<L>(reply: &mut Reply<L>) -> Vec<L> {

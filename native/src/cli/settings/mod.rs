@@ -419,6 +419,7 @@ mod tests {
             "maxLightQueues",
             "maxLiteOffsets",
             "maxLocks",
+            "maxConnections",
             "maxSubjectConnections",
             "subjectLiteTopicPercent",
             "maxInFlight",

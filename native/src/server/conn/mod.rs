@@ -115,6 +115,8 @@ pub(crate) struct Connection<M: ServerMachine> {
     /// The time at which a partly received frame started to arrive. Tracked only until the connection has sent a valid
     /// frame.
     frame_started_at: Option<Instant>,
+    /// The time at which the connection was accepted, while the server requires credentials and has permitted no request.
+    unauthenticated_since: Option<Instant>,
 }
 
 /// A batch of `count` frames that occupies `bytes` bytes. `next` is the index of the next frame to submit.
@@ -161,6 +163,7 @@ impl<M: ServerMachine> Connection<M> {
             sleep: Box::pin(tokio::time::sleep_until(now + IDLE_TIMEOUT)),
             last_io_at: now,
             frame_started_at: None,
+            unauthenticated_since: None,
         }
     }
 
@@ -168,6 +171,10 @@ impl<M: ServerMachine> Connection<M> {
     /// detection.
     pub(crate) fn accepted(mut self, bytes: Vec<u8>, websocket: Option<WebSocket>, acl: ConnAcl) -> Self {
         self.session = Session::new(self.conn);
+        if acl.is_enabled() {
+            self.unauthenticated_since = Some(self.last_io_at);
+            self.sleep.as_mut().reset(self.last_io_at + frame_timeout(0));
+        }
         self.acl = Some(acl);
         self.filled = bytes.len();
         self.buffer = bytes;
@@ -384,6 +391,7 @@ impl<M: ServerMachine> Connection<M> {
             principal,
             token,
             last_iteration,
+            unauthenticated_since,
             ..
         } = self;
         let mut direct = Vec::new();
@@ -394,6 +402,7 @@ impl<M: ServerMachine> Connection<M> {
                 token.screen(&mut incoming);
                 match incoming {
                     Some(Incoming::Request(call, request)) => {
+                        *unauthenticated_since = None;
                         if reservation.is_unverified() && session.is_verified() {
                             reservation.mark_established();
                         }
@@ -505,15 +514,16 @@ impl<M: ServerMachine> Connection<M> {
         } else if self.frame_started_at.is_none() {
             let now = Instant::now();
             self.frame_started_at = Some(now);
-            self.sleep.as_mut().reset(now + frame_timeout(0));
+            self.sleep.as_mut().reset(self.unauthenticated_since.unwrap_or(now) + frame_timeout(0));
         }
     }
 
-    /// Returns the time by which the rest of a partly received frame must arrive. This deadline applies only until the
-    /// peer has sent its first valid frame.
+    /// Returns the time by which an unverified peer must authenticate, or complete a partly received frame.
     fn frame_deadline(&self) -> Option<Instant> {
-        let announced = self.buffer.first_chunk::<4>().map_or(0, |len| u32::from_be_bytes(*len) as usize);
-        self.frame_started_at.map(|since| since + frame_timeout(announced))
+        let announced =
+            self.buffer[..self.filled].first_chunk::<4>().map_or(0, |len| u32::from_be_bytes(*len) as usize);
+        let since = self.unauthenticated_since.filter(|_| !self.session.is_verified());
+        since.or(self.frame_started_at).map(|since| since + frame_timeout(announced))
     }
 
     /// Checks the idle and frame deadlines, shrinks idle buffers, and rearms the timer.
@@ -526,7 +536,7 @@ impl<M: ServerMachine> Connection<M> {
         }
         let frame = self.frame_deadline();
         if frame.is_some_and(|frame| now >= frame) {
-            return Err("timed out waiting for the first frame from the peer".into());
+            return Err("timed out waiting for the first valid request".into());
         }
         self.shrink_buffers(now);
         let shrink_at =
@@ -574,5 +584,7 @@ impl<M: ServerMachine> Drop for Connection<M> {
         if let Some(flush) = self.flush.take() {
             self.engine.enqueue_flush(flush);
         }
+        // An evicted connection does not reach the end of `run`.
+        self.engine.on_closed(self.conn);
     }
 }

@@ -54,7 +54,9 @@ impl NamesrvRelay {
                 let (engine, acl) =
                     (Arc::clone(&broker.engine), broker.router.conn_acl(addrs.peer.ip(), target.is_operator));
                 let (addrs, websocket) = (ConnAddrs::new(addrs.peer, local), Some(WebSocket::default()));
-                serve_remoting(engine, browser, addrs, reservation, initial_bytes, websocket, acl).await;
+                let serve =
+                    |reservation| serve_remoting(engine, browser, addrs, reservation, initial_bytes, websocket, acl);
+                let _ = reservation.until_evicted(serve).await;
             }
             return;
         }
