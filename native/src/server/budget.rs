@@ -35,6 +35,8 @@ const MAX_PER_ADDRESS: usize = 1024;
 const ADDRESS_BYTES: usize = 18 << 20;
 /// One in this many connections is reserved for clients without a token.
 const NON_TOKEN_SHARE: usize = 16;
+/// Time for a new connection to authenticate. It exceeds the 10 s for which clients wait for a token provider.
+pub const AUTH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Base timeout for a new connection to send its first valid frame. One second is added for every [`MIN_RATE`] bytes of
 /// the frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);

@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
 use crate::server::acl::ConnAcl;
-use crate::server::budget::{Budgets, Reservation, frame_timeout};
+use crate::server::budget::{AUTH_TIMEOUT, Budgets, Reservation};
 use crate::server::conn::{Connection, IDLE_TIMEOUT};
 use crate::server::descriptors::check_unreserved;
 use crate::server::engine::Engine;
@@ -302,7 +302,7 @@ async fn handle_connection<M: ServerMachine>(
     // Allocate no buffers until the peer sends data. The futures below are boxed, so that the task of a silent
     // connection stays small.
     let mut first = [0];
-    let timeout = if site.router.acl().is_enabled() { frame_timeout(0) } else { IDLE_TIMEOUT };
+    let timeout = if site.router.acl().is_enabled() { AUTH_TIMEOUT } else { IDLE_TIMEOUT };
     let Ok(Ok(1)) = tokio::time::timeout(timeout, stream.peek(&mut first)).await else { return };
     let mut only_tls = false;
     let mut stream = match tls {

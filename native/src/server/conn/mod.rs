@@ -30,7 +30,7 @@ use tokio::time::{Instant, Sleep};
 use tracing::debug;
 
 use crate::server::acl::ConnAcl;
-use crate::server::budget::{Reservation, frame_timeout};
+use crate::server::budget::{AUTH_TIMEOUT, Reservation, frame_timeout};
 use crate::server::engine::Engine;
 use crate::server::http::ws::{self, CloseCode, WebSocket};
 use crate::server::mailbox::{Mailbox, Outbound, Signals};
@@ -173,7 +173,7 @@ impl<M: ServerMachine> Connection<M> {
         self.session = Session::new(self.conn);
         if acl.is_enabled() {
             self.unauthenticated_since = Some(self.last_io_at);
-            self.sleep.as_mut().reset(self.last_io_at + frame_timeout(0));
+            self.sleep.as_mut().reset(self.last_io_at + AUTH_TIMEOUT);
         }
         self.acl = Some(acl);
         self.filled = bytes.len();
@@ -522,8 +522,13 @@ impl<M: ServerMachine> Connection<M> {
     fn frame_deadline(&self) -> Option<Instant> {
         let announced =
             self.buffer[..self.filled].first_chunk::<4>().map_or(0, |len| u32::from_be_bytes(*len) as usize);
-        let since = self.unauthenticated_since.filter(|_| !self.session.is_verified());
-        since.or(self.frame_started_at).map(|since| since + frame_timeout(announced))
+        let (timeout, since) =
+            (frame_timeout(announced), self.unauthenticated_since.filter(|_| !self.session.is_verified()));
+        since
+            .map(|since| since + timeout.max(AUTH_TIMEOUT))
+            .into_iter()
+            .chain(self.frame_started_at.map(|at| at + timeout))
+            .min()
     }
 
     /// Checks the idle and frame deadlines, shrinks idle buffers, and rearms the timer.
