@@ -129,9 +129,23 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     let skipped = skip_log.report()?;
     println!("\n{} passed, {failed} failed{skipped}", outcomes.len() - failed);
     if failed > 0 {
+        warn_of_full_disk();
         std::process::exit(1);
     }
     Ok(())
+}
+
+/// Names a cause of failures that looks like a fault in the product.
+fn warn_of_full_disk() {
+    let dir = std::env::temp_dir();
+    let table = crate::project::stdout_of("df", &["-P", &dir.to_string_lossy()]).unwrap_or_default();
+    let used = table.split_whitespace().find_map(|field| field.strip_suffix('%')?.parse::<u8>().ok());
+    if let Some(used @ 75..) = used {
+        println!(
+            "The disk of {} is {used}% full, which makes brokers delete or refuse messages. Free space, or set TMPDIR.",
+            dir.display()
+        );
+    }
 }
 
 fn select(project: &Project, args: &Args) -> Result<(Tier, Vec<Selected>)> {
