@@ -31,9 +31,11 @@ use super::fs::{self, File, FileSystem, ignore_not_found};
 /// more at a time as the log grows, until it allocates each segment whole before the first write. Beyond this minimum,
 /// it never takes more than one eighth of the free space at once.
 const ALLOC_STEP: u64 = 16 << 20;
-/// Fallback preallocation size in bytes, used if the disk has no space for [`ALLOC_STEP`]. If preallocation writes
-/// zeros, it also flushes after every `SMALL_STEP` bytes.
+/// Fallback preallocation size in bytes, used if the disk has no space for [`ALLOC_STEP`].
 const SMALL_STEP: u64 = 1 << 20;
+/// Size of a preallocation that writes zeros, in bytes. Flushes of the log wait behind the zeros, so the store writes them
+/// at the pace of the log. It uses [`SMALL_STEP`] when it falls behind.
+const ZERO_STEP: u64 = 256 << 10;
 /// Size of one prefetch into the page cache, in bytes. The store prefetches aligned blocks of this size, and stays two
 /// blocks ahead of the write position.
 const PREFETCH: u64 = 4 << 20;
@@ -381,16 +383,12 @@ impl<F: FileSystem> Segments<F> {
             let start = from % self.size;
             let step = |size: u64| ((start / size + 1) * size).min(self.size) - start;
             let short = step(SMALL_STEP);
-            let long = match (self.zero_fill, zero_fill) {
-                (false, _) => {
-                    let spare = self.fs.space(&self.dir).map_or(0, |space| space.free / 8);
-                    let scaled = (from - self.first().0).min(spare) / ALLOC_STEP * ALLOC_STEP;
-                    scaled.clamp(step(ALLOC_STEP), self.size - start)
-                }
-                (true, true) => step(ALLOC_STEP),
-                // Zero-filling is enabled, but the allocation at startup skips it to save time. Keep that allocation
-                // small, so that nearly all of the log is still zero-filled.
-                (true, false) => short,
+            let long = if self.zero_fill {
+                if zero_fill && end - from <= ZERO_STEP { step(ZERO_STEP) } else { short }
+            } else {
+                let spare = self.fs.space(&self.dir).map_or(0, |space| space.free / 8);
+                let scaled = (from - self.first().0).min(spare) / ALLOC_STEP * ALLOC_STEP;
+                scaled.clamp(step(ALLOC_STEP), self.size - start)
             };
             // Allocating disk blocks stalls writes to the file. An allocation that overlaps a large flush lasts as long
             // as that flush, so take the flush lock to prevent the overlap. The lock costs little. While the allocation
@@ -409,17 +407,10 @@ impl<F: FileSystem> Segments<F> {
             // Write the zeros through a separate file handle. The kernel reports a writeback error once per handle, so
             // flushing them through the log's handle could consume an error that the log's own flush must report
             // (DUR-5).
-            let path = self.dir.join(segment_name(from - start));
-            let zero_handle = zero_fill.then(|| self.fs.open(&path, false)).transpose()?;
-            // Write and flush the zeros in small chunks. A concurrent flush of the log also has to write any unflushed
-            // zeros, so large chunks would slow it down.
-            let mut done = 0;
-            while let Some(file) = zero_handle.as_ref().filter(|_| done < len) {
-                let chunk = SMALL_STEP.min(len - done);
-                fs::write_zeros(file, start + done, chunk)?;
+            if zero_fill {
+                let file = self.fs.open(&self.dir.join(segment_name(from - start)), false)?;
+                fs::write_zeros(&file, start, len)?;
                 file.sync_data()?;
-                done += chunk;
-                self.allocated.store(from + done, Ordering::Release);
             }
             self.allocated.store(from + len, Ordering::Release);
         }
@@ -620,4 +611,23 @@ pub fn parse_base(name: &str) -> Option<u64> {
 /// Returns whether `error` means that the disk is out of space.
 pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge)
+}
+
+#[cfg(all(test, feature = "server"))]
+mod tests {
+    use super::super::faulty::{Faulty, TempDir};
+    use super::*;
+
+    #[test]
+    fn zeros_are_written_at_the_pace_of_the_log() {
+        let dir = TempDir::new();
+        let log = Segments::open(Faulty::default(), dir.0.clone(), 64 << 20, &[], true).expect("open");
+        for end in (1..20).map(|n| LogPos(n * 100_000)) {
+            log.preallocate(end).expect("preallocate");
+            assert_eq!(
+                [end, end.plus(ZERO_STEP)].map(|at| log.capacity(at)),
+                [Capacity::Ready, Capacity::Preallocating]
+            );
+        }
+    }
 }
