@@ -2,10 +2,11 @@
 
 use std::process::ExitCode;
 
-/// Runs the command line.
-///
-/// The binary deliberately keeps the system allocator: mimalloc reduces send throughput by 5 to 6% with 16 or 64 sends
-/// in flight.
+/// Replaces musl's allocator, which has one lock. With glibc, mimalloc reduces send throughput by 5 to 6%.
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     skylark::cli::main()
 }

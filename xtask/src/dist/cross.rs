@@ -1,6 +1,7 @@
 //! Compiles the server for the platforms of a release: static Linux binaries, and a type check for macOS.
 //!
-//! rustup's musl targets include the C library and `rust-lld` links them, so a C compiler is needed only for ring.
+//! rustup's musl targets include the C library and `rust-lld` links them, so a C compiler is needed only for ring and
+//! mimalloc.
 
 use crate::play;
 use crate::project::{Project, stdout_of};
