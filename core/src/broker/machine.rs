@@ -44,6 +44,7 @@ use super::replication::raft::{connections::restore_empty_queues, node::RaftNode
 use super::retention::RetentionState;
 use super::tables::deleted::DeletedTopics;
 use super::tables::offsets::ConsumerOffsets;
+use super::tables::recent_topics::RecentTopics;
 use super::tables::request_modes::RequestModes;
 use super::tables::subscription_groups::SubscriptionGroups;
 use super::tables::topics::Topics;
@@ -108,6 +109,7 @@ pub struct Broker<S: Store> {
     pub(super) tables: Tables,
     /// Schedules the saving of changed tables, and tracks which changes are on disk.
     pub(super) writer: TableWriter,
+    pub(super) recent_topics: RecentTopics,
     /// The write of a checkpoint, and the table versions that must be saved first.
     pub(super) held_checkpoint: Option<(TableVersions, StoreRequest)>,
     /// On a Raft leader, the responses whose table changes are not yet in an entry.
@@ -157,7 +159,7 @@ impl<S: Store> Broker<S> {
         mut config: BrokerConfig,
         store: S,
         mut recovered: RecoveredStore,
-        saved: SavedTables,
+        mut saved: SavedTables,
         seed: u64,
         now: Now,
     ) -> Self {
@@ -167,6 +169,7 @@ impl<S: Store> Broker<S> {
         let (queues, log_start) = (&mut recovered.queues, recovered.first);
         #[cfg(feature = "raft")]
         restore_empty_queues(queues, &mut recovered.light, saved.replica.as_ref());
+        let recent_topics = RecentTopics::restore(&mut saved.topics, saved.recent_topics);
         let existing_topics = saved.topics.topics.iter().map(|topic| &*topic.name).collect();
         let (deleted, deleted_changed) =
             DeletedTopics::restore(saved.deleted, queues, log_start..recovered.end, &existing_topics);
@@ -242,6 +245,7 @@ impl<S: Store> Broker<S> {
                 access: Arc::new(access),
             },
             writer: TableWriter::default(),
+            recent_topics,
             held_checkpoint: None,
             #[cfg(feature = "raft")]
             commit_waiters: alloc::vec::Vec::new(),
@@ -264,6 +268,9 @@ impl<S: Store> Broker<S> {
         broker.publish_access_control();
         if broker.tables.access.users().len() != saved_user_count {
             broker.writer.mark_changed(Table::Users);
+        }
+        if broker.recent_topics.is_used {
+            broker.writer.mark_changed(Table::Topics);
         }
         if deleted_changed {
             broker.writer.mark_changed(Table::DeletedTopics);

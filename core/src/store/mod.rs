@@ -159,6 +159,8 @@ pub enum Table {
     DeletedTopics,
     /// `config/topics.json`
     Topics,
+    /// `config/recentTopics.json` (Skylark only): the changes to a large topic table since its last save.
+    RecentTopics,
     /// `config/consumerOffset.json`
     ConsumerOffsets,
     /// `config/subscriptionGroup.json`
@@ -186,9 +188,10 @@ pub enum Table {
 
 impl Table {
     /// All variants, in declaration order.
-    pub const VARIANTS: [Self; 13] = [
+    pub const VARIANTS: [Self; 14] = [
         Self::DeletedTopics,
         Self::Topics,
+        Self::RecentTopics,
         Self::ConsumerOffsets,
         Self::SubscriptionGroups,
         Self::DelayOffsets,
@@ -205,9 +208,12 @@ impl Table {
     pub const BROKER_TABLES: &'static [Self] = Self::VARIANTS.split_at(Self::KvConfig as usize).0;
 
     /// Returns whether the table is included in an exported archive. Tables that describe one store's local state, and
-    /// tables with secrets (SEC-13), are excluded.
+    /// tables with secrets (SEC-13), are excluded. An export merges the recent topics into the topic table.
     pub const fn is_archived(self) -> bool {
-        !matches!(self, Self::Checkpoint | Self::Users | Self::Replica | Self::QueueLocks | Self::Losses)
+        !matches!(
+            self,
+            Self::Checkpoint | Self::Users | Self::Replica | Self::QueueLocks | Self::Losses | Self::RecentTopics
+        )
     }
 
     /// Returns whether the file contains its own checksum and so needs no separate `.crc` file. This applies to the two
@@ -220,6 +226,7 @@ impl Table {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Topics => "config/topics.json",
+            Self::RecentTopics => "config/recentTopics.json",
             Self::ConsumerOffsets => "config/consumerOffset.json",
             Self::SubscriptionGroups => "config/subscriptionGroup.json",
             Self::DelayOffsets => "config/delayOffset.json",

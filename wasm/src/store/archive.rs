@@ -11,6 +11,7 @@ use skylark_core::store::archive::{ArchiveError, Header, RangeScan, Reader, Sect
 use skylark_core::store::chunks::{StoreHeader, append_checksum};
 use skylark_core::store::light::LightWrite;
 use skylark_core::store::{Table, UnitRun};
+use skylark_core::wire::body::TopicConfigTable;
 use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 
@@ -35,8 +36,11 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
         async { pushed.await.map(drop).map_err(|error| format!("export failed: {}", error_message(&error))) }
     };
     push(&header).await?;
+    let recent = store.table(Table::RecentTopics).await?.unwrap_or_default();
     for table in Table::BROKER_TABLES.iter().copied().filter(|table| table.is_archived()) {
         if let Some(bytes) = store.table(table).await? {
+            let merged = (table == Table::Topics).then(|| TopicConfigTable::merge_files(&bytes, &recent));
+            let bytes = merged.flatten().unwrap_or(bytes);
             push(&writer.section(&Section::Table(table, bytes))).await?;
         }
     }

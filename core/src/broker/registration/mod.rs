@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 use crate::ids::{Call, ConnId, RequestId};
 use crate::machine::LinkState;
-use crate::store::table_writer::Version;
+use crate::store::table_writer::TableVersions;
 use crate::time::{Instant, Now};
 
 /// Initial and maximum reconnect backoff, in ms.
@@ -83,9 +83,8 @@ impl NamesrvLink {
 #[derive(Debug)]
 pub struct TopicWaiter {
     pub call: Call,
-    /// The version of the topic table that must be on disk before the broker responds. It comes from the counter in
-    /// `TableWriter`, so it is not comparable with `topics_version`.
-    pub save_version: Version,
+    /// The saves that must complete before the broker responds.
+    pub saves: TableVersions,
     /// The request waits until the broker has registered this version of the topic table with the NameServers.
     pub topics_version: i64,
     /// Time at which the request stops waiting for the topic change to be saved and registered with the NameServers.

@@ -259,9 +259,14 @@ impl<S: Store> Broker<S> {
     /// NameServer, and has saved it or committed it to the Raft log.
     pub(crate) fn wait_for_topic(&mut self, now: Now, call: Call, is_upsert: bool) {
         self.sync_table_versions();
-        let save_version = self.writer.version(Table::Topics);
+        let table = if is_upsert && self.saves_recent_topics() { Table::RecentTopics } else { Table::Topics };
+        // An unchanged topic may still await the save of the whole table.
+        if table == Table::RecentTopics && !self.is_raft_node() {
+            self.writer.mark_changed(table);
+        }
+        let saves = self.writer.save_now((!self.is_raft_node()).then_some(table).as_slice());
         let (version, deadline) = (self.tables.topics.version().counter, now.mono.plus_ms(MAX_WAIT_MS));
-        self.links.waiters.push_back(TopicWaiter { call, save_version, topics_version: version, deadline, is_upsert });
+        self.links.waiters.push_back(TopicWaiter { call, saves, topics_version: version, deadline, is_upsert });
         self.finish_topic_waiters(now);
         self.poll_register();
     }
@@ -270,7 +275,7 @@ impl<S: Store> Broker<S> {
         let linked = self.links.namesrvs.iter().filter(|namesrv| namesrv.conn().is_some());
         let min_registered = linked.map(|namesrv| namesrv.registered_version.unwrap_or(-1)).min();
         while let Some(waiter) = self.links.waiters.front() {
-            let saved = self.is_raft_node() || waiter.save_version <= self.writer.saved_version(Table::Topics);
+            let saved = self.writer.are_saved(&waiter.saves);
             let registered = min_registered.is_none_or(|min_registered| waiter.topics_version <= min_registered);
             if !(saved && registered || waiter.deadline <= now.mono) {
                 break;

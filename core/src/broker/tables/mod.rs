@@ -8,6 +8,7 @@ pub mod deleted;
 pub mod group_attributes;
 pub mod offsets;
 pub mod persist;
+pub mod recent_topics;
 pub mod request_modes;
 pub mod subscription_groups;
 pub mod topic_attributes;
@@ -50,6 +51,7 @@ pub struct Tables {
 #[derive(Clone, Debug, Default)]
 pub struct SavedTables {
     pub(super) topics: TopicConfigTable,
+    pub(super) recent_topics: TopicConfigTable,
     pub(super) groups: GroupTable,
     pub(super) offsets: OffsetTable,
     pub(super) delays: DelayTable,
@@ -77,6 +79,7 @@ impl SavedTables {
     pub fn read(&mut self, table: Table, bytes: &[u8]) -> Result<(), WireError> {
         match table {
             Table::Topics => self.topics = TopicConfigTable::decode(bytes)?,
+            Table::RecentTopics => self.recent_topics = TopicConfigTable::decode(bytes)?,
             Table::SubscriptionGroups => self.groups = GroupTable::decode(bytes)?,
             Table::ConsumerOffsets => self.offsets = OffsetTable::decode(bytes)?,
             Table::DelayOffsets => self.delays = DelayTable::decode(bytes)?,

@@ -5,6 +5,7 @@
 
 use alloc::vec::Vec;
 
+use super::recent_topics::LARGE_TABLE;
 use crate::broker::log::Watermark;
 use crate::broker::metrics::counters::CREATE_LATENCIES;
 use crate::broker::{Broker, HandlerResult};
@@ -33,6 +34,7 @@ impl<S: Store> Broker<S> {
     /// Tells the table writer about changes in the tables that track their own changes.
     pub(crate) fn sync_table_versions(&mut self) {
         let tables = self.replication.committed_tables_mut().unwrap_or(&mut self.tables);
+        let topics_version = self.writer.version(Table::Topics);
         self.writer.track_counter(Table::Topics, tables.topics.version().counter);
         self.writer.track_counter(Table::SubscriptionGroups, tables.groups.version().counter);
         if tables.offsets.take_dirty() {
@@ -41,6 +43,18 @@ impl<S: Store> Broker<S> {
         if self.deferred.progress.take_dirty() {
             self.writer.mark_changed(Table::DelayOffsets);
         }
+        if self.writer.version(Table::Topics) > topics_version && !self.is_raft_node() {
+            if self.saves_recent_topics() {
+                self.writer.mark_changed(Table::RecentTopics);
+            } else {
+                self.writer.save_now(&[Table::Topics]);
+            }
+        }
+    }
+
+    /// Returns whether a created or updated topic is durable once [`Table::RecentTopics`] is saved.
+    pub(crate) fn saves_recent_topics(&self) -> bool {
+        self.tables.topics.len() >= LARGE_TABLE && self.recent_topics.base.is_some() && !self.is_slave()
     }
 
     /// Defers the response to a change of `table` until the table is saved or, in a Raft group, until the change is
@@ -70,6 +84,8 @@ impl<S: Store> Broker<S> {
         while let Some(table) = self.writer.next_due(self.now.mono, self.stopping) {
             let (content, after, interval_ms) = self.encode_table(table);
             self.writer.submit(self.now.mono, table, after, content, interval_ms);
+            let topics = &self.replication.committed_tables().unwrap_or(&self.tables).topics;
+            self.recent_topics.on_submitted(table, topics, &mut self.writer);
         }
         let checkpoint = self.held_checkpoint.take_if(|(versions, _)| self.writer.are_saved(versions));
         checkpoint.map(|(_, write)| write).or_else(|| self.writer.poll(self.durable_offset()))
@@ -98,7 +114,11 @@ impl<S: Store> Broker<S> {
         // The log of a Raft node already makes each change durable, so no request waits for these files.
         let config = |content| (content, LogPos(0), if self.is_raft_node() { interval } else { 0 });
         match table {
-            Table::Topics => config(tables.topics.table().to_file()),
+            Table::Topics => {
+                let can_wait = self.is_raft_node() || self.saves_recent_topics();
+                (tables.topics.table().to_file(), LogPos(0), if can_wait { interval } else { 0 })
+            }
+            Table::RecentTopics => immediate(self.recent_topics.to_file(&tables.topics)),
             Table::SubscriptionGroups => config(tables.groups.table().to_file()),
             Table::DeletedTopics => config(tables.deleted.to_file(self.now.wall)),
             Table::RequestModes => config(json::pretty(&tables.modes.encode())),
@@ -129,8 +149,14 @@ impl<S: Store> Broker<S> {
             self.log.check_store_failure();
             self.on_checkpoint_blocked(now, table, error);
         }
+        if table == Table::Topics && result.is_ok() {
+            self.recent_topics.on_table_saved(&mut self.writer);
+        }
         if table == Table::DeletedTopics {
             self.trim_deleted();
+            if !self.is_raft_node() {
+                self.writer.save_now(&[Table::Topics]);
+            }
         }
         if table == Table::ConsumerOffsets && result.is_ok() && core::mem::take(&mut self.log.awaits_offsets) {
             self.deferred.request_rescan();

@@ -245,6 +245,27 @@ fn deleted_topic_stays_deleted_and_offsets_are_not_reused() {
 }
 
 #[test]
+fn new_topic_is_durable_without_a_save_of_a_large_table() {
+    let mut world = World::plain();
+    let create = |name: &str, queues| Request::UpdateTopic { config: topics::plain_config(name, queues, 6) };
+    (0..600).for_each(|n| _ = world.submit(ConnId(1), create(&format!("T{n}"), 1)));
+    world.drain();
+    world.hold = |request| matches!(request, StoreRequest::WriteTable { table: Table::Topics, .. });
+    for (name, queues) in [("A", 2), ("B", 3), ("T0", 4)] {
+        assert_eq!(world.request(create(name, queues)), Some(Reply::Done));
+    }
+    let after_crash = |world: &World| {
+        let broker = world.reopen_broker(RecoveredStore::empty(1 << 20, false));
+        ["A", "B", "T0", "T599"].map(|name| broker.topic_config(name).map_or(0, |topic| topic.read_queues))
+    };
+    assert_eq!((after_crash(&world), world.saved_tables().recent_topics.topics.len()), ([2, 3, 4, 1], 3));
+    world.hold = |_| false;
+    world.release();
+    assert_eq!(world.admin_reply(Admin::DeleteTopic { topic: "A" }), Reply::Done);
+    assert_eq!((after_crash(&world), world.saved_tables().recent_topics.topics.len()), ([0, 3, 4, 1], 0));
+}
+
+#[test]
 fn deletion_fails_if_it_cannot_be_persisted() {
     let mut world = World::plain();
     world.send_ok("T", "a", b"1");

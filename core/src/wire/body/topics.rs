@@ -169,6 +169,24 @@ impl TopicConfigTable {
         })
     }
 
+    /// Applies the rows of `recentTopics.json`, unless the table is newer. Returns whether it did.
+    pub fn merge(&mut self, recent: Self) -> bool {
+        let is_newer = !recent.topics.is_empty() && recent.version.counter > self.version.counter;
+        if is_newer {
+            self.version = recent.version;
+            let names: alloc::collections::BTreeSet<&str> = recent.topics.iter().map(|topic| &*topic.name).collect();
+            self.topics.retain(|topic| !names.contains(&*topic.name));
+            self.topics.extend(recent.topics);
+        }
+        is_newer
+    }
+
+    /// Like [`Self::merge`], for the contents of the files. Returns `None` if `topics` stays as it is.
+    pub fn merge_files(topics: &[u8], recent: &[u8]) -> Option<Vec<u8>> {
+        let (recent, mut table) = (Self::decode(recent).ok()?, Self::decode(topics).ok()?);
+        table.merge(recent).then(|| table.to_file())
+    }
+
     /// Encodes `topics.json`.
     pub fn to_file(&self) -> Vec<u8> {
         json::pretty(&encode_object(|o| self.write(o)))

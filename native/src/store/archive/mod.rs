@@ -28,6 +28,7 @@ use skylark_core::store::recovery::{RecoveredStore, RecoveryProgress};
 use skylark_core::store::{StoreError, Table, UnitRun};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::RaftMeta;
+use skylark_core::wire::body::TopicConfigTable;
 
 pub use self::online::export_online;
 use super::dir::{OpenError, StoreDir};
@@ -200,12 +201,19 @@ fn read_tables(
     mut read: impl FnMut(Table, &mut dyn FnMut(&[u8]) -> bool) -> Result<Option<String>, TransferError>,
 ) -> Result<SourceTables, TransferError> {
     let mut saved = SourceTables::default();
+    let mut recent = Vec::new();
+    saved.warnings.extend(read(Table::RecentTopics, &mut |bytes| {
+        recent = bytes.to_vec();
+        TopicConfigTable::decode(bytes).is_ok()
+    })?);
     // Reverse the order in which a broker saves the tables, so that an online export never sees the topic table without
     // a deleted topic and the deletion table without its deletion.
     for &table in Table::BROKER_TABLES.iter().rev().filter(|table| table.is_archived()) {
         let mut content = None;
         saved.warnings.extend(read(table, &mut |bytes| {
-            content = SavedTables::default().read(table, bytes).is_ok().then(|| bytes.to_vec());
+            let merged = (table == Table::Topics).then(|| TopicConfigTable::merge_files(bytes, &recent)).flatten();
+            content =
+                SavedTables::default().read(table, bytes).is_ok().then(|| merged.unwrap_or_else(|| bytes.to_vec()));
             content.is_some()
         })?);
         saved.archived.extend(content.map(|content| (table, content)));
