@@ -170,7 +170,7 @@ impl Guard {
     /// A consumer pulls from all its queues at once. Without this, their large messages could exceed the limit on queued
     /// output after every reconnect.
     pub(crate) fn on_response<L>(&mut self, call: &Call, reply: &Reply<L>) -> Option<Reply<L>> {
-        self.reads = self.reads.saturating_sub(usize::from(is_read_request(call.code)));
+        self.reads = self.reads.saturating_sub(usize::from(is_read_request(call.code) && !reply.is_partial()));
         let has_messages = matches!(reply, Reply::Pulled(pulled) if !pulled.slices.is_empty());
         (has_messages && self.port.queued_bytes() >= MAX_BACKLOG_BYTES).then(|| {
             Reply::Refused(Refusal::new(Code::FLOW_CONTROL, "earlier responses are still being sent; pull again"))

@@ -256,6 +256,8 @@ pub struct BrokerConfig {
     pub subject_quota: Quota,
     /// Percentage of the light queue limit that one token subject may create in a day, or 0 for no limit.
     pub subject_lite_percent: usize,
+    /// Maximum body size of a token holder's send, or 0 for `max_message_size`.
+    pub subject_max_size: usize,
     /// Maximum message body size in bytes. Apache RocketMQ setting: `maxMessageSize`. Default: 4 MiB.
     pub max_message_size: usize,
     /// Time that a send waits for its flush before it returns `FLUSH_DISK_TIMEOUT`, in ms. Apache RocketMQ setting: `syncFlushTimeout`.
@@ -295,6 +297,8 @@ pub struct BrokerConfig {
     /// Maximum number of suspended pulls and, separately, of suspended pops. Further requests return immediately.
     /// Default: 100,000.
     pub max_held_pulls: usize,
+    /// The responses per second to the readers of one queue above which messages are coalesced, or 0 for no limit.
+    pub fan_out_rate: u64,
     /// Whether the broker applies offset resets itself, so that consumers learn the new offset from their next pull.
     /// Apache RocketMQ setting: `useServerSideResetOffset`. Default: true.
     pub server_side_reset: bool,
@@ -375,6 +379,7 @@ impl Default for BrokerConfig {
             client_quota: Quota::default(),
             subject_quota: Quota { messages: 1000, bytes: 1 << 20 },
             subject_lite_percent: 1,
+            subject_max_size: 0,
             max_message_size: 4 << 20,
             sync_flush_timeout: 5000,
             flush_interval: 500,
@@ -390,6 +395,7 @@ impl Default for BrokerConfig {
             reject_transactions: false,
             recall: true,
             max_held_pulls: 100_000,
+            fan_out_rate: 25_000,
             server_side_reset: true,
             auth: AuthConfig::default(),
             retention: RetentionPolicy::default(),

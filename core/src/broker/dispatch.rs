@@ -22,11 +22,17 @@ impl<S: Store> Broker<S> {
             let is_replicated = self.is_slave() || at < self.history.own_from;
             self.history.record_message(topic, now.wall, is_replicated.then_some(stored));
             self.deferred.on_message(topic);
-            self.parked.pulls.on_message(now.mono, &Source::Queue(topic, queue_id), tags, &mut pulls);
+            self.parked.pulls.on_message(
+                now.mono,
+                &Source::Queue(topic, queue_id),
+                tags,
+                self.config.fan_out_rate,
+                &mut pulls,
+            );
             self.expiry.log_time = stored;
             for key in light.into_iter().flatten() {
                 let source = Source::Light(self.log.light_name(key).into());
-                self.parked.pulls.on_message(now.mono, &source, tags, &mut pulls);
+                self.parked.pulls.on_message(now.mono, &source, tags, self.config.fan_out_rate, &mut pulls);
                 self.on_light_message(key);
             }
             if self.parked.pops.len() > 0 {

@@ -113,6 +113,7 @@ settings_with_tls! {
     "subjectMessagesPerSecond" "" live subject_quota.messages = number(0..=1_000_000), "Maximum messages per second that one token subject may send; 0 means unlimited. It may read eight times as much.";
     "subjectBytesPerSecond" "" live subject_quota.bytes = bytes(0..=1 << 40), "Maximum bytes per second that one token subject may send; 0 means unlimited. It may read eight times as much.";
     "subjectLiteTopicPercent" "" live subject_lite_percent = number(0..=100), "Percentage of `maxLightQueues` that one token subject may create in a day; 0 means unlimited.";
+    "subjectMaxMessageSize" "" live subject_max_size = bytes(0..=1 << 30), "Maximum body size of a token holder's send, after decompression; 0 means `maxMessageSize`.";
     "maxMessageSize" "" live max_message_size = bytes(1..=MAX_BODY as i64), "Maximum message body size in bytes.";
     "messageDelayLevel" "" fixed delay_levels = levels() as format_levels, "Delay for each message delay level, starting at level 1, as a space-separated list such as `1s 5m 2h 1d`.";
     "timerMaxDelaySec" "" live timer_max_delay = number(1..=366 * 86_400), "Maximum delay of a timer message, in seconds.";
@@ -124,6 +125,7 @@ settings_with_tls! {
     "maxTransferBytesOnMessageInMemory" "" live max_transfer_bytes = bytes(1024..=15 << 20), "Maximum message bytes in one pull response.";
     "maxTransferCountOnMessageInMemory" "" live max_transfer_count = number(1..=4096), "Maximum number of messages in one pull response.";
     "useServerSideResetOffset" "" live server_side_reset = boolean(), "Apply consumer offset resets on the broker instead of forwarding them to the consumers.";
+    "fanOutResponsesPerSecond" "" live fan_out_rate = number(0..=10_000_000), "Approximate limit on the responses per second to 128 or more waiting readers of one queue. Above it, a response waits and carries several messages; 0 means unlimited.";
     "maxHeldPulls" "" live max_held_pulls = number(0..=10_000_000), "Maximum number of suspended (long-polling) requests; pulls and pops are counted separately. Requests over the limit return immediately.";
 
     "tls.enable" "" fixed tls_client.enable = boolean(), "Use TLS for connections to NameServers and between Raft nodes.";

@@ -448,7 +448,8 @@ impl Machine for Client {
     }
 
     fn handle_response(&mut self, now: Now, conn: ConnId, request_id: RequestId, response: &Response<'_>) {
-        if let Some(purpose) = self.connections.on_response(now.mono, conn, request_id) {
+        let find = if response.is_partial() { Connections::on_partial_response } else { Connections::on_response };
+        if let Some(purpose) = find(&mut self.connections, now.mono, conn, request_id) {
             match purpose {
                 Purpose::Route { topic, default, attempt } => {
                     self.on_route_response(now, topic, default, attempt, response);

@@ -144,8 +144,15 @@ pub fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 
 /// Returns a record's offset in the light queue `queue`, or `None` if the record is not in that queue.
 pub fn light_offset(text: &str, queue: &str) -> Option<u64> {
-    let index = get(text, MULTI_DISPATCH)?.split(',').position(|name| name == queue)?;
-    get(text, MULTI_QUEUE_OFFSET)?.split(',').nth(index)?.parse().ok()
+    let (mut names, mut offsets) = ("", "");
+    for (name, value) in iter(text) {
+        match name {
+            MULTI_DISPATCH => names = value,
+            MULTI_QUEUE_OFFSET => offsets = value,
+            _ => {}
+        }
+    }
+    names.split(',').zip(offsets.split(',')).find(|(name, _)| *name == queue)?.1.parse().ok()
 }
 
 /// Encodes properties. Omits any that could not be decoded again: those with an empty name or value, with 0x01 or 0x02

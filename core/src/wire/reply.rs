@@ -96,6 +96,13 @@ pub struct PullResponse<L> {
     pub slices: Vec<L>,
 }
 
+/// The remark of a pull response after which the pull stays suspended, so that another response follows.
+pub const PARTIAL: &str = "FOUND_PARTIAL";
+/// The remark of a pull response that withholds a record of more than [`LARGE_BYTES`].
+pub const WITHHELD: &str = "MESSAGE_TOO_LARGE";
+/// The size above which a record delays the other traffic of a slow connection.
+pub const LARGE_BYTES: usize = 256 << 10;
+
 impl<L> PullResponse<L> {
     /// Creates a response without messages or offset bounds.
     pub const fn empty(code: Code, remark: &'static str, next: i64) -> Self {
@@ -167,6 +174,11 @@ pub enum Reply<L> {
 }
 
 impl<L> Reply<L> {
+    /// Returns whether another response to the same request follows.
+    pub fn is_partial(&self) -> bool {
+        matches!(self, Self::Pulled(pulled) if pulled.remark == PARTIAL)
+    }
+
     /// Returns the response code.
     pub fn code(&self) -> Code {
         match self {

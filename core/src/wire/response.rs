@@ -58,6 +58,18 @@ impl<'a> Response<'a> {
         Self { code: Code(frame.code()), remark: frame.remark(), version: frame.version(), body: frame.body(), frame }
     }
 
+    /// Returns whether another response to the same request follows.
+    pub fn is_partial(&self) -> bool {
+        self.is_success() && self.remark == crate::wire::reply::PARTIAL
+    }
+
+    /// Returns the delay in ms that the server asks for, if it has refused the request for a rate quota.
+    pub fn quota_delay_ms(&self) -> Option<u64> {
+        let (text, ms) = self.remark.strip_suffix(" ms")?.rsplit_once(' ')?;
+        let is_quota = matches!(self.code, Code::SYSTEM_BUSY | Code::FLOW_CONTROL) && text.ends_with("retry after");
+        ms.parse().ok().filter(|_| is_quota)
+    }
+
     pub fn is_success(&self) -> bool {
         self.code == Code::SUCCESS
     }

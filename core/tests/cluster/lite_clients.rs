@@ -450,3 +450,35 @@ fn saved_cursors_and_consumers_without_a_message_get_every_message_after_a_resto
     world.run(60_000);
     assert_eq!([reader, member, resume(&mut world)].map(|consumer| consumer.take(&mut world).len()), [3; 3]);
 }
+
+#[test]
+fn reader_needs_no_new_pull_for_each_message() {
+    let mut world = cluster();
+    send(&mut world, &["a0"]);
+    let client = world.client(&[0]);
+    let reader = read(&mut world, client, "a", (StartFrom::First, None), "*");
+    world.frames.clear();
+    for body in ["a1", "a2", "a3", "a4"] {
+        send(&mut world, &[body]);
+    }
+    let pulls = world.frames.iter().filter(|frame| **frame == (client, 1, 11)).count();
+    assert_eq!((reader.take(&mut world).len(), pulls), (5, 0));
+}
+
+#[test]
+fn reader_that_a_quota_keeps_behind_reports_it_once() {
+    let mut world = cluster_with(|config| (config.client_quota.messages, config.max_transfer_count) = (5, 5));
+    for _ in 0..150 {
+        send(&mut world, &["a"]);
+    }
+    let client = world.client(&[0]);
+    let reader = read(&mut world, client, "a", (StartFrom::First, None), "*");
+    world.run(40_000);
+    let reports = world.events.iter().filter_map(|(_, event)| match event {
+        Event::ConsumerError { error, .. } => Some(error.message.contains("read quota")),
+        Event::ConsumerRecovered { .. } => Some(false),
+        _ => None,
+    });
+    assert_eq!(reports.collect::<Vec<_>>(), [true, false]);
+    assert_eq!(reader.take(&mut world).len(), 150);
+}

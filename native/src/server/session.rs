@@ -54,6 +54,8 @@ struct State<L> {
     pending: BTreeMap<i32, oneshot::Sender<Reply<L>>>,
     /// Takes the state machine's own requests.
     frames: Option<mpsc::UnboundedSender<Vec<u8>>>,
+    /// Takes the responses that are not in `pending`, each with the id of its request.
+    replies: Option<mpsc::UnboundedSender<(i32, Reply<L>)>>,
     is_closed: bool,
 }
 
@@ -65,7 +67,8 @@ impl<M: ServerMachine> Session<M> {
         principal: &Principal,
         frames: Option<mpsc::UnboundedSender<Vec<u8>>>,
     ) -> Self {
-        let state = Mutex::new(State { last_request_id: 0, pending: BTreeMap::new(), frames, is_closed: false });
+        let state =
+            Mutex::new(State { last_request_id: 0, pending: BTreeMap::new(), frames, replies: None, is_closed: false });
         let (conn, inbox) =
             (engine.new_conn(), Arc::new(Inbox { mailbox: Arc::default(), state, changed: Notify::new() }));
         inbox.wake_by_ref();
@@ -104,32 +107,44 @@ impl<M: ServerMachine> Session<M> {
         self.engine.submit(self.conn, input).ok_or(NotAccepted::ShutDown)
     }
 
-    /// Submits a request, and repeats it while the state machine applies backpressure. `drain` runs after each attempt, and
-    /// must drain the engine or arrange for that.
+    /// Returns the responses to [`Self::submit_call`]. The channel ends with the session.
+    pub(crate) fn replies(&self) -> mpsc::UnboundedReceiver<(i32, Reply<M::LogSlice>)> {
+        let ((sender, replies), mut state) = (mpsc::unbounded(), self.inbox.state());
+        state.replies = (!state.is_closed).then_some(sender);
+        replies
+    }
+
+    /// Like [`Self::submit_call`], and returns the request's only response.
     pub(crate) async fn submit<F: Future<Output = ()>>(
         &self,
         request: &Request<'_>,
-        mut drain: impl FnMut() -> F,
+        drain: impl FnMut() -> F,
     ) -> Result<(Call, Response<M::LogSlice>), NotAccepted> {
         let ((sender, response), call) = (oneshot::channel(), self.new_call(request));
         self.inbox.state().pending.insert(call.opaque, sender);
+        let result = self.submit_call(call, request, drain).await;
+        result.map(|()| (call, response)).inspect_err(|_| drop(self.inbox.state().pending.remove(&call.opaque)))
+    }
+
+    /// Submits a request, and repeats it while the state machine applies backpressure. `drain` runs after each attempt, and
+    /// must drain the engine or arrange for that.
+    pub(crate) async fn submit_call<F: Future<Output = ()>>(
+        &self,
+        call: Call,
+        request: &Request<'_>,
+        mut drain: impl FnMut() -> F,
+    ) -> Result<(), NotAccepted> {
         let mut deadline = None;
-        let error = loop {
+        loop {
             let changed = self.inbox.changed.notified();
             let admission = self.input(|machine, now| machine.handle_request(now, call, request.clone()));
             drain().await;
-            match admission {
-                Ok(Admission::Accepted) => return Ok((call, response)),
-                Ok(Admission::WouldBlock) => {}
-                Err(error) => break error,
+            if admission? == Admission::Accepted {
+                return Ok(());
             }
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + BLOCKED_TIMEOUT);
-            if Box::pin(timeout_at(deadline, changed)).await.is_err() {
-                break NotAccepted::Busy;
-            }
-        };
-        self.inbox.state().pending.remove(&call.opaque);
-        Err(error)
+            Box::pin(timeout_at(deadline, changed)).await.map_err(|_| NotAccepted::Busy)?;
+        }
     }
 
     pub(crate) fn new_call(&self, request: &Request<'_>) -> Call {
@@ -163,14 +178,15 @@ impl<L: Send + 'static> Wake for Inbox<L> {
             let mut state = self.state();
             for item in items.drain(..) {
                 match item {
-                    Outbound::Reply(call, reply) => {
-                        _ = state.pending.remove(&call.opaque).map(|to| to.send(reply).ok());
-                    }
+                    Outbound::Reply(call, reply) => match state.pending.remove(&call.opaque) {
+                        Some(to) => drop(to.send(reply)),
+                        None => _ = state.replies.as_ref().map(|to| to.unbounded_send((call.opaque, reply)).ok()),
+                    },
                     Outbound::Frame(frame) => drop(state.frames.as_ref().map(|to| to.unbounded_send(frame))),
                 }
             }
             if signals.close {
-                (state.is_closed, state.frames) = (true, None);
+                (state.is_closed, state.frames, state.replies) = (true, None, None);
                 state.pending.clear();
             }
             drop(state);

@@ -53,16 +53,23 @@ impl<S: Store> Broker<S> {
             return Admission::Accepted;
         }
         let (name, quota) = (&subject.name, self.config.subject_quota);
-        let max = self.config.max_message_size;
+        let is_lower = (1..self.config.max_message_size).contains(&self.config.subject_max_size);
+        let (max, setting) = if is_lower {
+            (self.config.subject_max_size, "subjectMaxMessageSize")
+        } else {
+            (self.config.max_message_size, "maxMessageSize")
+        };
         let expanded = match &request {
-            Request::Send(send) | Request::SendReply(send) => expanded_size(send, max),
+            Request::Send(send) | Request::SendReply(send) => {
+                expanded_size(send, max).filter(|_| !is_lower || send.body.len() <= max)
+            }
             _ => Some(0),
         };
         let Some(expanded) = expanded else {
             // The charge limits how often a subject can make the broker do this work.
             self.clients.subjects.sends.charge(now.mono, Arc::clone(name), quota, 1, max as u64);
             let remark = format!(
-                "the compressed body is corrupt or expands to more than {max} bytes (maxMessageSize); send a smaller body"
+                "the body has or expands to more than {max} bytes ({setting}), or its compression is corrupt; send a smaller body"
             );
             self.finish(call, Err(Refusal::new(Code::MESSAGE_ILLEGAL, remark)));
             return Admission::Accepted;

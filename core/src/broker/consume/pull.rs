@@ -32,7 +32,7 @@ use crate::wire::codes::Code;
 use crate::wire::ha::HAS_REPLICATION;
 use crate::wire::light;
 use crate::wire::names::{READER_GROUP, TOOLS_GROUP};
-use crate::wire::reply::{PullResponse, Refusal, Reply};
+use crate::wire::reply::{LARGE_BYTES, PARTIAL, PullResponse, Refusal, Reply, WITHHELD};
 use crate::wire::request::{PullMessage, QueueRef, pull_flag};
 
 /// Maximum long-polling time in milliseconds.
@@ -46,6 +46,8 @@ const READER_WAKE_US: u64 = 1_000_000;
 /// Maximum long-polling time right after a response with unfiltered messages, in milliseconds. A Java consumer drops the
 /// messages that it does not want, but moves its offset past them only when a later pull finds nothing.
 const HOLD_AFTER_UNFILTERED_MS: u64 = 1000;
+/// The age at which a pull gets no more partial responses, in milliseconds. The next pull has its permissions checked.
+const FOLLOW_MS: u64 = 2000;
 
 impl<S: Store> Broker<S> {
     pub(crate) fn pull(&mut self, now: Now, call: Call, pull: &PullMessage<'_>) -> HandlerResult<S::LogSlice> {
@@ -152,6 +154,7 @@ impl<S: Store> Broker<S> {
             _ => MAX_HOLD_MS,
         };
         let hold = if pull.sys_flag & pull_flag::SUSPEND == 0 { 0 } else { pull.suspend_ms.clamp(0, max_hold) };
+        let deadline = hold_deadline(now.mono, hold as u64, pull.group == READER_GROUP);
         Ok(HeldPull {
             call,
             group: group.into(),
@@ -167,7 +170,9 @@ impl<S: Store> Broker<S> {
             is_unfiltered: filter.is_none(),
             filter: filter.unwrap_or(Filter::All),
             started_at: now.mono,
-            deadline: hold_deadline(now.mono, hold as u64, pull.group == READER_GROUP),
+            deadline,
+            follows_until: (pull.sys_flag & pull_flag::FOLLOW != 0 && group == READER_GROUP).then_some(deadline),
+            rejects_large: pull.sys_flag & pull_flag::NO_LARGE != 0,
         })
     }
 
@@ -348,6 +353,9 @@ impl<S: Store> Broker<S> {
                 Ok(batch) if batch.slices.is_empty() => {
                     (Code::PULL_RETRY_IMMEDIATELY, "NO_MATCHED_MESSAGE", batch.next, batch.slices)
                 }
+                Ok(batch) if pull.rejects_large && batch.slices.iter().any(|it| it.as_ref().len() > LARGE_BYTES) => {
+                    (Code::PULL_RETRY_IMMEDIATELY, WITHHELD, from, Vec::new())
+                }
                 Ok(batch) => (Code::SUCCESS, "FOUND", batch.next, batch.slices),
                 Err(missing) => return self.resume_pull_after(missing, pull),
             }
@@ -356,7 +364,7 @@ impl<S: Store> Broker<S> {
         if !slices.is_empty() {
             self.record_pulled(now, &pull, &slices, next);
         }
-        Ok(Some(Reply::Pulled(PullResponse {
+        let mut response = PullResponse {
             code,
             remark,
             next: next as i64,
@@ -365,7 +373,24 @@ impl<S: Store> Broker<S> {
             suggested_broker: self.suggested_broker_id(&pull, slices.is_empty()),
             previous: pull.reports_previous.then(|| self.stored_before(&pull.source, next as i64).ok()?).flatten(),
             slices,
-        })))
+        };
+        self.follow(now.mono, pull, &mut response);
+        Ok(Some(Reply::Pulled(response)))
+    }
+
+    /// Makes `response` partial and suspends the rest of the pull, if the pull allows that and has caught up.
+    fn follow(&mut self, now: Instant, pull: HeldPull, response: &mut PullResponse<S::LogSlice>) {
+        let Some(deadline) = pull.follows_until.filter(|at| *at > now) else { return };
+        let max = pull.max.saturating_sub(response.slices.len());
+        let max_bytes = pull.max_bytes.saturating_sub(response.slices.iter().map(|it| it.as_ref().len()).sum());
+        if (response.code, response.next) == (Code::SUCCESS, response.max)
+            && max.min(max_bytes) > 0
+            && now.ms_since(pull.call.received_at) < FOLLOW_MS
+            && self.parked.pulls.len() < self.config.max_held_pulls
+        {
+            response.remark = PARTIAL;
+            self.parked.pulls.park(deadline, HeldPull { offset: response.next, max, max_bytes, deadline, ..pull });
+        }
     }
 
     /// Returns whether a pull below this slave's minimum offset must go to the master, whose log may start earlier.

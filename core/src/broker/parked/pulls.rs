@@ -13,6 +13,8 @@ use crate::time::Instant;
 /// lets the consumer advance its offset past the rejected messages. Java's `PullRequestHoldService` polls at the same
 /// interval.
 pub const FILTERED_HOLD_MS: u64 = 5000;
+/// Minimum number of pulls on one queue for which the broker coalesces messages.
+const MANY_PULLS: u64 = 128;
 
 /// A pull request in owned form, so that it can be suspended and run again.
 #[derive(Clone, Debug)]
@@ -35,6 +37,9 @@ pub struct HeldPull {
     pub started_at: Instant,
     /// The latest time to respond. For a pull without long polling, this time has already passed.
     pub deadline: Instant,
+    /// The original deadline, if the pull accepts partial responses.
+    pub follows_until: Option<Instant>,
+    pub rejects_large: bool,
 }
 
 impl Read for HeldPull {
@@ -52,10 +57,17 @@ impl Read for HeldPull {
 impl ParkedReads<HeldPull> {
     /// Handles a new message with tag hash `tags` in a queue. Moves the pulls whose filter may match it to `woken`. The
     /// queue's other pulls stay suspended for at most [`FILTERED_HOLD_MS`] more.
-    pub fn on_message(&mut self, now: Instant, source: &Source, tags: i64, woken: &mut Vec<HeldPull>) {
-        let waiting: Vec<_> = self.waiting(source).map(|(id, pull)| (id, pull.filter.matches(tags))).collect();
-        for (id, is_match) in waiting {
-            if is_match {
+    ///
+    /// Many pulls together get about `rate` responses per second, so that one queue cannot occupy the server.
+    pub fn on_message(&mut self, now: Instant, source: &Source, tags: i64, rate: u64, woken: &mut Vec<HeldPull>) {
+        let waiting = self.waiting(source).map(|(id, pull)| (id, pull.filter.matches(tags), pull.started_at));
+        let waiting: Vec<_> = waiting.collect();
+        let count = waiting.iter().filter(|(_, is_match, _)| *is_match).count() as u64;
+        for (id, is_match, started_at) in waiting {
+            let earliest = started_at.plus_ms((count * 1000).checked_div(rate).unwrap_or(0));
+            if is_match && count >= MANY_PULLS && earliest > now {
+                self.wake_at(id, source, earliest);
+            } else if is_match {
                 woken.extend(self.take(id));
             } else {
                 self.shorten(id, now.plus_ms(FILTERED_HOLD_MS));

@@ -84,15 +84,23 @@ impl<T: Read> ParkedReads<T> {
         }
     }
 
+    /// Makes a read wait until `at` instead of for `key`.
+    pub fn wake_at(&mut self, id: ReadId, key: &T::Key, at: Instant) {
+        self.shorten(id, at);
+        self.unindex(id, key);
+    }
+
+    fn unindex(&mut self, id: ReadId, key: &T::Key) {
+        if self.by_key.get_mut(key).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+            self.by_key.remove(key);
+        }
+    }
+
     pub fn take(&mut self, id: ReadId) -> Option<T> {
         let (deadline, mut read) = self.reads.remove(&id)?;
         self.deadlines.remove(&(deadline, id));
         self.by_conn.remove(&(read.call().conn, id));
-        for key in read.keys() {
-            if self.by_key.get_mut(&key).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-                self.by_key.remove(&key);
-            }
-        }
+        read.keys().for_each(|key| self.unindex(id, &key));
         Some(read)
     }
 

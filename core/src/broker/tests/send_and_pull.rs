@@ -418,3 +418,37 @@ fn slow_flush_does_not_schedule_another_flush() {
     }
     assert!(world.held.is_empty(), "everything is already flushed");
 }
+
+fn follow(max: i32) -> Request<'static> {
+    use crate::wire::request::pull_flag::{FOLLOW, SUSPEND};
+    let group = crate::wire::names::READER_GROUP;
+    Request::Pull(PullMessage { group, max, sys_flag: SUSPEND | FOLLOW, suspend_ms: 50_000, ..pull("T", 1) })
+}
+
+#[test]
+fn following_pull_responds_in_parts_until_its_count_or_its_time_is_used() {
+    for (max, interval_ms) in [(3, 0), (32, 900)] {
+        let mut world = World::plain();
+        world.send_ok("T", "a", b"x");
+        let call = world.start(ConnId(2), follow(max));
+        let parts = [0; 4].map(|_| {
+            world.advance(interval_ms);
+            world.send_ok("T", "a", b"x");
+            world.take_reply(call).map(|reply| reply.is_partial())
+        });
+        assert_eq!(parts, [Some(true), Some(true), Some(false), None]);
+    }
+}
+
+#[test]
+fn many_readers_get_the_first_message_at_once_and_the_rest_of_a_burst_together() {
+    let mut world = World::plain();
+    world.send_ok("T", "a", b"x");
+    (2..502).for_each(|conn| _ = world.start(ConnId(conn), follow(32)));
+    world.advance(100);
+    (0..10).for_each(|_| _ = world.send_ok("T", "a", b"x"));
+    assert_eq!(world.replies.len(), 500);
+    world.advance(20);
+    let counts = world.replies.iter().map(|(_, reply)| crate::wire::encode::slices(reply).len());
+    assert!(counts.eq([[1; 500], [9; 500]].concat()));
+}

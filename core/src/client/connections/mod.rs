@@ -370,6 +370,13 @@ impl Connections {
         Some(pending.purpose)
     }
 
+    /// Like [`Self::on_response`], for a pull that stays in flight.
+    pub(super) fn on_partial_response(&mut self, now: Instant, conn: ConnId, id: RequestId) -> Option<Purpose> {
+        self.mark_received(now, conn);
+        let pending = self.requests.get(&id).filter(|pending| pending.conn == Some(conn))?;
+        if let Purpose::Pull(assign) = pending.purpose { Some(Purpose::Pull(assign)) } else { None }
+    }
+
     /// Returns the remote address of a connection.
     pub(super) fn address_of(&self, conn: ConnId) -> Option<&str> {
         self.conns.get(&conn).map(|conn| &*conn.address)

@@ -103,7 +103,7 @@ impl Client {
             assigned.blocked.filter(|(blocked, _)| *blocked == offset).unwrap_or((offset, now.mono))
         });
         if let Some(description) = describe_stall(now, assigned) {
-            if assigned.window.is_some() && assigned.blocked.is_none() {
+            if assigned.window.is_some() && assigned.blocked.is_none() && assigned.throttled_since.is_none() {
                 assigned.is_lock_failing = true;
             } else {
                 assigned.is_failing = true;
@@ -120,6 +120,9 @@ fn describe_stall(now: Now, assigned: &ProcessQueue) -> Option<String> {
         return Some(format!(
             "consumption of {queue} has stopped: the message at offset {offset} is not acknowledged; check that its handler finishes and succeeds"
         ));
+    }
+    if assigned.throttled_since.is_some_and(|since| now.mono.ms_since(since) >= STALL_MS) {
+        return Some(format!("consumption of {queue} is behind because of the broker's read quota; raise the quota"));
     }
     if assigned.lock.is_some_and(|lock| lock != Lock::Wanted && !lock.is_valid(now)) {
         return Some(format!(

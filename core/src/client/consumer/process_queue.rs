@@ -83,6 +83,8 @@ pub(crate) struct ProcessQueue {
     pub(super) highest_acked: u64,
     /// The time since which another member has held the queue's claim or lock.
     pub(super) waiting_since: Option<Instant>,
+    /// The time of the first refusal for a quota since the consumer last caught up.
+    pub(super) throttled_since: Option<Instant>,
     /// The address of the broker to which the claim, or a lite group's subscription, was sent. Both end with their
     /// connection, which clears this field.
     pub(super) claimed_on: Option<String>,
@@ -145,6 +147,7 @@ impl ProcessQueue {
             needs_progress: false,
             highest_acked: 0,
             waiting_since: None,
+            throttled_since: None,
             claimed_on: None,
             blocked: None,
             is_failing: false,

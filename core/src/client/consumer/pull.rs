@@ -101,6 +101,10 @@ impl Client {
         if assigned.queue.id == ANY_QUEUE {
             return self.pop(now, assign);
         }
+        // A further partial response would overtake the records that are not decoded yet.
+        if let Some(request_id) = assigned.in_flight.take_if(|_| assigned.undecoded.is_some()) {
+            self.connections.cancel(request_id);
+        }
         let Some(window) = &assigned.window else { return };
         let Some(group) = self.consumers.groups.get(&assigned.group) else { return };
         let Some(sub) = group.subs.get(&assigned.queue.topic) else { return };
@@ -126,9 +130,10 @@ impl Client {
         let commit_offset = window.commit_offset();
         let should_commit = master && commit_offset > 0 && !assigned.skips_commits;
         // After an error, ask for an immediate response, so that the recovery is reported without delay.
-        let suspend = if assigned.is_failing || assigned.needs_previous() { 0 } else { pull_flag::SUSPEND };
+        let is_recovering = assigned.is_failing || assigned.throttled_since.is_some();
+        let suspend = if is_recovering || assigned.needs_previous() { 0 } else { pull_flag::SUSPEND };
         let is_reader = !group.is_member();
-        let subscription = if is_reader { pull_flag::SUBSCRIPTION } else { 0 };
+        let subscription = if is_reader { pull_flag::SUBSCRIPTION | pull_flag::FOLLOW } else { 0 };
         let is_long = is_reader && suspend != 0;
         let extra_ms = if is_long { READER_POLL_MS.saturating_sub(self.config.pull_suspend) } else { 0 };
         let request = Request::Pull(PullMessage {
@@ -164,7 +169,7 @@ impl Client {
 
     pub(crate) fn on_pull_response(&mut self, now: Now, assign: AssignId, response: &Response<'_>) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        assigned.in_flight = None;
+        assigned.in_flight = assigned.in_flight.filter(|_| response.is_partial());
         let queue = assigned.queue.clone();
         let is_immediate = now.mono.ms_since(assigned.pulled_at) < MIN_LONG_POLL_MS;
         let needed_previous = assigned.needs_previous();
@@ -180,7 +185,10 @@ impl Client {
                 }
             }
             Code::FLOW_CONTROL => {
-                self.timers.set(now.mono.plus_ms(FLOW_CONTROL_MS), Timer::Queue(assign));
+                let delay_ms = response.quota_delay_ms();
+                assigned.throttled_since = assigned.throttled_since.or(delay_ms.map(|_| now.mono));
+                let delay_ms = delay_ms.unwrap_or(0).min(self.config.pull_error_delay).max(FLOW_CONTROL_MS);
+                self.timers.set(now.mono.plus_ms(delay_ms), Timer::Queue(assign));
                 return;
             }
             code => {
@@ -207,7 +215,8 @@ impl Client {
         };
         assigned.suggested = result.suggested_broker;
         assigned.unregistered = false;
-        assigned.is_failing = false;
+        assigned.throttled_since = assigned.throttled_since.filter(|_| result.next < result.max);
+        assigned.is_failing &= assigned.throttled_since.is_some();
         let Some(window) = &mut assigned.window else { return };
         let previous_position = window.position();
         let next = result.next.max(0) as u64;
@@ -283,7 +292,10 @@ impl Client {
     /// Handles a failed read: reports the error, refreshes the route and retries after a backoff.
     pub(crate) fn on_read_failed(&mut self, now: Now, assign: AssignId, error: &ClientError) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        (assigned.in_flight, assigned.is_failing) = (None, true);
+        if let Some(request_id) = assigned.in_flight.take() {
+            self.connections.cancel(request_id);
+        }
+        assigned.is_failing = true;
         let (group, topic) = (assigned.group, assigned.queue.topic.clone());
         self.timers.set(now.mono.plus_ms(self.config.pull_error_delay), Timer::Queue(assign));
         self.report_consumer_error(group, &topic, error);

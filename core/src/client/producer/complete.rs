@@ -32,12 +32,6 @@ fn timeout_error(send: &PendingSend) -> ClientError {
     )
 }
 
-/// Returns the time to wait in ms, if a rate quota has refused a send.
-fn quota_delay(response: &Response<'_>) -> Option<u64> {
-    let (text, ms) = response.remark.strip_suffix(" ms")?.rsplit_once(' ')?;
-    ms.parse().ok().filter(|_| response.code == Code::SYSTEM_BUSY && text.ends_with("retry after"))
-}
-
 impl Client {
     pub(crate) fn on_send_response(&mut self, now: Now, id: SendId, response: &Response<'_>) {
         let Some(send) = self.producers.sends.get_mut(&id) else { return };
@@ -63,7 +57,7 @@ impl Client {
                 }
                 // A send with a fixed queue or a sharding key is never retried, because later sends could overtake it.
                 let may_wait = self.tokens.is_some() && send.fixed_queue.is_none() && send.hash.is_none();
-                if let Some(delay) = quota_delay(response).filter(|_| may_wait) {
+                if let Some(delay) = response.quota_delay_ms().filter(|_| may_wait) {
                     self.on_send_throttled(now, id, error, delay);
                 } else if is_retryable_code(code) {
                     self.on_send_failed(now, id, error, code != Code::SERVICE_NOT_AVAILABLE);

@@ -127,6 +127,10 @@ pub mod pull_flag {
     pub const CLASS_FILTER: i32 = 8;
     /// The request comes from a lite pull consumer.
     pub const LITE: i32 = 16;
+    /// Skylark only: the broker may respond in parts as messages arrive. The request's limits apply to their sum.
+    pub const FOLLOW: i32 = 1 << 16;
+    /// Skylark only: the broker must not return a record above [`LARGE_BYTES`](crate::wire::reply::LARGE_BYTES).
+    pub const NO_LARGE: i32 = 1 << 17;
 }
 
 /// A request to find messages by key or by tag: code 12.

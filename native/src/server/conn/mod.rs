@@ -478,8 +478,10 @@ impl<M: ServerMachine> Connection<M> {
             match item {
                 Outbound::Frame(frame) => self.out.push_encoded(|out| out.extend_from_slice(frame)),
                 Outbound::Reply(call, reply) => {
-                    self.in_flight = self.in_flight.saturating_sub(1);
-                    self.token.on_response(call);
+                    if !reply.is_partial() {
+                        self.in_flight = self.in_flight.saturating_sub(1);
+                        self.token.on_response(call);
+                    }
                     self.out.push_encoded(|out| encode::reply(call, reply, out));
                     for slice in take_log_slices(reply) {
                         self.out.push_slice(slice);

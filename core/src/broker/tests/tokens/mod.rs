@@ -294,6 +294,16 @@ fn compressed_body_counts_with_its_expanded_size() {
 }
 
 #[test]
+fn token_holders_can_have_a_lower_size_limit() {
+    let mut world = TokenWorld::new(BrokerConfig { subject_max_size: 2, ..BrokerConfig::default() });
+    world.allow("Topic:news", "Pub");
+    let send = Request::Send(message("news", "", b"abc"));
+    world.assert_refused(ALICE, send.clone(), Code::MESSAGE_ILLEGAL, "subjectMaxMessageSize");
+    world.send(ALICE, "news", &[], b"ab");
+    world.ok(OPERATOR, send);
+}
+
+#[test]
 fn subject_creates_only_its_share_of_the_lite_topics() {
     let mut world = TokenWorld::new(BrokerConfig { max_light_queues: 200, ..BrokerConfig::default() });
     world.allow("Topic:inbox/*", "Pub");

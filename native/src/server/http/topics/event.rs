@@ -4,14 +4,16 @@
 //! - An event's data is one JSON object on one line, so no message can break the framing.
 //! - A body is encoded in chunks as the client reads them, so a slow reader holds little memory (SEC-10).
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};
+use skylark_core::ids::LogPos;
 use skylark_core::record::properties::{KEYS, LITE_TOPIC, SHARDING_KEY, SUBJECT, TAGS, UNIQ_KEY};
 use skylark_core::record::{self, Record, sys_flag};
 use tokio::sync::mpsc;
@@ -31,6 +33,30 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 const MAX_DECOMPRESSED: usize = 16 << 20;
 /// Interval between attempts to reserve memory.
 const MEMORY_RETRY: Duration = Duration::from_millis(50);
+/// Number of events that the cache holds.
+const CACHED_EVENTS: usize = 128;
+
+/// The encoded data of the newest small messages, which all streams share.
+#[derive(Default)]
+pub(super) struct EventCache(Mutex<BTreeMap<EventKey, Arc<[u8]>>>);
+
+/// A record's position, and the queue and offset at which it is read.
+type EventKey = (LogPos, (usize, i64));
+
+impl EventCache {
+    fn get(&self, key: EventKey, encode: impl FnOnce() -> Vec<u8>) -> Arc<[u8]> {
+        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(data) = lock().get(&key) {
+            return Arc::clone(data);
+        }
+        let (data, mut events) = (Arc::from(encode()), lock());
+        events.insert(key, Arc::clone(&data));
+        if events.len() > CACHED_EVENTS {
+            events.pop_first();
+        }
+        data
+    }
+}
 
 /// The sending side of an event stream.
 pub(super) struct EventWriter {
@@ -75,34 +101,20 @@ impl EventWriter {
         record: &Record<'_>,
         (queue, offset): (usize, i64),
         position: &mut Position,
+        cache: &EventCache,
     ) {
-        let mut fields = describe(record, queue, offset);
-        let plain = decompress(record).and_then(|plain| Some((self.peer.charge(plain.len())?, plain)));
-        let (body, compression) = plain.as_ref().map_or((record.body, compression(record)), |(_, plain)| (plain, None));
-        if let Some(compression) = compression {
-            fields["compression"] = compression.into();
-        }
         position.offsets[queue] = offset + 1;
         position.as_of = position.as_of.max(record.stored_at.0);
-        let _ = write!(self.buffer, "id: {position}\ndata: {fields}");
-        drop(fields);
-        // Reopen the object, to append the body as its last field.
-        self.buffer.pop();
-        if let Some(mut text) = std::str::from_utf8(body).ok().filter(|_| compression.is_none()) {
-            self.buffer.extend_from_slice(b",\"body\":\"");
-            while !text.is_empty() {
-                let (chunk, rest) = text.split_at(text.floor_char_boundary(CHUNK_BYTES));
-                let quoted = serde_json::to_vec(chunk).unwrap_or_default();
-                self.append(quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default()).await;
-                text = rest;
-            }
-        } else {
-            self.buffer.extend_from_slice(b",\"bodyBase64\":\"");
-            for chunk in body.chunks(CHUNK_BYTES) {
-                self.append(STANDARD.encode(chunk).as_bytes()).await;
-            }
+        let _ = writeln!(self.buffer, "id: {position}");
+        let at = (queue, offset);
+        if record.size() <= CHUNK_BYTES && compression(record).is_none() {
+            let data = cache.get((record.position, at), || encode(record, None, at).collect::<Vec<_>>().concat());
+            return self.append(&data).await;
         }
-        self.append(b"\"}\n\n").await;
+        let plain = decompress(record).and_then(|plain| Some((self.peer.charge(plain.len())?, plain)));
+        for chunk in encode(record, plain.as_ref().map(|(_, plain)| &**plain), at) {
+            self.append(&chunk).await;
+        }
     }
 
     /// Passes the buffered events to the connection. Waits while the client is behind.
@@ -124,6 +136,32 @@ impl EventWriter {
             let _ = self.chunks.send(guarded(std::mem::take(&mut self.buffer), self.charge.clone())).await;
         }
     }
+}
+
+/// Encodes the data of a message's event in chunks. `plain` is the decompressed body.
+fn encode<'a>(
+    record: &Record<'a>,
+    plain: Option<&'a [u8]>,
+    (queue, offset): (usize, i64),
+) -> impl Iterator<Item = Vec<u8>> + use<'a> {
+    let (body, compression) = plain.map_or((record.body, compression(record)), |plain| (plain, None));
+    let mut fields = describe(record, queue, offset);
+    if let Some(compression) = compression {
+        fields["compression"] = compression.into();
+    }
+    let text = std::str::from_utf8(body).ok().filter(|_| compression.is_none());
+    let mut head = format!("data: {fields}");
+    // Reopen the object, to append the body as its last field.
+    head.pop();
+    head += if text.is_some() { ",\"body\":\"" } else { ",\"bodyBase64\":\"" };
+    let chunks = (0..body.len()).step_by(CHUNK_BYTES).map(move |from| {
+        let to = body.len().min(from + CHUNK_BYTES);
+        let Some(text) = text else { return STANDARD.encode(&body[from..to]).into_bytes() };
+        let chunk = &text[text.floor_char_boundary(from)..text.floor_char_boundary(to)];
+        let quoted = serde_json::to_vec(chunk).unwrap_or_default();
+        quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default().to_vec()
+    });
+    [head.into_bytes()].into_iter().chain(chunks).chain([b"\"}\n\n".to_vec()])
 }
 
 /// Returns the fields of a message's event, except its body.
@@ -172,6 +210,19 @@ mod tests {
 
     use super::*;
     use crate::server::budget::Budgets;
+
+    #[test]
+    fn recent_message_is_encoded_once() {
+        let (cache, mut encoded) = (EventCache::default(), 0);
+        for at in (0..200).chain(100..200) {
+            let data = cache.get((LogPos(at.into()), (0, 0)), || {
+                encoded += 1;
+                vec![at]
+            });
+            assert_eq!(*data, [at]);
+        }
+        assert_eq!((encoded, cache.0.lock().expect("lock").len()), (200, CACHED_EVENTS));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn batch_waits_for_memory() {

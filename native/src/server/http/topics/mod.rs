@@ -181,6 +181,7 @@ pub(crate) struct BrokerTopics {
     engine: Arc<Engine<FileBroker>>,
     name: String,
     routes: RouteCache,
+    events: event::EventCache,
     changes: Changes,
 }
 
@@ -198,7 +199,13 @@ impl BrokerTopics {
     pub(crate) fn new(engine: &Arc<Engine<FileBroker>>, tls: Option<Connector>, changes: Changes) -> Arc<Self> {
         let config: BrokerConfig = engine.with_machine(|broker, _| broker.config().clone());
         let routes = RouteCache::new(config.namesrvs, config.auth.inner, tls);
-        Arc::new(Self { engine: Arc::clone(engine), name: config.name, routes, changes })
+        Arc::new(Self {
+            engine: Arc::clone(engine),
+            name: config.name,
+            routes,
+            events: event::EventCache::default(),
+            changes,
+        })
     }
 
     /// Ends all event streams, because the broker is shutting down.

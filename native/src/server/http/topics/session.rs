@@ -1,11 +1,11 @@
 //! An HTTP client's session, which checks the caller's permissions and can have several requests in flight.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
+use futures::channel::mpsc::UnboundedReceiver;
 use futures::{FutureExt as _, StreamExt as _};
-use skylark_core::ids::ConnAddrs;
+use skylark_core::ids::{Call, ConnAddrs};
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Request;
 
@@ -19,7 +19,9 @@ pub(in crate::server::http) struct Session<M: ServerMachine> {
     inner: session::Session<M>,
     pub(super) caller: Caller,
     /// The responses that have not been read, each with the id of its request.
-    replies: FuturesUnordered<BoxFuture<'static, Option<Tagged<M>>>>,
+    replies: UnboundedReceiver<Tagged<M>>,
+    /// The responses that precede those in `replies`.
+    arrived: VecDeque<Tagged<M>>,
     last_iteration: u64,
 }
 
@@ -28,7 +30,7 @@ type Tagged<M> = (i32, Reply<<M as skylark_core::machine::Machine>::LogSlice>);
 impl<M: ServerMachine> Session<M> {
     pub(super) fn open(engine: &Arc<Engine<M>>, addrs: ConnAddrs, caller: Caller) -> Self {
         let inner = session::Session::open(engine, addrs, &caller.principal, None);
-        Self { inner, caller, replies: FuturesUnordered::new(), last_iteration: 0 }
+        Self { replies: inner.replies(), arrived: VecDeque::new(), inner, caller, last_iteration: 0 }
     }
 
     /// Returns whether the state machine has closed the session, which it does when it revokes the caller's access.
@@ -58,34 +60,41 @@ impl<M: ServerMachine> Session<M> {
             }
             engine.with_machine(|_, _| ());
         };
-        let (_, response) = self.inner.submit(&request, drain).await.map_err(|error| match error {
+        let call = Call { code: request.code(), ..Call::new(self.inner.conn, id) };
+        self.inner.submit_call(call, &request, drain).await.map_err(|error| match error {
             NotAccepted::Closed => ApiError::revoked(),
             NotAccepted::ShutDown => ApiError::shutting_down(),
             NotAccepted::Busy => {
                 ApiError::unavailable("the broker cannot accept the request at the moment; retry later")
             }
-        })?;
-        self.replies.push(Box::pin(response.map(move |reply| Some((id, reply.ok()?)))));
-        Ok(())
+        })
     }
 
     /// Waits for the next response. Returns `None` once the session is closed. Canceling the wait loses no response.
     pub(super) async fn next_reply(&mut self) -> Option<Tagged<M>> {
-        while let Some(reply) = self.replies.next().await {
-            if reply.is_some() {
-                return reply;
-            }
+        if self.arrived.is_empty() {
+            self.arrived.extend(self.replies.next().await);
         }
-        self.inner.closed().await;
-        None
+        self.collect();
+        self.arrived.pop_front()
     }
 
     /// Returns the first refusal among the responses that have already arrived.
     pub(super) fn first_refusal(&mut self) -> Option<Refusal> {
-        let arrived: Vec<_> = std::iter::from_fn(|| self.replies.next().now_or_never().flatten()).flatten().collect();
-        let refusal =
-            arrived.iter().find_map(|(_, it)| if let Reply::Refused(it) = it { Some(it.clone()) } else { None });
-        self.replies.extend(arrived.into_iter().map(|reply| std::future::ready(Some(reply)).boxed()));
-        refusal
+        self.collect();
+        self.arrived.iter().find_map(|(_, it)| if let Reply::Refused(it) = it { Some(it.clone()) } else { None })
+    }
+
+    /// Empties `replies`, and joins the parts of a pull's response, so that a stream writes them together.
+    fn collect(&mut self) {
+        while let Some((id, mut reply)) = self.replies.next().now_or_never().flatten() {
+            if let Reply::Pulled(pulled) = &mut reply
+                && !pulled.slices.is_empty()
+                && let Some((_, Reply::Pulled(earlier))) = self.arrived.pop_back_if(|(earlier, _)| *earlier == id)
+            {
+                pulled.slices.splice(..0, earlier.slices);
+            }
+            self.arrived.push_back((id, reply));
+        }
     }
 }

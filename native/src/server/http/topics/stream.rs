@@ -7,6 +7,7 @@
 //! - Every event has the id from which a new stream continues without missing or repeating a message.
 //! - A stream that the server ends has an `end` event with the reason.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::{PullResponse, Reply};
 use skylark_core::wire::request::{Boundary, PullMessage, QueueRef, Request, pull_flag};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::auth::Caller;
 use super::error::ApiError;
@@ -68,7 +69,7 @@ impl Subscription {
             offset,
             max: PULL_BATCH,
             max_bytes: None,
-            sys_flag: pull_flag::SUSPEND | pull_flag::SUBSCRIPTION,
+            sys_flag: pull_flag::SUSPEND | pull_flag::SUBSCRIPTION | pull_flag::FOLLOW,
             commit_offset: 0,
             suspend_ms: LONG_POLL_MS,
             subscription: Some(&self.expression),
@@ -100,8 +101,8 @@ impl Subscription {
     /// Returns a record's offset in the queue that is read, or `None` if the tag filter rejects the record. The broker
     /// compares only the hashes of tags.
     fn offset_of(&self, record: &Record<'_>) -> Option<i64> {
-        let (tags, tag) = (&self.params.tags, properties::get(record.properties, TAGS));
-        if !tags.is_empty() && !tags.iter().any(|wanted| Some(wanted.trim()) == tag) {
+        let (tags, tag) = (&self.params.tags, || properties::get(record.properties, TAGS));
+        if !tags.is_empty() && !tags.iter().any(|wanted| Some(wanted.trim()) == tag()) {
             return None;
         }
         if self.target.lite.is_none() {
@@ -232,9 +233,10 @@ impl Stream {
             self.report_gap(queue, from);
         }
         let mut tick = Instant::now() + KEEP_ALIVE;
+        let mut timer = pin!(sleep_until(tick));
         let error = loop {
             self.writer.flush().await;
-            if let Err(error) = self.step(&mut tick).await {
+            if let Err(error) = self.step(&mut tick, timer.as_mut()).await {
                 // A shutdown, a new role or an expired token also fails pulls, whose errors explain less.
                 break self.check_access().err().unwrap_or(error);
             }
@@ -245,13 +247,16 @@ impl Stream {
     }
 
     /// Waits for one input and handles it.
-    async fn step(&mut self, tick: &mut Instant) -> Result<(), ApiError> {
+    async fn step(&mut self, tick: &mut Instant, mut timer: Pin<&mut Sleep>) -> Result<(), ApiError> {
         let resume_at = if self.paused.0.is_empty() { *tick } else { self.paused.1 };
         let wake_at = resume_at.min(*tick).min(self.session.caller.expires_at.unwrap_or(*tick));
+        if timer.deadline() != wake_at {
+            timer.as_mut().reset(wake_at);
+        }
         let reply = tokio::select! {
             biased;
             _ = self.changes.changed() => return self.check().await,
-            () = sleep_until(wake_at) => None,
+            () = timer => None,
             reply = self.session.next_reply() => Some(reply),
         };
         match reply {
@@ -316,7 +321,7 @@ impl Stream {
     }
 
     async fn on_reply(&mut self, queue: usize, reply: Reply<LogSlice>) -> Result<(), ApiError> {
-        let offset = self.position.offsets[queue];
+        let (offset, is_partial) = (self.position.offsets[queue], reply.is_partial());
         let PullResponse { code, next, slices, .. } = match reply {
             Reply::Pulled(pulled) => pulled,
             Reply::Refused(refusal) => {
@@ -336,7 +341,7 @@ impl Stream {
         for slice in &slices {
             let (record, _) = Record::parse(slice.as_ref()).map_err(|_| ApiError::unexpected_reply())?;
             if let Some(offset) = self.subscription.offset_of(&record) {
-                self.writer.message(&record, (queue, offset), &mut self.position).await;
+                self.writer.message(&record, (queue, offset), &mut self.position, &self.broker.events).await;
             }
         }
         self.position.offsets[queue] = next;
@@ -344,6 +349,9 @@ impl Stream {
             self.report_gap(queue, offset);
         }
         self.writer.flush().await;
+        if is_partial {
+            return Ok(());
+        }
         let earliest = self.pulled_at[queue] + RETRY_DELAY;
         if next == offset && Instant::now() < earliest {
             self.pause(queue, earliest);
