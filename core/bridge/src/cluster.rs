@@ -1,5 +1,7 @@
 //! The bridge's connections to one cluster, on top of a core [`Client`].
 //!
+//! The address `HOST:PORT#N` stands for a further connection to `HOST:PORT`.
+//!
 //! Invariants:
 //! - Every request ends with one response or one [`Notice::Failed`].
 //! - Every connection that ends yields a [`Notice::Disconnected`], after the failures of its requests.
@@ -149,6 +151,11 @@ impl Fault {
     }
 }
 
+/// Returns an address without the number of its connection.
+pub fn server_of(address: &str) -> &str {
+    address.rsplit_once('#').map_or(address, |(server, _)| server)
+}
+
 /// Returns whether a server has refused a request because of its load or a quota.
 pub fn is_busy(response: &Response<'_>) -> bool {
     matches!(response.code, Code::SYSTEM_BUSY | Code::FLOW_CONTROL)
@@ -156,9 +163,7 @@ pub fn is_busy(response: &Response<'_>) -> bool {
 
 /// Returns the delay in ms that a server has asked for, if it has refused a request for a rate quota.
 pub fn quota_delay_ms(response: &Response<'_>) -> Option<u64> {
-    let remark = is_busy(response).then_some(response.remark)?;
-    let ms: u64 = remark.strip_suffix(" ms")?.rsplit_once("retry after ")?.1.parse().ok()?;
-    Some(ms.clamp(1, MAX_QUOTA_DELAY_MS))
+    response.quota_delay_ms().map(|ms| ms.clamp(1, MAX_QUOTA_DELAY_MS))
 }
 
 /// Returns a response's code and the start of its remark.
@@ -383,7 +388,7 @@ impl Cluster {
                     *link = LinkId(link.0.wrapping_mul(2) | self.side as u32);
                     self.dials.retain(|_, earlier| **earlier != **address);
                     self.dials.insert(*link, address.as_str().into());
-                    *address = format!("{}/{address}", self.side);
+                    *address = format!("{}/{}", self.side, server_of(address));
                 }
                 Output::Close { conn } => closed.push(*conn),
                 _ => {}
@@ -404,7 +409,7 @@ impl Cluster {
             ErrorKind::Token => (BridgeState::Paused, MAX_TOKEN_RETRY_MS),
             _ => (BridgeState::Offline, side.max_retry_ms()),
         };
-        let mut message = format!("{side} cluster: {error}");
+        let mut message = format!("{side} cluster: {error}").replace(&**address, server_of(address));
         if side == Side::Remote && message.contains("UnknownIssuer") {
             message += "; if a private CA signed its certificate, set bridge.tlsCa";
         }

@@ -133,7 +133,7 @@ impl Topic {
                     break;
                 }
                 self.lanes.push(lanes.len());
-                lanes.push(Lane::new(lanes.len(), self.names.clone(), (&queues.broker, id), seed));
+                lanes.push(Lane::new(lanes, self.names.clone(), (&queues.broker, id), seed));
             }
         }
         self.is_missing = self.lanes.is_empty() && problem.is_none();

@@ -104,6 +104,26 @@ fn token_file_is_read_again_after_the_token_expires() {
 }
 
 #[test]
+fn token_allows_more_inbound_queues_than_one_connection_can_read() {
+    let (center_dir, dir) = (TempDir::new(), TempDir::new());
+    let (center, config) = start_with_users(&center_dir);
+    admin(&center, "topic create wide --queues 150");
+    admin(&center, "user create shops --password unused-password");
+    admin(&center, "user grant shops --topic wide --actions sub");
+    let token = write_file(&dir, "token", &stdout(&format!("token shop --config {config}")));
+    let flags =
+        format!("--bridge-name shop --bridge-to tcp://{} --bridge-in wide --bridge-token-file {token}", center.namesrv);
+    Server::start(&dir, &Options::default()).create_topic("wide", 1);
+    let edge = Server::run(&dir, &mut up(&dir, &flags));
+    let status = format!("status -n {} --json", edge.namesrv);
+    wait_for("all queues", timeout(), || {
+        String::from_utf8_lossy(&super::run(&status).stdout).contains("synced").then_some(())
+    });
+    admin(&center, &format!("produce wide{}", " apple".repeat(150)));
+    assert_eq!(wait_for_bodies(&edge.broker, "wide", 150), [b"apple"; 150]);
+}
+
+#[test]
 fn standalone_bridge_works_with_the_documented_local_permissions() {
     let (center_dir, dir) = (TempDir::new(), TempDir::new());
     let (edge, _) = start_with_users(&dir);

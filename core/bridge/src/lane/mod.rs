@@ -7,6 +7,7 @@
 //! Invariant: a lane copies only over the two connections on which it found its position.
 
 mod by_key;
+mod connection;
 mod count_limit;
 mod dead_letter;
 mod place;
@@ -24,11 +25,12 @@ use alloc::vec::Vec;
 pub use read::pull_request;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};
+use skylark_core::wire::reply::WITHHELD;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
 
 use crate::backoff::Backoff;
-use crate::cluster::{Fault, Owner, Ticket, quota_delay_ms};
+use crate::cluster::{Fault, Owner, Ticket, quota_delay_ms, server_of};
 use crate::config::Side;
 use crate::context::Context;
 use crate::event::SourceQueue;
@@ -59,6 +61,7 @@ pub struct Lane {
     /// The addresses of the source's and the destination's master during the current attempt.
     source: Option<Arc<str>>,
     destination: Option<Arc<str>>,
+    connection: connection::Connection,
     placement: place::Placement,
     /// The ID of the local store, if the local broker has one.
     store: Option<u64>,
@@ -103,7 +106,11 @@ struct Counts {
 }
 
 impl Lane {
-    pub fn new(index: usize, names: Arc<Names>, (broker, id): (&str, i32), seed: u64) -> Self {
+    /// Creates the lane that follows `lanes`.
+    pub fn new(lanes: &[Self], names: Arc<Names>, (broker, id): (&str, i32), seed: u64) -> Self {
+        let index = lanes.len();
+        let neighbors = lanes.iter().filter(|lane| lane.queue.side == names.side && lane.queue.broker == broker);
+        let connection = connection::Connection::new(neighbors.count());
         Self {
             index,
             queue: SourceQueue { side: names.side, topic: names.mapping.source.to_string(), broker: broker.into(), id },
@@ -115,6 +122,7 @@ impl Lane {
             is_throttled: false,
             source: None,
             destination: None,
+            connection,
             placement: place::Placement::default(),
             store: None,
             has_lanes: None,
@@ -135,8 +143,10 @@ impl Lane {
         if self.repeat_at.take_if(|at| *at <= cx.now.mono && !cx.is_stopping).is_some() {
             self.repeat_request(cx);
         }
+        if self.is_copying() {
+            self.copy(cx);
+        }
         match self.phase {
-            Phase::Copying => self.copy(cx),
             _ if cx.is_stopping => {}
             Phase::Waiting(until) if until <= cx.now.mono => self.start(cx),
             Phase::SearchingByKey(_) => self.end_index_delay(cx),
@@ -147,6 +157,9 @@ impl Lane {
 
     pub fn on_response(&mut self, cx: &mut Context, ticket: Ticket, response: &Response<'_>) {
         self.reader.long_poll.take_if(|(poll, _)| *poll == ticket);
+        if response.remark == WITHHELD {
+            self.move_to_bulk();
+        }
         if let Some(delay_ms) = quota_delay_ms(response).filter(|_| self.awaited == Some(ticket)) {
             self.repeat_at = Some(self.throttle(cx.now.mono, delay_ms));
             return;
@@ -202,7 +215,8 @@ impl Lane {
     /// Retries a waiting lane, and restarts one whose broker has a new master.
     pub fn on_routes_changed(&mut self, cx: &mut Context) {
         let has_moved = |side, broker: &str, address: &Option<Arc<str>>| {
-            address.is_some() && cx.cluster(side).routes.master(broker) != address.as_ref()
+            address.is_some()
+                && cx.cluster(side).routes.master(broker).map(|it| &**it) != address.as_deref().map(server_of)
         };
         let source_moved = has_moved(self.queue.side, &self.queue.broker, &self.source);
         let target = self.placement.target.as_ref();
@@ -251,6 +265,9 @@ impl Lane {
 
     /// Starts over at `retry_at`, and looks up the routes, which may be the cause.
     fn fail(&mut self, cx: &mut Context, fault: Option<Fault>, retry_at: Instant) {
+        if fault.is_some() && self.is_busy() {
+            self.connection.on_interrupted(&self.queue);
+        }
         let (side, mapping) = (self.queue.side, &self.names.mapping);
         cx.cluster_mut(side).routes.invalidate(&mapping.source.topic);
         cx.cluster_mut(side.other()).routes.invalidate(&mapping.destination.topic);
@@ -347,7 +364,9 @@ impl Lane {
     }
 
     pub const fn usage(&self) -> Usage {
-        Usage { reading: self.reader.bytes(), sending: self.writer.bytes }
+        // Sends on a bulk connection occupy memory, but must not close the window for other lanes.
+        let sending = if self.connection.is_bulk { 0 } else { self.writer.bytes };
+        Usage { reading: self.reader.bytes() + self.writer.bytes - sending, sending }
     }
 
     /// Returns whether a graceful stop should wait for the lane.
@@ -376,6 +395,9 @@ impl Lane {
     pub fn state(&self, now: Instant) -> (BridgeState, Option<&Arc<str>>) {
         if let Some((message, _)) = self.conflict.as_ref().filter(|_| self.has_conflict(now)) {
             return (BridgeState::Conflict, Some(message));
+        }
+        if let Some(error) = self.connection.error.as_ref().filter(|_| self.is_copying()) {
+            return (BridgeState::Copying, Some(error));
         }
         let state = match (&self.fault, &self.phase) {
             (Some(fault), _) => return (fault.state, Some(&fault.message)),

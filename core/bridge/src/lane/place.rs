@@ -129,7 +129,7 @@ impl Lane {
             return Ok(());
         }
         let source_queues = listed.map_or(1, |queues| queues.read_queues).max(1);
-        self.source = Some(master(cx, side, &self.queue.broker)?);
+        self.source = Some(self.address(cx, side, master(cx, side, &self.queue.broker)?));
         if self.placement.origin.is_none() || self.placement.is_dirty {
             let action = if self.placement.is_dirty { Action::PrepareSave } else { Action::Recall };
             let brokers = self.choice_brokers(cx)?;
@@ -157,7 +157,7 @@ impl Lane {
         };
         self.placement.target =
             Some(Target { queue_id: target.queue_id % self.placement.queue_count, ..target.clone() });
-        self.destination = Some(master(cx, side, &target.broker)?);
+        self.destination = Some(self.address(cx, side, master(cx, side, &target.broker)?));
         self.store = match self.store_id(cx) {
             Ok(store) => store,
             // An outward lane must not wait for space in the log, because only its progress frees any.

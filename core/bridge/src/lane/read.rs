@@ -134,6 +134,11 @@ impl Lane {
             }
         }
         self.finish_skipping(cx);
+        let next = || SourceRecord::first(&self.reader.buffer[self.reader.consumed..], self.names.light_queue());
+        let is_settled = self.writer.is_idle() && self.awaited.is_none() && self.writer.marker_deadline().is_none();
+        if is_settled && next().is_some_and(|next| self.needs_bulk(&next)) {
+            return self.move_to_bulk();
+        }
         if !cx.is_stopping && self.reader.pause_until <= cx.now.mono {
             self.repeat_refused_pulls(cx);
             while self.pull_next(cx).is_some() {}
@@ -373,7 +378,13 @@ impl Lane {
     }
 
     fn pull(&self, cx: &mut Context, offset: u64, limits: (u64, usize), suspend_ms: i64) -> Option<Ticket> {
-        self.send_to_source(cx, &pull_request(self.source_queue(), offset, limits, suspend_ms))
+        let mut request = pull_request(self.source_queue(), offset, limits, suspend_ms);
+        // Only a lane with conditional appends can start over while it has sends in flight.
+        let can_move = self.queue.side == Side::Remote && !self.connection.is_bulk && self.has_lanes == Some(true);
+        if let (Request::Pull(pull), true) = (&mut request, can_move) {
+            pull.sys_flag |= pull_flag::NO_LARGE;
+        }
+        self.send_to_source(cx, &request)
     }
 
     pub(super) fn source_queue(&self) -> QueueRef<'_> {

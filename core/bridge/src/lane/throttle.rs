@@ -7,6 +7,7 @@ use skylark_core::time::Instant;
 use skylark_core::wire::response::Response;
 
 use super::{Lane, Phase};
+use crate::cluster::server_of;
 use crate::context::Context;
 use crate::pacer::{Load, Pacer};
 
@@ -37,7 +38,7 @@ impl Lane {
 
     pub(super) fn is_paced_by(&self, pacer: &Pacer) -> bool {
         let (side, topic) = (self.queue.side.other(), &self.names.mapping.destination.topic);
-        self.destination.as_ref().is_some_and(|address| pacer.applies_to((side, address), topic))
+        self.destination.as_ref().is_some_and(|address| pacer.applies_to((side, server_of(address)), topic))
     }
 
     pub(super) fn pacers<'a>(&'a self, cx: &'a Context) -> impl Iterator<Item = &'a Pacer> {
@@ -50,7 +51,7 @@ impl Lane {
         let is_match = |pacer: &Pacer| self.is_paced_by(pacer) && pacer.is_for_topic() == is_for_topic;
         if let Some(address) = self.destination.clone().filter(|_| !cx.pacers.iter().any(is_match)) {
             let topic = is_for_topic.then(|| self.names.mapping.destination.topic.clone());
-            cx.pacers.push(Pacer::new((self.queue.side.other(), address), topic, delay_ms));
+            cx.pacers.push(Pacer::new((self.queue.side.other(), server_of(&address).into()), topic, delay_ms));
         }
         if let Some(pacer) = cx.pacers.iter_mut().find(|pacer| is_match(pacer)) {
             pacer.on_refused(cx.now.mono, delay_ms, load);

@@ -11,6 +11,7 @@ use skylark_core::planted::{Bug, planted};
 use skylark_core::record::properties::{LANE, LANE_END, WAIT};
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::LARGE_BYTES;
 use skylark_core::wire::request::{Lane as LaneRequest, Request, SendMessage};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::{json, lane};
@@ -159,6 +160,8 @@ impl Lane {
                 }
                 let reason = reason.into();
                 self.dead_letter(cx, &first, reason);
+            } else if self.needs_bulk(&first) {
+                break;
             } else {
                 let batch = self.plan_batch(cx, first, &records[at..]);
                 self.send_batch(cx, &batch, &records[at..at + batch.len]);
@@ -168,6 +171,10 @@ impl Lane {
             at += first.record.size();
         }
         Ok(at)
+    }
+
+    pub(super) fn needs_bulk(&self, source: &SourceRecord<'_>) -> bool {
+        self.queue.side == Side::Local && !self.connection.is_bulk && source.record.size() > LARGE_BYTES
     }
 
     fn can_send(&self, cx: &Context) -> bool {
@@ -283,6 +290,7 @@ impl Lane {
                     (Some(self.reader.delivered), self.progress.oldest_at.filter(|_| self.is_busy()));
                 if self.reader.has_bounds && !self.is_busy() {
                     // No response will follow that could clear an earlier error.
+                    self.connection.on_progress();
                     self.recover();
                 }
             }
@@ -325,6 +333,7 @@ impl Lane {
         }
         while let Some(send) = self.writer.sends.pop_front_if(|send| send.is_acknowledged) {
             self.writer.bytes -= send.bytes;
+            self.connection.on_progress();
             self.counts.copied += send.count;
             self.counts.skipped += send.skipped;
             self.progress.acknowledge(send.position);

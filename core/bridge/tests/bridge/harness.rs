@@ -37,6 +37,7 @@ pub struct Site {
 #[derive(Default)]
 pub struct Link {
     pub delay_ms: u64,
+    /// The rate of each connection.
     pub bits_per_second: Option<u64>,
     /// Whether dials fail.
     pub is_down: bool,
@@ -44,7 +45,6 @@ pub struct Link {
     pub is_silent: bool,
     /// A direction, and the number of bytes after which the link is cut once.
     pub cut_after: Option<(usize, usize)>,
-    free_at: [Instant; 2],
     /// The bytes and writes to and from each server.
     pub traffic: BTreeMap<usize, (usize, usize)>,
     pub dials: Vec<Instant>,
@@ -65,6 +65,7 @@ struct Conn {
     /// The packets in flight in each direction, with their arrival times.
     packets: [VecDeque<(Instant, Vec<u8>)>; 2],
     written_at: Instant,
+    free_at: [Instant; 2],
 }
 
 #[derive(Default)]
@@ -371,7 +372,16 @@ impl Harness {
                     let (session, (buffers, packets)) = (Session::new(id), Default::default());
                     self.conns.insert(
                         id,
-                        Conn { bridge: index, side, server, session, buffers, packets, written_at: now.mono },
+                        Conn {
+                            bridge: index,
+                            side,
+                            server,
+                            session,
+                            buffers,
+                            packets,
+                            written_at: now.mono,
+                            free_at: [now.mono; 2],
+                        },
                     );
                     bridge.handle_linked(now, link, id, ConnAddrs::new(address(server), address(self.host)));
                 }
@@ -398,8 +408,8 @@ impl Harness {
             bytes.chunks(link.bits_per_second.map_or(usize::MAX, |_| PACKET_BYTES)).filter(|_| !link.is_silent)
         {
             let duration_us = link.bits_per_second.map_or(0, |rate| packet.len() as u64 * 8_000_000 / rate);
-            link.free_at[direction] = Instant(link.free_at[direction].max(now).0 + duration_us);
-            conn.packets[direction].push_back((link.free_at[direction].plus_ms(link.delay_ms), packet.to_vec()));
+            conn.free_at[direction] = Instant(conn.free_at[direction].max(now).0 + duration_us);
+            conn.packets[direction].push_back((conn.free_at[direction].plus_ms(link.delay_ms), packet.to_vec()));
             link.queued_bytes += packet.len();
         }
         link.peak_bytes = link.peak_bytes.max(link.queued_bytes);

@@ -59,6 +59,29 @@ fn a_large_backlog_does_not_delay_another_queue_on_a_slow_link() {
 }
 
 #[test]
+fn small_messages_pass_a_large_one_whose_repeated_attempts_are_reported() {
+    for is_outward in [true, false] {
+        let (mut h, source, destination, config) = one_way(is_outward);
+        for site in [source, destination] {
+            h.set_topic(site.broker, "T", 2, 6);
+        }
+        (h.link.bits_per_second, h.link.delay_ms) = (Some(256_000), 50);
+        h.produce_sized(source.broker, ("T", 0), 0..1, 2 << 20);
+        h.start(config);
+        for alarm in 0..3 {
+            h.cut();
+            h.run(10_000);
+            h.produce_sized(source.broker, ("T", 1), alarm..alarm + 1, 100);
+            h.run(10_000);
+            assert_eq!(h.numbers_in(destination.broker, "T", 1), numbers(0..alarm + 1));
+        }
+        h.assert_error(0, BridgeState::Copying, "the link failed 2 times");
+        h.sync(90_000);
+        assert_eq!((h.numbers(destination.broker), h.status(0).error), (vec![0], None));
+    }
+}
+
+#[test]
 fn messages_of_very_different_sizes_stay_in_order_in_a_small_window() {
     for is_outward in [true, false] {
         let (mut h, source, destination, config) = one_way(is_outward);

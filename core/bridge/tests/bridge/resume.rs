@@ -54,7 +54,7 @@ fn a_killed_bridge_continues_in_the_middle_of_a_pipeline() {
     for is_outward in [true, false] {
         let (mut h, source, destination, config) = one_way(is_outward);
         h.link.delay_ms = 20;
-        h.link.bits_per_second = Some(20_000_000);
+        h.link.bits_per_second = Some(8_000_000);
         h.produce_sized(source.broker, ("T", 0), 0..1_500, 1_000);
         for round in 0..8 {
             let bridge = h.start(config.clone());
