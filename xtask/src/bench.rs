@@ -34,17 +34,22 @@ pub(crate) struct Args {
     /// Number of lite topics in the lite benchmark, which also measures a tenth as many.
     #[arg(long)]
     lite_topics: Option<u32>,
-    /// Number of WebSocket subscribers in the inboxes benchmark.
+    /// Number of WebSocket subscribers in the inboxes benchmark. The fan-out benchmark has a tenth as many readers.
     #[arg(long)]
     subscribers: Option<u32>,
+    /// Number of timers in the bystander benchmark.
+    #[arg(long)]
+    timers: Option<u32>,
+    /// Duration of the steady benchmark.
+    #[arg(long, value_name = "SECONDS")]
+    steady: Option<u32>,
     /// Another `skylark` binary to benchmark alongside this build, for comparison.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
-    /// Also measure Redis, NATS and Apache RocketMQ, if they are installed.
+    /// Also measure Redis, NATS, Centrifugo and Apache RocketMQ, if they are installed.
     #[arg(long)]
     peers: bool,
-    /// In the send, connections, sync, routes, raft and catch-up benchmarks, measure only the rows whose name contains
-    /// this text.
+    /// Measure only the rows whose name contains this text, in the benchmarks that measure each row separately.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run (default: all).
@@ -67,6 +72,8 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         ("--idle", args.idle),
         ("--lite-topics", args.lite_topics),
         ("--subscribers", args.subscribers),
+        ("--timers", args.timers),
+        ("--steady", args.steady),
     ] {
         if let Some(value) = value {
             cargo.arg(flag).arg(value.to_string());

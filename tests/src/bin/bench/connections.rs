@@ -35,7 +35,9 @@ struct Connection {
 
 impl Connection {
     fn read(&mut self) -> io::Result<()> {
-        if self.received.len() - self.unread.end < READ_BYTES / 2 {
+        if self.unread.is_empty() {
+            self.unread = 0..0;
+        } else if self.received.len() - self.unread.end < READ_BYTES / 2 {
             self.received.copy_within(self.unread.clone(), 0);
             self.unread = 0..self.unread.len();
             self.received.resize(self.unread.end.next_multiple_of(READ_BYTES) + READ_BYTES, 0);

@@ -4,6 +4,7 @@
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
 use skylark_core::ids::RequestId;
 use skylark_core::wire::encode;
 use skylark_core::wire::request::{PullMessage, Request};
@@ -50,6 +51,13 @@ pub(crate) fn anonymous_mib(pid: u32) -> f64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("server is running");
     let kibibytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("an RssAnon line");
     parse_number(kibibytes.trim_start().as_bytes()) as f64 / 1024.0
+}
+
+/// Raises the limit on open files, and returns it.
+pub(crate) fn raise_file_limit() -> u64 {
+    let (_, max) = getrlimit(RLIMIT_NOFILE).expect("get the open file limit");
+    setrlimit(RLIMIT_NOFILE, max, max).expect("raise the open file limit");
+    max
 }
 
 pub(crate) fn connect(address: &str) -> TcpStream {
@@ -151,25 +159,26 @@ pub(crate) fn send_within(
     count - remaining
 }
 
+pub(crate) const PULL: PullMessage<'_> = PullMessage {
+    group: "bench",
+    topic: TOPIC,
+    queue_id: 0,
+    offset: 0,
+    max: PULL_BATCH,
+    max_bytes: None,
+    sys_flag: 4,
+    commit_offset: 0,
+    suspend_ms: 0,
+    subscription: Some("*"),
+    sub_version: 0,
+    last_read: None,
+    expression_type: Some("TAG"),
+    lite: None,
+};
+
 fn pull_frame(offset: i64) -> Vec<u8> {
-    let pull = PullMessage {
-        group: "bench",
-        topic: TOPIC,
-        queue_id: 0,
-        offset,
-        max: PULL_BATCH,
-        max_bytes: None,
-        sys_flag: 4,
-        commit_offset: 0,
-        suspend_ms: 0,
-        subscription: Some("*"),
-        sub_version: 0,
-        last_read: None,
-        expression_type: Some("TAG"),
-        lite: None,
-    };
     let mut out = Vec::new();
-    encode::request(&Request::Pull(pull), RequestId(1), false, &mut out);
+    encode::request(&Request::Pull(PullMessage { offset, ..PULL }), RequestId(1), false, &mut out);
     out
 }
 

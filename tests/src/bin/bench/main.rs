@@ -3,22 +3,19 @@
 //! Each round starts a new broker on an empty directory, so that earlier rounds do not affect it. Each result is the
 //! median of the rounds, shown with the minimum and maximum. Results are informational and never fail the run, because
 //! other load on the host changes them.
-//!
-//! `throughput` measures send rates, `append` the append path without sockets, `restart` startup with a large log, and
-//! `replication` the cost of replicas. `raft` compares a Raft group with other replicated systems, and `catch_up`
-//! measures a follower's recovery. `lite` measures many lite topics, `inboxes` many subscribers, and `bridge` the
-//! copying between an edge and a center. `grpc` measures the CPU cost of gRPC clients. `load` and `latency` generate the
-//! requests, and `null` is the server that only responds.
 
 #![allow(clippy::cast_precision_loss, reason = "statistics do not need exact integers")]
 
 mod append;
 mod bridge;
 mod browser;
+mod bystander;
 mod catch_up;
 mod connections;
 mod dedup;
+mod delivery;
 mod dledger;
+mod fan_out;
 mod grpc;
 mod inboxes;
 mod latency;
@@ -28,6 +25,7 @@ mod nats;
 mod nats_users;
 mod null;
 mod peers;
+mod publisher;
 mod raft;
 mod replication;
 mod restart;
@@ -72,25 +70,34 @@ struct Args {
     /// Number of lite topics in the lite benchmark, which also measures a tenth as many.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(10..=100_000_000))]
     lite_topics: u32,
-    /// Number of WebSocket subscribers in the inboxes benchmark.
+    /// Number of WebSocket subscribers in the inboxes benchmark. The fan-out benchmark has a tenth as many readers.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=16_000))]
     subscribers: u32,
-    /// A second `skylark` binary to compare with in the send, connections, sync, routes and grpc benchmarks.
+    /// Number of timers in the bystander benchmark. Its other kinds of work are in proportion.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    timers: u32,
+    /// Duration of the steady benchmark, which runs only once.
+    #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    steady: u32,
+    /// A second `skylark` binary to compare with in the send, connections, sync, routes, grpc and fan-out benchmarks.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
-    /// Also measure Redis, NATS and Apache RocketMQ, if they are installed.
+    /// Also measure Redis, NATS, Centrifugo and Apache RocketMQ, if they are installed.
     #[arg(long)]
     peers: bool,
-    /// In the send, connections, sync, routes, raft and catch-up benchmarks, measure only the rows whose name contains
-    /// this text.
+    /// Measure only the rows whose name contains this text, in the benchmarks that measure each row separately.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
-    /// lite, inboxes, bridge, grpc, dedup, and copies, which measures the cost of replication (default: all).
+    /// lite, inboxes, bridge, grpc, dedup, delivery, fan-out, bystander, steady, and copies, which measures the cost of
+    /// replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
     null_server: bool,
+    /// Run as the null server of the fan-out benchmark (used internally).
+    #[arg(long, hide = true)]
+    null_fan_out: bool,
     /// File that the null server writes and flushes before each acknowledgment.
     #[arg(long, hide = true, requires = "null_server")]
     flushes: Option<PathBuf>,
@@ -149,6 +156,14 @@ const TARGETS: &[Target] = &[
 /// Names of the benchmarks that this module runs. The others have their own modules.
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
+type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
+const COMPARISONS: [(&str, Contenders); 4] = [
+    ("delivery", delivery::delivery),
+    ("fan-out", fan_out::contenders),
+    ("bystander", bystander::contenders),
+    ("steady", delivery::steady),
+];
+
 /// Benchmark results, keyed by the name of their row in the report. Each repetition of a benchmark adds one value.
 #[derive(Default)]
 struct Results {
@@ -205,10 +220,14 @@ fn main() -> ExitCode {
         null::serve(args.flushes.as_deref());
         return ExitCode::SUCCESS;
     }
+    if args.null_fan_out {
+        return fan_out::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     let all = [
         &throughput::NAMES[..],
         &[raft::NAME, catch_up::NAME, lite::NAME, inboxes::NAME, bridge::NAME, grpc::NAME, dedup::NAME],
         &NAMES[..],
+        &COMPARISONS.map(|(name, _)| name),
     ]
     .concat();
     if let Some(unknown) = args.names.iter().find(|name| !all.contains(&name.as_str())) {
@@ -221,7 +240,7 @@ fn main() -> ExitCode {
         kill_children();
     }));
     let is_selected = |name: &str| args.names.is_empty() || args.names.iter().any(|selected| selected == name);
-    let only = args.only.unwrap_or_default();
+    let only = args.only.clone().unwrap_or_default();
     let rows = throughput::rows(&args.names, &only);
     let raft_cases = if is_selected(raft::NAME) { raft::cases(&only) } else { Vec::new() };
     let sizes = if is_selected(catch_up::NAME) { catch_up::sizes(&only) } else { Vec::new() };
@@ -229,6 +248,9 @@ fn main() -> ExitCode {
     if has_rows && rows.is_empty() && raft_cases.is_empty() && sizes.is_empty() {
         eprintln!("no row name contains {only:?}; pass part of a row name to --only, such as \"64 in flight\"");
         return ExitCode::from(2);
+    }
+    for (name, contenders) in COMPARISONS.into_iter().filter(|(name, _)| is_selected(name)) {
+        table::compare(name, contenders(&args), &only, if name == "steady" { 1 } else { args.rounds });
     }
     let comparisons = throughput::Comparisons { baseline: args.baseline, peers: args.peers };
     if !rows.is_empty() {
@@ -373,10 +395,14 @@ impl NullServer {
     /// Starts the baseline server, which acknowledges requests without processing them. If `flushes` is set, the server
     /// writes to that file and flushes it before each acknowledgment.
     fn start(flushes: Option<&Path>) -> Self {
+        let flushes = flushes.into_iter().flat_map(|path| [Path::new("--flushes"), path]);
+        Self::run(&flushes.chain([Path::new("--null-server")]).collect::<Vec<_>>())
+    }
+
+    fn run(args: &[&Path]) -> Self {
         let exe = std::env::current_exe().expect("path of the current executable");
         let mut child = Command::new(exe)
-            .arg("--null-server")
-            .args(flushes.iter().flat_map(|path| [Path::new("--flushes"), path]))
+            .args(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

@@ -42,7 +42,7 @@ impl Nats {
                 String::new()
             };
             let text = format!(
-                "server_name: n{id}\nlisten: \"{client}\"\njetstream {{ store_dir: \"{}\"{sync_interval} }}\n{cluster}",
+                "server_name: n{id}\nping_interval: \"24h\"\nlisten: \"{client}\"\njetstream {{ store_dir: \"{}\"{sync_interval} }}\n{cluster}",
                 store.display()
             );
             std::fs::write(&file, text).expect("write the NATS config file");

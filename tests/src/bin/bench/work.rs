@@ -119,6 +119,19 @@ impl Workload {
         Self::new((0..QUEUES).map(frame).collect(), 1, (remoting_frame_len, assert_success))
     }
 
+    /// Returns a workload of 1 KiB sends to queue 0, with further `properties`.
+    pub(crate) fn sends_with(properties: &str, sys_flag: i32) -> Self {
+        let (properties, mut out) = (&format!("UNIQ_KEY\u{1}{KEY}\u{2}{properties}"), Vec::new());
+        let send = Request::Send(SendMessage { properties, sys_flag, body: &[b'x'; BODY], ..SEND });
+        encode::binary_request(&send, RequestId(0), false, &mut out);
+        Self::requests(vec![out])
+    }
+
+    /// Returns a workload of encoded remoting requests.
+    pub(crate) fn requests(frames: Vec<Vec<u8>>) -> Self {
+        Self::new(frames, 1, (remoting_frame_len, assert_success))
+    }
+
     /// Returns the default workload: 1 KiB sends with JSON headers, as Java clients use.
     pub(crate) fn default_sends() -> Self {
         Self::sends(SendSpec { body: BODY, json: true, batch: 1 })
@@ -260,6 +273,13 @@ pub(crate) fn with_user_send<T>(
     let lite = lite.map(|name| (properties::LITE_TOPIC, name));
     let properties = &properties::encode([(properties::UNIQ_KEY, KEY), ("WAIT", "true")].into_iter().chain(lite));
     encode(&Request::Send(SendMessage { queue_id, properties, body, ..SEND }))
+}
+
+/// Encodes a send to queue 0, whose body of `len` bytes starts with `id`.
+pub(crate) fn numbered_send(lite: Option<&str>, id: usize, len: usize) -> Vec<u8> {
+    let (mut out, body) = (Vec::new(), user_body(&id.to_string(), len));
+    with_user_send(lite, &body, 0, |send| encode::binary_request(send, RequestId(1), false, &mut out));
+    out
 }
 
 /// The [`FrameLen`] of the NATS protocol.

@@ -1,21 +1,17 @@
 //! Measures the server's cost of delivering messages to many WebSocket subscribers, each of which reads its own lite
 //! topic with its own token. With `--peers`, also measures NATS JetStream with a subject and a consumer per user.
 
-mod skylark_server;
+pub(crate) mod skylark_server;
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream};
-use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
-use skylark::bench::{Latencies, Schedule};
 use skylark_tests::Random;
 
 use crate::latency::Percentiles;
-use crate::load::{self, WARM_UP};
+use crate::load;
 use crate::nats::Nats;
 use crate::nats_users::{self, NatsProtocol, NatsUsers};
+use crate::publisher::{Delivered, Publisher};
 use crate::subscribers::{Protocol, Subscribers};
 use crate::table::{host_description, print_table, spread};
 use crate::work::{Workload, parse_number, user_body, user_name};
@@ -27,8 +23,6 @@ pub(crate) const NAME: &str = "inboxes";
 const BODY: usize = 100;
 /// Total messages per second, over all users.
 const RATES: [u32; 2] = [100, 2000];
-/// Time after the last send by which all messages must have arrived.
-const DELIVERY_TIMEOUT: Duration = Duration::from_mins(1);
 /// File descriptors that a process needs besides those of the subscribers.
 const SPARE_FILES: u64 = 200;
 
@@ -40,7 +34,7 @@ struct Target<'a> {
     /// The address to which the publisher connects.
     address: &'a str,
     /// Encodes a message with the given body to the user with the given name.
-    publish: &'a dyn Fn(&str, &[u8]) -> Vec<u8>,
+    publish: &'a (dyn Fn(&str, &[u8]) -> Vec<u8> + Sync),
     /// Supplies the publisher's greeting, and recognizes its acks.
     acks: Workload,
 }
@@ -56,8 +50,7 @@ struct Measurement {
 /// Measures `users` subscribers for `seconds` at each rate, and prints the results. `peer_limit` is the time that NATS
 /// gets to connect the subscribers, or `None` to measure only Skylark.
 pub(crate) fn measure(users: usize, peer_limit: Option<Duration>, rounds: u32, seconds: f64) {
-    let (_, max_files) = getrlimit(RLIMIT_NOFILE).expect("get the open file limit");
-    setrlimit(RLIMIT_NOFILE, max_files, max_files).expect("raise the open file limit");
+    let max_files = load::raise_file_limit();
     assert!(
         users as u64 + SPARE_FILES <= max_files,
         "{users} subscribers exceed the limit of {max_files} open files; raise `ulimit -Hn` or lower --subscribers"
@@ -118,8 +111,7 @@ impl Target<'_> {
             subscribers.add(self.websocket);
             subscribers.poll(false, |_, _| panic!("a subscriber received a message before any was sent"));
         }
-        let rates = RATES.into_iter().filter_map(NonZeroU32::new);
-        rates.map_while(|rate| self.measure_rate(&mut subscribers, rate, seconds)).collect()
+        RATES.into_iter().map_while(|rate| self.measure_rate(&mut subscribers, rate, seconds)).collect()
     }
 
     /// Sends to random users at `rate`, and checks that each message arrives once, at its own subscriber. Returns
@@ -127,76 +119,25 @@ impl Target<'_> {
     fn measure_rate(
         &self,
         subscribers: &mut Subscribers<impl Protocol>,
-        rate: NonZeroU32,
+        rate: u32,
         seconds: f64,
     ) -> Option<Measurement> {
-        let messages_in = |seconds: f64| (seconds * f64::from(rate.get())).ceil() as usize;
-        let (warm_up, mut random) = (messages_in(WARM_UP.as_secs_f64()), Random::new(rate.get().into()));
-        let count = warm_up + messages_in(seconds).max(1);
-        let recipients: Vec<usize> = (0..count).map(|_| random.below(subscribers.len())).collect();
-        let encode = |(id, user): (usize, &usize)| (self.publish)(&user_name(*user), &user_body(&id.to_string(), BODY));
-        let requests: Vec<Vec<u8>> = recipients.iter().enumerate().map(encode).collect();
-        let stream = load::connect(self.address);
-        stream.set_nodelay(true).expect("set TCP_NODELAY");
-        (&stream).write_all(self.acks.greeting.as_bytes()).expect("send the greeting");
-
-        let schedule = Schedule { start: Instant::now(), rate };
-        let (mut arrivals, mut missing, pid, acks) = (vec![None; count], count, self.pid, &self.acks);
-        let deadline = schedule.due(count as u64) + DELIVERY_TIMEOUT;
-        let cpu = std::thread::scope(|scope| {
-            scope.spawn(|| check_acks(&stream, acks));
-            let publisher = scope.spawn(|| {
-                let mut cpu_before = 0.0;
-                for (id, request) in requests.iter().enumerate() {
-                    schedule.sleep_until_due(id as u64);
-                    if id == warm_up {
-                        cpu_before = load::cpu_seconds(pid);
-                    }
-                    if (&stream).write_all(request).is_err() {
-                        break;
-                    }
-                }
-                cpu_before
+        let (users, publish) = (subscribers.len(), self.publish);
+        let recipient = |id: usize| Random::new(id as u64).below(users);
+        let encode = &|id| publish(&user_name(recipient(id)), &user_body(&id.to_string(), BODY));
+        let publisher = Publisher { address: self.address, pid: self.pid, encode, acks: Some(&self.acks), readers: 1 };
+        let Delivered { cpu_us, latencies } = publisher.run(rate, seconds, |arrived| {
+            subscribers.poll(true, |user, body| {
+                let id = parse_number(body);
+                assert_eq!((user, body.len()), (recipient(id), BODY), "recipient and size of message {id}");
+                arrived(id);
             });
-            while missing > 0 && Instant::now() < deadline {
-                subscribers.poll(true, |user, body| {
-                    let id = parse_number(body);
-                    assert_eq!((user, body.len()), (recipients[id], BODY), "recipient and size of message {id}");
-                    assert!(arrivals[id].replace(Instant::now()).is_none(), "message {id} arrived twice");
-                    missing -= 1;
-                });
-            }
-            // This ends both threads. It fails if the server has already closed the connection.
-            drop(stream.shutdown(Shutdown::Both));
-            load::cpu_seconds(pid) - publisher.join().expect("the publisher finishes")
-        });
-        if missing > 0 {
-            eprintln!(
-                "\n{missing} of {count} messages at {rate} per second did not arrive within {DELIVERY_TIMEOUT:?}"
-            );
-            return None;
-        }
-
-        let mut latencies = Latencies::default();
-        for (id, arrived_at) in arrivals.into_iter().flatten().enumerate().skip(warm_up) {
-            latencies.record(arrived_at - schedule.due(id as u64));
-        }
+        })?;
         Some(Measurement {
-            subscribers: subscribers.len(),
-            cpu_us_per_message: cpu * 1e6 / (count - warm_up) as f64,
-            memory_mib: load::anonymous_mib(pid),
+            subscribers: users,
+            cpu_us_per_message: cpu_us,
+            memory_mib: load::anonymous_mib(self.pid),
             latency: Percentiles { p50: latencies.percentile_ms(50.0), p99: latencies.percentile_ms(99.0) },
         })
-    }
-}
-
-/// Reads the publisher's responses until its connection closes. Panics on an error response.
-fn check_acks(mut stream: &TcpStream, acks: &Workload) {
-    let (mut unread, mut buffer) = (Vec::new(), [0; 4096]);
-    while let Ok(len @ 1..) = stream.read(&mut buffer) {
-        unread.extend_from_slice(&buffer[..len]);
-        while let Some(len) = (acks.frame_len)(&unread) {
-            (acks.is_response)(unread.drain(..len).as_slice());
-        }
     }
 }

@@ -13,7 +13,7 @@ use skylark_core::wire::encode;
 use skylark_core::wire::frame::{Frames, MAX_FRAME};
 use skylark_core::wire::id::base64;
 use skylark_core::wire::names::READER_GROUP;
-use skylark_core::wire::request::{PullMessage, Request, pull_flag};
+use skylark_core::wire::request::{PullMessage, QueueRef, Request, pull_flag};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::sign::{self, Credentials};
 use skylark_tests::{Options, Server, TempDir, binary};
@@ -42,7 +42,7 @@ pub(super) fn measure(users: usize, seconds: f64) -> Vec<Measurement> {
     };
     let (pid, address) = (server.pid(), server.broker.as_str());
     let target = Target { pid, websocket: address, address, publish: &publish, acks: Workload::default_sends() };
-    let readers = Readers { queues: (0..users).map(queue_of).collect(), frames: Frames::new() };
+    let readers = Readers::new((0..users).map(queue_of).collect(), true);
     let measurements = target.measure(readers, users, Duration::MAX, seconds);
     assert_eq!(measurements.len(), RATES.len(), "Skylark did not deliver every message");
     measurements
@@ -81,13 +81,18 @@ fn token(subject: &str) -> String {
 }
 
 /// Readers that each keep one long poll open.
-struct Readers {
+pub(crate) struct Readers {
+    has_tokens: bool,
     /// The light queue of each user.
     queues: Vec<String>,
     frames: Frames,
 }
 
 impl Readers {
+    pub(crate) fn new(queues: Vec<String>, has_tokens: bool) -> Self {
+        Self { has_tokens, queues, frames: Frames::new() }
+    }
+
     fn write_pull(&self, user: usize, offset: i64, suspend_ms: i64, out: &mut Vec<u8>) {
         let pull = PullMessage {
             group: READER_GROUP,
@@ -96,7 +101,7 @@ impl Readers {
             offset,
             max: 256,
             max_bytes: Some(256 << 10),
-            sys_flag: pull_flag::SUSPEND | pull_flag::SUBSCRIPTION,
+            sys_flag: pull_flag::SUSPEND | pull_flag::SUBSCRIPTION | pull_flag::FOLLOW,
             commit_offset: 0,
             suspend_ms,
             subscription: Some("*"),
@@ -114,7 +119,9 @@ impl Protocol for Readers {
 
     fn greeting(&mut self, user: usize) -> Vec<u8> {
         let mut out = Vec::new();
-        encode::request(&Request::Authenticate { token: &token(&user_name(user)) }, RequestId(1), false, &mut out);
+        let (token, queue) = (&token(&user_name(user)), QueueRef { topic: TOPIC, queue_id: 0 });
+        let first = if self.has_tokens { Request::Authenticate { token } } else { Request::MaxOffset(queue) };
+        encode::request(&first, RequestId(1), false, &mut out);
         // Spread the first timeouts over the polling interval, as if the users had connected long ago. A short run
         // would otherwise contain no idle polls.
         self.write_pull(user, 0, 1 + POLL_MS * user as i64 / self.queues.len() as i64, &mut out);
@@ -139,6 +146,9 @@ impl Protocol for Readers {
             let (record, rest) = Record::parse(records).expect("a valid record");
             on_body(record.body);
             records = rest;
+        }
+        if response.is_partial() {
+            return None;
         }
         let mut out = Vec::new();
         self.write_pull(user, next, POLL_MS, &mut out);
