@@ -271,13 +271,18 @@ impl World {
 
     /// Records the contents of the segments that a store request deletes.
     pub fn observe_store_request(&mut self, node: usize, request: &StoreRequest) {
-        let (StoreRequest::DeleteSegments { new_start, .. }, Some(broker)) = (request, self.history_owner(node)) else {
-            return;
-        };
+        if let StoreRequest::DeleteSegments { new_start, .. } = request {
+            self.observe_expiry(node, new_start.0);
+        }
+    }
+
+    /// Records that retention deletes the log of `node` below `start`, or has done so on the slave that replaces it.
+    pub fn observe_expiry(&mut self, node: usize, start: u64) {
+        let Some(broker) = self.history_owner(node) else { return };
         let (is_held, disk) = (self.has_hold(node), self.nodes[node].disk.clone());
         let history = self.history(broker);
-        history.follow(&disk, new_start.0);
-        history.expire(new_start.0, is_held);
+        history.follow(&disk, start);
+        history.expire(start, is_held);
     }
 
     /// Returns whether the broker on `node` has a hold. A standalone bridge's hold counts once it is on disk.

@@ -112,14 +112,15 @@ impl World {
         self.cover("slave promoted to master");
         self.kill(node, false, down);
         self.kill(slave, false, down);
+        let segments = node::log_segments(&self.nodes[slave].disk);
+        let start = segments.keys().find_map(|name| name.parse().ok()).unwrap_or(0);
+        self.observe_expiry(node, start);
         let empty_disk = SimFs::new(self.nodes[slave].random.next());
         self.nodes[node].disk = std::mem::replace(&mut self.nodes[slave].disk, empty_disk);
         self.nodes[node].disk.crash_at(None);
         self.heal_disk(node);
         self.oracle.on_disk_replaced(node, &node::offset_table(&self.nodes[node].disk));
-        let segments = node::log_segments(&self.nodes[node].disk);
         self.oracle.on_log_replaced(node, &segments);
-        let start = segments.keys().find_map(|name| name.parse().ok()).unwrap_or(0);
         self.oracle.on_trimmed(node, start);
         self.observe_log_start(node, start);
     }
