@@ -85,6 +85,16 @@ fn table(world: &mut World, broker: usize, request: Request<'_>) -> String {
 }
 
 #[test]
+fn new_slave_learns_of_an_earlier_deletion() {
+    let (mut world, master, _) = pair(Role::AsyncMaster, 1);
+    world.request(master, Request::Admin(Admin::DeleteTopic { topic: "T" }));
+    let slave = world.broker(&[0], |config| (config.name, config.role, config.id) = ("m".into(), Role::Slave, 2));
+    world.run(40_000);
+    let saved = world.as_broker(slave).store_mut().table(Table::DeletedTopics).expect("a saved list").to_vec();
+    assert!(String::from_utf8_lossy(&saved).contains("\"T@"));
+}
+
+#[test]
 fn slave_replicates_everything_and_serves_reads_without_master() {
     let (mut world, master, slave) = pair(Role::AsyncMaster, 1000);
     for n in 1000..1500_usize {

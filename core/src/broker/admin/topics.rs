@@ -24,22 +24,15 @@ use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::QueueRef;
 use crate::wire::types::TopicConfig;
 
+/// The number of queues that RocketMQ's producers request.
+const QUEUES: i32 = 4;
+
 impl<S: Store> Broker<S> {
     /// Creates the system topics that clients and admin tools expect on every broker. Also recreates topics that have
     /// messages in the log but are missing from the topic table.
     pub(crate) fn create_system_topics(&mut self, now: Now) {
-        // Deleted topics have empty queues, so the `has_messages` filter keeps them from being recreated.
-        let queues = self.log.queues();
-        let has_messages = |name: &str, count| {
-            let key = queues.topic_key(name);
-            key.is_some_and(|key| (0..count).any(|id| !queues.range(key, id).is_empty()))
-        };
         // A Raft follower leaves these topics to the leader, which replicates them.
-        let stored_topics = queues
-            .topics()
-            .filter(|(name, count)| *name != RAFT_TOPIC && !self.is_raft_follower() && has_messages(name, *count));
-        let stored_topics: Vec<(String, i32)> =
-            stored_topics.map(|(name, count)| (name.into(), count.max(1) as i32)).collect();
+        let stored_topics = if self.is_raft_follower() { Vec::new() } else { self.unlisted_topics() };
         let read_write = topics::READ | topics::WRITE;
         let all = read_write | topics::INHERIT;
         let (cluster, name) = (self.config.cluster.clone(), self.config.name.clone());
@@ -61,6 +54,22 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Returns the topics that have messages but are not in the table, each with its likely number of queues. The queues
+    /// of a deleted topic are empty.
+    pub(crate) fn unlisted_topics(&self) -> Vec<(String, i32)> {
+        let queues = self.log.queues();
+        let unlisted = queues.topics().filter(|(name, count)| {
+            let has_messages = |key| (0..*count).any(|id| !queues.range(key, id).is_empty());
+            *name != RAFT_TOPIC
+                && self.tables.topics.get(name).is_none()
+                && queues.topic_key(name).is_some_and(has_messages)
+        });
+        // The log shows only the queues that were used, and a crash can follow the send that created the topic.
+        let is_internal = |name: &str| name.starts_with('%') || self.is_system_topic(name);
+        let min = |name| if is_internal(name) { 1 } else { QUEUES.min(self.config.default_topic_queues) };
+        unlisted.map(|(name, count)| (name.into(), min(name).max(count as i32))).collect()
+    }
+
     /// Creates or updates a topic and registers the change with the NameServers.
     pub(crate) fn set_topic(&mut self, now: Now, config: TopicConfig) {
         let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
@@ -77,8 +86,6 @@ impl<S: Store> Broker<S> {
 
     /// Creates a missing topic under the same conditions, and with the same queues, as a producer's first send.
     pub fn auto_create_topic(&mut self, now: Now, name: &str) -> Result<(), Refusal> {
-        /// The number of queues that RocketMQ's producers request.
-        const QUEUES: i32 = 4;
         self.set_time(now);
         if self.tables.topics.get(name).is_none() {
             if self.is_slave() {

@@ -238,6 +238,12 @@ fn deleted_topic_stays_deleted_and_offsets_are_not_reused() {
         recovered
     };
     let next = world.reopen_broker(rebuilt(0));
+    let unsaved = World::plain().reopen_broker(rebuilt(0));
+    assert_eq!(
+        unsaved.topic_config("T").map(|topic| topic.read_queues),
+        Some(4),
+        "a topic that was never saved returns"
+    );
     assert!(next.tables.topics.get("T").is_none());
     let key = next.log.queues().topic_key("T").expect("the topic's messages are still in the log");
     assert_eq!(next.log.queues().bounds(key, 0), crate::store::consume_queue::OffsetRange { min: 6, max: 6 });

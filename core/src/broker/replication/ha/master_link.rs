@@ -191,6 +191,8 @@ pub struct MasterLink {
     /// slave requested the master's topic table. For every message below this position, the slave has received the
     /// topic's configuration, or the topic has been deleted.
     pub synced_pos: LogPos,
+    /// The topics that were only in the log at the last synchronization, with their queue counts.
+    pub unlisted: Vec<(String, i32)>,
     /// The time at which this broker next fetches the master's metadata tables, such as topics and consumer offsets.
     pub next_sync_at: Instant,
     /// Whether `recover_unsynced_topics` must run. Set when the slave loses its request connection to the master. That
@@ -220,6 +222,7 @@ impl MasterLink {
             recent_deliveries: DeliveryProgress::default(),
             sync_start_pos: LogPos(0),
             synced_pos: LogPos(0),
+            unlisted: Vec::new(),
             next_sync_at: now,
             needs_topic_scan: false,
             offsets: SyncedOffsets::default(),

@@ -121,6 +121,16 @@ impl<S: Store> Broker<S> {
     }
 
     fn apply_master_topics(&mut self, now: Now, table: TopicConfigTable) {
+        // The log can have topics that the master deleted before this slave joined. Those that this slave saw before it
+        // fetched the table become candidates for deletion.
+        let unlisted = self.unlisted_topics().into_iter().filter(|(name, _)| !self.is_system_topic(name)).collect();
+        let seen = self.replication.master.as_mut().map(|master| core::mem::replace(&mut master.unlisted, unlisted));
+        for (name, count) in seen.into_iter().flatten() {
+            if self.tables.topics.get(&name).is_none() {
+                let key = self.log.topic(&name);
+                self.tables.topics.set(now.wall, plain_config(&name, count, READ | WRITE), key);
+            }
+        }
         let master_topics: BTreeSet<&str> = table.topics.iter().map(|topic| &*topic.name).collect();
         let at = self.replication.master.as_ref().map_or(LogPos(0), |master| master.synced_pos);
         let local = self.tables.topics.iter().map(|topic| &topic.name);
