@@ -410,6 +410,15 @@ impl Default for BrokerConfig {
 }
 
 impl BrokerConfig {
+    /// Returns the maximum body size of a send, and the name of its setting.
+    pub fn size_limit(&self, has_token: bool) -> (usize, &'static str) {
+        if has_token && (1..self.max_message_size).contains(&self.subject_max_size) {
+            (self.subject_max_size, "subjectMaxMessageSize")
+        } else {
+            (self.max_message_size, "maxMessageSize")
+        }
+    }
+
     /// Returns whether sends are acknowledged only after a flush, which is the case with sync flush and with Raft.
     pub fn acks_after_flush(&self) -> bool {
         self.flush == FlushMode::Sync || self.raft.enabled

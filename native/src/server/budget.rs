@@ -256,7 +256,9 @@ impl Reservation {
         let budgets = Arc::clone(&self.budgets);
         let mut subjects = lock(&budgets.subjects);
         if subjects.get(name).is_some_and(|(count, _)| *count >= max) {
-            return Err("the token's subject has too many connections (maxSubjectConnections); close one, then retry");
+            return Err(
+                "the token's subject has too many connections (maxSubjectConnections); close one, or raise that setting",
+            );
         }
         let total = budgets.max_connections();
         if !budgets.token_connections.try_acquire(1, total - total / NON_TOKEN_SHARE) {

@@ -17,16 +17,21 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// Returns an error if `stream` has a reserved descriptor, in which case the caller must close it.
 pub(crate) fn check_unreserved(stream: &TcpStream) -> std::io::Result<()> {
     const REASON: &str = "the remaining file descriptors are reserved; raise the server's open file limit (ulimit -n)";
-    static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
     // Read the limit each time, because `prlimit` can raise it while the server runs.
     let (limit, _) = getrlimit(RLIMIT_NOFILE).unwrap_or((u64::MAX, u64::MAX));
     if u64::from(stream.as_raw_fd().cast_unsigned()) < limit - (limit / 4).min(MAX_RESERVED) {
         return Ok(());
     }
+    warn_of_rejection(&format!("{REASON}, which is {limit}"));
+    Err(std::io::Error::other(REASON))
+}
+
+/// Logs why the server rejects connections, at most once in [`WARNING_INTERVAL`].
+pub(crate) fn warn_of_rejection(reason: &str) {
+    static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
     let mut warned_at = WARNED_AT.lock().unwrap_or_else(PoisonError::into_inner);
     if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
         *warned_at = Some(Instant::now());
-        tracing::warn!(limit, "rejecting new connections: {REASON}");
+        tracing::warn!("rejecting new connections: {reason}");
     }
-    Err(std::io::Error::other(REASON))
 }

@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 use crate::server::acl::ConnAcl;
 use crate::server::budget::{AUTH_TIMEOUT, Budgets, Reservation};
 use crate::server::conn::{Connection, IDLE_TIMEOUT};
-use crate::server::descriptors::check_unreserved;
+use crate::server::descriptors::{check_unreserved, warn_of_rejection};
 use crate::server::engine::Engine;
 use crate::server::grpc::{self, Grpc};
 use crate::server::http::connection::{HttpConnection, Upgraded};
@@ -278,6 +278,8 @@ pub(crate) async fn next_connection(
                 } else if let Some(reservation) = budgets.admit(peer.ip()) {
                     configure_stream(&stream);
                     return (stream, peer, reservation);
+                } else {
+                    warn_of_rejection("the server is at its connection limit; raise maxConnections, or add a server");
                 }
                 debug!(%peer, "connection rejected: too many connections");
             }

@@ -53,15 +53,10 @@ impl<S: Store> Broker<S> {
             return Admission::Accepted;
         }
         let (name, quota) = (&subject.name, self.config.subject_quota);
-        let is_lower = (1..self.config.max_message_size).contains(&self.config.subject_max_size);
-        let (max, setting) = if is_lower {
-            (self.config.subject_max_size, "subjectMaxMessageSize")
-        } else {
-            (self.config.max_message_size, "maxMessageSize")
-        };
+        let (max, setting) = self.config.size_limit(true);
         let expanded = match &request {
             Request::Send(send) | Request::SendReply(send) => {
-                expanded_size(send, max).filter(|_| !is_lower || send.body.len() <= max)
+                expanded_size(send, max).filter(|_| max == self.config.max_message_size || send.body.len() <= max)
             }
             _ => Some(0),
         };

@@ -15,6 +15,7 @@ use crate::time::Instant;
 pub const FILTERED_HOLD_MS: u64 = 5000;
 /// Minimum number of pulls on one queue for which the broker coalesces messages.
 const MANY_PULLS: u64 = 128;
+const MAX_COALESCE_MS: u64 = 1000;
 
 /// A pull request in owned form, so that it can be suspended and run again.
 #[derive(Clone, Debug)]
@@ -64,7 +65,7 @@ impl ParkedReads<HeldPull> {
         let waiting: Vec<_> = waiting.collect();
         let count = waiting.iter().filter(|(_, is_match, _)| *is_match).count() as u64;
         for (id, is_match, started_at) in waiting {
-            let earliest = started_at.plus_ms((count * 1000).checked_div(rate).unwrap_or(0));
+            let earliest = started_at.plus_ms((count * 1000).checked_div(rate).unwrap_or(0).min(MAX_COALESCE_MS));
             if is_match && count >= MANY_PULLS && earliest > now {
                 self.wake_at(id, source, earliest);
             } else if is_match {

@@ -110,7 +110,8 @@ impl ApiError {
             StatusCode::UNAUTHORIZED => response.with(header::WWW_AUTHENTICATE, "Bearer"),
             StatusCode::METHOD_NOT_ALLOWED => response.with(header::ALLOW, "GET, POST, OPTIONS"),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
-                let seconds = self.quota_delay().map_or(1, |delay| delay.as_millis().div_ceil(1000));
+                let default = if self.name == "lite_topic_limit" { 60 } else { 1 };
+                let seconds = self.quota_delay().map_or(default, |delay| delay.as_millis().div_ceil(1000));
                 response.with(header::RETRY_AFTER, &seconds.to_string())
             }
             _ => response,

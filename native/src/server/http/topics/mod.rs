@@ -185,11 +185,10 @@ pub(crate) struct BrokerTopics {
     changes: Changes,
 }
 
-/// A snapshot of this broker's role and limits, and of one topic on it.
+/// A snapshot of this broker's role, and of one topic on it.
 #[derive(Clone, Copy)]
 struct LocalState {
     is_master: bool,
-    max_message_size: usize,
     /// The numbers of read queues and write queues, if the topic exists on this broker.
     queues: Option<(i32, i32)>,
 }
@@ -221,7 +220,6 @@ impl BrokerTopics {
     fn local_state(&self, topic: &str) -> LocalState {
         self.engine.with_machine(|broker, _| LocalState {
             is_master: broker.config().role != Role::Slave,
-            max_message_size: broker.config().max_message_size,
             queues: broker.topic_config(topic).map(|config| (config.read_queues, config.write_queues)),
         })
     }

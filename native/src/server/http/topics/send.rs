@@ -59,7 +59,8 @@ pub(super) async fn send(
     peer.mark_established();
     let local = broker.local_state(&target.topic);
     let queue_id = broker.place(peer, target, Access::send(target, params), local, ROUTE_TTL).await?;
-    let upload = read_body(peer, body, local.max_message_size).await?;
+    let limit = broker.engine.read(|broker| broker.config().size_limit(caller.principal.subject().is_some()));
+    let upload = read_body(peer, body, limit).await?;
     peer.state().has_upload = false;
 
     let previous = peer.state().session.take().filter(|session| session.caller.principal == caller.principal);
@@ -82,10 +83,10 @@ pub(super) async fn send(
 async fn read_body(
     peer: &Arc<Peer>,
     mut body: impl Body<Data = Bytes> + Unpin,
-    max: usize,
+    (max, setting): (usize, &str),
 ) -> Result<(Vec<u8>, Charge), ApiError> {
     let too_large = || {
-        let message = format!("the body is larger than maxMessageSize, {max} bytes; send less or raise the limit");
+        let message = format!("the body is larger than {setting}, {max} bytes; send less or raise the limit");
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message)
     };
     let silent = |_| {
@@ -163,7 +164,7 @@ mod tests {
             }
         });
         let peer = Peer::new(addrs, false, reservation, Instant::now());
-        let result = read_body(&peer, response::Body::Stream(chunks), usize::MAX).await;
+        let result = read_body(&peer, response::Body::Stream(chunks), (usize::MAX, "maxMessageSize")).await;
         result.map(|(bytes, _)| bytes.len()).map_err(|error| error.status)
     }
 
