@@ -355,16 +355,17 @@ fn timer_message_is_delivered_at_exact_millisecond() {
 fn delayed_message_moves_to_a_readable_queue_if_its_topic_has_lost_queues() {
     // This test covers guarantee DEL-1.
     let mut node = RestartableBroker::new();
+    node.request(Request::UpdateTopic { config: topics::plain_config("T", 8, 6) });
     node.send("plain", &[]);
     for (body, delay) in [("level", ("DELAY", "1")), ("timer", ("TIMER_DELAY_SEC", "2"))] {
         let text = properties::encode([delay]);
-        let reply = node.request(Request::Send(SendMessage { queue_id: 3, ..message("T", &text, body.as_bytes()) }));
+        let reply = node.request(Request::Send(SendMessage { queue_id: 4, ..message("T", &text, body.as_bytes()) }));
         assert!(matches!(reply, Some(Reply::Sent(_))), "{reply:?}");
     }
-    // Without the topic table, recovery finds only queue 0.
+    // Without the topic table, recovery finds only queue 0, and assumes four queues.
     node.tables.remove(&Table::Topics);
     node.restart(Shutdown::Kill);
-    assert_eq!(node.broker.tables.topics.get("T").map(|topic| topic.config.read_queues), Some(1));
+    assert_eq!(node.broker.tables.topics.get("T").map(|topic| topic.config.read_queues), Some(4));
     node.run(3_000);
     assert_eq!(node.records("T").into_iter().map(|(body, ..)| body).collect::<Vec<_>>(), ["plain", "level", "timer"]);
 }
