@@ -102,7 +102,12 @@ impl Group {
     }
 
     fn wait_for_all(&mut self, topic: &str) {
-        wait_for(topic, TIMEOUT, || (self.conn.max_offset(topic, 0) as usize >= self.count).then_some(()));
+        wait_for(topic, TIMEOUT, || {
+            // The broker creates some of these topics with their first message.
+            let end =
+                self.conn.call(code::GET_MAX_OFFSET, &[("topic", topic), ("queueId", "0")], b"").expect("a response");
+            (end.code == 0 && end.number("offset") as usize >= self.count).then_some(())
+        });
     }
 
     fn metric(&self, name: &str) -> u64 {
