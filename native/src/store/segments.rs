@@ -322,7 +322,9 @@ impl<F: FileSystem> Segments<F> {
             ignore_not_found(self.fs.remove(&self.dir.join(segment_name(index * self.size))))?;
             self.fs.sync_dir(&self.dir)?;
             // From here on, reads of this segment return `Trimmed`. Slices that readers already hold stay valid.
-            unpoison(self.files.write()).remove(&index);
+            let segment = unpoison(self.files.write()).remove(&index);
+            // Closing the file frees its blocks, which is slow, so it must not happen under the lock.
+            drop(segment);
         }
     }
 
