@@ -31,11 +31,9 @@ use super::fs::{self, File, FileSystem, ignore_not_found};
 /// more at a time as the log grows, until it allocates each segment whole before the first write. Beyond this minimum,
 /// it never takes more than one eighth of the free space at once.
 const ALLOC_STEP: u64 = 16 << 20;
-/// Fallback preallocation size in bytes, used if the disk has no space for [`ALLOC_STEP`].
+/// Preallocation size in bytes if the disk has no space for [`ALLOC_STEP`], or if the store writes zeros. Flushes of the log
+/// wait behind the zeros, so a larger step stalls sends. A smaller one costs throughput.
 const SMALL_STEP: u64 = 1 << 20;
-/// Size of a preallocation that writes zeros, in bytes. Flushes of the log wait behind the zeros, so the store writes them
-/// at the pace of the log. It uses [`SMALL_STEP`] when it falls behind.
-const ZERO_STEP: u64 = 256 << 10;
 /// Size of one prefetch into the page cache, in bytes. The store prefetches aligned blocks of this size, and stays two
 /// blocks ahead of the write position.
 const PREFETCH: u64 = 4 << 20;
@@ -386,7 +384,7 @@ impl<F: FileSystem> Segments<F> {
             let step = |size: u64| ((start / size + 1) * size).min(self.size) - start;
             let short = step(SMALL_STEP);
             let long = if self.zero_fill {
-                if zero_fill && end - from <= ZERO_STEP { step(ZERO_STEP) } else { short }
+                short
             } else {
                 let spare = self.fs.space(&self.dir).map_or(0, |space| space.free / 8);
                 let scaled = (from - self.first().0).min(spare) / ALLOC_STEP * ALLOC_STEP;
@@ -627,7 +625,7 @@ mod tests {
         for end in (1..20).map(|n| LogPos(n * 100_000)) {
             log.preallocate(end).expect("preallocate");
             assert_eq!(
-                [end, end.plus(ZERO_STEP)].map(|at| log.capacity(at)),
+                [end, end.plus(SMALL_STEP)].map(|at| log.capacity(at)),
                 [Capacity::Ready, Capacity::Preallocating]
             );
         }
