@@ -10,6 +10,7 @@
 //! - Memory grows with the bytes received, not with the announced frame length (SEC-8).
 //! - Every buffer is charged to the connection's [`Reservation`] (SEC-7, SEC-10).
 
+mod read_buffer;
 pub(super) mod token;
 
 use std::io::{self, IoSlice};
@@ -37,6 +38,7 @@ use crate::server::mailbox::{Mailbox, Outbound, Signals};
 use crate::server::traits::{Admission, ServerMachine, take_log_slices};
 use crate::server::write_buffer::{MAX_IO_SLICES, WriteBuffer};
 use crate::tls::Socket;
+use read_buffer::ReadBuffer;
 use token::TokenState;
 
 /// Size of an idle connection's read buffer, in bytes.
@@ -90,7 +92,7 @@ pub(crate) struct Connection<M: ServerMachine> {
     token: TokenState,
     websocket: Option<WebSocket>,
     /// Read buffer. The first `filled` bytes are valid.
-    buffer: Vec<u8>,
+    buffer: ReadBuffer,
     filled: usize,
     /// The complete frames at the front of `buffer`. They stay here until the state machine has accepted all of them.
     frames: Frames,
@@ -149,7 +151,7 @@ impl<M: ServerMachine> Connection<M> {
             principal: Principal::Anonymous,
             token: TokenState::default(),
             websocket: None,
-            buffer: Vec::new(),
+            buffer: ReadBuffer::new(&[]),
             filled: 0,
             frames: Frames::default(),
             outbound: Vec::new(),
@@ -177,7 +179,7 @@ impl<M: ServerMachine> Connection<M> {
         }
         self.acl = Some(acl);
         self.filled = bytes.len();
-        self.buffer = bytes;
+        self.buffer = ReadBuffer::new(&bytes);
         self.websocket = websocket;
         self
     }
@@ -310,7 +312,7 @@ impl<M: ServerMachine> Connection<M> {
                 if !self.reservation.resize(grown + self.out.capacity() + self.stream.heap_size()) {
                     return Poll::Ready(Err(io::Error::other(BUDGET_EXCEEDED)));
                 }
-                self.buffer.resize(grown, 0);
+                self.buffer.resize(grown);
             }
             let end = self.buffer.len().min(from + MAX_READ_BYTES - read);
             let mut space = ReadBuf::new(&mut self.buffer[from..end]);
@@ -558,8 +560,7 @@ impl<M: ServerMachine> Connection<M> {
             return;
         }
         if self.filled <= MIN_BUFFER_BYTES && self.buffer.len() > MIN_BUFFER_BYTES {
-            self.buffer.truncate(self.filled);
-            self.buffer.shrink_to(MIN_BUFFER_BYTES);
+            self.buffer = ReadBuffer::new(&self.buffer[..self.filled]);
         }
         self.out.shrink();
         // Shrinking a reservation never fails.
