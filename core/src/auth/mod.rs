@@ -185,13 +185,14 @@ impl AccessControl {
     }
 
     /// Like [`Self::permit`], but also requires `Create` for each missing topic or consumer group that the broker would
-    /// create automatically.
+    /// create automatically. `has_share` is whether the subject may create more.
     pub(crate) fn permit_without_creating(
         &self,
         (principal, peer_ip): &(Principal, IpAddr),
         request: &Request<'_>,
         has_topic: &dyn Fn(&str) -> bool,
         has_group: &dyn Fn(&str) -> bool,
+        has_share: bool,
     ) -> Result<(), Refusal> {
         self.check_request(principal, *peer_ip, request, &|caller, resource, actions| {
             let topic = resource.lite_topic().map_or(resource.1, |lite| lite.parent);
@@ -204,10 +205,12 @@ impl AccessControl {
                 }
                 _ => return Ok(()),
             };
-            caller.require(missing, Actions::CREATE).map_err(|_| {
-                let remedy = "create it first, or grant the token role the Create permission for it";
-                Refusal::new(code, format!("{missing} does not exist, and a token holder cannot create it; {remedy}"))
-            })
+            let remedy = match caller.require(missing, Actions::CREATE) {
+                Ok(()) if has_share => return Ok(()),
+                Ok(()) => "its subject has created too many in a day (subjectLiteTopicPercent), so use existing ones",
+                Err(_) => "create it first, or grant the token role the Create permission for it",
+            };
+            Err(Refusal::new(code, format!("{missing} does not exist, and a token holder cannot create it; {remedy}")))
         })
     }
 

@@ -254,7 +254,7 @@ pub struct BrokerConfig {
     pub client_quota: Quota,
     /// The rate limit for one token subject, applied separately to its sends and its reads.
     pub subject_quota: Quota,
-    /// Percentage of the light queue limit that one token subject may create in a day, or 0 for no limit.
+    /// Percentage of the limits on light queues, topics and groups that a token subject may create in a day; 0 for all.
     pub subject_lite_percent: usize,
     /// Maximum body size of a token holder's send, or 0 for `max_message_size`.
     pub subject_max_size: usize,

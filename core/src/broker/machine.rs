@@ -601,7 +601,7 @@ impl<S: Store> Machine for Broker<S> {
             self.scan_lite_groups(now);
             self.scan_retry_topics();
             self.clients.quotas.expire(now.mono);
-            self.clients.subjects.expire(now.mono);
+            self.clients.subjects.expire(now.mono, |group| self.tables.offsets.group_in_flight(group) > 0);
             self.clients.filters.evict_unused();
             self.statistics.sample(now.wall);
             let changed = self.clients.groups.expire(now.mono);

@@ -112,7 +112,7 @@ settings_with_tls! {
     "clientBytesPerSecond" "" live client_quota.bytes = bytes(0..=1 << 40), "Maximum bytes per second for one connection, applied separately to sends and pulls; 0 means unlimited.";
     "subjectMessagesPerSecond" "" live subject_quota.messages = number(0..=1_000_000), "Maximum messages per second that one token subject may send; 0 means unlimited. It may read eight times as much.";
     "subjectBytesPerSecond" "" live subject_quota.bytes = bytes(0..=1 << 40), "Maximum bytes per second that one token subject may send; 0 means unlimited. It may read eight times as much.";
-    "subjectLiteTopicPercent" "" live subject_lite_percent = number(0..=100), "Percentage of `maxLightQueues` that one token subject may create in a day; 0 means unlimited.";
+    "subjectLiteTopicPercent" "" live subject_lite_percent = number(0..=100), "Percentage of the limits on lite topics, topics and groups that one token subject may create in a day; 0 means unlimited.";
     "subjectMaxMessageSize" "" live subject_max_size = bytes(0..=1 << 30), "Maximum body size of a token holder's send, after decompression; 0 means `maxMessageSize`.";
     "maxMessageSize" "" live max_message_size = bytes(1..=MAX_BODY as i64), "Maximum message body size in bytes.";
     "messageDelayLevel" "" fixed delay_levels = levels() as format_levels, "Delay for each message delay level, starting at level 1, as a space-separated list such as `1s 5m 2h 1d`.";

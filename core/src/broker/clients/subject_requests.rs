@@ -21,14 +21,15 @@ use crate::time::Now;
 use crate::wire::codes::Code;
 use crate::wire::encode;
 use crate::wire::reply::{Refusal, Reply};
-use crate::wire::request::{Lane, Request, SendMessage};
+use crate::wire::request::{Lane, Pop, Request, SendMessage};
 
 const QUOTA_SETTINGS: &str = "subjectMessagesPerSecond, subjectBytesPerSecond";
 /// Maximum length of a token holder's client ID in bytes.
 const MAX_CLIENT_ID: usize = 255;
 /// Ratio of a subject's read quota to its send quota. One sender then cannot keep a user's tabs behind.
 const READ_FACTOR: u64 = 8;
-const DAY_MS: u64 = 86_400_000;
+/// A subject's groups may hold one in this many of `maxInFlight`.
+const IN_FLIGHT_SHARE: usize = 16;
 
 impl<S: Store> Broker<S> {
     /// Returns the subject of the connection's token, if it has one.
@@ -69,12 +70,23 @@ impl<S: Store> Broker<S> {
             self.finish(call, Err(Refusal::new(Code::MESSAGE_ILLEGAL, remark)));
             return Admission::Accepted;
         };
-        let before = self.statistics.stored();
+        if let Request::Pop(Pop::Receive { group, .. }) = request
+            && self.tables.groups.get(group).is_some()
+        {
+            self.clients.subjects.pop_groups.entry(Arc::clone(name)).or_default().insert(group.into());
+        }
+        let (before, topics, groups) = (self.statistics.stored(), self.tables.topics.len(), self.tables.groups.len());
         let admission = if let Request::Send(_) = request {
             self.send_as(now, call, request, subject)
         } else {
             self.route_request(now, call, request)
         };
+        let added = [self.tables.topics.len().saturating_sub(topics), self.tables.groups.len().saturating_sub(groups)];
+        if added != [0, 0] {
+            let created = self.clients.subjects.created_by(now.mono, name);
+            created.topics += added[0];
+            created.groups += added[1];
+        }
         if admission == Admission::Accepted {
             let stored = self.statistics.stored().since(before);
             let (count, bytes) = (stored.count.max((expanded > 0).into()), stored.bytes.max(expanded as u64));
@@ -85,7 +97,7 @@ impl<S: Store> Broker<S> {
 
     fn send_as(&mut self, now: Now, call: Call, send: Request<'_>, subject: &Subject) -> Admission {
         let (subjects, end) = (&mut self.clients.subjects, self.log.end());
-        let (created, reset_at) = subjects.created.get(&subject.name).copied().unwrap_or((0, now.mono.plus_ms(DAY_MS)));
+        let created = subjects.created.get(&subject.name).map_or(0, |created| created.light_queues);
         let share = self.config.light_queue_limit().div_ceil(100) * self.config.subject_lite_percent;
         subjects.creatable = (share > 0).then(|| share.saturating_sub(created));
         // The send path removes the sender's own `__SUBJECT`, and appends the default properties to every message.
@@ -95,7 +107,7 @@ impl<S: Store> Broker<S> {
         self.defaults.default_properties.truncate(len);
         let total = self.clients.subjects.creatable.take().map_or(0, |left| share - left);
         if total > created && self.log.end() > end {
-            self.clients.subjects.created.insert(Arc::clone(&subject.name), (total, reset_at));
+            self.clients.subjects.created_by(now.mono, &subject.name).light_queues = total;
         }
         admission
     }
@@ -111,6 +123,13 @@ impl<S: Store> Broker<S> {
         if subjects.revoked.contains(&conn) {
             return Err(revoked());
         }
+        let (created, percent) = (subjects.created.get(&subject.name), self.config.subject_lite_percent);
+        let is_below = |count: usize, max: usize| percent == 0 || count < max.div_ceil(100) * percent;
+        // One heartbeat can create many groups.
+        let consumers = if let Request::Heartbeat(heartbeat) = request { &heartbeat.consumers[..] } else { &[] };
+        let extra = consumers.iter().filter(|it| self.tables.groups.get(&it.group).is_none()).skip(1).count();
+        let has_share = is_below(created.map_or(0, |it| it.topics), self.config.max_topics)
+            && is_below(created.map_or(0, |it| it.groups) + extra, self.config.max_groups);
         // The session has checked the request already, but possibly before the latest change of the role.
         self.tables.access.permit_without_creating(
             &(Principal::Token(Arc::clone(subject)), self.peer(conn).ip()),
@@ -118,7 +137,17 @@ impl<S: Store> Broker<S> {
             // A lane request creates no topic.
             &|topic| matches!(request, Request::Lane(_)) || self.tables.topics.get(topic).is_some(),
             &|group| self.tables.groups.get(group).is_some(),
+            has_share,
         )?;
+        if let (Request::Pop(Pop::Receive { .. }), Some(groups)) = (request, subjects.pop_groups.get(&subject.name)) {
+            let max = self.config.max_in_flight.div_ceil(IN_FLIGHT_SHARE);
+            if groups.iter().map(|group| self.tables.offsets.group_in_flight(group)).sum::<usize>() >= max {
+                let remark = format!(
+                    "the subject's groups have {max} unacknowledged messages; acknowledge some, or raise maxInFlight"
+                );
+                return Err(Refusal::new(Code::FLOW_CONTROL, remark));
+            }
+        }
         match request {
             Request::Heartbeat(heartbeat) if heartbeat.client_id.len() > MAX_CLIENT_ID => {
                 let remark =

@@ -1,6 +1,7 @@
 //! State for the holders of tokens. `clients::subject_requests` has the handlers.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::sync::Arc;
 
 use super::quotas::Quotas;
@@ -8,14 +9,24 @@ use crate::auth::AccessControl;
 use crate::ids::ConnId;
 use crate::time::Instant;
 
+/// What one subject has created in the day that ends at `reset_at`.
+#[derive(Debug)]
+pub struct Created {
+    pub light_queues: usize,
+    pub topics: usize,
+    pub groups: usize,
+    reset_at: Instant,
+}
+
 #[derive(Debug, Default)]
 pub struct Subjects {
     /// Recent sends by subject name. Usage outlives a connection, so reconnecting does not reset a quota.
     pub sends: Quotas<Arc<str>>,
     /// Recent reads by subject name.
     pub reads: Quotas<Arc<str>>,
-    /// The number of light queues that each subject has created, and the time at which that count is reset.
-    pub created: BTreeMap<Arc<str>, (usize, Instant)>,
+    pub created: BTreeMap<Arc<str>, Created>,
+    /// The groups in which each subject has popped. Their unacknowledged messages count toward its share.
+    pub pop_groups: BTreeMap<Arc<str>, BTreeSet<String>>,
     /// While the broker stores a token holder's send, the number of light queues that its subject may still create.
     pub creatable: Option<usize>,
     /// Connections that are closing because the role lost a permission. They receive no more messages.
@@ -25,9 +36,18 @@ pub struct Subjects {
 }
 
 impl Subjects {
-    pub fn expire(&mut self, now: Instant) {
+    pub fn created_by(&mut self, now: Instant, name: &Arc<str>) -> &mut Created {
+        let new = Created { light_queues: 0, topics: 0, groups: 0, reset_at: now.plus_ms(86_400_000) };
+        self.created.entry(Arc::clone(name)).or_insert(new)
+    }
+
+    pub fn expire(&mut self, now: Instant, has_in_flight: impl Fn(&str) -> bool) {
         self.sends.expire(now);
         self.reads.expire(now);
-        self.created.retain(|_, (_, reset_at)| *reset_at > now);
+        self.created.retain(|_, created| created.reset_at > now);
+        self.pop_groups.retain(|_, groups| {
+            groups.retain(|group| has_in_flight(group));
+            !groups.is_empty()
+        });
     }
 }

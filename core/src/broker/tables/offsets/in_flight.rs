@@ -441,6 +441,12 @@ impl ConsumerOffsets {
         self.in_flight.count
     }
 
+    /// Returns the number of a group's unacknowledged messages.
+    pub fn group_in_flight(&self, group: &str) -> usize {
+        let queues = self.in_flight.table.range((group.into(), String::new(), 0)..);
+        queues.take_while(|(queue, _)| queue.0 == group).map(|(_, state)| state.messages.len()).sum()
+    }
+
     /// Returns whether pops must wait: either `max` messages are in flight, or the offsets file cannot hold another
     /// queue.
     pub fn is_in_flight_full(&self, max: usize) -> bool {

@@ -17,10 +17,10 @@ const ANY: QueueRef<'static> = QueueRef { topic: "T", queue_id: -1 };
 const RETRY: &str = "%RETRY%G_T";
 
 /// The default pop parameters.
-const POP: PopArgs = PopArgs { group: "G", max: 32, poll_ms: 0, tags: None, from_end: false, attempt: None };
+pub(super) const POP: PopArgs = PopArgs { group: "G", max: 32, poll_ms: 0, tags: None, from_end: false, attempt: None };
 
 #[derive(Clone, Copy)]
-struct PopArgs {
+pub(super) struct PopArgs {
     group: &'static str,
     max: i32,
     poll_ms: i64,
@@ -30,7 +30,7 @@ struct PopArgs {
 }
 
 impl PopArgs {
-    fn request(self) -> Request<'static> {
+    pub(super) fn request(self) -> Request<'static> {
         Request::Pop(Pop::Receive {
             group: self.group,
             queue: ANY,

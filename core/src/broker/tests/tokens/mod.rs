@@ -319,6 +319,28 @@ fn subject_creates_only_its_share_of_the_lite_topics() {
 }
 
 #[test]
+fn subject_takes_only_its_share_of_groups_topics_and_pops() {
+    let config = BrokerConfig { max_groups: 100, max_topics: 200, max_in_flight: 16, ..BrokerConfig::default() };
+    let mut world = TokenWorld::new(config);
+    world.allow("Topic:*", "Pub,Sub,Create");
+    world.allow("Group:*", "Sub,Create");
+    let join = |groups: &[&str]| {
+        let consumers = groups.iter().map(|&group| ConsumerData { group: group.into(), ..ConsumerData::default() });
+        Request::Heartbeat(Heartbeat { client_id: "c".into(), consumers: consumers.collect(), ..Heartbeat::default() })
+    };
+    world.assert_refused(ALICE, join(&["G", "H"]), Code::SUBSCRIPTION_GROUP_NOT_EXIST, "too many in a day");
+    world.ok(ALICE, join(&["G"]));
+    world.assert_refused(ALICE, join(&["H"]), Code::SUBSCRIPTION_GROUP_NOT_EXIST, "too many in a day");
+    for topic in ["T", "U", "T"] {
+        world.send(BOB, topic, &[], b"x");
+    }
+    world.assert_refused(BOB, Request::Send(message("V", "", b"x")), Code::TOPIC_NOT_EXIST, "too many in a day");
+    world.ok(ALICE, pop::POP.request());
+    world.assert_refused(ALICE_AGAIN, pop::POP.request(), Code::FLOW_CONTROL, "maxInFlight");
+    world.ok(OPERATOR, pop::POP.request());
+}
+
+#[test]
 fn client_ids_belong_to_a_subject_and_are_limited_per_subject() {
     let mut world = TokenWorld::new(BrokerConfig::default());
     world.ok(BOB, producer_heartbeat("bobs"));
