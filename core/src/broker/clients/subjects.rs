@@ -9,7 +9,7 @@ use crate::auth::AccessControl;
 use crate::ids::ConnId;
 use crate::time::Instant;
 
-/// What one subject has created in the day that ends at `reset_at`.
+/// The resources that one subject has created in the day that ends at `reset_at`.
 #[derive(Debug)]
 pub struct Created {
     pub light_queues: usize,
