@@ -109,7 +109,7 @@ impl ServerMachine for TestMachine {
     fn max_connections(&self) -> usize {
         usize::MAX
     }
-    fn unready_reason(&self) -> Option<&'static str> {
+    fn unready_reason(&self, _: Now) -> Option<&'static str> {
         self.stopping.then_some("shutting down")
     }
 }

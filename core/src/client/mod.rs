@@ -280,6 +280,7 @@ impl Client {
         timers.set(now.mono.plus_ms(config.route_interval), Timer::Routes);
         timers.set(now.mono.plus_ms(config.heartbeat_interval), Timer::Heartbeat);
         timers.set(now.mono.plus_ms(config.commit_interval), Timer::Commit);
+        timers.set(now.mono.plus_ms(timers::PROBE_INTERVAL_MS), Timer::Probe);
         let namesrv = random.below(config.namesrvs.len());
         Ok(Self {
             connections: Connections::new(&config),
@@ -401,7 +402,7 @@ impl Client {
         self.cancel_send_backoff(now);
         self.cancel_pull_backoff(now);
         self.heartbeat_all(now);
-        self.probe_readers(now);
+        self.probe_readers(now, false);
         self.timers.set_sooner(now.mono, Timer::MissingRoutes);
         self.process_pending(now);
     }
@@ -543,6 +544,7 @@ impl Machine for Client {
                     self.close_unused_connections(now);
                     self.heartbeat_all(now);
                 }
+                Timer::Probe => self.probe_readers(now, true),
                 Timer::Rebalance(group) => self.rebalance(now, group),
                 Timer::Commit => {
                     self.timers.set(now.mono.plus_ms(self.config.commit_interval), Timer::Commit);

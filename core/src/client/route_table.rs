@@ -187,6 +187,10 @@ impl Routes {
         self.brokers.get(broker)?.get(&0).map(String::as_str)
     }
 
+    pub(super) fn is_replicated(&self, broker: &str) -> bool {
+        self.brokers.get(broker).is_some_and(|addresses| addresses.len() > 1)
+    }
+
     /// Returns the address of a broker's master, or else of one of its slaves.
     pub(super) fn master_or_any(&self, broker: &str) -> Option<&str> {
         self.brokers.get(broker)?.values().next().map(String::as_str)

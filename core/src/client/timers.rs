@@ -30,6 +30,8 @@ pub(super) enum Timer {
     MissingRoutes,
     /// The periodic heartbeat.
     Heartbeat,
+    /// The periodic check that replicated brokers still respond.
+    Probe,
     /// The next rebalance of a consumer group.
     Rebalance(GroupId),
     /// The periodic offset commit.
@@ -49,6 +51,7 @@ pub(super) enum Timer {
     Close,
 }
 
+pub(super) const PROBE_INTERVAL_MS: u64 = 5_000;
 /// The heap is rebuilt when stale entries outnumber live timers by more than this number.
 const STALE_SLACK: usize = 64;
 

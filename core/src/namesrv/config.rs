@@ -49,6 +49,8 @@ pub struct NamesrvConfig {
     pub tls: TlsServer,
     /// Maximum number of connections, which the driver enforces.
     pub max_connections: usize,
+    /// Time after the start within which all running brokers register, in ms.
+    pub warm_up_ms: u64,
 }
 
 impl Default for NamesrvConfig {
@@ -69,6 +71,7 @@ impl Default for NamesrvConfig {
             scan_interval: 10_000,
             tls: TlsServer::default(),
             max_connections: crate::settings::DEFAULT_MAX_CONNECTIONS,
+            warm_up_ms: 3000,
         }
     }
 }

@@ -87,6 +87,7 @@ pub struct NameServer {
     now: Now,
     /// The id of the last request sent to a broker.
     last_request_id: u64,
+    started_at: Instant,
     next_scan_at: Instant,
     out: VecDeque<Output<NoSlice>>,
 }
@@ -107,6 +108,7 @@ impl NameServer {
             conn_addrs: BTreeMap::new(),
             kv: Kv::default(),
             last_request_id: 0,
+            started_at: now.mono,
             next_scan_at: now.mono.plus_ms(FIRST_SCAN_MS),
             out: VecDeque::new(),
         };
@@ -130,6 +132,12 @@ impl NameServer {
     /// Returns the number of registered broker names.
     pub fn broker_count(&self) -> usize {
         self.routes.broker_count()
+    }
+
+    /// Returns why route lookups may miss existing topics, or `None` if the NameServer is ready.
+    pub fn unready_reason(&self, now: Now) -> Option<&'static str> {
+        let is_ready = self.broker_count() > 0 && now.mono.ms_since(self.started_at) >= self.config.warm_up_ms;
+        (!is_ready).then_some("the NameServer is waiting for brokers to register")
     }
 
     /// Returns the current settings.

@@ -106,6 +106,8 @@ pub enum RaftPayload<'a> {
         can_serve: bool,
         /// Whether the sender is running Raft with a complete log, so that it can help to form a quorum.
         is_current: bool,
+        /// The end of the sender's committed log. Earlier releases omit it, and it is then 0.
+        committed: LogPos,
     },
     /// The leader's response to a `Ping` from a node that is not a member of the Raft group.
     NotMember {
@@ -265,9 +267,9 @@ impl<'a> RaftEnvelope<'a> {
                     out.push(4);
                     put_u64s(out, &[*sent]);
                 }
-                RaftPayload::Pong { received, can_serve, is_current } => {
+                RaftPayload::Pong { received, can_serve, is_current, committed } => {
                     out.extend_from_slice(&[5, (*can_serve).into(), (*is_current).into()]);
-                    put_u64s(out, &[*received]);
+                    put_u64s(out, &[*received, committed.0]);
                 }
                 RaftPayload::Fragment { offset, is_last, bytes } => {
                     out.extend_from_slice(&[6, (*is_last).into()]);
@@ -323,7 +325,12 @@ impl<'a> RaftEnvelope<'a> {
             2 => RaftPayload::FetchLog(LogPos(r.u64()?)),
             3 => RaftPayload::LogData { at: LogPos(r.u64()?), log: r.0 },
             4 => RaftPayload::Ping(r.u64()?),
-            5 => RaftPayload::Pong { can_serve: r.byte()? == 1, is_current: r.byte()? == 1, received: r.u64()? },
+            5 => RaftPayload::Pong {
+                can_serve: r.byte()? == 1,
+                is_current: r.byte()? == 1,
+                received: r.u64()?,
+                committed: LogPos(r.u64().unwrap_or(0)),
+            },
             6 => RaftPayload::Fragment { is_last: r.byte()? == 1, offset: r.u64()?, bytes: r.0 },
             7 => RaftPayload::NotMember { as_of: (r.u64()?, r.u64()?) },
             8 => {
@@ -508,7 +515,7 @@ mod tests {
             RaftPayload::FetchLog(LogPos(1 << 40)),
             RaftPayload::LogData { at: LogPos(5), log: b"log" },
             RaftPayload::Ping(1 << 33),
-            RaftPayload::Pong { received: 7, can_serve: true, is_current: false },
+            RaftPayload::Pong { received: 7, can_serve: true, is_current: false, committed: LogPos(9) },
             RaftPayload::Retention(RetentionNotice { wanted: LogPos(8), leader_start: Some(LogPos(4)) }),
             RaftPayload::NotMember { as_of: (3, 90) },
             RaftPayload::Tables(TableMessage::Keys(&[7; 32])),
@@ -535,6 +542,7 @@ mod tests {
                     bytes.len()
                 }
                 RaftPayload::Tables(TableMessage::Forwarded { remark, .. }) => remark.len(),
+                RaftPayload::Pong { .. } => size_of::<LogPos>(),
                 _ => 0,
             };
             for len in 0..content.len() - log {

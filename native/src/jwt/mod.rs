@@ -71,6 +71,11 @@ impl Verifier {
         }
     }
 
+    /// Returns whether a key set is configured but has no keys.
+    pub fn lacks_keys(&self) -> bool {
+        self.jwks.as_ref().is_some_and(|jwks| jwks.keys().is_empty())
+    }
+
     /// Reloads the key set if it has no key for `token`, unless it was reloaded a moment ago.
     pub async fn load_key_for(&self, token: &[u8]) {
         if let Some(jwks) = &self.jwks

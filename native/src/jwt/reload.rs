@@ -16,7 +16,7 @@ use super::keys::{KeySet, MAX_BYTES};
 
 /// Minimum time between two loads. Anyone can trigger a load by presenting a token with an unknown key ID.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval between periodic loads, which bounds the time for which a withdrawn key is still accepted.
+/// Interval between downloads, which bounds the time for which a withdrawn key is still accepted.
 pub(super) const PERIOD: Duration = Duration::from_mins(5);
 
 const NO_KEYS: &str = "it has no public signing key for RS256 (2048 bits or more), ES256 or EdDSA";
@@ -57,13 +57,13 @@ impl Jwks {
     /// Reloads the keys until the verifier is dropped.
     pub(super) async fn reload_periodically(jwks: Weak<Self>) {
         let mut is_loaded = jwks.upgrade().is_some_and(|jwks| !jwks.keys().is_empty());
-        loop {
-            if is_loaded {
-                tokio::time::sleep(PERIOD).await;
+        while let Some(jwks) = jwks.upgrade() {
+            if !std::mem::take(&mut is_loaded) {
+                jwks.reload().await;
             }
-            let Some(jwks) = jwks.upgrade() else { return };
-            jwks.reload().await;
-            is_loaded = true;
+            let is_downloaded = matches!(jwks.source, Source::Url(_)) && !jwks.keys().is_empty();
+            drop(jwks);
+            tokio::time::sleep(if is_downloaded { PERIOD } else { MIN_INTERVAL }).await;
         }
     }
 

@@ -70,6 +70,10 @@ impl SharedAcl {
         self.verifier.is_some()
     }
 
+    pub(crate) fn lacks_keys(&self) -> bool {
+        self.verifier.as_ref().is_some_and(Verifier::lacks_keys)
+    }
+
     /// Verifies a token, and checks that its role is enabled. Waits for a reload of the key set if the key is unknown.
     pub async fn verify_token(&self, token: &[u8]) -> Result<Token, Refusal> {
         let (Some(verifier), Some(access)) = (&self.verifier, self.access()) else { return Err(tokens_disabled()) };

@@ -328,7 +328,7 @@ impl<M: ServerMachine> Engine<M> {
     /// Returns the body of the `/readyz` response, and whether the server is ready.
     pub(crate) fn readiness(&self) -> (String, bool) {
         let machine = &self.lock().machine;
-        let reason = machine.unready_reason();
+        let reason = machine.unready_reason(self.clock().now());
         (format!("{}\n{}", reason.unwrap_or("ok"), machine.readiness_details()), reason.is_none())
     }
 

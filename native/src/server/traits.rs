@@ -21,7 +21,7 @@ pub use skylark_core::machine::{Admission, Machine};
 /// A state machine that runs as a server and reports readiness and metrics.
 pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
     /// Returns the reason the server is not ready, or `None` if it is ready.
-    fn unready_reason(&self) -> Option<&'static str> {
+    fn unready_reason(&self, _: Now) -> Option<&'static str> {
         None
     }
     /// Returns the maximum number of connections.
@@ -71,7 +71,7 @@ where
     S: Store + Send + 'static,
     S::LogSlice: Send + 'static,
 {
-    fn unready_reason(&self) -> Option<&'static str> {
+    fn unready_reason(&self, _: Now) -> Option<&'static str> {
         Broker::unhealthy_reason(self)
     }
     fn max_connections(&self) -> usize {
@@ -95,6 +95,9 @@ where
 }
 
 impl ServerMachine for NameServer {
+    fn unready_reason(&self, now: Now) -> Option<&'static str> {
+        NameServer::unready_reason(self, now)
+    }
     fn max_connections(&self) -> usize {
         self.config().max_connections
     }

@@ -194,7 +194,10 @@ impl<S: Store> Broker<S> {
         match () {
             () if self.stopping => Some("the broker is shutting down"),
             () if self.log.has_failed() => Some("the store failed; see the broker's log"),
-            () => self.log.store().shortage().or_else(|| self.raft_unready_reason()),
+            () => self.log.store().shortage().or_else(|| self.raft_unready_reason()).or_else(|| {
+                let is_listed = self.is_registered() || self.config.namesrvs.is_empty();
+                (!is_listed).then_some("the broker is not registered with a NameServer; see the broker's log")
+            }),
         }
     }
 

@@ -14,8 +14,8 @@ use crate::machine::LinkState;
 use crate::store::table_writer::TableVersions;
 use crate::time::{Instant, Now};
 
-/// Initial and maximum reconnect backoff, in ms.
-const REDIAL_MS: (u64, u64) = (500, 10_000);
+/// Initial and maximum reconnect backoff, in ms. The maximum is below a NameServer's `warm_up_ms`.
+const REDIAL_MS: (u64, u64) = (500, 2000);
 
 /// An open connection to a NameServer.
 #[derive(Debug)]

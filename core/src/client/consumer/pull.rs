@@ -9,13 +9,14 @@
 
 use alloc::format;
 use alloc::string::ToString;
+use alloc::vec::Vec;
 
 use super::TopicSubscription;
 use super::ack_window::AckWindow;
 use super::process_queue::{ANY_QUEUE, Unacked};
 use crate::client::connections::Urgency;
 use crate::client::error::{ClientError, ErrorKind, no_broker};
-use crate::client::timers::Timer;
+use crate::client::timers::{PROBE_INTERVAL_MS, Timer};
 use crate::client::{AssignId, Client, Event, Gap, Purpose, refused};
 use crate::time::Now;
 use crate::wire::codes::Code;
@@ -61,13 +62,17 @@ impl Client {
         }
     }
 
-    /// Sends a request with a short timeout for each consumer without a group. Such a consumer sends no heartbeats, so
-    /// it would otherwise notice a dead connection only at the end of its long poll.
-    pub(crate) fn probe_readers(&mut self, now: Now) {
-        for assigned in self.consumers.assigned.values().filter(|assigned| assigned.queue.id == 0) {
-            if self.consumers.groups.get(&assigned.group).is_some_and(|group| !group.is_member())
+    /// Sends a request with a short timeout to each broker that is being read, because a long poll reveals a dead
+    /// connection only when it ends. The periodic probe skips brokers that have no replica to fail over to.
+    pub(crate) fn probe_readers(&mut self, now: Now, is_periodic: bool) {
+        self.timers.set(now.mono.plus_ms(PROBE_INTERVAL_MS), Timer::Probe);
+        let mut probed = Vec::new();
+        for assigned in self.consumers.assigned.values() {
+            if (!is_periodic || self.routes.is_replicated(&assigned.queue.broker))
                 && let Some((address, _)) = self.routes.pull_address(&assigned.queue.broker, assigned.suggested)
+                && !probed.contains(&address)
             {
+                probed.push(address);
                 let request = Request::MaxOffset(QueueRef { topic: &assigned.queue.topic, queue_id: 0 });
                 let (timers, timeout, urgency) = (&mut self.timers, self.config.request_timeout, Urgency::Background);
                 self.connections.send_request(

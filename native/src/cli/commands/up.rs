@@ -99,8 +99,12 @@ impl Up {
         let broker_listener = broker_listener.with_alias(grpc_listener);
         let wildcard = broker.ip().is_unspecified() && config.advertise.is_none();
         let wildcard_brokers = wildcard.then(|| config.name.clone()).into_iter().collect();
-        let namesrv_config =
-            NamesrvConfig { wildcard_brokers, max_connections: config.max_connections, ..NamesrvConfig::default() };
+        let namesrv_config = NamesrvConfig {
+            wildcard_brokers,
+            max_connections: config.max_connections,
+            warm_up_ms: 0,
+            ..NamesrvConfig::default()
+        };
         let summary = serve::summary(&config);
         if config.auth.authentication && config.auth.inner.is_none() {
             // The broker authenticates to the in-process NameServer with credentials generated for this run.

@@ -85,6 +85,9 @@ impl Site {
                 },
                 |charge| response.holding(charge),
             ),
+            Route::Readiness if self.router.acl.lacks_keys() => {
+                text(StatusCode::SERVICE_UNAVAILABLE, "the key set (tokenJwks) is not loaded; see the server's log")
+            }
             Route::Readiness => {
                 let (body, is_ready) = self.server.readiness();
                 plain(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, body.into())

@@ -59,6 +59,7 @@ impl<S: Store> RaftContext<'_, S> {
         for id in ids {
             let Some(peer) = node.peers.0.get_mut(&id) else { continue };
             if now.ms_since(peer.last_contact) >= timeout_ms && peer.is_reachable.replace(false) != Some(false) {
+                peer.committed = None;
                 let reason = peer.dial_error.clone().unwrap_or_else(|| "no response".into());
                 let (peer, address) = (member_name(id), peer.address.clone());
                 self.out.push_back(Output::Event(ServerEvent::RaftPeerUnreachable { peer, address, reason }));

@@ -6,10 +6,14 @@ use alloc::vec::Vec;
 use super::node::{NodeState, RaftNode};
 use super::settings::member_name;
 use crate::broker::Broker;
+use crate::ids::LogPos;
 use crate::output::{Output, ServerEvent};
 use crate::store::Store;
 use crate::wire::body::RaftMember;
 use crate::wire::body::raft_health::{MemberHealth, MemberState, RaftHealth};
+
+/// A follower that is this far behind would stall the group's sends if the quorum came to depend on it.
+const MAX_LAG_BYTES: u64 = 16 << 20;
 
 /// The parts of a group's health whose change is logged.
 #[derive(Debug, PartialEq, Eq)]
@@ -54,7 +58,10 @@ impl<S: Store> Broker<S> {
             MemberHealth {
                 id: member_name(member.id),
                 address: member.address.clone(),
-                state: node.state_of(member, lag_bytes >= Some(self.config.max_gap)),
+                state: node.state_of(
+                    member,
+                    if peer.is_some() { lag_bytes >= Some(self.max_raft_lag()) } else { self.trails_leader(node) },
+                ),
                 last_contact_ms: peer.map(|peer| self.now.mono.ms_since(peer.last_contact)),
                 lag_bytes,
             }
@@ -68,6 +75,16 @@ impl<S: Store> Broker<S> {
             tolerated_failures: members.iter().filter(is_available).count().saturating_sub(quorum) as u64,
             members,
         })
+    }
+
+    fn max_raft_lag(&self) -> u64 {
+        self.config.max_gap.min(MAX_LAG_BYTES)
+    }
+
+    /// Returns whether this node follows a leader and is not known to be close to its commit position.
+    fn trails_leader(&self, node: &RaftNode) -> bool {
+        let is_close = |committed: LogPos| committed.0.saturating_sub(node.committed.0) < self.max_raft_lag();
+        node.leader().and_then(|id| node.peers.0.get(&id)).is_some_and(|leader| !leader.committed.is_some_and(is_close))
     }
 
     /// Logs the group's health if the leader or the state of a member has changed. Waits until each peer has either
@@ -103,7 +120,9 @@ impl<S: Store> Broker<S> {
             _ if node.is_leader() && node.meta.lacks_tables => {
                 Some("this node is waiting for a peer that has the tables")
             }
-            _ if node.is_lagging() && !node.is_leader() => Some("this node is catching up with the Raft leader"),
+            _ if node.is_lagging() && !node.is_leader() || self.trails_leader(node) => {
+                Some("this node is catching up with the Raft leader")
+            }
             _ => None,
         }
     }

@@ -112,12 +112,13 @@ impl<S: Store> Broker<S> {
             // A halted node does not respond, so that its peers report it as unreachable.
             RaftPayload::Ping(_) if matches!(node.state, NodeState::Halted) => {}
             RaftPayload::Ping(received) => {
-                let frame = node.encode_frame(RaftPayload::Pong { received, can_serve, is_current: node.is_current() });
+                let (is_current, committed) = (node.is_current(), node.committed);
+                let frame = node.encode_frame(RaftPayload::Pong { received, can_serve, is_current, committed });
                 node.peers.enqueue_control(from, frame);
             }
-            RaftPayload::Pong { received, can_serve, is_current } => {
+            RaftPayload::Pong { received, can_serve, is_current, committed } => {
                 if let Some(peer) = node.peers.0.get_mut(&from) {
-                    (peer.can_serve, peer.is_current) = (can_serve, is_current);
+                    (peer.can_serve, peer.is_current, peer.committed) = (can_serve, is_current, Some(committed));
                 }
                 raft.on_pong(from, received);
             }

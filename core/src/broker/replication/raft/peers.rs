@@ -67,6 +67,8 @@ pub struct Peer {
     pub can_serve: bool,
     /// Whether the peer's latest `Pong` said that it runs Raft with a complete log.
     pub is_current: bool,
+    /// The end of the peer's committed log in its latest `Pong`, unless the peer has been unreachable since.
+    pub committed: Option<LogPos>,
     /// The peer's latest notice about the start of the log, and the time at which it arrived.
     pub retention: Option<(RetentionNotice, Instant)>,
     /// Why the latest connection attempt failed, if it did.
@@ -102,6 +104,7 @@ impl Peers {
                 was_up: true,
                 can_serve: false,
                 is_current: false,
+                committed: None,
                 retention: None,
                 dial_error: None,
                 requested_from: None,
