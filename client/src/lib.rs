@@ -105,8 +105,8 @@ pub mod internal {
 
     pub mod tls {
         pub use crate::tls::{
-            key_mismatch, parse_chain, parse_private_key, parse_roots, provider, read, tls_error, to_tls_error,
-            verifying_connector,
+            connector, explain_error, key_mismatch, parse_chain, parse_private_key, parse_roots, provider, read,
+            read_all, tls_error, to_tls_error,
         };
     }
 

@@ -11,7 +11,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsStream;
 
-use crate::tls::Connector;
+use crate::tls::{Connector, explain_error};
 
 /// Approximate memory that a TLS session uses for its keys and one buffered TLS record, in bytes.
 const SESSION_BYTES: usize = 16 << 10;
@@ -56,7 +56,16 @@ macro_rules! delegate {
 
 impl AsyncRead for Socket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        delegate!(self, poll_read(cx, buf))
+        let is_client = matches!(&*self, Self::Tls(stream) if matches!(**stream, TlsStream::Client(_)));
+        delegate!(self, poll_read(cx, buf)).map_err(|error| {
+            if !is_client || error.kind() != io::ErrorKind::InvalidData {
+                return error;
+            }
+            // In TLS 1.3, a server rejects a client certificate after the client has completed its handshake.
+            let error = explain_error(error);
+            tracing::warn!("the server ended the TLS connection: {error}");
+            error
+        })
     }
 }
 

@@ -3,14 +3,13 @@
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
-use rustls::client::WantsClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme, WantsVerifier};
+use rustls::{AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use skylark_core::settings::TlsClient;
 use skylark_core::text_encoding;
 use tokio::io::{AsyncReadExt, join};
@@ -32,9 +31,55 @@ impl fmt::Display for TlsError {
 
 impl std::error::Error for TlsError {}
 
-/// The client side of TLS. Clones share one configuration.
+/// The client side of TLS. Each new connection uses the current contents of the certificate, key and CA files.
 #[derive(Clone)]
-pub struct Connector(TlsConnector);
+pub struct Connector(Arc<Source>);
+
+/// Loads the CA certificates to trust if the settings name none.
+type DefaultRoots = fn() -> Result<Vec<CertificateDer<'static>>, TlsError>;
+
+struct Source {
+    settings: TlsClient,
+    default_roots: Option<DefaultRoots>,
+    /// The files as they were last read, and the last valid configuration.
+    loaded: Mutex<(Result<Files, TlsError>, Arc<ClientConfig>)>,
+}
+
+#[derive(PartialEq)]
+struct Files {
+    /// The certificate, the key and the CAs.
+    pem: [Vec<u8>; 3],
+    default_roots: Option<Vec<CertificateDer<'static>>>,
+}
+
+impl Files {
+    fn read(settings: &TlsClient, default_roots: Option<DefaultRoots>) -> Result<Self, TlsError> {
+        let key = if settings.cert.is_empty() { "" } else { &settings.key };
+        let pem = read_all([&settings.cert, key, &settings.trust])?;
+        Ok(Self { pem, default_roots: default_roots.map(|load| load()).transpose()? })
+    }
+
+    fn config(&self, settings: &TlsClient) -> Result<Arc<ClientConfig>, TlsError> {
+        let [cert, key, trust] = &self.pem;
+        let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let builder = builder.map_err(to_tls_error)?;
+        let builder = if !settings.trust.is_empty() {
+            builder.with_root_certificates(parse_roots(&settings.trust, trust)?)
+        } else if let Some(certificates) = &self.default_roots {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(certificates.iter().cloned());
+            builder.with_root_certificates(roots)
+        } else {
+            builder.dangerous().with_custom_certificate_verifier(NoCertVerifier::new())
+        };
+        if settings.cert.is_empty() {
+            return Ok(Arc::new(builder.with_no_client_auth()));
+        }
+        let config =
+            builder.with_client_auth_cert(parse_chain(&settings.cert, cert)?, parse_private_key(&settings.key, key)?);
+        config.map(Arc::new).map_err(|error| key_mismatch(&settings.cert, &settings.key, &error))
+    }
+}
 
 impl fmt::Debug for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -51,57 +96,45 @@ impl Connector {
         if !settings.enable {
             return Ok(None);
         }
-        let builder = client_builder()?;
-        let builder = match (settings.trust.is_empty(), settings.verify) {
-            (false, _) => builder.with_root_certificates(parse_roots(&settings.trust, &read(&settings.trust)?)?),
-            (true, true) => {
+        if settings.trust.is_empty() {
+            if settings.verify {
                 return Err(TlsError(
                     "server verification is enabled, but no CA is configured; set tls.client.trustCertPath to the CA's \
                      PEM file"
                         .into(),
                 ));
             }
-            (true, false) => {
-                warn!(
-                    "server certificates are not verified, so connections are open to man-in-the-middle attacks; specify a CA \
-                     with tls.client.trustCertPath or --tls-ca"
-                );
-                builder.dangerous().with_custom_certificate_verifier(NoCertVerifier::new())
-            }
-        };
-        Self::with_identity(builder, settings).map(Some)
-    }
-
-    /// Completes `builder` with the client certificate in `settings`, if there is one.
-    fn with_identity(
-        builder: ConfigBuilder<ClientConfig, WantsClientCert>,
-        settings: &TlsClient,
-    ) -> Result<Self, TlsError> {
-        if settings.cert.is_empty() {
-            return Ok(Self::from_config(builder.with_no_client_auth()));
+            warn!(
+                "server certificates are not verified, so connections are open to man-in-the-middle attacks; specify a CA \
+                 with tls.client.trustCertPath or --tls-ca"
+            );
         }
-        let (cert, key) = (read(&settings.cert)?, read(&settings.key)?);
-        let config =
-            builder.with_client_auth_cert(parse_chain(&settings.cert, &cert)?, parse_private_key(&settings.key, &key)?);
-        Ok(Self::from_config(config.map_err(|error| key_mismatch(&settings.cert, &settings.key, &error))?))
+        connector(settings, None).map(Some)
     }
 
     /// Returns a connector that skips verification, for a server in the same process or one that is authenticated by
     /// other means.
     #[doc(hidden)]
     pub fn unverified() -> Result<Self, TlsError> {
-        let builder = client_builder()?.dangerous().with_custom_certificate_verifier(NoCertVerifier::new());
-        Ok(Self::from_config(builder.with_no_client_auth()))
+        connector(&TlsClient::default(), None)
     }
 
-    /// Returns the underlying rustls configuration.
+    /// Returns the rustls configuration for the current files. If they are invalid, the previous one stays in use.
     #[doc(hidden)]
-    pub fn rustls_config(&self) -> &Arc<ClientConfig> {
-        self.0.config()
-    }
-
-    fn from_config(config: ClientConfig) -> Self {
-        Self(TlsConnector::from(Arc::new(config)))
+    pub fn rustls_config(&self) -> Arc<ClientConfig> {
+        let Source { settings, default_roots, loaded } = &*self.0;
+        let files = Files::read(settings, *default_roots);
+        let (previous, config) = &mut *loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if files != *previous {
+            match files.as_ref().map_err(Clone::clone).and_then(|files| files.config(settings)) {
+                Ok(reloaded) => *config = reloaded,
+                Err(error) => {
+                    warn!("TLS reload failed, so the previous client certificate and CAs stay in use: {error}")
+                }
+            }
+            *previous = files;
+        }
+        Arc::clone(config)
     }
 
     /// Performs the client side of a TLS handshake. The server's certificate must be valid for the host in `address`.
@@ -110,18 +143,21 @@ impl Connector {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let (read, write) = stream.into_split();
-        let stream = self.0.connect(name, join(read.take(u64::MAX), write)).await.map_err(explain_error)?;
+        let connector = TlsConnector::from(self.rustls_config());
+        let stream = connector.connect(name, join(read.take(u64::MAX), write)).await.map_err(explain_error)?;
         Ok(Socket::Tls(Box::new(stream.into())))
     }
 }
 
-/// Returns a connector that trusts `roots`, and presents the client certificate in `settings` if there is one.
-pub fn verifying_connector(roots: RootCertStore, settings: &TlsClient) -> Result<Connector, TlsError> {
-    Connector::with_identity(client_builder()?.with_root_certificates(roots), settings)
-}
-
-fn client_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, TlsError> {
-    ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(to_tls_error)
+/// Loads the files in `settings`. Without a CA file and `default_roots`, the connector does not verify servers.
+pub fn connector(settings: &TlsClient, default_roots: Option<DefaultRoots>) -> Result<Connector, TlsError> {
+    let files = Files::read(settings, default_roots)?;
+    let config = files.config(settings)?;
+    Ok(Connector(Arc::new(Source {
+        settings: settings.clone(),
+        default_roots,
+        loaded: Mutex::new((Ok(files), config)),
+    })))
 }
 
 /// Returns the cryptography provider that all TLS sessions of this process share.
@@ -139,6 +175,12 @@ pub fn to_tls_error(error: rustls::Error) -> TlsError {
 /// Creates an error whose `message` names the cause and a remedy.
 pub fn tls_error(message: String) -> TlsError {
     TlsError(message)
+}
+
+/// Reads a certificate, a key and a CA file. An empty path yields no bytes.
+pub fn read_all(paths: [&str; 3]) -> Result<[Vec<u8>; 3], TlsError> {
+    let [cert, key, trust] = paths.map(|path| if path.is_empty() { Ok(Vec::new()) } else { read(path) });
+    Ok([cert?, key?, trust?])
 }
 
 /// Reads a PEM file and converts it to UTF-8.
@@ -196,17 +238,34 @@ pub fn parse_roots(path: &str, pem: &[u8]) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-/// Replaces rustls's `CaUsedAsEndEntity` error with an actionable message. The error is common because
-/// `openssl req -x509` creates a CA certificate by default. rustls does not expose the error's type, so this function
-/// matches on its text.
-fn explain_error(error: io::Error) -> io::Error {
-    if !error.to_string().contains("CaUsedAsEndEntity") {
-        return error;
-    }
-    io::Error::new(
-        error.kind(),
-        "the server uses a CA certificate as its own certificate; give the server a leaf certificate (basicConstraints CA:FALSE)",
-    )
+/// Adds the likely cause and the remedy to the error of a handshake, on either side.
+pub fn explain_error(error: io::Error) -> io::Error {
+    use AlertDescription as Alert;
+    use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage, NoCertificatesPresented};
+    let remedy = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        // `openssl req -x509` creates a CA certificate by default. rustls does not expose this error's type.
+        Some(_) if error.to_string().contains("CaUsedAsEndEntity") => {
+            "the peer uses a CA certificate as its own; give it a leaf certificate (basicConstraints CA:FALSE)"
+        }
+        Some(InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+            "no trusted CA signed the peer's certificate; add its CA to this side's CA file"
+        }
+        Some(AlertReceived(Alert::UnknownCA | Alert::DecryptError)) => {
+            "the peer does not trust this side's certificate; add its CA to the peer's CA file"
+        }
+        Some(AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown | Alert::CertificateExpired)) => {
+            "the peer rejected this side's certificate; check its names, its expiry and its CA"
+        }
+        Some(AlertReceived(Alert::CertificateRequired) | NoCertificatesPresented) => {
+            "the server requires a client certificate; give the client one"
+        }
+        Some(InvalidMessage(_)) => "the peer does not speak TLS; check the port",
+        None if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+            "the peer closed the connection during the TLS handshake; check that it has TLS enabled"
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{error}: {remedy}"))
 }
 
 /// Accepts any server certificate, but still verifies the handshake signatures.

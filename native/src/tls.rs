@@ -13,13 +13,13 @@ use std::io;
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
+use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::{ClientHello, WebPkiClientVerifier};
-use rustls::{RootCertStore, ServerConfig};
 pub(crate) use skylark_client::internal::socket::{Socket, dial, dial_from};
 use skylark_client::internal::tls::{
-    key_mismatch, parse_chain, parse_private_key, parse_roots, provider, read, tls_error, to_tls_error,
-    verifying_connector,
+    connector, explain_error, key_mismatch, parse_chain, parse_private_key, parse_roots, provider, read_all, tls_error,
+    to_tls_error,
 };
 pub use skylark_client::{Connector, TlsError};
 use skylark_core::settings::{ClientAuth, TlsClient, TlsMode, TlsServer};
@@ -63,7 +63,7 @@ impl Acceptor {
         let files = read_pem_files(settings);
         let config = RwLock::new(Arc::new(server_config(settings, &files)?));
         let acceptor = Arc::new(Self { settings: settings.clone(), config });
-        if !settings.cert.is_empty() {
+        if !settings.cert.is_empty() || !settings.trust.is_empty() {
             tokio::spawn(watch(Arc::downgrade(&acceptor), files));
         }
         Ok(Some(acceptor))
@@ -94,7 +94,7 @@ impl Acceptor {
             }
             start.into_stream_with(config, limit).await
         };
-        let mut stream = tokio::time::timeout(frame_timeout(0), accept).await??;
+        let mut stream = tokio::time::timeout(frame_timeout(0), accept).await?.map_err(explain_error)?;
         stream.get_mut().0.reader_mut().set_limit(u64::MAX);
         Ok(Socket::Tls(Box::new(stream.into())))
     }
@@ -131,8 +131,7 @@ async fn watch(acceptor: Weak<Acceptor>, mut previous: PemFiles) {
 }
 
 fn read_pem_files(settings: &TlsServer) -> PemFiles {
-    let read_if_set = |path: &str| if path.is_empty() { Ok(Vec::new()) } else { read(path) };
-    Ok([read_if_set(&settings.cert)?, read_if_set(&settings.key)?, read_if_set(&settings.trust)?])
+    read_all([&settings.cert, &settings.key, &settings.trust])
 }
 
 fn server_config(settings: &TlsServer, files: &PemFiles) -> Result<ServerConfig, TlsError> {
@@ -182,11 +181,12 @@ fn self_signed_identity() -> Result<Identity, TlsError> {
 /// Returns a connector that trusts the system's root certificates, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. It
 /// presents the client certificate in `settings`, if there is one.
 pub(crate) fn system_connector(settings: &TlsClient) -> Result<Connector, TlsError> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if roots.is_empty() {
-        let message = "this host has no root certificates; install them, or set SSL_CERT_FILE to a PEM file";
-        return Err(tls_error(message.into()));
-    }
-    verifying_connector(roots, settings)
+    connector(
+        settings,
+        Some(|| {
+            let message = "this host has no root certificates; install them, or set SSL_CERT_FILE to a PEM file";
+            let roots = rustls_native_certs::load_native_certs().certs;
+            if roots.is_empty() { Err(tls_error(message.into())) } else { Ok(roots) }
+        }),
+    )
 }

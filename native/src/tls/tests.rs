@@ -59,7 +59,7 @@ type Stream = StreamOwned<ClientConnection, TcpStream>;
 fn connect_tls(server: &Server, settings: &TlsClient) -> Stream {
     let connector = Connector::new(settings).expect("valid TLS files").expect("TLS is enabled");
     let name = ServerName::try_from("127.0.0.1").expect("a name");
-    let session = ClientConnection::new(Arc::clone(connector.rustls_config()), name).expect("a session");
+    let session = ClientConnection::new(connector.rustls_config(), name).expect("a session");
     StreamOwned::new(session, connect(server))
 }
 

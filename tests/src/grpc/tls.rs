@@ -11,7 +11,7 @@ use tokio_rustls::client::TlsStream;
 
 /// Connects to `address` and offers the ALPN `protocols`.
 pub(super) async fn connect(address: &str, protocols: &[&str]) -> TlsStream<TcpStream> {
-    let mut config = ClientConfig::clone(Connector::unverified().expect("a TLS connector").rustls_config());
+    let mut config = ClientConfig::clone(&Connector::unverified().expect("a TLS connector").rustls_config());
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
     let name = ServerName::try_from("localhost").expect("a server name");
     TlsConnector::from(Arc::new(config)).connect(name, super::dial(address).await).await.expect("a TLS handshake")

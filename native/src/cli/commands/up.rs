@@ -8,12 +8,11 @@ use clap::Args;
 use rustls::pki_types::UnixTime;
 use rustls::server::WebPkiClientVerifier;
 use skylark_bridge::Endpoint;
-use skylark_client::internal::tls::{parse_chain, parse_roots, provider, read};
+use skylark_client::internal::tls::{connector, parse_chain, parse_roots, provider, read};
 use skylark_core::broker::{BrokerConfig, Role};
 use skylark_core::namesrv::NamesrvConfig;
 use skylark_core::settings::{ClientAuth, TlsClient, TlsMode};
 use skylark_core::wire::sign::Credentials;
-use tracing::subscriber::NoSubscriber;
 
 use crate::bridge::{Access, Dialer};
 use crate::cli::CommandError;
@@ -218,6 +217,5 @@ fn namesrv_connector(config: &BrokerConfig) -> Result<Option<Connector>, Command
         .verify_client_cert(&chain[0], &chain[1..], UnixTime::now())
         .map_err(|error| refuse(&format!("{cert} is not accepted ({error})")))?;
     let settings = TlsClient { enable: true, cert: cert.clone(), key: key.clone(), ..TlsClient::default() };
-    // Discard the warning about unverified servers, which does not apply within one process.
-    Ok(tracing::subscriber::with_default(NoSubscriber::default(), || Connector::new(&settings))?)
+    Ok(Some(connector(&settings, None)?))
 }
