@@ -36,7 +36,7 @@ pub(super) async fn exchange(
     stream.write_all((request + "\r\n").as_bytes()).await?;
     stream.flush().await?;
     let mut head = Vec::new();
-    while head.len() < MAX_HEAD_BYTES {
+    for _ in 0..MAX_HEAD_BYTES {
         let mut byte = [0];
         if stream.read(&mut byte).await? == 0 {
             return Err(io::Error::other("the connection closed without an HTTP response"));
@@ -50,7 +50,9 @@ pub(super) async fn exchange(
         let mut response = httparse::Response::new(&mut headers);
         let parsed =
             response.parse(&head).map_err(|error| io::Error::other(format!("invalid HTTP response: {error}")))?;
-        if parsed.is_complete() {
+        if parsed.is_complete() && matches!(response.code, Some(100 | 102..200)) {
+            head.clear();
+        } else if parsed.is_complete() {
             let to_pair =
                 |header: &httparse::Header<'_>| (header.name.into(), String::from_utf8_lossy(header.value).into());
             let headers = response.headers.iter().map(to_pair).collect();
@@ -73,8 +75,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_after_the_headers_stay_unread() {
-        let (head, unread) = respond(b"HTTP/1.0 200 Connection established\r\nVIA: p\r\n\r\nrest").await;
+    async fn interim_response_is_skipped_and_bytes_after_the_headers_stay_unread() {
+        let (head, unread) =
+            respond(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 200 Connection established\r\nVIA: p\r\n\r\nrest").await;
         let head = head.expect("a response");
         assert_eq!((head.status, head.header("via"), &unread[..]), (200, Some("p"), &b"rest"[..]));
     }

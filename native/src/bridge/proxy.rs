@@ -32,23 +32,34 @@ impl Proxy {
     }
 
     /// Returns the proxy in `HTTPS_PROXY` for TLS, or in `HTTP_PROXY` for plaintext. As in curl, a lowercase variable
-    /// takes precedence.
-    pub(crate) fn from_env(is_tls: bool, variable: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, String> {
+    /// takes precedence, and an unusable proxy is no error if it applies to none of `servers`.
+    pub(crate) fn from_env(
+        is_tls: bool,
+        servers: &[String],
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Option<Self>, String> {
         let find = |name: &str| {
             [name.to_ascii_lowercase(), name.to_owned()]
                 .into_iter()
                 .find_map(|name| variable(&name).filter(|value| !value.trim().is_empty()).map(|value| (name, value)))
         };
         let Some((name, value)) = find(if is_tls { "HTTPS_PROXY" } else { "HTTP_PROXY" }) else { return Ok(None) };
-        let proxy = Self::parse(&value).map_err(|expected| {
-            format!("the bridge cannot use the proxy in {name}; set it to {expected}, or set bridge.proxy=none")
-        })?;
-        Ok(Some(Self { exceptions: Some(find("NO_PROXY").unwrap_or_default().1.to_ascii_lowercase()), ..proxy }))
+        let exceptions = find("NO_PROXY").unwrap_or_default().1.to_ascii_lowercase();
+        match Self::parse(&value) {
+            Ok(proxy) => Ok(Some(Self { exceptions: Some(exceptions), ..proxy })),
+            Err(_) if servers.iter().all(|server| Self::is_exempt(&exceptions, server)) => Ok(None),
+            Err(expected) => Err(format!(
+                "the bridge cannot use the proxy in {name}; set it to {expected}, or set bridge.proxy=none"
+            )),
+        }
     }
 
     /// Returns whether connections to `server` (`HOST:PORT`) go through this proxy.
     pub(super) fn applies_to(&self, server: &str) -> bool {
-        let Some(exceptions) = &self.exceptions else { return true };
+        self.exceptions.as_ref().is_none_or(|exceptions| !Self::is_exempt(exceptions, server))
+    }
+
+    fn is_exempt(exceptions: &str, server: &str) -> bool {
         let server = server.to_ascii_lowercase();
         let (host, port) = server.rsplit_once(':').unwrap_or((&server, ""));
         let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
@@ -62,7 +73,7 @@ impl Proxy {
             }
         };
         let is_loopback = host == "localhost" || ip.is_some_and(|ip| ip.is_loopback());
-        !is_loopback && !exceptions.split([',', ' ']).filter(|entry| !entry.is_empty()).any(is_match)
+        is_loopback || exceptions.split([',', ' ']).filter(|entry| !entry.is_empty()).any(is_match)
     }
 
     /// Asks the proxy at the other end of `stream` for a tunnel to `server`.
@@ -99,7 +110,9 @@ mod tests {
     use super::*;
 
     fn from_env(is_tls: bool, variables: &[(&str, &str)]) -> Result<Option<Proxy>, String> {
-        Proxy::from_env(is_tls, |name| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).into()))
+        Proxy::from_env(is_tls, &["mq:1".into()], |name| {
+            variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).into())
+        })
     }
 
     #[test]
@@ -108,6 +121,7 @@ mod tests {
         let shown = |is_tls| format!("{:?}", from_env(is_tls, &variables));
         assert_eq!([shown(true), shown(false)], ["Ok(Some(http://b:2))", "Ok(Some(http://c:80))"]);
         assert_eq!(from_env(true, &[("HTTP_PROXY", "c"), ("HTTPS_PROXY", "")]), Ok(None));
+        assert_eq!(from_env(true, &[("HTTPS_PROXY", "socks5://a:1"), ("NO_PROXY", "mq")]), Ok(None));
         let error = from_env(true, &[("HTTPS_PROXY", "socks5://u:secret@a:1")]).expect_err("not an HTTP proxy");
         assert!(error.contains("HTTPS_PROXY") && !error.contains("secret"), "{error}");
     }

@@ -108,7 +108,7 @@ impl BridgeSettings {
         }
         let (credentials, tokens) = self.credentials()?;
         let proxy = match &self.proxy {
-            ProxyChoice::FromEnvironment => Proxy::from_env(to.is_tls, |name| std::env::var(name).ok())?,
+            ProxyChoice::FromEnvironment => Proxy::from_env(to.is_tls, &to.namesrvs, |name| std::env::var(name).ok())?,
             ProxyChoice::None => None,
             ProxyChoice::Use(proxy) => Some(proxy.clone()),
         };

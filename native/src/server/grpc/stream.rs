@@ -262,6 +262,9 @@ impl Writer {
         let mut trailers = HeaderMap::with_capacity(2);
         if let Err(GrpcError { code, message }) = result {
             trailers.insert(GRPC_STATUS, (code as u16).into());
+            if code == GrpcCode::Unimplemented {
+                trailers.insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
+            }
             let end = (0..=MAX_ERROR_BYTES.min(message.len())).rfind(|end| message.is_char_boundary(*end));
             let escaped = utf8_percent_encode(&message[..end.unwrap_or(0)], ESCAPED).to_string();
             trailers.extend(HeaderValue::try_from(escaped).map(|value| (GRPC_MESSAGE, value)));

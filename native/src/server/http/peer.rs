@@ -53,6 +53,11 @@ impl Peer {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns whether the request is hidden from the network, so that it may carry a password.
+    pub(super) fn is_private(&self) -> bool {
+        self.is_tls || self.addrs.peer.ip().is_loopback()
+    }
+
     /// Reserves `bytes` of memory. Returns `None` if that would exceed a budget.
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
         let mut charge = Charge { peer: Arc::clone(self), bytes: 0 };

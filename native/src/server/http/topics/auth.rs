@@ -72,7 +72,7 @@ impl Caller {
         if !scheme.eq_ignore_ascii_case("Basic") {
             return Err(missing_credentials());
         }
-        if !peer.is_tls && !caller.ip.is_loopback() {
+        if !peer.is_private() {
             return Err(ApiError::unauthorized("Basic authentication sends the secret key in plaintext; use https://"));
         }
         Ok(Self { principal: identify_user(&access, value)?, ..caller })

@@ -106,7 +106,6 @@ impl ApiError {
         let response = json(self.status, &self.to_json());
         match self.status {
             StatusCode::TEMPORARY_REDIRECT => response.with(header::LOCATION, &self.location.unwrap_or_default()),
-            // Offering Basic would make a browser ask for a password, and then attach it to later requests.
             StatusCode::UNAUTHORIZED => response.with(header::WWW_AUTHENTICATE, "Bearer"),
             StatusCode::METHOD_NOT_ALLOWED => response.with(header::ALLOW, "GET, POST, OPTIONS"),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {

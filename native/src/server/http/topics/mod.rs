@@ -82,17 +82,26 @@ impl Topics {
         if let Err(message) = router.check_origin(head, peer.addrs.local) {
             return ApiError::forbidden(message).into_response().closing();
         }
-        let response = if head.method == Method::OPTIONS {
+        let mut response = if head.method == Method::OPTIONS {
+            let requested =
+                request.headers().get(header::ACCESS_CONTROL_REQUEST_HEADERS).and_then(|it| it.to_str().ok());
+            let allowed = ["Authorization, Cache-Control, Content-Type, Idempotency-Key, Last-Event-ID"]
+                .into_iter()
+                .chain(requested);
             empty(StatusCode::NO_CONTENT)
                 .with(header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST")
-                .with(
-                    header::ACCESS_CONTROL_ALLOW_HEADERS,
-                    "Authorization, Cache-Control, Content-Type, Idempotency-Key, Last-Event-ID",
-                )
+                .with(header::ACCESS_CONTROL_ALLOW_HEADERS, &allowed.collect::<Vec<_>>().join(", "))
                 .with(header::ACCESS_CONTROL_MAX_AGE, "600")
         } else {
             self.serve(router, peer, head, request).await.unwrap_or_else(ApiError::into_response)
         };
+        // A browser would ask for a password, and then attach it to later requests.
+        let may_use_basic = router.acl.is_enabled() && !head.is_from_browser() && peer.is_private();
+        if response.status() == StatusCode::UNAUTHORIZED && may_use_basic {
+            response
+                .headers_mut()
+                .append(header::WWW_AUTHENTICATE, header::HeaderValue::from_static("Basic realm=\"Skylark\""));
+        }
         let Some(origin) = &head.origin else { return response };
         response
             .with(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin)

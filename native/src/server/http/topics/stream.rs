@@ -173,8 +173,9 @@ pub(super) async fn start(
         }
         drop(charge);
     });
-    // `X-Accel-Buffering` turns off nginx's response buffering.
-    Ok(uncached(StatusCode::OK, "text/event-stream", Body::Stream(chunks)).with("x-accel-buffering", "no").closing())
+    // These headers keep nginx and compressing proxies from buffering the events.
+    let response = uncached(StatusCode::OK, "text/event-stream", Body::Stream(chunks));
+    Ok(response.with("cache-control", "no-store, no-transform").with("x-accel-buffering", "no").closing())
 }
 
 impl Stream {
