@@ -1,8 +1,7 @@
 # Builds Skylark and its playground from source. The image runs as a non-root user and needs no capabilities:
 #   docker build -t skylark .
-#   docker run --cap-drop ALL --read-only -v skylark:/data -p 127.0.0.1:9876:9876 -p 127.0.0.1:10911:10911 \
-#     -p 127.0.0.1:8081:8081 \
-#     skylark up --dir /data --namesrv 0.0.0.0:9876 --broker 0.0.0.0:10911 --advertise 127.0.0.1 --insecure
+#   docker run --cap-drop ALL --read-only -v skylark:/data -p 127.0.0.1:9000:9000 \
+#     skylark up --dir /data --front-door 127.0.0.1:9000 --front-door-listen 0.0.0.0:9000 --insecure
 # For production use, see docs/operate/deploy.md.
 FROM node:24-bookworm-slim AS node
 
@@ -17,6 +16,8 @@ RUN cargo xtask install --root /out
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 10001 --user-group skylark && install -d -o skylark -g skylark /data
+# The root certificates, for tokenJwks and bridges.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/bin/skylark /usr/local/bin/skylark
 USER 10001:10001
 VOLUME /data

@@ -22,6 +22,7 @@ x-broker: &broker
   depends_on: [namesrv-0, namesrv-1]
   # The credentials for `docker compose exec broker-0 skylark ...`.
   env_file: [secrets/admin.env]
+  command: [broker, --config=/etc/skylark/security.conf, --dir=/data, "--listen=0.0.0.0:10911"]
 
 x-broker-settings: &broker-settings
   NAMESRV_ADDR: namesrv-0:9876;namesrv-1:9876
@@ -29,7 +30,8 @@ x-broker-settings: &broker-settings
   SKYLARK_ENABLE_DLEGER_COMMIT_LOG: "true"
   SKYLARK_D_LEGER_GROUP: broker-a
   SKYLARK_D_LEGER_PEERS: n0-broker-0:40911;n1-broker-1:40911;n2-broker-2:40911
-  SKYLARK_ENABLE_VIP_PORT: "true"
+  # The address that clients outside this network use.
+  SKYLARK_FRONT_DOOR: 127.0.0.1:8443
   SKYLARK_TLS_ENABLE: "true"
   SKYLARK_TLS_CLIENT_TRUST_CERT_PATH: /etc/skylark/ca.pem
 
@@ -48,7 +50,6 @@ services:
       - --relay-tls-ca=/etc/skylark/ca.pem
     environment:
       PORT: "9876"
-    ports: ["127.0.0.1:9876:9876"]
     volumes: ["namesrv-0:/data", "./secrets/server:/etc/skylark:ro"]
 
   namesrv-1:
@@ -63,54 +64,32 @@ services:
       - --relay-tls-ca=/etc/skylark/ca.pem
     environment:
       PORT: "9876"
-    ports: ["127.0.0.1:9877:9876"]
     volumes: ["namesrv-1:/data", "./secrets/server:/etc/skylark:ro"]
 
-  # Each broker has its own ports, so that its advertised address is also valid on the Docker host.
   broker-0:
     <<: *broker
-    command:
-      - broker
-      - --config=/etc/skylark/security.conf
-      - --dir=/data
-      - --listen=0.0.0.0:10911
-      - --advertise=broker-0
-      - --d-leger-self-id=n0
-    environment:
-      <<: *broker-settings
-      PORT: "10911"
-    ports: ["127.0.0.1:10911:10911", "127.0.0.1:10909:10909"]
+    environment: {<<: *broker-settings, SKYLARK_BROKER_IP1: broker-0, SKYLARK_D_LEGER_SELF_ID: n0}
     volumes: ["broker-0:/data", "./secrets/server:/etc/skylark:ro"]
 
   broker-1:
     <<: *broker
-    command:
-      - broker
-      - --config=/etc/skylark/security.conf
-      - --dir=/data
-      - --listen=0.0.0.0:10921
-      - --advertise=broker-1
-      - --d-leger-self-id=n1
-    environment:
-      <<: *broker-settings
-      PORT: "10921"
-    ports: ["127.0.0.1:10921:10921", "127.0.0.1:10919:10919"]
+    environment: {<<: *broker-settings, SKYLARK_BROKER_IP1: broker-1, SKYLARK_D_LEGER_SELF_ID: n1}
     volumes: ["broker-1:/data", "./secrets/server:/etc/skylark:ro"]
 
   broker-2:
     <<: *broker
-    command:
-      - broker
-      - --config=/etc/skylark/security.conf
-      - --dir=/data
-      - --listen=0.0.0.0:10931
-      - --advertise=broker-2
-      - --d-leger-self-id=n2
-    environment:
-      <<: *broker-settings
-      PORT: "10931"
-    ports: ["127.0.0.1:10931:10931", "127.0.0.1:10929:10929"]
+    environment: {<<: *broker-settings, SKYLARK_BROKER_IP1: broker-2, SKYLARK_D_LEGER_SELF_ID: n2}
     volumes: ["broker-2:/data", "./secrets/server:/etc/skylark:ro"]
+
+  front-door:
+    image: haproxy:3.2-alpine
+    restart: unless-stopped
+    read_only: true
+    cap_drop: [ALL]
+    depends_on: [broker-0, broker-1, broker-2]
+    command: [haproxy, -f, /etc/haproxy.cfg]
+    ports: ["127.0.0.1:8443:8443"]
+    volumes: ["./haproxy.cfg:/etc/haproxy.cfg:ro"]
 
   prometheus:
     profiles: [monitoring]

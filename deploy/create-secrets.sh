@@ -1,15 +1,15 @@
 #!/bin/sh
 # Creates a private CA, a server certificate and passwords for compose.yaml and kubernetes/. Requires OpenSSL 3.
 #
-#   create-secrets.sh [NAMESPACE]
+#   create-secrets.sh [NAMESPACE [HOST]]
 #
-# NAMESPACE is the Kubernetes namespace that the certificate is valid for (default: skylark). The files are written to
-# the directory "secrets" beside this script.
+# NAMESPACE is the Kubernetes namespace that the certificate is valid for (default: skylark), and HOST is the DNS name
+# that outside clients use. The files are written to the directory "secrets" beside this script.
 set -eu
 namespace=${1:-skylark}
 case $namespace in
   -* | *[!a-z0-9-]*)
-    echo "invalid namespace '$namespace'; usage: create-secrets.sh [NAMESPACE]" >&2
+    echo "invalid namespace '$namespace'; usage: create-secrets.sh [NAMESPACE [HOST]]" >&2
     exit 2
     ;;
 esac
@@ -33,7 +33,7 @@ create_certificate() {
   }
 }
 names="DNS:localhost,IP:127.0.0.1,DNS:namesrv-0,DNS:namesrv-1,DNS:broker-0,DNS:broker-1,DNS:broker-2"
-names="$names,DNS:*.namesrv.$namespace.svc,DNS:*.broker.$namespace.svc"
+names="$names,DNS:*.namesrv.$namespace.svc,DNS:*.broker.$namespace.svc,DNS:front-door${2:+,DNS:$2}"
 create_certificate -days 3650 -subj "/CN=Skylark CA" -keyout ca.key -out ca.pem
 create_certificate -days 825 -subj /CN=skylark -keyout server/server.key -out server/server.pem \
   -CA ca.pem -CAkey ca.key -addext basicConstraints=critical,CA:FALSE -addext "subjectAltName=$names"

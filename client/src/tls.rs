@@ -129,7 +129,7 @@ impl Connector {
             match files.as_ref().map_err(Clone::clone).and_then(|files| files.config(settings)) {
                 Ok(reloaded) => *config = reloaded,
                 Err(error) => {
-                    warn!("TLS reload failed, so the previous client certificate and CAs stay in use: {error}")
+                    warn!("TLS reload failed, so the previous client certificate and CAs stay in use: {error}");
                 }
             }
             *previous = files;

@@ -11,6 +11,19 @@ spec:
   ports:
     - {name: broker, port: 10911}
 ---
+# The one address for clients outside Kubernetes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: front-door
+spec:
+  type: LoadBalancer
+  # Keep the clients' addresses, for limits and ACL policies.
+  externalTrafficPolicy: Local
+  selector: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
+  ports:
+    - {name: front-door, port: 8443}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -30,8 +43,6 @@ spec:
   replicas: 3
   # The group's first start needs all nodes, so no pod may wait for another to become ready.
   podManagementPolicy: Parallel
-  # Give clients and DNS caches 30 s to learn a pod's new role and IP address before the next pod is replaced.
-  minReadySeconds: 35
   selector:
     matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
   template:
@@ -54,6 +65,8 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
+          # Otherwise, a control plane node counts as empty, and each worker takes only one pod.
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
       containers:
@@ -85,6 +98,9 @@ spec:
               value: broker-a
             - name: SKYLARK_D_LEGER_PEERS
               value: n0-broker-0.$(DOMAIN):40911;n1-broker-1.$(DOMAIN):40911;n2-broker-2.$(DOMAIN):40911
+            # Replace the host with the DNS name of the Service `front-door`.
+            - name: SKYLARK_FRONT_DOOR
+              value: mq.example.org:8443
             - name: SKYLARK_TLS_ENABLE
               value: "true"
             - name: SKYLARK_TLS_CLIENT_TRUST_CERT_PATH
@@ -94,6 +110,7 @@ spec:
             - secretRef: {name: skylark-admin}
           ports:
             - {name: broker, containerPort: 10911}
+            - {name: front-door, containerPort: 8443}
             - {name: vip, containerPort: 10909}
             - {name: raft, containerPort: 40911}
           # A broker responds only after it has recovered its log. This allows 30 minutes.
@@ -107,6 +124,9 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {scheme: HTTPS, port: broker, path: /readyz}
+            # Give clients and DNS caches 30 s to learn a pod's new role and IP address before the next pod is replaced.
+            # Kubernetes before 1.34 ignores minReadySeconds for parallel pods.
+            initialDelaySeconds: 35
             periodSeconds: 2
             timeoutSeconds: 2
           resources:

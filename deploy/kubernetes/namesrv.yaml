@@ -28,9 +28,8 @@ spec:
   serviceName: namesrv
   # NAMESRV_ADDR in broker.yaml lists the replicas.
   replicas: 2
+  # A NameServer is ready once the brokers have registered with it, so an update never leaves both without routes.
   podManagementPolicy: Parallel
-  # A restarted NameServer is ready at once, but it can take 30 s until all brokers have registered with it.
-  minReadySeconds: 35
   selector:
     matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: namesrv}
   template:
@@ -53,6 +52,8 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
+          # Otherwise, a control plane node counts as empty, and each worker takes only one pod.
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: namesrv}
       containers:
@@ -85,6 +86,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {scheme: HTTPS, port: namesrv, path: /readyz}
+            # The brokers' DNS caches can hold the pod's previous IP address for 30 s.
+            initialDelaySeconds: 35
             periodSeconds: 2
             timeoutSeconds: 2
           resources:

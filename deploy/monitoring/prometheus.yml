@@ -16,4 +16,4 @@ scrape_configs:
     scheme: https
     tls_config: {ca_file: /etc/skylark/ca.pem}
     static_configs:
-      - targets: ["broker-0:10911", "broker-1:10921", "broker-2:10931"]
+      - targets: ["broker-0:10911", "broker-1:10911", "broker-2:10911"]

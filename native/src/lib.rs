@@ -15,8 +15,6 @@ mod bridge;
 #[cfg(feature = "server")]
 pub mod cli;
 #[cfg(feature = "server")]
-pub mod gateway;
-#[cfg(feature = "server")]
 pub mod jwt;
 #[cfg(feature = "server")]
 pub mod server;

@@ -1,9 +1,9 @@
 // The official Go client as a peer of the tests: sends numbered messages in its ways, consumes them with a tag and a retry,
 // in order and by broadcasting, and ends with exit code 0 when all came as they should.
 //
-//	go run . NAMESRV TOPIC
+//	go run . NAMESRV TOPIC BROKER [USER SECRET]
 //
-// The topic must exist, with four queues.
+// The topic must exist, with four queues on that broker.
 package main
 
 import (
@@ -22,13 +22,18 @@ import (
 
 const (
 	count    = 200
+	expected = count/2 + 2
 	patience = 2 * time.Minute
 )
 
+var credentials primitive.Credentials
+
 func main() {
 	rlog.SetLogLevel("error")
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: go run . NAMESRV TOPIC")
+	if len(os.Args) == 6 {
+		credentials = primitive.Credentials{AccessKey: os.Args[4], SecretKey: os.Args[5]}
+	} else if len(os.Args) != 4 {
+		fmt.Fprintln(os.Stderr, "usage: go run . NAMESRV TOPIC BROKER [USER SECRET]")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1], os.Args[2]); err != nil {
@@ -40,6 +45,9 @@ func main() {
 func run(namesrv, topic string) error {
 	servers := primitive.NamesrvAddr{namesrv}
 	if err := send(servers, topic); err != nil {
+		return err
+	}
+	if err := commit(servers, topic); err != nil {
 		return err
 	}
 	for _, one := range []struct {
@@ -59,7 +67,7 @@ func run(namesrv, topic string) error {
 
 // Odd messages have the tag "odd"; of four, one each is sent alone, asynchronously, one way and in a batch.
 func send(servers primitive.NamesrvAddr, topic string) error {
-	made, err := rocketmq.NewProducer(producer.WithNameServer(servers), producer.WithGroupName("go-producer"),
+	made, err := rocketmq.NewProducer(producer.WithNameServer(servers), producer.WithGroupName("go-producer"), producer.WithCredentials(credentials),
 		producer.WithQueueSelector(producer.NewManualQueueSelector()), producer.WithSendMsgTimeout(30*time.Second))
 	if err != nil {
 		return err
@@ -73,7 +81,7 @@ func send(servers primitive.NamesrvAddr, topic string) error {
 	failed := make(chan error, count)
 	for i := 0; i < count; i++ {
 		message := primitive.NewMessage(topic, []byte(fmt.Sprint(i))).WithTag([]string{"even", "odd"}[i%2])
-		message.Queue = &primitive.MessageQueue{Topic: topic, BrokerName: "broker-a", QueueId: i % 4}
+		message.Queue = &primitive.MessageQueue{Topic: topic, BrokerName: os.Args[3], QueueId: i % 4}
 		switch i % 4 {
 		case 0:
 			_, err = made.SendSync(ctx, message)
@@ -101,12 +109,38 @@ func send(servers primitive.NamesrvAddr, topic string) error {
 			return fmt.Errorf("%d sends were not answered", count-i)
 		}
 	}
-	return nil
+	delayed := primitive.NewMessage(topic, []byte("delayed")).WithTag("odd").WithDelayTimeLevel(1)
+	delayed.Queue = &primitive.MessageQueue{Topic: topic, BrokerName: os.Args[3]}
+	_, err = made.SendSync(ctx, delayed)
+	return err
+}
+
+type committer struct{}
+
+func (committer) ExecuteLocalTransaction(*primitive.Message) primitive.LocalTransactionState {
+	return primitive.CommitMessageState
+}
+
+func (committer) CheckLocalTransaction(*primitive.MessageExt) primitive.LocalTransactionState {
+	return primitive.CommitMessageState
+}
+
+// Sends one message in a transaction. The producer keeps running, in case the broker checks the outcome.
+func commit(servers primitive.NamesrvAddr, topic string) error {
+	made, err := rocketmq.NewTransactionProducer(committer{}, producer.WithNameServer(servers), producer.WithInstanceName("transactions"),
+		producer.WithGroupName("go-transactions"), producer.WithCredentials(credentials), producer.WithSendMsgTimeout(30*time.Second))
+	if err == nil {
+		err = made.Start()
+	}
+	if err == nil {
+		_, err = made.SendMessageInTransaction(context.Background(), primitive.NewMessage(topic, []byte("committed")).WithTag("odd"))
+	}
+	return err
 }
 
 // Every odd message comes, in each queue in the order in which it was sent; the first try of message 1 fails.
 func consume(servers primitive.NamesrvAddr, topic, name string, options []consumer.Option) error {
-	options = append(options, consumer.WithNameServer(servers), consumer.WithGroupName("go-"+name),
+	options = append(options, consumer.WithNameServer(servers), consumer.WithGroupName(topic+"-"+name), consumer.WithCredentials(credentials),
 		consumer.WithInstance(name), consumer.WithConsumeFromWhere(consumer.ConsumeFromFirstOffset),
 		consumer.WithSuspendCurrentQueueTimeMillis(100*time.Millisecond))
 	made, err := rocketmq.NewPushConsumer(options...)
@@ -146,7 +180,7 @@ func consume(servers primitive.NamesrvAddr, topic, name string, options []consum
 				last[message.Queue.QueueId] = message.QueueOffset
 			}
 		}
-		if len(seen) == count/2 && (seen["1"] > 1 || name == "broadcast") {
+		if len(seen) == expected && (seen["1"] > 1 || name == "broadcast") {
 			tell(nil)
 		}
 		return consumer.ConsumeSuccess, nil
@@ -164,6 +198,6 @@ func consume(servers primitive.NamesrvAddr, topic, name string, options []consum
 	case <-time.After(patience):
 		lock.Lock()
 		defer lock.Unlock()
-		return fmt.Errorf("only %d of %d messages came", len(seen), count/2)
+		return fmt.Errorf("only %d of %d messages came", len(seen), expected)
 	}
 }

@@ -10,6 +10,8 @@ pub fn write_certificates(dir: &TempDir, names: Vec<String>) {
     let (ca_key, key) = (KeyPair::generate().expect("a key"), KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::new(vec![]).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    // OpenSSL takes a certificate with the name of its issuer to be self-signed.
+    params.distinguished_name.push(rcgen::DnType::CommonName, "Test CA");
     let root = params.self_signed(&ca_key).expect("a CA certificate");
     let leaf = CertificateParams::new(names).expect("parameters");
     let leaf = leaf.signed_by(&key, &Issuer::new(params, ca_key)).expect("a certificate");

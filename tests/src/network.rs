@@ -124,6 +124,11 @@ impl Network {
         ip_ok(&format!("-n {} route {action} blackhole {}/32", namespace(from), self.address(to)));
     }
 
+    /// Makes `host` unreachable for the test and the processes that it starts outside the hosts.
+    pub fn hide(&self, host: usize) {
+        ip_ok(&format!("-n {HUB} route add unreachable {}/32", self.address(host)));
+    }
+
     /// Limits the link of `host` to a number of bytes per second in each direction, or removes the limit.
     pub fn set_bandwidth(&self, host: usize, bytes_per_second: Option<usize>) {
         for (namespace, device) in [(namespace(host), "eth0".to_owned()), (HUB.to_owned(), format!("cable{host}"))] {

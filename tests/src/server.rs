@@ -118,7 +118,7 @@ impl Server {
     }
 
     /// Writes `settings` to `name`.conf, and makes `command` run `role` with that file and the store directory `name`.
-    pub(crate) fn configured(mut command: Command, root: &TempDir, role: &str, name: &str, settings: &str) -> Command {
+    pub fn configured(mut command: Command, root: &TempDir, role: &str, name: &str, settings: &str) -> Command {
         let file = root.join(&format!("{name}.conf"));
         std::fs::write(&file, settings).expect("write the config file");
         command.args([role, "--json", "--config"]).arg(file).arg("--dir").arg(root.join(name));

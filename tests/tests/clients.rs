@@ -38,17 +38,23 @@ const SHORT_DELAYS: &[&str] = &["--message-delay-level", "1s 2s 3s 4s"];
 
 #[test]
 fn features_work_with_official_java_clients() {
-    run_cases(SHORT_DELAYS, CASES);
+    run_cases(SHORT_DELAYS, CASES, None);
+}
+
+#[test]
+fn release_tier_features_work_through_a_front_door() {
+    let door = skylark_tests::reserve_address("127.0.0.1");
+    run_cases(&[SHORT_DELAYS, &["--front-door", &door]].concat(), CASES, Some(&door));
 }
 
 /// Quotas apply to the whole server, so this case runs on a separate server.
 #[test]
 fn java_clients_recognize_quota_errors() {
     let quotas = ["--topic-messages-per-second", "10", "--client-messages-per-second", "10"];
-    run_cases(&quotas, &[("isToldToSlowDown", BOTH)]);
+    run_cases(&quotas, &[("isToldToSlowDown", BOTH)], None);
 }
 
-fn run_cases(settings: &[&str], cases: &[(&str, &[Java])]) {
+fn run_cases(settings: &[&str], cases: &[(&str, &[Java])], door: Option<&str>) {
     let tmp = TempDir::new();
     let mut server = Server::start(&tmp, &Options::default().with(settings));
     let cases_for = |java| cases.iter().filter(|case| case.1.contains(&java)).map(|case| case.0).collect::<Vec<_>>();
@@ -62,7 +68,7 @@ fn run_cases(settings: &[&str], cases: &[(&str, &[Java])]) {
             for name in &names {
                 server.create_topic(&format!("{prefix}-{name}"), 4);
             }
-            let arguments = [&[&*server.namesrv, &prefix], &names[..]].concat();
+            let arguments = [&[door.unwrap_or(&server.namesrv), &prefix], &names[..]].concat();
             (java, names.len(), client.start_cases(tmp.path(), &arguments))
         })
         .collect();

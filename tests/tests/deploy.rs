@@ -40,6 +40,11 @@ fn compose_cluster_survives_a_leader_kill_and_feeds_the_dashboard() {
         poll(&format!("{alert} to be inactive"), || (!prometheus.is_condition_met(alert)).then_some(()));
     }
 
+    let balancer = cluster.with_role(Role::Balancer)[0];
+    cluster.start(balancer);
+    cluster.wait_until_live(balancer);
+    let mut application = Application { sent: application.sent, ..Application::connect(&cluster, Role::Balancer) };
+    application.send();
     let leader = cluster.leader();
     cluster.kill(leader);
     application.send();
@@ -65,7 +70,7 @@ fn kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() {
     cluster.start(leader);
     cluster.wait_until_ready(leader);
 
-    // A StatefulSet replaces its pods from the highest ordinal down. The real one also waits for `minReadySeconds`.
+    // A StatefulSet replaces its pods from the highest ordinal down. The real one also waits for `initialDelaySeconds`.
     for role in [Role::Broker, Role::NameServer] {
         for pod in cluster.with_role(role).into_iter().rev() {
             cluster.stop(pod);
@@ -79,7 +84,7 @@ fn kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() {
     }
     // A new client depends on the users and routes of the restarted servers.
     let sent = application.sent;
-    let mut application = Application { sent, ..Application::connect(&cluster) };
+    let mut application = Application { sent, ..Application::connect(&cluster, Role::NameServer) };
     application.send();
     application.assert_all_messages_arrive();
 }
@@ -127,7 +132,7 @@ fn bootstrap(cluster: &mut Cluster) -> Application {
     let anonymous = "env -u ROCKETMQ_ACCESS_KEY -u ROCKETMQ_SECRET_KEY skylark topic list";
     let error = cluster.exec(brokers[0], anonymous).expect_err("authentication is required");
     assert!(error.contains("ROCKETMQ_ACCESS_KEY"), "{error}");
-    let mut application = Application::connect(cluster);
+    let mut application = Application::connect(cluster, Role::NameServer);
     application.send();
     application
 }
@@ -142,8 +147,8 @@ struct Application {
 }
 
 impl Application {
-    fn connect(cluster: &Cluster) -> Self {
-        let namesrvs: Vec<_> = cluster.with_role(Role::NameServer).into_iter().map(|at| cluster.address(at)).collect();
+    fn connect(cluster: &Cluster, role: Role) -> Self {
+        let namesrvs: Vec<_> = cluster.with_role(role).into_iter().map(|at| cluster.address(at)).collect();
         let mut settings = config(&namesrvs.join(";"));
         settings.credentials = Some(Credentials::new("app", SECRET));
         let tls = TlsClient { enable: true, verify: true, trust: cluster.ca_path(), ..TlsClient::default() };

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use skylark_tests::{Options, Server, TempDir};
 
-/// Covers four send modes, and clustering, orderly and broadcast consumption with tags and retries.
+/// Covers four send modes, a delay, a transaction, and clustering, orderly and broadcast consumption with tags and retries.
 #[test]
 fn go_client_sends_and_consumes() {
     let tmp = TempDir::new();
@@ -12,7 +12,7 @@ fn go_client_sends_and_consumes() {
     let mut server = Server::start(&tmp, &Options::default().with(&["--message-delay-level", "1s 1s 1s"]));
     server.create_topic("go", 4);
     let output = Command::new("go")
-        .args(["run", ".", &server.namesrv, "go"])
+        .args(["run", ".", &server.namesrv, "go", "broker-a"])
         .current_dir("go")
         // Broadcast consumers store their offsets in this directory.
         .env("rocketmq.client.localOffsetStoreDir", tmp.path())

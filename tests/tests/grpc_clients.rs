@@ -8,7 +8,7 @@
 mod apache;
 mod cluster;
 mod consuming;
-mod driver;
+pub mod driver;
 mod faults;
 mod nginx;
 mod producing;
@@ -111,6 +111,14 @@ fn run_behind_nginx(upstream_options: &str) {
 #[test]
 fn scenarios_pass_on_two_brokers() {
     run_scenarios(builder().masters(2).start(), &at_least(&ROUTING));
+}
+
+#[test]
+fn scenarios_pass_through_a_front_door() {
+    let mut servers = builder().masters(2).start_namesrv();
+    let endpoint = crate::front_door::start_with_doors(&mut servers).remove(0);
+    run_for_each_client(&Addresses { endpoint, ..Addresses::of(&servers) }, &at_least(&ROUTING));
+    servers.assert_healthy();
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests sending with `POST /topics` and streaming with `GET /topics` (WEB-1).
 
 mod access;
-mod client;
+pub mod client;
 mod cluster;
 
 use std::collections::BTreeSet;

@@ -4,10 +4,10 @@
 //! The short form does a rolling restart and kills the leader. The soak repeats all faults in random order for
 //! `SKYLARK_SOAK_MINUTES`. `SKYLARK_SOAK_SEED` determines the faults and the messages, but not their timing.
 
-mod checks;
-mod cluster;
+pub mod checks;
+pub mod cluster;
 mod faults;
-mod load;
+pub mod load;
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -33,7 +33,7 @@ fn every_kind_of_message_survives_faults() {
     let mut random = Random::new(seed);
     let mut cluster = Deployment::new(network);
     cluster.create_resources();
-    let mut load = Load::start(java, &cluster, seed);
+    let mut load = Load::start_at(java, &cluster.namesrv.namesrv, &cluster.certificates, seed);
 
     let mut violations = Violations::default();
     let started = Instant::now();

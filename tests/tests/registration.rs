@@ -24,10 +24,10 @@ fn silent_broker_loses_its_name_and_a_live_one_keeps_it() {
     let moved = start_broker("moved");
     wait_for("the moved broker to register", TIMEOUT, || is_registered(namesrv, &moved).then_some(()));
 
-    // With the retry backoff, the fifth attempt comes after the NameServer's probe has timed out.
+    // With the retry backoff, the seventh attempt comes after the NameServer's probe has timed out.
     let _duplicate = start_broker("duplicate");
     let refusal = format!("is already registered at {}", moved.broker);
-    wait_for("five refusals", TIMEOUT, || (namesrv.stderr().matches(&refusal).count() >= 5).then_some(()));
+    wait_for("seven refusals", TIMEOUT, || (namesrv.stderr().matches(&refusal).count() >= 7).then_some(()));
     assert!(is_registered(namesrv, &moved));
 }
 

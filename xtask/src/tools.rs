@@ -87,6 +87,7 @@ const PACKAGES: &[Package] = &[
     package(Tool::Host, "kill", "env kill -l", "procps"),
     package(Tool::Host, "curl", "command -v curl", "curl"),
     package(Tool::Host, "OpenSSL", "command -v openssl", "openssl"),
+    package(Tool::Host, "HAProxy", "command -v haproxy", "haproxy"),
     package(Tool::Host, "nginx", "command -v nginx", "nginx"),
     package(Tool::Host, "Prometheus", "command -v prometheus && command -v promtool", "prometheus"),
 ];
@@ -198,7 +199,7 @@ fn install_packages(project: &Project, packages: &[&str]) -> Result<()> {
         apt(&[&["install", "--yes", "--no-install-recommends"], packages].concat())
             .context("APT needs Debian's main and security repositories")?;
         // Debian starts these servers when it installs them. The tests start their own.
-        for server in ["nginx", "prometheus"].into_iter().filter(|server| packages.contains(server)) {
+        for server in ["haproxy", "nginx", "prometheus"].into_iter().filter(|server| packages.contains(server)) {
             if Path::new("/run/systemd/system").exists() {
                 project.run(project.command("systemctl").args(["disable", "--now", server]))?;
             }

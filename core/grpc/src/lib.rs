@@ -19,6 +19,7 @@ pub mod proto;
 mod route;
 mod session;
 mod status;
+pub mod target;
 pub mod telemetry;
 #[cfg(test)]
 mod testing;

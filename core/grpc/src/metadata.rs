@@ -12,6 +12,8 @@ use crate::proto::{Code, Status};
 
 /// The header to which each server that forwards a call appends its peer's address, after a comma.
 pub const FORWARDED_FOR: &str = "x-skylark-forwarded-for";
+/// The header of a call that has passed a front door.
+pub const FRONT_DOOR: &str = "x-skylark-front-door";
 /// Maximum number of times that a call may be forwarded.
 pub const MAX_HOPS: usize = 3;
 /// Maximum length of a client id, in bytes.
@@ -30,6 +32,8 @@ pub struct Metadata {
     pub timeout_ms: Option<u64>,
     /// The addresses from which the call was forwarded. They are not authenticated, so they can only restrict access.
     pub forwarded_for: Vec<IpAddr>,
+    /// Whether the client reaches all brokers at its configured endpoint.
+    pub uses_front_door: bool,
 }
 
 impl Metadata {
@@ -45,6 +49,7 @@ impl Metadata {
                 "x-mq-date-time" => metadata.date_time = text().into(),
                 "authorization" => metadata.authorization = text().into(),
                 "grpc-timeout" => metadata.timeout_ms = parse_timeout(&text()),
+                FRONT_DOOR => metadata.uses_front_door = true,
                 FORWARDED_FOR => metadata.add_hops(&text())?,
                 _ => {}
             }

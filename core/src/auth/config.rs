@@ -6,6 +6,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
+use super::Cidr;
 use crate::wire::json::Reader;
 use crate::wire::sign::{Credentials, Secret};
 
@@ -28,6 +29,22 @@ pub struct AuthConfig {
     /// Request codes that are exempt from authorization. Java: `authorizationWhitelist`.
     pub authz_exempt: Vec<i32>,
     pub tokens: TokenConfig,
+}
+
+/// A list of networks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Networks(pub Vec<Cidr>);
+
+impl fmt::Display for Networks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+    }
+}
+
+/// Parses a list of networks.
+pub fn networks(text: &str) -> Result<Networks, String> {
+    let list: Result<_, _> = text.split([',', ';', ' ']).filter(|item| !item.is_empty()).map(Cidr::parse).collect();
+    list.map(Networks).map_err(|_| "IP addresses or networks separated by commas, such as 10.0.0.0/8,::1".into())
 }
 
 /// Settings for tokens (JWTs). An empty string means unset.

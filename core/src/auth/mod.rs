@@ -30,8 +30,8 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 
 pub use config::{
-    AuthConfig, MIN_SECRET_BYTES, TokenConfig, TokenSecret, codes, credentials, format_codes, format_credentials,
-    token_secret, token_text,
+    AuthConfig, MIN_SECRET_BYTES, Networks, TokenConfig, TokenSecret, codes, credentials, format_codes,
+    format_credentials, networks, token_secret, token_text,
 };
 use pattern::{Resource, ResourceKind};
 pub(crate) use policy::Actions;

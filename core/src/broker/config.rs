@@ -317,6 +317,12 @@ pub struct BrokerConfig {
     pub tls: TlsServer,
     /// Maximum number of connections, which the driver enforces.
     pub max_connections: usize,
+    /// The proxies that may name their clients, used by the driver.
+    pub trusted_proxies: crate::auth::Networks,
+    /// The address through which outside clients use the cluster, used by the driver.
+    pub front_door: Option<String>,
+    /// The address at which the driver accepts those clients.
+    pub front_door_listen: Option<SocketAddr>,
     /// TLS for connections to NameServers, used by the driver.
     pub tls_client: TlsClient,
 }
@@ -404,6 +410,9 @@ impl Default for BrokerConfig {
             hold: None,
             tls: TlsServer::default(),
             max_connections: crate::settings::DEFAULT_MAX_CONNECTIONS,
+            trusted_proxies: crate::auth::Networks::default(),
+            front_door: None,
+            front_door_listen: None,
             tls_client: TlsClient::default(),
         }
     }

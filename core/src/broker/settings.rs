@@ -16,6 +16,8 @@ use super::replication::raft::settings::{
     format_member, format_members, parse_group_name, parse_member, parse_members,
 };
 use super::tables::offsets::in_flight::MAX_IN_FLIGHT_PER_QUEUE;
+#[cfg(not(target_family = "wasm"))]
+use crate::auth::networks;
 use crate::auth::{codes, credentials, format_codes, format_credentials, token_secret, token_text};
 use crate::record::{DelayLevels, MAX_BODY};
 use crate::settings::{
@@ -56,6 +58,10 @@ settings_with_tls! {
     "maxConnections" "" fixed max_connections = number(64..=1_000_000), "Maximum number of connections to this server. Each also needs a file descriptor.";
     "enableVipPort" "" fixed vip_port = boolean(), "Also listen on listenPort - 2, for clients that use the VIP channel, and fail to start if that port is in use. Otherwise, the broker tries that port only if listenPort is 10911 or haSlaves is set.";
     "brokerIP1" "advertise" fixed advertise = advertised() as format_advertised, "Address advertised to clients, as HOST or HOST:PORT, if it differs from the listen address.";
+    #[cfg(not(target_family = "wasm"))]
+    "frontDoor" "front-door" fixed front_door = front_door() as format_front_door, "HOST:PORT through which outside clients use the whole cluster, such as a load balancer's.";
+    #[cfg(not(target_family = "wasm"))]
+    "frontDoorListen" "" fixed front_door_listen = listen_address() as format_front_door_listen, "IP:PORT at which this broker accepts the front door's clients. If unset, the broker's IP address with the port of frontDoor.";
     "brokerPermission" "" live permission = number(0..=6), "Broker permission bits: 4 is read-only, 2 is write-only, and 6 is read-write. Without write permission, producers stop routing messages to this broker, but the broker still accepts direct sends, except to ordered topics.";
 
     "storePathRootDir" "dir" fixed store_dir = path(), "Store directory; created if it does not exist.";
@@ -208,6 +214,27 @@ fn advertised(text: &str) -> Result<Option<String>, String> {
 
 fn format_advertised(config: &BrokerConfig) -> String {
     config.advertise.clone().unwrap_or_default()
+}
+
+#[cfg(not(target_family = "wasm"))]
+fn front_door(text: &str) -> Result<Option<String>, String> {
+    let address = (!text.is_empty()).then(|| text.to_owned());
+    if text.is_empty() || is_address(text) { Ok(address) } else { Err("HOST:PORT, such as mq.example.org:8443".into()) }
+}
+
+#[cfg(not(target_family = "wasm"))]
+fn format_front_door(config: &BrokerConfig) -> String {
+    config.front_door.clone().unwrap_or_default()
+}
+
+#[cfg(not(target_family = "wasm"))]
+fn listen_address(text: &str) -> Result<Option<core::net::SocketAddr>, String> {
+    (!text.is_empty()).then(|| text.parse()).transpose().map_err(|_| "IP:PORT, such as 0.0.0.0:8443".into())
+}
+
+#[cfg(not(target_family = "wasm"))]
+fn format_front_door_listen(config: &BrokerConfig) -> String {
+    config.front_door_listen.map(|address| address.to_string()).unwrap_or_default()
 }
 
 fn path(text: &str) -> Result<String, String> {

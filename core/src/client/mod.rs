@@ -361,6 +361,15 @@ impl Client {
         }
     }
 
+    fn on_dialed(&mut self, now: Now, link: LinkId, conn: ConnId) {
+        if let Some(address) = self.connections.on_connected(now.mono, &mut self.timers, link, conn)
+            && self.tokens.is_none()
+        {
+            self.on_connection_ready(now, &address, conn);
+        }
+        self.process_pending(now);
+    }
+
     /// Starts using a connection that has opened and, if the client uses tokens, has authenticated.
     fn on_connection_ready(&mut self, now: Now, address: &str, conn: ConnId) {
         self.connections.set_up(address, conn);
@@ -424,12 +433,9 @@ impl Machine for Client {
     }
 
     fn handle_linked(&mut self, now: Now, link: LinkId, conn: ConnId, _caller: ConnAddrs) {
-        if let Some(address) = self.connections.on_connected(now.mono, &mut self.timers, link, conn)
-            && self.tokens.is_none()
-        {
-            self.on_connection_ready(now, &address, conn);
+        if !self.connections.request_tunnel(link, conn) {
+            self.on_dialed(now, link, conn);
         }
-        self.process_pending(now);
     }
 
     fn handle_link_failed(&mut self, now: Now, link: LinkId, reason: &str) {
@@ -438,7 +444,9 @@ impl Machine for Client {
     }
 
     fn handle_closed(&mut self, now: Now, conn: ConnId) {
-        if let Some(address) = self.connections.on_closed(now.mono, conn) {
+        if let Some(link) = self.connections.take_tunnel(conn) {
+            self.handle_link_failed(now, link, "the front door closed the connection");
+        } else if let Some(address) = self.connections.on_closed(now.mono, conn) {
             self.on_connection_lost(now, &address);
         }
         self.process_pending(now);
@@ -449,8 +457,18 @@ impl Machine for Client {
     }
 
     fn handle_response(&mut self, now: Now, conn: ConnId, request_id: RequestId, response: &Response<'_>) {
+        if let Some(link) = self.connections.take_tunnel(conn) {
+            if response.is_success() {
+                return self.on_dialed(now, link, conn);
+            }
+            self.connections.outputs.push_back(Output::Close { conn });
+            return self.handle_link_failed(now, link, response.remark);
+        }
         let find = if response.is_partial() { Connections::on_partial_response } else { Connections::on_response };
         if let Some(purpose) = find(&mut self.connections, now.mono, conn, request_id) {
+            if matches!(purpose, Purpose::Route { .. } | Purpose::Admin { .. }) {
+                self.connections.detect_front_door(conn, response);
+            }
             match purpose {
                 Purpose::Route { topic, default, attempt } => {
                     self.on_route_response(now, topic, default, attempt, response);

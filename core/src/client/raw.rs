@@ -43,6 +43,7 @@ impl Client {
     ) -> Option<u64> {
         if self.connections.is_raw_request(id) {
             let Purpose::Raw(tag) = self.connections.on_response(now.mono, conn, id)? else { return None };
+            self.connections.detect_front_door(conn, response);
             return Some(tag);
         }
         self.handle_response(now, conn, id, response);

@@ -4,6 +4,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr};
 
+#[cfg(not(target_family = "wasm"))]
+use crate::auth::networks;
 use crate::auth::{AuthConfig, codes, credentials, format_codes, format_credentials, token_secret, token_text};
 use crate::settings::{TlsServer, boolean, client_auth, file, ip, number, settings_with_tls, tls_mode};
 
@@ -49,6 +51,8 @@ pub struct NamesrvConfig {
     pub tls: TlsServer,
     /// Maximum number of connections, which the driver enforces.
     pub max_connections: usize,
+    /// The proxies that may name their clients, used by the driver.
+    pub trusted_proxies: crate::auth::Networks,
     /// Time after the start within which all running brokers register, in ms.
     pub warm_up_ms: u64,
 }
@@ -71,6 +75,7 @@ impl Default for NamesrvConfig {
             scan_interval: 10_000,
             tls: TlsServer::default(),
             max_connections: crate::settings::DEFAULT_MAX_CONNECTIONS,
+            trusted_proxies: crate::auth::Networks::default(),
             warm_up_ms: 3000,
         }
     }

@@ -188,6 +188,17 @@ fn put_u32(out: &mut [u8], at: usize, value: u32) {
     }
 }
 
+/// Encodes a request that has no [`Request`] variant.
+pub fn extension(code: i32, fields: &[(&str, &str)]) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let mut w = Writer::new(&mut frame, false, code, 0, 0, None);
+    for (name, value) in fields {
+        w.str(name, value);
+    }
+    w.finish(&[], 0);
+    frame
+}
+
 /// Returns the log slices to send, in order, after the bytes that [`reply`] wrote.
 pub fn slices<L>(reply: &Reply<L>) -> &[L] {
     match reply {

@@ -16,6 +16,7 @@ mod decode;
 pub mod encode;
 pub mod exposition;
 pub mod frame;
+pub mod front_door;
 pub mod ha;
 mod header;
 pub mod id;

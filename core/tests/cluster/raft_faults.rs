@@ -264,6 +264,26 @@ fn follower_that_is_far_behind_does_not_count_toward_tolerated_failures() {
     assert_eq!(tolerated_failures(&mut world, leader), 0);
 }
 
+#[test]
+fn follower_is_not_ready_while_it_receives_a_backlog() {
+    let mut world = World::new();
+    let members = start_group_with(&mut world, 3, |config| config.max_gap = 1000);
+    let leader = elect(&mut world, &members);
+    let absent = followers(&members, leader)[0];
+    world.isolate(absent, &members);
+    for _ in 0..40 {
+        send(&mut world, &[leader], &[7; 20_000]).expect("two nodes are a majority");
+    }
+    world.run(6000);
+    world.blocked.clear();
+    world.bandwidth = Some(100);
+    world.run(3000);
+    assert_eq!(world.as_broker(absent).unhealthy_reason(), Some("this node is catching up with the Raft leader"));
+    world.bandwidth = None;
+    world.run(15_000);
+    assert_eq!(world.as_broker(absent).unhealthy_reason(), None);
+}
+
 /// Restarts a node with an empty store and the first `count` nodes in its `dLegerPeers`.
 fn wipe(world: &mut World, node: usize, count: usize) {
     world.kill(node);

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::address::{split_credentials, with_port};
 use super::http;
-use crate::server::relay::parse_network;
+use crate::server::forward::parse_network;
 
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Proxy {

@@ -16,6 +16,7 @@ mod args;
 mod commands;
 mod confirm;
 mod escape;
+mod front_door;
 mod hints;
 mod lines;
 mod output;

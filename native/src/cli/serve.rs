@@ -25,12 +25,13 @@ use super::CommandError;
 use crate::clock::Clock;
 use crate::server::acl::SharedAcl;
 use crate::server::engine::Engine;
+use crate::server::forward::directory::Directory;
+use crate::server::forward::namesrv::LocalBroker;
 use crate::server::grpc::{Grpc, GrpcBroker};
 use crate::server::http::HttpRouter;
 use crate::server::http::topics::{BrokerTopics, Changes, Topics};
 use crate::server::listen::Listener;
 use crate::server::peer_handshake::PeerAcceptor;
-use crate::server::relay::namesrv::LocalBroker;
 use crate::server::replication_port;
 use crate::store::{self, OsFileSystem};
 use crate::tls::Connector;
@@ -384,6 +385,7 @@ pub(crate) struct RunningBroker {
     pub(crate) broker: LocalBroker,
     pub(crate) topics: Arc<BrokerTopics>,
     pub(crate) grpc: Arc<GrpcBroker>,
+    pub(crate) directory: Arc<Directory>,
     registered: watch::Receiver<bool>,
     file_store: store::FileStore<OsFileSystem>,
 }
@@ -507,6 +509,8 @@ impl RunningBroker {
             (config.acks_after_flush(), replication_port::PeerAllowList::from_config(&config));
         let handshake = config.raft.enabled.then(PeerAcceptor::new).transpose()?;
         let advertised = config.advertise.clone();
+        let (directory, listener) =
+            (Directory::of_broker(&config, tls.clone()), listener.with_proxies(&config.trusted_proxies));
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         let (registered_tx, registered) = watch::channel(false);
         let acl = Arc::clone(router.acl());
@@ -521,17 +525,11 @@ impl RunningBroker {
             }
             stream_changes.on_event(event);
         };
-        let engine = Engine::start(
-            machine,
-            Some(Arc::new(backend.clone())),
-            flush_inline,
-            clock,
-            tls.clone(),
-            Box::new(on_event),
-        );
+        let engine =
+            Engine::start(machine, Some(Arc::new(backend.clone())), flush_inline, clock, tls, Box::new(on_event));
         engine.with_machine(|machine, _| machine.measure_disk_usage());
-        let grpc = GrpcBroker::new(&engine, router.acl(), tls.clone());
-        let topics = BrokerTopics::new(&engine, tls, changes);
+        let grpc = GrpcBroker::new(&engine, router.acl(), &directory);
+        let topics = BrokerTopics::new(&engine, Arc::clone(&directory), changes);
         let listener =
             listener.with_topics(Topics::Broker(Arc::clone(&topics))).with_grpc(Grpc::Broker(Arc::clone(&grpc)));
         tokio::spawn(listener.serve(Arc::clone(&engine), Arc::clone(&router)));
@@ -542,6 +540,7 @@ impl RunningBroker {
             broker: LocalBroker { engine, router, bound, advertised },
             topics,
             grpc,
+            directory,
             registered,
             file_store: backend,
         })

@@ -194,7 +194,9 @@ impl KeyServer {
         let shared = Arc::clone(&server);
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let _ = stream.read(&mut [0; 1024]).await;
+                let mut request = [0; 1024];
+                let _ = stream.read(&mut request).await;
+                assert!(String::from_utf8_lossy(&request).contains("accept-encoding: identity"));
                 shared.requests.fetch_add(1, Ordering::Relaxed);
                 let response = shared.response.lock().expect("lock").clone();
                 let _ = stream.write_all(response.as_bytes()).await;

@@ -192,6 +192,20 @@ impl Reservation {
         self.unverified_id.is_some()
     }
 
+    /// Counts an unverified connection toward the limits of the client that a proxy has named.
+    pub fn set_address(&mut self, address: IpAddr) {
+        let (Some(id), address) = (self.unverified_id, address_key(address)) else { return };
+        let mut unverified = lock(&self.budgets.unverified);
+        let Some(entry) = unverified.remove(id) else { return };
+        if unverified.addresses.get(&address).is_some_and(|(count, _)| *count >= MAX_PER_ADDRESS) {
+            unverified.evict(u64::MAX, |entry| entry.address == address);
+        }
+        let (count, bytes) = unverified.addresses.entry(address).or_default();
+        (*count, *bytes) = (*count + 1, *bytes + entry.bytes);
+        unverified.bytes += entry.bytes;
+        unverified.entries.insert(id, Entry { address, ..entry });
+    }
+
     /// Runs the connection's future, and drops it if the connection is evicted.
     pub fn until_evicted<F: Future>(self, serve: impl FnOnce(Self) -> F) -> Abortable<F> {
         let (task, registration) = AbortHandle::new_pair();

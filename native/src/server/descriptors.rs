@@ -26,12 +26,25 @@ pub(crate) fn check_unreserved(stream: &TcpStream) -> std::io::Result<()> {
     Err(std::io::Error::other(REASON))
 }
 
-/// Logs why the server rejects connections, at most once in [`WARNING_INTERVAL`].
+/// Logs why the server rejects connections.
 pub(crate) fn warn_of_rejection(reason: &str) {
-    static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
-    let mut warned_at = WARNED_AT.lock().unwrap_or_else(PoisonError::into_inner);
-    if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-        *warned_at = Some(Instant::now());
-        tracing::warn!("rejecting new connections: {reason}");
+    static REJECTIONS: Throttle = Throttle::new();
+    REJECTIONS.warn(format_args!("rejecting new connections: {reason}"));
+}
+
+/// Logs a warning that any peer can cause, at most once in [`WARNING_INTERVAL`].
+pub(super) struct Throttle(Mutex<Option<Instant>>);
+
+impl Throttle {
+    pub(super) const fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    pub(super) fn warn(&self, message: std::fmt::Arguments<'_>) {
+        let mut warned_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!("{message}");
+        }
     }
 }

@@ -9,43 +9,39 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use skylark_core::auth::{Cidr, Networks};
 use skylark_core::ids::ConnAddrs;
-use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
-use crate::server::acl::ConnAcl;
+use crate::server::accept::{Accepted, Source};
 use crate::server::budget::{AUTH_TIMEOUT, Budgets, Reservation};
 use crate::server::conn::{Connection, IDLE_TIMEOUT};
 use crate::server::descriptors::{check_unreserved, warn_of_rejection};
 use crate::server::engine::Engine;
+use crate::server::forward::handshake::accept_introduction;
+use crate::server::forward::namesrv::NamesrvRelay;
 use crate::server::grpc::{self, Grpc};
-use crate::server::http::connection::{HttpConnection, Upgraded};
 use crate::server::http::site::{Monitored, Site};
 use crate::server::http::topics::Topics;
-use crate::server::http::ws::WebSocket;
-use crate::server::http::{HttpRouter, is_local_health_check};
-use crate::server::relay::namesrv::NamesrvRelay;
+use crate::server::http::{self, HttpRouter, is_local_health_check};
 use crate::server::reserved_port::{self, ReservedPort};
 use crate::server::traits::ServerMachine;
-use crate::tls::{self, Acceptor, Socket};
+use crate::tls::Acceptor;
 
-/// The first byte of a TLS ClientHello.
-const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 /// The default broker port. Apache clients with `vipChannelEnabled` connect to the VIP channel port, which is the
 /// broker port minus 2.
 pub(crate) const DEFAULT_BROKER_PORT: u16 = 10911;
 const VIP_PORT: u16 = DEFAULT_BROKER_PORT - 2;
 /// Number of free ports that a broker tries in order to find one whose VIP channel port is free too.
 const FREE_PAIR_ATTEMPTS: u32 = 100;
-/// Size of the buffer for a new connection's first read.
-const FIRST_READ_BYTES: usize = 4 << 10;
 /// Number of connections that may use reserved file descriptors, so that a store with many files cannot lock out
 /// operators and health checks.
 const MIN_CONNECTIONS: usize = 16;
 
 /// A bound socket that is not yet accepting connections.
-#[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
     /// The socket for a broker's VIP channel port (the broker port minus 2), if that port is bound.
@@ -59,6 +55,15 @@ pub struct Listener {
     relay: Option<Arc<NamesrvRelay>>,
     topics: Topics,
     grpc: Grpc,
+    trusted_proxies: Arc<[Cidr]>,
+    /// Whether a front door may connect on behalf of its clients.
+    accepts_introductions: bool,
+}
+
+impl std::fmt::Debug for Listener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Listener").field("address", &self.address).finish_non_exhaustive()
+    }
 }
 
 /// Failure to bind a port. The message includes a remedy.
@@ -113,6 +118,8 @@ impl Listener {
             relay: None,
             topics: Topics::None,
             grpc: Grpc::None,
+            trusted_proxies: Arc::default(),
+            accepts_introductions: false,
         })
     }
 
@@ -199,6 +206,10 @@ impl Listener {
         Self { tls, ..self }
     }
 
+    pub(crate) fn with_proxies(self, trusted: &Networks) -> Self {
+        Self { trusted_proxies: trusted.0.as_slice().into(), ..self }
+    }
+
     /// Passes the WebSockets that name a broker to `relay`.
     pub(crate) fn with_relay(self, relay: NamesrvRelay) -> Self {
         Self { relay: Some(Arc::new(relay)), ..self }
@@ -226,48 +237,59 @@ impl Listener {
 
     /// Accepts and serves connections until the task is dropped.
     pub async fn serve<M: ServerMachine>(self, engine: Arc<Engine<M>>, router: Arc<HttpRouter>) {
-        let site = Arc::new(Site { router, server: Box::new(Arc::clone(&engine)), topics: self.topics });
-        let services = Arc::new(Services { engine, site, tls: self.tls, relay: self.relay, grpc: self.grpc });
-        let sockets = [Some(self.socket), self.vip, self.alias].into_iter().flatten();
-        futures::future::join_all(sockets.map(|socket| accept(socket, &services))).await;
+        let (budgets, server) = (Arc::clone(engine.budgets()), Box::new(Arc::clone(&engine)));
+        let (relay, own_router) = (self.relay.clone(), Arc::clone(&router));
+        let remoting = move |accepted: Accepted| match relay.clone().filter(|_| accepted.to.is_some()) {
+            Some(relay) => relay.serve(accepted).boxed(),
+            None => serve_remoting(&engine, &own_router, accepted),
+        };
+        Self { accepts_introductions: true, ..self }.serve_with(budgets, router, server, Box::new(remoting)).await;
     }
 
     /// Serves only `/metrics`, `/livez` and `/readyz`, until the task is dropped.
     pub(crate) async fn serve_monitoring(self, server: Box<dyn Monitored>) {
         let router = Arc::new(HttpRouter::new(false, String::new(), Vec::new(), &[]));
-        let (site, budgets) = (Arc::new(Site { router, server, topics: Topics::None }), Arc::default());
-        loop {
-            let (stream, peer, reservation) = next_connection(&self.socket, &budgets).await;
-            let (socket, addrs) = (Socket::Plain(stream), ConnAddrs::new(peer, self.address));
-            tokio::spawn(reservation.until_evicted(|reservation| {
-                HttpConnection { socket, addrs, reservation, bytes: Vec::new(), lacks_tls: false }
-                    .serve(Arc::clone(&site))
-            }));
-        }
+        self.serve_with(Arc::default(), router, server, Box::new(|_| async {}.boxed())).await;
+    }
+
+    /// Like [`Self::serve`], for a port that has no state machine of its own.
+    pub(crate) async fn serve_with(
+        self,
+        budgets: Arc<Budgets>,
+        router: Arc<HttpRouter>,
+        server: Box<dyn Monitored>,
+        remoting: Remoting,
+    ) {
+        let Self { tls, grpc, topics, trusted_proxies, accepts_introductions, .. } = self;
+        let site = Arc::new(Site { router, server, topics });
+        let services = Arc::new(Services { site, tls, grpc, remoting, trusted_proxies, accepts_introductions });
+        let sockets = [Some(self.socket), self.vip, self.alias].into_iter().flatten();
+        futures::future::join_all(sockets.map(|socket| accept(socket, &budgets, &services))).await;
     }
 }
 
+/// Serves a remoting connection, with or without a WebSocket, until it closes.
+type Remoting = Box<dyn Fn(Accepted) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// Everything that a listener's connections can be passed to.
-struct Services<M: ServerMachine> {
-    engine: Arc<Engine<M>>,
+struct Services {
     site: Arc<Site>,
     tls: Option<Arc<Acceptor>>,
-    relay: Option<Arc<NamesrvRelay>>,
     grpc: Grpc,
+    remoting: Remoting,
+    trusted_proxies: Arc<[Cidr]>,
+    accepts_introductions: bool,
 }
 
-async fn accept<M: ServerMachine>(listener: TcpListener, services: &Arc<Services<M>>) {
+async fn accept(listener: TcpListener, budgets: &Arc<Budgets>, services: &Arc<Services>) {
     loop {
-        let (stream, peer, reservation) = next_connection(&listener, services.engine.budgets()).await;
+        let (stream, peer, reservation) = next_connection(&listener, budgets).await;
         tokio::spawn(reservation.until_evicted(|it| handle_connection(Arc::clone(services), stream, peer, it)));
     }
 }
 
 /// Waits for the next connection that `budgets` admits.
-pub(crate) async fn next_connection(
-    listener: &TcpListener,
-    budgets: &Arc<Budgets>,
-) -> (TcpStream, SocketAddr, Reservation) {
+async fn next_connection(listener: &TcpListener, budgets: &Arc<Budgets>) -> (TcpStream, SocketAddr, Reservation) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
@@ -293,96 +315,59 @@ pub(crate) async fn next_connection(
 }
 
 /// Detects the protocol of an accepted connection and serves it.
-async fn handle_connection<M: ServerMachine>(
-    services: Arc<Services<M>>,
-    stream: TcpStream,
-    peer: SocketAddr,
-    mut reservation: Reservation,
-) {
-    let Services { engine, site, tls, relay, grpc } = &*services;
-    let Ok(local) = stream.local_addr() else { return };
+async fn handle_connection(services: Arc<Services>, stream: TcpStream, peer: SocketAddr, reservation: Reservation) {
+    let (Ok(local), acl) = (stream.local_addr(), services.site.router.acl()) else { return };
     // Allocate no buffers until the peer sends data. The futures below are boxed, so that the task of a silent
     // connection stays small.
-    let mut first = [0];
-    let timeout = if site.router.acl().is_enabled() { AUTH_TIMEOUT } else { IDLE_TIMEOUT };
-    let Ok(Ok(1)) = tokio::time::timeout(timeout, stream.peek(&mut first)).await else { return };
-    let mut only_tls = false;
-    let mut stream = match tls {
-        Some(tls) if first == [TLS_HANDSHAKE_BYTE] => {
-            if !reservation.resize(tls::HANDSHAKE_BYTES) {
-                debug!(%peer, "connection rejected: too many TLS handshakes in progress");
-                return;
-            }
-            match Box::pin(tls.accept(stream)).await {
-                Ok(stream) => {
-                    // Shrinking a reservation never fails.
-                    let _ = reservation.resize(stream.heap_size());
-                    stream
-                }
-                Err(error) => {
-                    debug!(%peer, %error, "connection closed: TLS handshake failed");
-                    return;
-                }
-            }
+    let timeout = if acl.is_enabled() { AUTH_TIMEOUT } else { IDLE_TIMEOUT };
+    let Ok(Ok(())) = tokio::time::timeout(timeout, stream.readable()).await else { return };
+    let start = Box::pin(async {
+        let source =
+            Source { trusted_proxies: Arc::clone(&services.trusted_proxies), ..ConnAddrs::new(peer, local).into() };
+        let mut accepted = Accepted::start(stream, source, reservation, services.tls.as_deref()).await?;
+        if services.accepts_introductions {
+            accept_introduction(&mut accepted, acl).await?;
         }
-        tls => {
-            only_tls = tls.as_ref().is_some_and(|tls| tls.is_enforcing());
-            Socket::Plain(stream)
-        }
-    };
-    let Ok(Ok(mut bytes)) = tokio::time::timeout(timeout, read_first_bytes(&mut stream)).await else { return };
-    let (addrs, mut operator) = (ConnAddrs::new(peer, local), false);
-    let websocket = match bytes.first() {
-        Some(0) if !only_tls => None,
-        Some(_) if bytes.starts_with(grpc::PREFACE) => {
-            let accepted = grpc::Accepted { socket: stream, addrs, reservation, bytes, lacks_tls: only_tls };
-            return Box::pin(accepted.serve(grpc.clone())).await;
-        }
-        Some(b'A'..=b'Z') => {
-            let lacks_tls = only_tls && !is_local_health_check(peer, &bytes);
-            let serving = Box::pin(
-                HttpConnection { socket: stream, addrs, reservation, bytes, lacks_tls }.serve(Arc::clone(site)),
-            );
-            let Some(upgraded) = serving.await else { return };
-            if let Some(relay) = relay.clone().filter(|_| upgraded.target.to.is_some()) {
-                return Box::pin(relay.serve(upgraded, addrs)).await;
-            }
-            operator = upgraded.target.is_operator;
-            Upgraded { socket: stream, reservation, bytes, .. } = upgraded;
-            Some(WebSocket::default())
-        }
-        Some(first) => {
-            debug!(%peer, first, only_tls, "connection closed: the client used a protocol that this port does not accept");
-            return;
-        }
-        None => return,
-    };
-    let acl = site.router.conn_acl(peer.ip(), operator);
-    serve_remoting(Arc::clone(engine), stream, addrs, reservation, bytes, websocket, acl).await;
+        services.dispatch(accepted)
+    });
+    let started = tokio::time::timeout(timeout, start).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    match started {
+        Ok(serving) => serving.await,
+        Err(error) => debug!(%peer, %error, "connection closed"),
+    }
 }
 
-/// Reads enough bytes to detect the protocol. The result is empty if the peer closed the connection without sending any.
-async fn read_first_bytes(stream: &mut Socket) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(FIRST_READ_BYTES);
-    let is_undecided = |bytes: &[u8]| bytes.len() < grpc::PREFACE.len() && grpc::PREFACE.starts_with(bytes);
-    while is_undecided(&bytes) && stream.read_buf(&mut bytes).await? > 0 {}
-    Ok(bytes)
+impl Services {
+    fn dispatch(&self, mut accepted: Accepted) -> io::Result<BoxFuture<'_, ()>> {
+        match accepted.bytes.first() {
+            Some(0) if !accepted.lacks_tls => Ok((self.remoting)(accepted)),
+            Some(_) if accepted.bytes.starts_with(grpc::PREFACE) => {
+                Ok(grpc::serve(accepted, self.grpc.clone()).boxed())
+            }
+            Some(b'A'..=b'Z') => {
+                accepted.lacks_tls &= !is_local_health_check(accepted.source.addrs.peer, &accepted.bytes);
+                let upgraded = http::connection::serve(accepted, Arc::clone(&self.site)).boxed();
+                Ok(upgraded.then(|upgraded| upgraded.map_or_else(|| async {}.boxed(), &self.remoting)).boxed())
+            }
+            _ => Err(io::Error::other("the client used no protocol that this port accepts")),
+        }
+    }
 }
 
-/// Serves the remoting protocol on an accepted connection until it closes. `bytes` is the input that was already read.
+/// Serves the remoting protocol on an accepted connection until it closes.
 pub(crate) fn serve_remoting<M: ServerMachine>(
-    engine: Arc<Engine<M>>,
-    stream: Socket,
-    addrs: ConnAddrs,
-    reservation: Reservation,
-    bytes: Vec<u8>,
-    websocket: Option<WebSocket>,
-    acl: ConnAcl,
-) -> impl Future<Output = ()> {
-    let (conn, mailbox) = (engine.new_conn(), Arc::default());
-    engine.on_connected(conn, addrs, &mailbox);
-    let connection = Connection::new(engine, stream, conn, mailbox, reservation).accepted(bytes, websocket, acl);
-    Box::pin(connection.run())
+    engine: &Arc<Engine<M>>,
+    router: &HttpRouter,
+    accepted: Accepted,
+) -> BoxFuture<'static, ()> {
+    let Accepted { socket, source, reservation, bytes, websocket, .. } = accepted;
+    let (conn, mailbox, acl) =
+        (engine.new_conn(), Arc::default(), router.conn_acl(source.addrs.peer.ip(), source.is_operator));
+    engine.on_connected(conn, source.addrs, &mailbox);
+    Connection::new(Arc::clone(engine), socket, conn, mailbox, reservation)
+        .accepted(bytes, websocket, acl)
+        .run()
+        .boxed()
 }
 
 /// Disables Nagle's algorithm, and limits the unsent bytes that the kernel buffers.

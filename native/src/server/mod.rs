@@ -1,17 +1,18 @@
 //! The server driver: listeners, connections, HTTP and WebSocket, and the engine that runs a state machine.
 
+pub(crate) mod accept;
 pub mod acl;
 pub mod budget;
 pub(crate) mod conn;
 mod descriptors;
 pub mod engine;
+pub(crate) mod forward;
 pub(crate) mod grpc;
 pub mod http;
 pub mod listen;
 pub mod mailbox;
 pub mod peer_handshake;
 pub(crate) mod process_metrics;
-pub mod relay;
 pub(super) mod replication_port;
 pub(crate) mod reserved_port;
 mod session;

@@ -1,14 +1,14 @@
-// The reverse proxy of docs/operate/deploy.md: nginx with deploy/nginx/skylark.conf in front of a gateway. Run this file through
+// The reverse proxy of docs/operate/deploy.md: nginx with deploy/nginx/skylark.conf in front of a Raft group. Run this file through
 // proxy.test.mjs, which gives it a network of its own.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { connect as connectHttp2 } from "node:http2";
 import { get } from "node:https";
 import { networkInterfaces } from "node:os";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import { chromium } from "playwright-core";
 import { connect } from "../../../target/npm/skylark-mq/index.js";
@@ -20,6 +20,8 @@ assert.deepEqual(Object.keys(networkInterfaces()), ["lo"], "run this file throug
 
 const BASE = "https://mq.example.org/mq/";
 const CONFIG = join(support.root, "deploy/nginx/skylark.conf");
+const IPS = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+const TOKEN = "0123456789abcdef";
 const home = support.folder();
 
 /** @type {Set<import("node:child_process").ChildProcess>} */
@@ -35,15 +37,22 @@ async function stop(child) {
   children.delete(child);
 }
 
-/** Starts the gateway with the command in the header of the nginx configuration. */
-async function startGateway() {
-  const line = /^#\s+skylark (gateway .*)$/m.exec(readFileSync(CONFIG, "utf8"))?.[1] ?? "";
-  assert.ok(readFileSync(join(support.root, "docs/operate/deploy.md"), "utf8").includes(`skylark ${line}\n`), line);
-  const args = line.replace(/--dir \S+/, "--json --dir").split(" ");
-  const child = spawn(support.binary(), [...args, home.path], { stdio: ["ignore", "pipe", "inherit"] });
-  children.add(child);
-  const [ready] = await Promise.race([once(createInterface({ input: child.stdout }), "line"), once(child, "exit")]);
-  return { child, fragment: new URL(JSON.parse(ready).playground).hash };
+/**
+ * Starts a Raft node with the flags in the header of the nginx configuration.
+ *
+ * @param {number} id
+ */
+function startNode(id) {
+  const flags = /^#\s+(--front-door .*)$/m.exec(readFileSync(CONFIG, "utf8"))?.[1].replace("0.0.0.0", IPS[id]);
+  const peers = IPS.map((ip, peer) => `n${peer}-${ip}:40911`).join(";");
+  const raft = `--enable-dleger-commit-log true --d-leger-group g --d-leger-peers ${peers} --d-leger-self-id n${id}`;
+  const args = `broker --insecure --listen ${IPS[id]}:10911 ${raft} ${flags} --dir`.split(" ");
+  return support.serve(home, [...args, join(home.path, `n${id}`)], { SKYLARK_TOKEN: TOKEN });
+}
+
+async function findLeader() {
+  const isLeader = async (ip) => /^skylark_master\{.* 1$/m.test(await (await fetch(`http://${ip}:10911/metrics`)).text());
+  return (await support.waitFor("a leader", async () => (await Promise.all(IPS.map(isLeader))).indexOf(true) + 1)) - 1;
 }
 
 /**
@@ -53,7 +62,7 @@ async function startGateway() {
  */
 async function startNginx(directives = "") {
   const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path temp;`).join(" ");
-  const http = `access_log access.log; ${paths} ${directives} include "${CONFIG}";`;
+  const http = `access_log access.log; proxy_bind 10.0.0.9; ${paths} ${directives} include "${CONFIG}";`;
   const main = `daemon off; master_process off; pid nginx.pid; error_log error.log; events {} http { ${http} }`;
   writeFileSync(join(home.path, "nginx.conf"), main);
   const child = spawn("nginx", ["-p", home.path, "-c", "nginx.conf", "-e", "stderr"], { stdio: "inherit" });
@@ -77,14 +86,16 @@ const files = "-addext subjectAltName=DNS:mq.example.org -out tls/mq.example.org
 execFileSync("openssl", `${request} ${files}`.split(" "), { cwd: home.path, stdio: "pipe" });
 const ca = readFileSync(join(home.path, "tls/mq.example.org.pem"));
 
-const server = await support.startServerIn(support.folder(), "127.0.0.1:9876", "127.0.0.1:10911");
-let gateway = await startGateway();
+for (const ip of [...IPS, "10.0.0.9"]) execFileSync("ip", ["address", "add", ip, "dev", "lo"]);
+const namesrv = await support.serve(support.folder(), ["namesrv"]);
+let nodes = await Promise.all([0, 1, 2].map(startNode));
+await findLeader();
 let nginx = await startNginx();
 const args = CHROMIUM_OPTIONS.args.map((arg) => arg.replace("EXCLUDE localhost", "$&, EXCLUDE mq.example.org"));
 const browser = await chromium.launch({ ...CHROMIUM_OPTIONS, args });
-const url = `${BASE}?gateway${gateway.fragment}`;
+const url = `${BASE}?gateway#token=${TOKEN}`;
 after(async () => {
-  await Promise.all([browser.close(), server.stop(), ...[...children].map(stop)]);
+  await Promise.all([browser.close(), namesrv.stop(), ...nodes.map((node) => node.kill()), ...[...children].map(stop)]);
   home.remove();
 });
 
@@ -98,8 +109,8 @@ test("the npm package sends and consumes through the proxy", async (t) => {
   assert.ok(Buffer.from(value.body).equals(body));
 });
 
-test("the playground works under the prefix, and reconnects after the gateway restarts", async (t) => {
-  const address = `https://mq.example.org/mq${gateway.fragment}`;
+test("the playground works under the prefix, and reconnects after all nodes restart", async (t) => {
+  const address = `https://mq.example.org/mq#token=${TOKEN}`;
   const { page, faults, close } = await support.openPage(browser, "about:blank", { ignoreHTTPSErrors: true });
   t.after(close);
   /** @type {string[]} */
@@ -111,22 +122,50 @@ test("the playground works under the prefix, and reconnects after the gateway re
   await messageRow(page, "through the proxy").waitFor();
   await page.screenshot({ path: join(support.target, "screenshots", "proxy.png") });
   assert.deepEqual(faults, []);
-  assert.ok(sockets.some((socket) => socket.includes("to=127.0.0.1%3A10911")));
   assert.deepEqual(new Set(sockets.map((socket) => socket.split("?")[0])), new Set(["wss://mq.example.org/mq/ws"]));
 
   // The proxy's 502 must not be mistaken for a rejected token, after which the page would stop retrying.
   const rejected = page.waitForResponse((response) => response.status() === 502);
-  await stop(gateway.child);
+  await Promise.all(nodes.map((node) => node.kill()));
   await rejected;
-  gateway = await startGateway();
+  nodes = await Promise.all([0, 1, 2].map(startNode));
   await support.live(page);
+});
+
+test("a page sends and streams over HTTP after a failover", async (t) => {
+  const { page, close } = await support.openPage(browser, `${BASE}livez`, { ignoreHTTPSErrors: true });
+  t.after(close);
+  const roundTrip = async ({ body, headers }) => {
+    if (!(await fetch("topics/news", { method: "POST", body, headers })).ok) return false;
+    let events = "";
+    const response = await fetch("topics/news?from=first", { headers });
+    for await (const text of response.body.pipeThrough(new TextDecoderStream())) {
+      events += text;
+      if (events.includes('"before"') && events.includes(`"${body}"`)) return true;
+    }
+    return false;
+  };
+  const headers = { Authorization: `Bearer ${TOKEN}` };
+  await support.waitFor("a round trip", () => page.evaluate(roundTrip, { body: "before", headers }));
+  const leader = await findLeader();
+  await nodes[leader].kill();
+  await support.waitFor("a round trip", () => page.evaluate(roundTrip, { body: "after", headers }));
+});
+
+test("a gRPC call reaches a broker, which requires users behind a proxy", async (t) => {
+  const session = connectHttp2(BASE, { ca });
+  t.after(() => session.destroy());
+  const path = "/apache.rocketmq.v2.MessagingService/Heartbeat";
+  const call = session.request({ ":method": "POST", ":path": path, "content-type": "application/grpc" });
+  const [headers] = await once(call.end(), "response");
+  assert.match(headers["grpc-message"], /needs a user/);
 });
 
 test("the proxy requires the token from programs, hides the metrics and does not log the token", async () => {
   await assert.rejects(connect(`${BASE}?gateway`, { ca }), /403/);
-  assert.deepEqual([await statusOf("readyz"), await statusOf("metrics")], [200, 404]);
+  assert.deepEqual([await statusOf("livez"), await statusOf("metrics")], [200, 404]);
   const logs = ["access.log", "error.log"].map((name) => readFileSync(join(home.path, name), "utf8")).join("");
-  assert.ok(logs.includes("/mq/") && !logs.includes(gateway.fragment.replace("#token=", "")), logs);
+  assert.ok(logs.includes("/mq/") && !logs.includes(TOKEN), logs);
 });
 
 test("the npm package sends the URL's credentials to a proxy that requires them", async () => {

@@ -31,7 +31,7 @@ function describe(view, handle) {
   };
 }
 
-async function open({ kind, endpoint, user, secret, topics, group, tags, sql, callbacks }) {
+async function open({ kind, endpoint, user, secret, tls, topics, group, tags, sql, callbacks }) {
   // Reports a listener or checker call, and waits until the test resolves it.
   const callback = (view) =>
     new Promise((resolve) => emit({ to: callbacks, result: describe(view, register(resolve)) }));
@@ -42,7 +42,7 @@ async function open({ kind, endpoint, user, secret, topics, group, tags, sql, ca
     consume: async (view) => ((await callback(view)) ? ConsumeResult.SUCCESS : ConsumeResult.FAILURE),
   };
   const sessionCredentials = user && { accessKey: user, accessSecret: secret };
-  const config = { endpoints: endpoint, namespace: "", sessionCredentials };
+  const config = { endpoints: endpoint, namespace: "", sessionCredentials, sslEnabled: tls };
   if (kind === "litePush") {
     const builder = new LitePushConsumerBuilder().setClientConfiguration(config).setConsumerGroup(group);
     return builder.bindTopic(topics[0]).setMessageListener(messageListener).build();

@@ -78,9 +78,9 @@ def create_client(request):
         expression = rocketmq.FilterExpression(request["tags"])
     filters = dict.fromkeys(topics, expression)
     constructors = {
-        "producer": lambda: rocketmq.Producer(config, topics, callbacks),
+        "producer": lambda: rocketmq.Producer(config, topics, callbacks, tls_enable="tls" in request),
         "simple": lambda: rocketmq.SimpleConsumer(config, group, filters, POLL_SECONDS),
-        "push": lambda: rocketmq.PushConsumer(config, group, callbacks, filters),
+        "push": lambda: rocketmq.PushConsumer(config, group, callbacks, filters, tls_enable="tls" in request),
         "liteSimple": lambda: rocketmq.LiteSimpleConsumer(topics[0], config, group, POLL_SECONDS),
         "litePush": lambda: rocketmq.LitePushConsumer(config, group, topics[0], callbacks),
     }

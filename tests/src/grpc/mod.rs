@@ -222,6 +222,7 @@ pub struct Response {
     pub http_status: u16,
     pub grpc_status: Option<u32>,
     pub grpc_message: String,
+    pub accept_encoding: Option<String>,
     /// The HTTP/2 error that ended the stream or the connection.
     pub error: Option<String>,
     pub messages: Vec<Proto>,
@@ -252,6 +253,7 @@ impl Response {
     fn read_status(&mut self, headers: &HeaderMap) {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         if let Some(status) = text("grpc-status") {
+            self.accept_encoding = text("grpc-accept-encoding").map(Into::into);
             self.grpc_status = status.parse().ok();
             self.grpc_message = text("grpc-message").unwrap_or_default().into();
         }

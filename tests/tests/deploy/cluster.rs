@@ -37,7 +37,7 @@ mount -o remount,ro "$root"
 exec chroot --userspec="$user:$user" "$root" env -i PATH=/opt/bin:/usr/bin "$@"
 "#;
 
-const MAX_CONTAINERS: usize = 6;
+const MAX_CONTAINERS: usize = 7;
 /// Interval between probes, each of which starts a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -18,6 +18,7 @@ pub enum Role {
     NameServer,
     Broker,
     Prometheus,
+    Balancer,
 }
 
 pub struct Container {
@@ -56,6 +57,9 @@ pub fn compose(dir: &TempDir) -> Vec<Container> {
         let role = if text(&service["image"]).starts_with("prom/prometheus:") {
             command.insert(0, "prometheus".into());
             Role::Prometheus
+        } else if text(&service["image"]).starts_with("haproxy:") {
+            command[0].insert_str(0, "/usr/sbin/");
+            Role::Balancer
         } else {
             command.splice(0..0, dockerfile_command("ENTRYPOINT"));
             role_of(&command)
@@ -74,11 +78,13 @@ pub fn compose(dir: &TempDir) -> Vec<Container> {
             };
             Mount { source, target: parts[1].into(), is_read_only: parts.get(2) == Some(&"ro") }
         });
-        let published: Vec<_> = text(&service["ports"][0]).split(':').collect();
-        let ["127.0.0.1", host_port, port] = published[..] else { panic!("{name} is not published on loopback") };
-        assert!(role != Role::Broker || host_port == port, "{name} advertises a port that the host does not have");
+        let published =
+            service["ports"][0].as_str().and_then(|ports| ports.strip_prefix("127.0.0.1:")?.split(':').next_back());
+        assert_eq!(published.is_some(), matches!(role, Role::Balancer | Role::Prometheus), "the ports of {name}");
+        let port = published
+            .or(environment.get("PORT").map(String::as_str))
+            .map_or(10911, |port| port.parse().expect("a port"));
         assert!(service["healthcheck"]["test"].is_null(), "{name} does not use the image's health check");
-        let port = port.parse().expect("a port");
         Container {
             role,
             names: vec![name.clone()],
@@ -111,6 +117,10 @@ pub fn kubernetes(dir: &TempDir) -> Vec<Container> {
         assert_eq!(service["selector"], spec["template"]["metadata"]["labels"]);
         assert_eq!(spec["selector"]["matchLabels"], spec["template"]["metadata"]["labels"]);
         assert_eq!(spec["podManagementPolicy"], "Parallel");
+        // Kubernetes before 1.34 ignores minReadySeconds for parallel pods, and by default counts tainted nodes as empty.
+        let template = &spec["template"]["spec"];
+        assert_eq!(template["containers"][0]["readinessProbe"]["initialDelaySeconds"], 35);
+        assert_eq!(template["topologySpreadConstraints"][0]["nodeTaintsPolicy"], "Honor");
         let ordinals = 0..spec["replicas"].as_u64().expect("replicas");
         pods.extend(ordinals.map(|ordinal| pod(dir, set, text(&kustomization["namespace"]), ordinal)));
     }

@@ -216,3 +216,13 @@ fn higher_priorities_are_received_first() {
         assert_eq!(ids(&receive_some(client, &request)), [format!("A{priority}")]);
     }
 }
+
+#[test]
+fn refusal_of_a_compressed_message_names_the_accepted_encoding() {
+    let cluster = skylark_tests::Cluster::builder().combined().start();
+    let client = Client::connect(&cluster.namesrv.broker);
+    let mut call = client.open("Heartbeat");
+    call.send_bytes(&b"\x01\0\0\0\0"[..], false);
+    let response = call.finish();
+    assert_eq!((response.grpc_status, response.accept_encoding.as_deref()), (Some(12), Some("identity")));
+}

@@ -20,13 +20,13 @@ use serde_json::{Value, json};
 use skylark_tests::{GrpcClient, TempDir, wait_for};
 
 /// The longest wait for one event.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(50);
+pub const TIMEOUT: Duration = Duration::from_secs(50);
 
 type Channels = Arc<Mutex<HashMap<usize, Sender<Value>>>>;
 
 /// A driver process, which is killed on drop.
-pub(super) struct Driver {
-    pub(super) client: GrpcClient,
+pub struct Driver {
+    pub client: GrpcClient,
     child: Child,
     stdin: Mutex<ChildStdin>,
     channels: Channels,
@@ -40,7 +40,7 @@ pub(super) struct Driver {
 impl Driver {
     /// Returns one driver for each client. Tests that run at the same time share them, except for Node.js: that client
     /// crashes its process if a server stops right after the client's shutdown, as happens at the end of a test.
-    pub(super) fn all() -> [Arc<Self>; 4] {
+    pub fn all() -> [Arc<Self>; 4] {
         static SHARED: Mutex<[Weak<Driver>; 4]> = Mutex::new([const { Weak::new() }; 4]);
         let mut shared = lock(&SHARED);
         GrpcClient::ALL.map(|client| {
@@ -52,7 +52,11 @@ impl Driver {
         })
     }
 
-    pub(super) fn start(client: GrpcClient) -> Self {
+    pub fn start(client: GrpcClient) -> Self {
+        Self::start_with(client, &[])
+    }
+
+    pub fn start_with(client: GrpcClient, environment: &[(&str, &str)]) -> Self {
         let source = match client {
             GrpcClient::Java => "Driver.java",
             GrpcClient::Go => "driver.go",
@@ -62,7 +66,7 @@ impl Driver {
         let home = TempDir::new();
         let stderr = File::create(home.join("stderr.txt")).expect("create the driver's stderr file");
         let mut command = client.program(&client.project().join(source)).command(home.path());
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
+        command.envs(environment.iter().copied()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = command.spawn().expect("start the driver");
         let stdin = Mutex::new(child.stdin.take().expect("stdin is piped"));
         let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
@@ -85,12 +89,12 @@ impl Driver {
     }
 
     /// Keeps the client's logs after the driver stops.
-    pub(super) fn keep_logs(&self) {
+    pub fn keep_logs(&self) {
         self.home.keep();
     }
 
     /// Starts a producer or consumer with the arguments of an `open` request.
-    pub(super) fn open(&self, mut arguments: Value) -> Result<Client<'_>, String> {
+    pub fn open(&self, mut arguments: Value) -> Result<Client<'_>, String> {
         let slot = self.next_slot.fetch_add(1, Ordering::Relaxed) % self.startup_slots.len();
         let _slot = lock(&self.startup_slots[slot]);
         let (id, callbacks) = self.channel();
@@ -99,7 +103,7 @@ impl Driver {
     }
 
     /// Runs the operation `op` on the object with the handle `target`.
-    pub(super) fn call(&self, op: &str, target: &Value, arguments: Value) -> Result<Value, String> {
+    pub fn call(&self, op: &str, target: &Value, arguments: Value) -> Result<Value, String> {
         let mut response = self.next(&self.request(op, target, arguments), op, TIMEOUT);
         match response["error"].as_str() {
             Some(error) => Err(error.to_owned()),
@@ -145,70 +149,70 @@ impl Drop for Driver {
 
 /// A producer or consumer in a driver. Messages are JSON objects with the fields `topic`, `body`, `tag`, `keys`,
 /// `properties`, `group`, `lite`, `deliverAt` and `priority`. Received ones add `handle`, `id`, `bornAt` and `attempt`.
-pub(super) struct Client<'a> {
+pub struct Client<'a> {
     driver: &'a Driver,
     handle: Value,
     callbacks: Receiver<Value>,
 }
 
 impl Client<'_> {
-    pub(super) fn try_call(&self, op: &str, arguments: Value) -> Result<Value, String> {
+    pub fn try_call(&self, op: &str, arguments: Value) -> Result<Value, String> {
         self.driver.call(op, &self.handle, arguments)
     }
 
     #[track_caller]
-    pub(super) fn call(&self, op: &str, arguments: Value) -> Value {
+    pub fn call(&self, op: &str, arguments: Value) -> Value {
         self.try_call(op, arguments).expect(op)
     }
 
     /// Sends a message and returns its receipt, which has the fields `id` and `recallHandle`.
     #[track_caller]
-    pub(super) fn send(&self, message: &Value) -> Value {
+    pub fn send(&self, message: &Value) -> Value {
         self.call("send", json!({"message": message}))
     }
 
     /// Polls a simple consumer until it receives one message, and leaves the message unacknowledged.
-    pub(super) fn receive(&self, invisible_seconds: u32) -> Value {
+    pub fn receive(&self, invisible_seconds: u32) -> Value {
         wait_for("a message", TIMEOUT, || {
             self.call("receive", json!({"max": 1, "invisibleSeconds": invisible_seconds})).get(0).cloned()
         })
     }
 
     #[track_caller]
-    pub(super) fn ack(&self, message: &Value) {
+    pub fn ack(&self, message: &Value) {
         self.call("ack", json!({"message": message["handle"]}));
     }
 
     /// Receives and acknowledges `count` messages with a simple consumer, one at a time.
-    pub(super) fn receive_and_ack(&self, count: usize) -> Vec<Value> {
+    pub fn receive_and_ack(&self, count: usize) -> Vec<Value> {
         (0..count).map(|_| self.receive(60)).inspect(|message| self.ack(message)).collect()
     }
 
     /// Waits for the next call of the listener or checker, which stays blocked until [`Self::resolve`].
     #[track_caller]
-    pub(super) fn next_callback(&self) -> Value {
+    pub fn next_callback(&self) -> Value {
         self.next_callback_within(TIMEOUT)
     }
 
     #[track_caller]
-    pub(super) fn next_callback_within(&self, timeout: Duration) -> Value {
+    pub fn next_callback_within(&self, timeout: Duration) -> Value {
         self.driver.next(&self.callbacks, "a listener or checker call", timeout)["result"].take()
     }
 
     /// Makes the listener return success or failure, or the checker commit or roll back.
-    pub(super) fn resolve(&self, message: &Value, success: bool) {
+    pub fn resolve(&self, message: &Value, success: bool) {
         self.driver.call("resolve", &message["handle"], json!({"success": success})).expect("resolve");
     }
 
     /// Returns the next `count` messages of a push consumer, whose listener accepts them.
     #[track_caller]
-    pub(super) fn consume(&self, count: usize) -> Vec<Value> {
+    pub fn consume(&self, count: usize) -> Vec<Value> {
         self.consume_with(count, |_| true)
     }
 
     /// Returns the next `count` deliveries to a push consumer, whose listener returns the result of `accept`.
     #[track_caller]
-    pub(super) fn consume_with(&self, count: usize, mut accept: impl FnMut(&Value) -> bool) -> Vec<Value> {
+    pub fn consume_with(&self, count: usize, mut accept: impl FnMut(&Value) -> bool) -> Vec<Value> {
         let mut messages = Vec::new();
         while messages.len() < count {
             let description = format!("the delivery after {:?}", bodies(&messages));
@@ -220,12 +224,12 @@ impl Client<'_> {
     }
 
     /// Leaves the client running until its process ends.
-    pub(super) fn abandon(mut self) {
+    pub fn abandon(mut self) {
         self.handle.take();
     }
 
     /// Shuts the client down and waits for it.
-    pub(super) fn close(mut self) {
+    pub fn close(mut self) {
         self.driver.call("close", &self.handle.take(), json!({})).expect("close");
     }
 }
@@ -238,11 +242,11 @@ impl Drop for Client<'_> {
     }
 }
 
-pub(super) fn bodies(messages: &[Value]) -> Vec<&str> {
+pub fn bodies(messages: &[Value]) -> Vec<&str> {
     messages.iter().map(|message| message["body"].as_str().expect("a body")).collect()
 }
 
-pub(super) fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
+pub fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
     items.sort();
     items
 }

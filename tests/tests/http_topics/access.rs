@@ -242,3 +242,14 @@ fn other_websites_cannot_use_a_server_without_users() {
     assert_eq!(preflight.header("access-control-allow-credentials"), None);
     http.post("/topics/t", &[APP, "Sec-Fetch-Site: cross-site", &operator], b"x").ok();
 }
+
+#[test]
+fn only_programs_are_offered_basic_and_pages_may_add_headers() {
+    let tmp = TempDir::new();
+    let server = start(&tmp, SETTINGS, &["--origin", "https://app.example"]);
+    let offers_basic = |headers: &[&str]| get(&server.broker, "/topics/inbox", headers).head.contains("Basic realm=");
+    assert_eq!([offers_basic(&[]), offers_basic(&[APP])], [true, false]);
+    let mut http = Http::connect(&server.broker);
+    http.write_head("OPTIONS", "/topics/inbox", &[APP, "Access-Control-Request-Headers: traceparent"]);
+    assert!(http.read_response().header("access-control-allow-headers").is_some_and(|it| it.contains("traceparent")));
+}

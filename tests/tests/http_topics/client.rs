@@ -15,7 +15,7 @@ pub struct Http {
 #[derive(Debug)]
 pub struct Response {
     pub status: u16,
-    head: String,
+    pub head: String,
     /// The JSON body, or `Null` if there is none.
     pub json: Value,
 }
@@ -51,6 +51,7 @@ pub fn stream(address: &str, path: &str, headers: &[&str]) -> Events {
     http.write_head("GET", path, headers);
     let response = http.read_response();
     assert_eq!((response.status, response.header("content-type")), (200, Some("text/event-stream")), "{response:?}");
+    assert_eq!(response.header("cache-control"), Some("no-store, no-transform"));
     let mut events = Events { http, lines: Vec::new(), start_id: String::new() };
     events.start_id = events.expect("start").id;
     events
@@ -166,6 +167,11 @@ impl Events {
     #[track_caller]
     pub fn body(&mut self) -> String {
         self.expect("message").data["body"].as_str().expect("a text body").into()
+    }
+
+    /// Waits until the stream ends without an `end` event.
+    pub fn assert_interrupted(mut self) {
+        while !self.http.read_chunk().is_empty() {}
     }
 
     /// Checks that the stream ends cleanly for `reason`, and returns its last id.

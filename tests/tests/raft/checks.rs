@@ -68,14 +68,14 @@ pub fn check_consumers(history: &History, violations: &mut Violations) {
     violations.add("a timer message was delivered early (DEL-5)", &history.early);
     check_canceled(history, history.consumed.keys(), violations);
 
-    let mut queues: BTreeMap<i64, Vec<&Handling>> = BTreeMap::new();
+    let mut queues: BTreeMap<_, Vec<&Handling>> = BTreeMap::new();
     for handling in &history.handlings {
-        queues.entry(handling.position.0).or_default().push(handling);
+        queues.entry((&handling.broker, handling.position.0)).or_default().push(handling);
     }
-    for (queue, mut handlings) in queues {
+    for ((_, queue), mut handlings) in queues {
         handlings.sort_by_key(|handling| handling.start_ns);
         let (mut busy_until_ns, mut next_offset) = (i64::MIN, 0);
-        for &Handling { consumer, position: (_, offset), start_ns, end_ns } in handlings {
+        for &Handling { consumer, position: (_, offset), start_ns, end_ns, .. } in handlings {
             let failed_if =
                 |failed: bool| failed.then(|| format!("consumer {consumer}, queue {queue}, offset {offset}"));
             violations.add("two consumers handled a queue at once (ORD-4)", failed_if(start_ns < busy_until_ns));

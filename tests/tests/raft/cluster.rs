@@ -25,7 +25,7 @@ pub const CHANGED_GROUP: &str = "soak-changed";
 pub const RETRY_MAX_TIMES: u32 = 3;
 
 /// Small segments and short delays, so that a run of a minute covers segment rolls, retries and transaction checks.
-const BROKER_SETTINGS: &str = "mappedFileSizeCommitLog=16777216
+pub const BROKER_SETTINGS: &str = "mappedFileSizeCommitLog=16777216
 cleanFileForciblyEnable=false
 messageDelayLevel=1s 2s 3s
 transactionTimeOut=1000

@@ -10,10 +10,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use skylark_tests::JavaClient;
+use skylark_tests::{JavaClient, TempDir};
 
 use super::TIMEOUT;
-use super::cluster::{Deployment, SECRET, USER};
+use super::cluster::{SECRET, USER};
 
 /// The kinds of message, as in Kind.java. `committed` and `aborted` are transactional messages.
 pub const KINDS: [&str; 10] =
@@ -38,6 +38,7 @@ pub struct Stored {
 /// One call of an orderly consumer's listener. The times come from one JVM's monotonic clock.
 pub struct Handling {
     pub consumer: i64,
+    pub broker: String,
     pub position: Position,
     pub start_ns: i64,
     pub end_ns: i64,
@@ -88,6 +89,7 @@ impl History {
             }
             "handled" => self.handlings.push(Handling {
                 consumer: number("consumer"),
+                broker: event["broker"].to_string(),
                 position: position(),
                 start_ns: number("start"),
                 end_ns: number("end"),
@@ -123,9 +125,10 @@ pub struct Load {
 
 impl Load {
     /// Starts the clients, and waits until both orderly consumers and the consumers of all other kinds are active.
-    pub fn start(java: JavaClient, cluster: &Deployment, seed: u64) -> Self {
-        let arguments = [&cluster.namesrv.namesrv, USER, SECRET, &(seed as i64).to_string()];
-        let mut run = java.with_tls(Some(&cluster.certificates.join("ca.pem"))).start(cluster.dir.path(), &arguments);
+    /// `dir` has the CA certificate, and gets the logs.
+    pub fn start_at(java: JavaClient, namesrv: &str, dir: &TempDir, seed: u64) -> Self {
+        let arguments = [namesrv, USER, SECRET, &(seed as i64).to_string()];
+        let mut run = java.with_tls(Some(&dir.join("ca.pem"))).start(dir.path(), &arguments);
         let (commands, history) = (run.take_stdin(), Arc::<Mutex<History>>::default());
         let shared = Arc::clone(&history);
         let reader = std::thread::spawn(move || {

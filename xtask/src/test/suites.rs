@@ -87,6 +87,15 @@ pub(super) const SUITES: &[Suite] = &[
     suite("grpc", "the official Java, Go, Node.js and Python gRPC clients", |project, run| run.modules(project, GRPC))
         .needs(&[Tool::Java, Tool::Go, Tool::Node, Tool::Python, Tool::Host], BLACK_BOX)
         .runs(Schedule::Exclusive),
+    suite("outside", "every kind of client through one port of a load balancer", |project, run| {
+        run.modules(project, "outside")
+    })
+    .needs(
+        &[Tool::Java, Tool::Go, Tool::Node, Tool::Python, Tool::Chromium, Tool::Host],
+        &[Build::Tests, Build::Server, Build::Package],
+    )
+    .runs(Schedule::Exclusive)
+    .release_only(),
     suite("browser", "the playground and the npm package in Chromium; the package in Firefox and WebKit", browser)
         .needs(
             &[Tool::Chromium, Tool::OtherBrowsers, Tool::Java, Tool::Host],
@@ -129,7 +138,8 @@ const NPM_TESTS: [&str; 4] = ["hosts", "npm", "outbox-sqlite", "runtimes"];
 
 /// Returns the suite that runs the module `name` of tests/tests.
 pub(super) fn suite_of_module(name: &str) -> &'static str {
-    let suites = [("java", JAVA), ("interop", INTEROP), ("grpc", GRPC), ("raft", "raft"), ("go", "go")];
+    let suites =
+        [("java", JAVA), ("interop", INTEROP), ("grpc", GRPC), ("raft", "raft"), ("go", "go"), ("outside", "outside")];
     let found = suites.iter().find(|(_, modules)| modules.split('|').any(|module| module == name));
     found.map_or("server", |(suite, _)| suite)
 }
@@ -271,7 +281,7 @@ fn unit(project: &Project, run: &Run<'_>) -> Result<()> {
 }
 
 fn server(project: &Project, run: &Run<'_>) -> Result<()> {
-    run.nextest(project, &format!("{SERVER_TESTS} & !test(/^({JAVA}|{INTEROP}|{GRPC}|raft|go)::/)"))
+    run.nextest(project, &format!("{SERVER_TESTS} & !test(/^({JAVA}|{INTEROP}|{GRPC}|raft|go|outside)::/)"))
 }
 
 fn wasm_suite(project: &Project, run: &Run<'_>) -> Result<()> {

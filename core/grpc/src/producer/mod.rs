@@ -7,7 +7,8 @@ mod send;
 mod tests;
 pub mod transaction;
 
-pub(crate) use recall::recall_message;
+pub(crate) use recall::{recall_message, recalled_broker};
+pub(crate) use request::first_message;
 pub use request::parse_send_request;
 pub(crate) use send::send_message;
 use skylark_core::wire::reply::{Code as Remoting, Reply};

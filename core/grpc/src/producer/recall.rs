@@ -26,6 +26,10 @@ pub(crate) async fn recall_message(
     Ok(RecallMessageResponse { status: Some(Status::ok()), message_id: message_id.into() })
 }
 
+pub(crate) fn recalled_broker(request: &RecallMessageRequest) -> Option<String> {
+    Some(broker_and_message_id(str::from_utf8(&from_base64(&request.recall_handle)?).ok()?)?.0.into())
+}
+
 /// Parses a decoded handle, which has the form `v1 TOPIC BROKER DELIVERY_TIME MESSAGE_ID`.
 fn broker_and_message_id(handle: &str) -> Option<(&str, &str)> {
     let mut fields = handle.strip_prefix("v1 ")?.split(' ');

@@ -53,6 +53,12 @@ pub fn parse_send_request(request: &Bytes, limits: &Limits, now: Unix) -> Result
     Ok(drafts)
 }
 
+pub(crate) fn first_message(request: &Bytes) -> Option<Message> {
+    let encoded = next_field(&mut &request[..], MESSAGES).ok()??;
+    check_header_size(encoded).ok()?;
+    Message::decode(request.slice_ref(encoded)).ok()
+}
+
 fn check_header_size(mut message: &[u8]) -> Result<(), Status> {
     let mut size = message.len();
     while size > MAX_HEADER_BYTES {

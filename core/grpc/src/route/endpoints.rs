@@ -33,6 +33,8 @@ pub(super) enum Failover {
     /// A Node.js producer never replaces its first route. If the replicas cannot be listed, it is treated like the Go
     /// client.
     ReplicaList,
+    /// The configured endpoint is a front door, which finds the current master of every broker.
+    FrontDoor,
 }
 
 /// The client that asks for a route, and the way in which it reached this broker.
@@ -49,6 +51,7 @@ pub(super) struct Caller<'a> {
 impl<'a> Caller<'a> {
     pub(super) fn new(host: &impl Host, configured: Option<&'a Endpoints>) -> Self {
         let failover = match session::language(host) {
+            _ if host.metadata().uses_front_door => Failover::FrontDoor,
             Language::Golang => Failover::ConfiguredEndpoint,
             Language::NodeJs if uses_addresses_as_target(&host.metadata().version) => Failover::ReplicaList,
             _ => Failover::Refresh,
@@ -73,6 +76,7 @@ impl<'a> Caller<'a> {
         let configured = self.configured.filter(|_| self.is_raft_node && shard.is_local && is_only_name).cloned();
         match self.failover {
             Failover::Refresh => master,
+            Failover::FrontDoor => self.configured.cloned().or(master),
             Failover::ConfiguredEndpoint => configured.or(master),
             Failover::ReplicaList => master
                 .clone()

@@ -10,6 +10,7 @@
 mod authenticate;
 #[cfg(feature = "raw-requests")]
 mod raw;
+mod tunnel;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -108,6 +109,9 @@ pub(super) struct Connections {
     request_timeout: u64,
     /// The configured NameServer addresses. Every other address comes from a broker's registration.
     namesrvs: Vec<String>,
+    /// The NameServer address that is a front door, and the dials that go through it, each with its connection once open.
+    front_door: Option<Arc<str>>,
+    tunnels: Vec<(LinkId, Option<ConnId>)>,
     /// The credentials that sign requests, if any.
     credentials: Option<Credentials>,
     /// Whether send requests use binary headers.
@@ -253,7 +257,11 @@ impl Connections {
         link.state = State::Dialing;
         self.dials.insert(dial, address.clone());
         timers.set(now.plus_ms(self.connect_timeout), Timer::Dial(dial));
-        self.outputs.push_back(Output::Dial { link: dial, address: address.to_string() });
+        let front_door = self.front_door.as_ref().filter(|_| self.namesrvs.iter().all(|namesrv| **namesrv != *address));
+        if front_door.is_some() {
+            self.tunnels.push((dial, None));
+        }
+        self.outputs.push_back(Output::Dial { link: dial, address: front_door.unwrap_or(&address).to_string() });
         Ok(address)
     }
 
@@ -312,7 +320,7 @@ impl Connections {
     /// Handles a dial that failed or timed out.
     pub(super) fn on_dial_failed(&mut self, now: Instant, timers: &mut Timers, dial: LinkId, reason: &str) {
         let Some(address) = self.end_dial(timers, dial) else { return };
-        let hint = advertise_hint(&self.namesrvs, &address);
+        let hint = if self.front_door.is_none() { advertise_hint(&self.namesrvs, &address) } else { "" };
         let message =
             format!("cannot connect to {address}: {reason}; check the address and that the server is running{hint}");
         self.back_off(now, &address, &ClientError::new(ErrorKind::Connect, message));
@@ -507,6 +515,7 @@ impl Connections {
     fn end_dial(&mut self, timers: &mut Timers, dial: LinkId) -> Option<Arc<str>> {
         let address = self.dials.remove(&dial)?;
         timers.unset(&Timer::Dial(dial));
+        self.cancel_tunnel(dial);
         Some(address)
     }
 

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use skylark_core::auth::Cidr;
-use skylark_core::settings::TlsClient;
+use skylark_core::settings::{TlsClient, TlsMode};
 
 use super::paths::parse_string;
 use crate::cli::CommandError;
-use crate::server::relay::{Relay, parse_network};
+use crate::server::forward::{Relay, parse_network};
 use crate::tls::Connector;
 
 const LOOPBACK_NETWORKS: [&str; 2] = ["127.0.0.0/8", "::1"];
@@ -35,7 +35,12 @@ pub(crate) struct RelayArgs {
 
 impl RelayArgs {
     /// Returns the relay for a NameServer that `command` starts on `listen`.
-    pub(crate) fn build(&self, command: &'static str, listen: SocketAddr) -> Result<Relay, CommandError> {
+    pub(crate) fn build(
+        &self,
+        command: &'static str,
+        listen: SocketAddr,
+        mode: TlsMode,
+    ) -> Result<Relay, CommandError> {
         let mut allowed = self.allow.clone();
         // The clients of a loopback port can reach the other loopback ports anyway. Remote clients cannot (SEC-12).
         if listen.ip().to_canonical().is_loopback() {
@@ -44,6 +49,6 @@ impl RelayArgs {
         let [trust, cert, key] = [&self.relay_tls_ca, &self.relay_tls_cert, &self.relay_tls_key]
             .map(|path| path.clone().unwrap_or_default());
         let tls = Connector::new(&TlsClient { enable: self.relay_tls, verify: false, trust, cert, key })?;
-        Ok(Relay { command, allowed, tls, tls_flag: "--relay-tls" })
+        Ok(Relay { command, allowed, tls, tls_flag: "--relay-tls", requires_tls: mode == TlsMode::Enforcing })
     }
 }

@@ -1,7 +1,7 @@
 //! `skylark broker`: runs a broker that registers with external NameServers.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +11,13 @@ use skylark_core::output::Resync;
 use tokio::runtime::Runtime;
 use tracing::warn;
 
-use crate::cli::CommandError;
 use crate::cli::serve::{self, RunningBroker, ServeArgs, ShutdownSignal, connect_address};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::BrokerSchema;
 use crate::cli::token::load_token;
+use crate::cli::{CommandError, front_door};
 use crate::server::http::HttpRouter;
+use crate::server::http::assets::Assets;
 use crate::server::listen::Listener;
 use crate::server::replication_port;
 use crate::server::reserved_port::ReservedPort;
@@ -38,6 +39,9 @@ pub(crate) struct Broker {
     /// Address to listen on; port 0 picks a free port [default: 127.0.0.1:10911].
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::parse_listen_address)]
     listen: Option<SocketAddr>,
+    /// Serve the front door's console from this directory instead of the embedded files.
+    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = crate::cli::args::paths::parser(), hide = true)]
+    www: Option<PathBuf>,
     #[command(flatten)]
     server: ServeArgs,
     #[command(flatten)]
@@ -49,6 +53,7 @@ pub(crate) struct Broker {
 struct RestartState {
     /// The bound listen address and replication port, which a restart reuses. `None` before the first start.
     ports: Option<(SocketAddr, u16)>,
+    front_door: Option<SocketAddr>,
     /// Keeps the kernel from giving a port that it picked to another socket during a restart.
     reserved: Vec<ReservedPort>,
     /// The log truncation or reset to apply before the broker restarts.
@@ -81,11 +86,16 @@ impl Broker {
         }
         let listen = SocketAddr::new(config.listen_ip, config.listen_port);
         self.server.check_exposure(&[listen], &config.auth, &config.tls)?;
-        let mut listener =
-            Listener::bind_broker(listen, config.vip_port, "--listen").await?.with_tls(Acceptor::start(&config.tls)?);
+        front_door::check(&config).map_err(CommandError::Usage)?;
+        let tls = Acceptor::start(&config.tls)?;
+        let mut listener = Listener::bind_broker(listen, config.vip_port, "--listen").await?.with_tls(tls.clone());
         restart.reserved.extend(listener.take_reserved());
         let (listener, mut replication) = replication_port::bind(&mut config, listener).await?;
         restart.reserved.extend(replication.iter_mut().flat_map(Listener::take_reserved));
+        config.front_door_listen = restart.front_door.or(config.front_door_listen);
+        let mut door = front_door::bind(&config, &self.server, tls).await?;
+        restart.front_door = door.as_ref().map(Listener::address);
+        restart.reserved.extend(door.iter_mut().flat_map(Listener::take_reserved));
         let connector = Connector::new(&config.tls_client)?;
         let (address, summary) = (listener.address(), serve::summary(&config));
         if let Some(resync) = restart.resync.take()
@@ -97,18 +107,22 @@ impl Broker {
         let acl = serve::initial_acl(&config.auth, opened.users())?;
         let rotate_token = self.server.new_token && restart.ports.is_none();
         let token = load_token(Some(Path::new(&config.store_dir)), rotate_token)?;
-        let router = HttpRouter::new(false, token, vec![], &self.server.origin);
+        let router = HttpRouter::new(false, token.clone(), vec![], &self.server.origin);
         let router = Arc::new(router.with_advertised(config.advertise.as_deref()).with_acl(&acl));
         let ports = (address, config.ha_port);
         let running = RunningBroker::start(config, opened, listener, replication, router, connector)?;
+        let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
+        let door = door.map(|door| front_door::start(door, &running, &token, &self.server, assets));
+        let address = connect_address(address).to_string();
         if restart.ports.replace(ports).is_some() {
             // This is a restart, so the startup message has already been printed.
         } else if self.server.json {
-            serve::print_ready_json(&[("broker", &connect_address(address).to_string())]);
+            let door = door.as_deref().map(|door| ("frontDoor", door));
+            serve::print_ready_json(&[&[("broker", &*address)], door.as_slice()].concat());
         } else {
+            let door = door.map(|door| format!(", and its front door on {door}")).unwrap_or_default();
             crate::cli::output::announce(format!(
-                "The broker is listening on {} ({summary}). Press Ctrl-C to stop.",
-                connect_address(address)
+                "The broker is listening on {address} ({summary}){door}. Press Ctrl-C to stop."
             ));
         }
         tokio::select! {

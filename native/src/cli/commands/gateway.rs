@@ -5,18 +5,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use skylark_core::auth::{AccessControl, AuthConfig, Users};
+use futures::FutureExt as _;
+use skylark_core::auth::{AccessControl, AuthConfig, Networks, Users, networks};
 use skylark_core::settings::{TlsMode, TlsServer};
 
 use crate::cli::serve::{self, ServeArgs, ShutdownSignal, connect_address, playground_url};
 use crate::cli::token::load_token;
 use crate::cli::{ClusterArgs, CommandError};
-use crate::gateway;
 use crate::server::acl::SharedAcl;
+use crate::server::budget::Budgets;
+use crate::server::forward::directory::Directory;
+use crate::server::forward::{Forwarder, Relay, parse_network};
 use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::listen::Listener;
-use crate::server::relay::{Relay, parse_network};
 
 /// Options for `skylark gateway`.
 #[derive(Debug, Args)]
@@ -31,6 +33,9 @@ pub(crate) struct Gateway {
     /// are blocked.
     #[arg(long, value_name = "NETWORK", value_parser = parse_network)]
     allow: Vec<skylark_core::auth::Cidr>,
+    /// Proxies whose X-Forwarded-For or PROXY protocol header names the client, separated by commas.
+    #[arg(long, value_name = "NETWORKS", value_parser = networks)]
+    trusted_proxies: Option<Networks>,
     /// Accept browser clients that do not have the playground token. Use this only if the cluster has authentication
     /// enabled.
     #[arg(long)]
@@ -65,20 +70,15 @@ impl Gateway {
             .for_gateway()
             .with_acl(&acl)
             .with_assets(assets.clone());
-        let namesrvs = self.cluster.namesrv.split(';').map(ToOwned::to_owned).collect();
-        let gateway = gateway::Gateway {
-            router: Arc::new(router),
-            client: self.cluster.connect().await?,
-            namesrvs,
-            relay: Relay {
-                command: "gateway",
-                allowed: self.allow,
-                tls: self.cluster.tls.connector()?,
-                tls_flag: "--tls",
-            },
-            brokers: tokio::sync::Mutex::default(),
-        };
-        tokio::spawn(gateway.serve(listener));
+        // Fail at the start if no NameServer accepts these settings.
+        drop(self.cluster.connect().await?);
+        let (config, tls) = (self.cluster.client_config()?, self.cluster.tls.connector()?);
+        let directory = Directory::new(config.namesrvs, config.credentials, self.cluster.auth.tokens(), tls.clone());
+        let relay = Relay { command: "gateway", allowed: self.allow, tls, tls_flag: "--tls", requires_tls: false };
+        let (forwarder, budgets) = (Forwarder::for_relay(directory, relay), Arc::<Budgets>::default());
+        let remoting = Box::new(move |accepted| Arc::clone(&forwarder).relay(accepted).boxed());
+        let listener = listener.with_proxies(&self.trusted_proxies.unwrap_or_default());
+        tokio::spawn(listener.serve_with(Arc::clone(&budgets), Arc::new(router), Box::new(budgets), remoting));
         assets.warn_if_missing();
         let url = playground_url(address, TlsMode::Disabled, &token).replace("/#", "/?gateway#");
         if self.server.json {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use clap::Args;
 
 use skylark_core::auth::Users;
-use skylark_core::settings::TlsMode;
 
 use crate::cli::CommandError;
 use crate::cli::args::relay::RelayArgs;
@@ -15,12 +14,14 @@ use crate::cli::serve::{self, ServeArgs, ShutdownSignal, connect_address, playgr
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::NamesrvSchema;
 use crate::cli::token::load_token;
+use crate::server::forward::Forwarder;
+use crate::server::forward::directory::Directory;
+use crate::server::forward::namesrv::NamesrvRelay;
 use crate::server::grpc::{Grpc, GrpcNamesrv};
 use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
-use crate::server::relay::namesrv::NamesrvRelay;
 use crate::store::NamesrvStore;
 use crate::tls::Acceptor;
 
@@ -56,7 +57,8 @@ impl Namesrv {
         let config = self.settings.load()?;
         let listen = SocketAddr::new(config.listen_ip, config.listen_port);
         self.server.check_exposure(&[listen], &config.auth, &config.tls)?;
-        let relay = self.relay.build(if self.server.attached { "cluster" } else { "namesrv" }, listen)?;
+        let relay =
+            self.relay.build(if self.server.attached { "cluster" } else { "namesrv" }, listen, config.tls.mode)?;
         let listener = Listener::bind(listen, "--listen").await?.with_tls(Acceptor::start(&config.tls)?);
         let store = self.dir.as_deref().map(NamesrvStore::open).transpose()?;
         let (address, token) = (listener.address(), load_token(self.dir.as_deref(), self.server.new_token)?);
@@ -65,17 +67,12 @@ impl Namesrv {
         let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
         let router = Arc::new(router.with_assets(assets.clone()).with_relayed_networks(self.relay.allow));
         let url = playground_url(address, config.tls.mode, &token);
-        let requires_tls = config.tls.mode == TlsMode::Enforcing;
+        let listener = listener.with_proxies(&config.trusted_proxies);
         let engine = start_namesrv(config, store, Arc::clone(&router))?;
-        let grpc = GrpcNamesrv {
-            engine: Arc::clone(&engine),
-            acl,
-            tls: relay.tls.clone(),
-            requires_tls,
-            message_broker: None.into(),
-        };
-        let listener = listener.with_grpc(Grpc::Namesrv(Arc::new(grpc)));
-        let relay = NamesrvRelay { relay, namesrv: Arc::clone(&engine), requires_tls, local_broker: None };
+        let forwarder = Forwarder::for_relay(Directory::of_namesrv(&engine), relay);
+        let grpc = GrpcNamesrv { forwarder: Arc::clone(&forwarder), acl, message_broker: None.into() };
+        let (listener, relay) =
+            (listener.with_grpc(Grpc::Namesrv(Arc::new(grpc))), NamesrvRelay { forwarder, local_broker: None });
         tokio::spawn(
             listener.with_relay(relay).with_topics(Topics::Namesrv(Arc::clone(&engine))).serve(engine, router),
         );

@@ -15,7 +15,6 @@ use skylark_core::settings::{ClientAuth, TlsClient, TlsMode};
 use skylark_core::wire::sign::Credentials;
 
 use crate::bridge::{Access, Dialer};
-use crate::cli::CommandError;
 use crate::cli::args::grpc_port::GrpcPortArgs;
 use crate::cli::args::relay::RelayArgs;
 use crate::cli::serve::{
@@ -25,12 +24,15 @@ use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::bridge::PreparedBridge;
 use crate::cli::settings::schema::UpSchema;
 use crate::cli::token::load_token;
+use crate::cli::{CommandError, front_door};
+use crate::server::forward::Forwarder;
+use crate::server::forward::directory::Directory;
+use crate::server::forward::namesrv::NamesrvRelay;
 use crate::server::grpc::Grpc;
 use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
-use crate::server::relay::namesrv::NamesrvRelay;
 use crate::server::replication_port;
 use crate::store::NamesrvStore;
 use crate::tls::{Acceptor, Connector};
@@ -88,9 +90,13 @@ impl Up {
         }
         config.validate().map_err(|message| CommandError::Usage(message.into()))?;
         let connector = namesrv_connector(&config)?;
-        let relay = self.relay.build("up", self.namesrv)?;
-        let namesrv_listener = Listener::bind(self.namesrv, "--namesrv").await?.with_tls(tls.clone());
-        let broker_listener = Listener::bind_broker(broker, config.vip_port, "--broker").await?.with_tls(tls);
+        let relay = self.relay.build("up", self.namesrv, config.tls.mode)?;
+        let namesrv_listener = Listener::bind(self.namesrv, "--namesrv")
+            .await?
+            .with_tls(tls.clone())
+            .with_proxies(&config.trusted_proxies);
+        let broker_listener = Listener::bind_broker(broker, config.vip_port, "--broker").await?.with_tls(tls.clone());
+        let door = front_door::bind(&config, &self.server, tls).await?;
         let grpc_listener = self.grpc.bind(self.namesrv, broker).await?;
         let grpc = grpc_listener.as_ref().map(|listener| connect_address(listener.address()).to_string());
         let (namesrv, broker) = (namesrv_listener.address(), broker_listener.address());
@@ -130,8 +136,8 @@ impl Up {
         let local = Endpoint { credentials: config.auth.inner.clone(), ..Endpoint::new(config.namesrvs.clone()) };
         let running =
             RunningBroker::start(config, opened, broker_listener, replication, broker_router, connector.clone())?;
-        let (requires_tls, local_broker) = (mode == TlsMode::Enforcing, Some(running.broker.clone()));
-        let relay = NamesrvRelay { relay, namesrv: Arc::clone(&engine), requires_tls, local_broker };
+        let forwarder = Forwarder::for_relay(Directory::of_namesrv(&engine), relay);
+        let relay = NamesrvRelay { forwarder, local_broker: Some(running.broker.clone()) };
         let topics = Topics::Broker(Arc::clone(&running.topics));
         let namesrv_listener = namesrv_listener.with_grpc(Grpc::Broker(Arc::clone(&running.grpc)));
         tokio::spawn(namesrv_listener.with_relay(relay).with_topics(topics).serve(engine, namesrv_router));
@@ -139,6 +145,7 @@ impl Up {
             result = running.wait_registered() => result?,
             () = shutdown.wait() => return running.stop().await,
         }
+        let door = door.map(|door| front_door::start(door, &running, &token, &self.server, assets.clone()));
         let bridge_summary = bridge.as_ref().map(PreparedBridge::summary);
         // The advertised address is for other hosts, and may not be reachable from this one.
         let alias = running.broker.advertised.clone().map(|address| (address, connect_address(broker).to_string()));
@@ -150,6 +157,7 @@ impl Up {
             let (namesrv, broker) = (connect_address(namesrv).to_string(), connect_address(broker).to_string());
             let mut values = vec![("namesrv", &*namesrv), ("broker", &broker), ("playground", &playground)];
             values.extend(grpc.as_deref().filter(|_| self.grpc.is_explicit()).map(|address| ("grpc", address)));
+            values.extend(door.as_deref().map(|address| ("frontDoor", address)));
             serve::print_ready_json(&values);
         } else {
             let mut lines = vec![
@@ -158,6 +166,7 @@ impl Up {
                 format!("  Broker      {} ({summary})", connect_address(broker)),
             ];
             lines.extend(grpc.map(|address| format!("  gRPC        {address}")));
+            lines.extend(door.map(|address| format!("  Front door  {address}")));
             lines.extend(bridge_summary.map(|summary| format!("  Bridge      {summary}")));
             lines.push(format!("  Playground  {playground}"));
             lines.push("To send and receive a message, run in another terminal:".to_owned());

@@ -437,6 +437,9 @@ mod tests {
             "dedupWindowMs",
             "maxLogBytes",
             "whenLogFull",
+            "frontDoor",
+            "frontDoorListen",
+            "trustedProxies",
         ];
         let apache_keys = || apache_keys::keys(&[apache_keys::BROKER, apache_keys::NAMESRV]);
         let keys = BrokerSchema::SETTINGS

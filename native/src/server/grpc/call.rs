@@ -16,7 +16,7 @@ use super::limits::{MAX_REJECTED_BYTES, MIN_SLOW_TRANSFER};
 use super::peer::Peer;
 use super::session::ActiveCall;
 use super::stream::{Reset, Stream, Writer};
-use super::{Grpc, GrpcBroker, proxy, telemetry};
+use super::{Grpc, GrpcBroker, front_door, proxy, telemetry};
 use crate::server::acl::SharedAcl;
 
 /// Serves one call. The future runs in the connection's task, and ends soon after the stream is reset.
@@ -27,29 +27,43 @@ pub(super) async fn serve(grpc: &Grpc, peer: &Arc<Peer>, mut stream: Stream) {
             stream.writer.finish(Err(GrpcError::new(GrpcCode::Unimplemented, message)));
         }
         Grpc::Broker(broker) => serve_broker(broker, peer, &mut stream).await,
-        Grpc::Namesrv(namesrv) => match authenticate(&namesrv.acl, &stream.metadata) {
-            Ok(_) => {
-                peer.mark_established();
+        Grpc::Namesrv(namesrv) => {
+            if admit(&namesrv.acl, peer, &mut stream).await.is_some() {
                 Box::pin(namesrv.pass(peer, &mut stream)).await;
             }
-            Err(status) => reject(&mut stream, status).await,
-        },
+        }
+        // As for HTTP, a reverse proxy must not expose a cluster that has no users.
+        Grpc::FrontDoor(_, acl) if !acl.is_enabled() && stream.headers.contains_key("x-forwarded-for") => {
+            let message = "a gRPC call through a reverse proxy needs a user; set authenticationEnabled=true";
+            stream.writer.finish(Err(GrpcError::new(GrpcCode::Unauthenticated, message)));
+        }
+        Grpc::FrontDoor(door, acl) => {
+            if admit(acl, peer, &mut stream).await.is_some() {
+                Box::pin(front_door::serve(door, peer, &mut stream)).await;
+            }
+        }
     }
 }
 
+/// Authenticates a call, and rejects it if that fails.
+async fn admit(acl: &SharedAcl, peer: &Peer, stream: &mut Stream) -> Option<Principal> {
+    let result = authenticate(acl, &stream.metadata);
+    match &result {
+        Ok(_) => peer.mark_established(),
+        Err(status) => reject(stream, status.clone()).await,
+    }
+    result.ok()
+}
+
 async fn serve_broker(broker: &Arc<GrpcBroker>, peer: &Arc<Peer>, stream: &mut Stream) {
-    let principal = match authenticate(&broker.acl, &stream.metadata) {
-        Ok(principal) => principal,
-        Err(status) => return reject(stream, status).await,
-    };
-    peer.mark_established();
+    let Some(principal) = admit(&broker.acl, peer, stream).await else { return };
     let max_len = stream.method.max_request_bytes(broker.engine.read(|broker| broker.limits().max_body));
     let Ok(message) = stream.read_request(max_len).await else { return };
     if let Some(addresses) = proxy::broker_destinations(broker, stream.method, message.as_ref()).await {
         return Box::pin(proxy::pass(peer, stream, addresses, message, max_len)).await;
     }
     let Stream { method, headers, metadata, reader, writer } = stream;
-    let session = match peer.sessions.enter(broker, peer, metadata, principal) {
+    let session = match peer.sessions.enter(broker, peer, peer.source.of_request(headers).addrs, metadata, principal) {
         Ok(session) => session,
         Err(status) => {
             return match message {
@@ -137,7 +151,7 @@ async fn receive(host: &CallHost<'_>, session: &ActiveCall, peer: &Peer, message
         received.abandon(host);
     } else if let Some((group, bytes)) = received.abandon_as_too_slow(host) {
         warn!(
-            peer = %peer.addrs.peer, group, bytes, seconds = elapsed.as_secs(),
+            peer = %session.key.1, group, bytes, seconds = elapsed.as_secs(),
             "a gRPC consumer did not download a message before its deadline, which counts as a failed attempt; \
              raise the client's request timeout, or send smaller messages"
         );

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::task::AtomicWaker;
 use h2::{Ping, PingPong, Reason};
-use skylark_core::ids::{ConnAddrs, ConnId};
+use skylark_core::ids::ConnId;
 use skylark_core::store::StoreRequest;
 use skylark_grpc::{GrpcCode, GrpcError};
 use tokio::sync::watch;
@@ -30,56 +30,43 @@ use super::limits::{
 use super::peer::Peer;
 use super::stream::{Outgoing, Stream, Writer};
 use super::{Grpc, call};
-use crate::server::budget::{Reservation, frame_timeout};
+use crate::server::accept::Accepted;
+use crate::server::budget::frame_timeout;
 use crate::server::conn::CLOSE_TIMEOUT;
-use crate::tls::Socket;
 
 /// Maximum number of rounds before the task yields to other tasks.
 const MAX_ROUNDS: usize = 16;
 
-/// A connection that starts with the HTTP/2 preface.
-pub(crate) struct Accepted {
-    pub(crate) socket: Socket,
-    pub(crate) addrs: ConnAddrs,
-    pub(crate) reservation: Reservation,
-    /// The input that protocol detection read.
-    pub(crate) bytes: Vec<u8>,
-    /// Whether the connection is plaintext although the port requires TLS.
-    pub(crate) lacks_tls: bool,
-}
-
-impl Accepted {
-    /// Serves the connection until it closes.
-    pub(crate) async fn serve(self, grpc: Grpc) {
-        let Self { socket, addrs, reservation, bytes, lacks_tls } = self;
-        let upstreams = Upstreams::new(addrs.peer.ip(), grpc.connector());
-        let Some(peer) = Peer::new(addrs, reservation, CONNECTION_BYTES + socket.heap_size(), upstreams) else {
-            return debug!(peer = %addrs.peer, "gRPC connection rejected: the memory limit is reached");
-        };
-        let handshake = h2::server::Builder::new()
-            .max_concurrent_streams(MAX_STREAMS)
-            .max_pending_accept_reset_streams(MAX_STREAMS as usize)
-            .max_header_list_size(MAX_HEADER_BYTES)
-            .initial_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_send_buffer_size(SEND_BUFFER_BYTES)
-            .handshake(MeteredSocket::new(socket, bytes, Arc::clone(&peer)));
-        let Ok(Ok(mut h2)) = timeout(frame_timeout(0), handshake).await else {
-            return debug!(peer = %addrs.peer, "gRPC connection closed: the HTTP/2 handshake failed");
-        };
-        // The broker's shutdown waits until this receiver is dropped.
-        let mut stopped = grpc.broker().map(|broker| broker.stopped.subscribe());
-        let mut ticks = tokio::time::interval_at(Instant::now() + TICK, TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut http2 = Http2 { pings: h2.ping_pong(), h2, ticks, watchdog: Watchdog::default(), lacks_tls };
-        let mut calls = Calls::new(grpc, peer);
-        let reason = http2.run(&mut calls, &mut stopped).await;
-        debug!(peer = %addrs.peer, %reason, "gRPC connection closed");
-        // This resets all streams. Their handlers then return the messages that they can no longer deliver.
-        drop(http2);
-        calls.peer.begin_close();
-        let _ = timeout(CLEANUP_TIMEOUT, poll_fn(|cx| calls.poll_finished(cx))).await;
-    }
+/// Serves a connection that starts with the HTTP/2 preface, until it closes.
+pub(crate) async fn serve(accepted: Accepted, grpc: Grpc) {
+    let Accepted { socket, source, reservation, bytes, lacks_tls, .. } = accepted;
+    let (addrs, upstreams) = (source.addrs, Upstreams::new(source.clone(), grpc.forwarder().cloned()));
+    let Some(peer) = Peer::new(source, reservation, CONNECTION_BYTES + socket.heap_size(), upstreams) else {
+        return debug!(peer = %addrs.peer, "gRPC connection rejected: the memory limit is reached");
+    };
+    let handshake = h2::server::Builder::new()
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_pending_accept_reset_streams(MAX_STREAMS as usize)
+        .max_header_list_size(MAX_HEADER_BYTES)
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_send_buffer_size(SEND_BUFFER_BYTES)
+        .handshake(MeteredSocket::new(socket, bytes, Arc::clone(&peer)));
+    let Ok(Ok(mut h2)) = timeout(frame_timeout(0), handshake).await else {
+        return debug!(peer = %addrs.peer, "gRPC connection closed: the HTTP/2 handshake failed");
+    };
+    // The broker's shutdown waits until this receiver is dropped.
+    let mut stopped = grpc.broker().map(|broker| broker.stopped.subscribe());
+    let mut ticks = tokio::time::interval_at(Instant::now() + TICK, TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut http2 = Http2 { pings: h2.ping_pong(), h2, ticks, watchdog: Watchdog::default(), lacks_tls };
+    let mut calls = Calls::new(grpc, peer);
+    let reason = http2.run(&mut calls, &mut stopped).await;
+    debug!(peer = %addrs.peer, %reason, "gRPC connection closed");
+    // This resets all streams. Their handlers then return the messages that they can no longer deliver.
+    drop(http2);
+    calls.peer.begin_close();
+    let _ = timeout(CLEANUP_TIMEOUT, poll_fn(|cx| calls.poll_finished(cx))).await;
 }
 
 /// The reason that a connection ends.

@@ -3,20 +3,23 @@
 //! A forwarded call carries the client's own headers, so the destination authenticates and authorizes the client.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Ping, PingPong, SendStream};
 use http::{HeaderMap, Request, header};
-use skylark_grpc::metadata::{FORWARDED_FOR, MAX_HOPS, parse_timeout};
+use skylark_grpc::metadata::{FORWARDED_FOR, FRONT_DOOR, MAX_HOPS, parse_timeout};
 use skylark_grpc::{Code, Method, Status, frame};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::tls::{self, Connector};
+use crate::server::accept::Source;
+use crate::server::forward::{Client, Forwarder};
 
 const GRPC_TIMEOUT: &str = "grpc-timeout";
 /// Timeout for a broker to accept a connection and answer a ping. It leaves time to try another broker within the 3 s
@@ -29,6 +32,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Flow control windows, which bound the memory for responses that the client has not read yet.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * STREAM_WINDOW_BYTES;
+/// Number of entries at which the closed connections are forgotten.
+const MAX_IDLE_SLOTS: usize = 64;
 const MAX_HEADER_BYTES: u32 = 16 << 10;
 /// Maximum size of the response to a unary call that a handler forwards.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
@@ -36,13 +41,18 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// The connections to brokers of one client connection. They close when this value is dropped, which ends the client's
 /// sessions on those brokers.
 pub(super) struct Upstreams {
-    peer: IpAddr,
-    tls: Option<Connector>,
-    by_address: Mutex<HashMap<String, Slot>>,
+    source: Source,
+    forwarder: Option<Arc<Forwarder>>,
+    /// The connections by the addresses of the broker and the client. A proxy's connection has many clients.
+    by_address: Mutex<HashMap<(String, IpAddr), Slot>>,
 }
 
 /// The connection to one broker. Its lock is held while connecting, so that concurrent calls share a connection.
 type Slot = Arc<tokio::sync::Mutex<Option<Upstream>>>;
+
+fn is_open(slot: &Slot) -> bool {
+    slot.try_lock().is_ok_and(|slot| slot.as_ref().is_some_and(|upstream| !upstream.driver.is_finished()))
+}
 
 struct Upstream {
     sender: SendRequest<Bytes>,
@@ -56,16 +66,14 @@ impl Drop for Upstream {
 }
 
 impl Upstreams {
-    /// `peer` is the client's address, and `tls` the connector for the brokers.
-    pub(super) fn new(peer: IpAddr, tls: Option<Connector>) -> Self {
-        Self { peer: peer.to_canonical(), tls, by_address: Mutex::default() }
+    pub(super) fn new(source: Source, forwarder: Option<Arc<Forwarder>>) -> Self {
+        Self { source, forwarder, by_address: Mutex::default() }
     }
 
     /// Returns whether a connection to `address` is open.
-    pub(super) fn is_connected(&self, address: &str) -> bool {
+    pub(super) fn is_connected(&self, address: &str, headers: &HeaderMap) -> bool {
         let slots = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
-        let slot = slots.get(address).and_then(|slot| slot.try_lock().ok());
-        slot.is_some_and(|slot| slot.as_ref().is_some_and(|upstream| !upstream.driver.is_finished()))
+        slots.get(&(address.into(), self.source.of_request(headers).addrs.peer.ip())).is_some_and(is_open)
     }
 
     /// Starts a call to the broker at `address`, which must come from a NameServer.
@@ -75,16 +83,22 @@ impl Upstreams {
         method: Method,
         headers: &HeaderMap,
     ) -> Result<(ResponseFuture, SendStream<Bytes>), Status> {
-        let request = self.request(address, method, headers)?;
-        let slot = Arc::clone(
-            self.by_address.lock().unwrap_or_else(PoisonError::into_inner).entry(address.into()).or_default(),
-        );
+        let forwarder = self.forwarder.as_ref().ok_or_else(|| unreachable(address, "this port forwards nothing"))?;
+        let client = self.source.of_request(headers).client();
+        let request = Self::request(forwarder, client, address, method, headers)?;
+        let slot = {
+            let mut slots = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+            if slots.len() >= MAX_IDLE_SLOTS {
+                slots.retain(|_, slot| Arc::strong_count(slot) > 1 || is_open(slot));
+            }
+            Arc::clone(slots.entry((address.into(), client.address.ip())).or_default())
+        };
         let sender = {
             let mut slot = slot.lock().await;
             match &*slot {
                 Some(upstream) if !upstream.driver.is_finished() => upstream.sender.clone(),
                 _ => {
-                    let connected = timeout(CONNECT_TIMEOUT, Box::pin(connect(address, self.tls.as_ref()))).await;
+                    let connected = timeout(CONNECT_TIMEOUT, Box::pin(connect(forwarder, address, client))).await;
                     let upstream = connected.map_err(|_| unreachable(address, "timed out"))?;
                     slot.insert(upstream.map_err(|error| unreachable(address, error))?).sender.clone()
                 }
@@ -126,20 +140,29 @@ impl Upstreams {
         timeout(limit, call).await.map_err(|_| unreachable(address, "timed out"))?
     }
 
-    fn request(&self, address: &str, method: Method, headers: &HeaderMap) -> Result<Request<()>, Status> {
+    fn request(
+        forwarder: &Forwarder,
+        client: Client,
+        address: &str,
+        method: Method,
+        headers: &HeaderMap,
+    ) -> Result<Request<()>, Status> {
         let earlier = headers.get_all(FORWARDED_FOR).iter().map(|list| String::from_utf8_lossy(list.as_bytes()));
-        let hops = earlier.chain([self.peer.to_string().into()]).collect::<Vec<_>>().join(",");
+        let hops = earlier.chain([client.address.ip().to_string().into()]).collect::<Vec<_>>().join(",");
         if hops.split(',').count() > MAX_HOPS {
             let message = format!(
                 "the call was forwarded {MAX_HOPS} times without reaching its broker, usually because the leader is changing; retry later"
             );
             return Err(Status::new(Code::HaNotAvailable, message));
         }
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        let scheme = if forwarder.tls().is_some() { "https" } else { "http" };
         let mut request = Request::post(format!("{scheme}://{address}{}", method.path()))
             .header(header::CONTENT_TYPE, "application/grpc")
             .header(header::TE, "trailers")
             .header(FORWARDED_FOR, hops);
+        if forwarder.front_door.is_some() || headers.contains_key(FRONT_DOOR) {
+            request = request.header(FRONT_DOOR, "true");
+        }
         for (name, value) in headers {
             if name.as_str().starts_with("x-mq-") || name == header::AUTHORIZATION || name == GRPC_TIMEOUT {
                 request = request.header(name, value);
@@ -155,6 +178,21 @@ pub(super) fn send_message(stream: &mut SendStream<Bytes>, message: Bytes, is_la
     stream.send_data(message, is_last)
 }
 
+/// Queues a message of a streamed request, and waits until the broker accepts more.
+pub(super) async fn send_and_wait(stream: &mut SendStream<Bytes>, message: Bytes) -> Result<(), h2::Error> {
+    send_message(stream, message, false)?;
+    stream.reserve_capacity(1);
+    poll_fn(|cx| {
+        while stream.capacity() == 0 && matches!(ready!(stream.poll_capacity(cx)), Some(Ok(_))) {}
+        Poll::Ready(Ok(()))
+    })
+    .await
+}
+
+pub(super) fn lookup_failed(reason: String) -> Status {
+    Status::new(Code::InternalServerError, reason)
+}
+
 pub(super) fn unreachable(address: &str, cause: impl std::fmt::Display) -> Status {
     let message = format!(
         "cannot forward the call to the broker at {address}: {cause}; retry, or check that the broker is running and \
@@ -163,8 +201,13 @@ pub(super) fn unreachable(address: &str, cause: impl std::fmt::Display) -> Statu
     Status::new(Code::HaNotAvailable, message)
 }
 
-async fn connect(address: &str, tls: Option<&Connector>) -> Result<Upstream, Box<dyn std::error::Error + Send + Sync>> {
-    let (socket, _) = tls::dial(address, tls).await?;
+async fn connect(
+    forwarder: &Arc<Forwarder>,
+    address: &str,
+    client: Client,
+) -> Result<Upstream, Box<dyn std::error::Error + Send + Sync>> {
+    let (socket, replaced) =
+        (forwarder.connect(address, client).await?, Arc::clone(forwarder).replaced(address.into()));
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(STREAM_WINDOW_BYTES).initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     let (sender, mut connection) =
@@ -181,6 +224,7 @@ async fn connect(address: &str, tls: Option<&Connector>) -> Result<Upstream, Box
         tokio::select! {
             _ = connection => {}
             () = keep_alive(pings) => {}
+            () = replaced => {}
         }
     });
     Ok(Upstream { sender, driver })

@@ -15,10 +15,11 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Delivery, Request};
 use skylark_grpc::{ClientState, Host, Metadata, Method, Status};
 
-use super::forward::unreachable;
+use super::forward::{lookup_failed, unreachable};
 use super::peer::{Peer, lock};
 use super::session::Session;
 use super::{FileBroker, LogSlice};
+use crate::server::forward::directory::FRESH_ROUTE_TTL;
 use crate::server::session::NotAccepted;
 use crate::server::traits::{Admission, Machine as _};
 
@@ -154,15 +155,15 @@ impl Host for CallHost<'_> {
     }
 
     async fn route(&self, topic: &str) -> Result<Option<Arc<TopicRoute>>, Status> {
-        Box::pin(self.session.broker.routes.route(topic)).await
+        Box::pin(self.session.broker.forwarder.directory.route(topic)).await.map_err(lookup_failed)
     }
 
     async fn cluster(&self) -> Result<Arc<ClusterInfo>, Status> {
-        Box::pin(self.session.broker.routes.cluster()).await
+        Box::pin(self.session.broker.forwarder.directory.cluster(FRESH_ROUTE_TTL)).await.map_err(lookup_failed)
     }
 
     async fn absent_brokers(&self) -> Vec<String> {
-        Box::pin(self.session.broker.routes.absent_brokers()).await
+        Box::pin(self.session.broker.forwarder.directory.absent_brokers()).await
     }
 
     fn is_raft_node(&self) -> bool {

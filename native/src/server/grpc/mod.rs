@@ -12,12 +12,12 @@
 mod call;
 mod connection;
 mod forward;
+mod front_door;
 mod host;
 mod keepalive;
 mod limits;
 mod peer;
 mod proxy;
-mod routes;
 mod session;
 mod stream;
 mod telemetry;
@@ -29,16 +29,16 @@ use std::sync::Arc;
 use skylark_core::broker::Broker;
 use tokio::sync::watch;
 
-pub(crate) use self::connection::Accepted;
+pub(crate) use self::connection::serve;
 pub(crate) use self::proxy::GrpcNamesrv;
-use self::routes::Routes;
 use self::session::Sessions;
 use crate::server::acl::SharedAcl;
 use crate::server::conn::CLOSE_TIMEOUT;
 use crate::server::engine::Engine;
+use crate::server::forward::Forwarder;
+use crate::server::forward::directory::Directory;
 use crate::server::traits::Machine;
 use crate::store::{LogReader, OsFileSystem};
-use crate::tls::Connector;
 
 /// The first bytes of the HTTP/2 connection preface.
 pub(crate) const PREFACE: &[u8] = b"PRI ";
@@ -55,15 +55,16 @@ pub(crate) enum Grpc {
     Broker(Arc<GrpcBroker>),
     /// A NameServer without a broker in its process.
     Namesrv(Arc<GrpcNamesrv>),
+    FrontDoor(Arc<Forwarder>, Arc<SharedAcl>),
 }
 
 impl Grpc {
-    /// Returns the TLS connector for forwarded calls.
-    fn connector(&self) -> Option<Connector> {
+    fn forwarder(&self) -> Option<&Arc<Forwarder>> {
         match self {
             Self::None => None,
-            Self::Broker(broker) => broker.tls.clone(),
-            Self::Namesrv(namesrv) => namesrv.tls.clone(),
+            Self::Broker(broker) => Some(&broker.forwarder),
+            Self::Namesrv(namesrv) => Some(&namesrv.forwarder),
+            Self::FrontDoor(door, _) => Some(door),
         }
     }
 
@@ -73,33 +74,23 @@ impl Grpc {
     }
 }
 
-impl std::fmt::Debug for Grpc {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Grpc").finish_non_exhaustive()
-    }
-}
-
 /// The state that all gRPC connections of a broker share.
 pub(crate) struct GrpcBroker {
     engine: Arc<Engine<FileBroker>>,
     acl: Arc<SharedAcl>,
-    routes: Routes,
+    forwarder: Arc<Forwarder>,
     sessions: Sessions,
-    /// The connector for other servers.
-    tls: Option<Connector>,
     /// Set when the broker has stopped. Each connection holds a receiver.
     stopped: watch::Sender<bool>,
 }
 
 impl GrpcBroker {
-    pub(crate) fn new(engine: &Arc<Engine<FileBroker>>, acl: &Arc<SharedAcl>, tls: Option<Connector>) -> Arc<Self> {
-        let routes = engine.read(|broker| Routes::new(broker.config(), tls.clone()));
+    pub(crate) fn new(engine: &Arc<Engine<FileBroker>>, acl: &Arc<SharedAcl>, directory: &Arc<Directory>) -> Arc<Self> {
         Arc::new(Self {
             engine: Arc::clone(engine),
             acl: Arc::clone(acl),
-            routes,
+            forwarder: Arc::new(Forwarder::new(directory)),
             sessions: Sessions::default(),
-            tls,
             stopped: watch::Sender::default(),
         })
     }

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use skylark_core::ids::ConnAddrs;
 use tokio::sync::Notify;
 
 use super::forward::Upstreams;
 use super::keepalive::Traffic;
 use super::limits::{MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES};
 use super::session::Attachments;
+use crate::server::accept::Source;
 use crate::server::budget::Reservation;
 
 /// Reservations change in steps of this many bytes, so that most calls do not touch the listener's shared counters.
@@ -21,7 +21,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// One client connection.
 pub(super) struct Peer {
-    pub(super) addrs: ConnAddrs,
+    pub(super) source: Source,
     pub(super) sessions: Attachments,
     pub(super) upstreams: Upstreams,
     pub(super) traffic: Traffic,
@@ -37,7 +37,7 @@ pub(super) struct Peer {
 impl Peer {
     /// `base_bytes` is the memory of the connection itself. Returns `None` if it exceeds a budget.
     pub(super) fn new(
-        addrs: ConnAddrs,
+        source: Source,
         mut reservation: Reservation,
         base_bytes: usize,
         upstreams: Upstreams,
@@ -45,7 +45,7 @@ impl Peer {
         reservation.use_grpc_budget();
         reservation.resize(base_bytes).then(|| {
             Arc::new(Self {
-                addrs,
+                source,
                 sessions: Attachments::default(),
                 upstreams,
                 traffic: Traffic::default(),

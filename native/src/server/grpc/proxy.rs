@@ -3,52 +3,41 @@
 //!
 //! Invariant: the destination is a master that a NameServer lists.
 
-use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
-use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Response};
 use skylark_core::broker::view::BrokerView as _;
-use skylark_core::namesrv::NameServer;
 use skylark_core::record::MAX_BODY;
 use skylark_core::wire::body::BrokerData;
 use skylark_grpc::{Code, GrpcCode, GrpcError, Method, Status, named_broker};
 
 use super::GrpcBroker;
-use super::forward::{send_message, unreachable};
+use super::forward::{lookup_failed, send_and_wait, send_message, unreachable};
 use super::peer::{Peer, lock};
 use super::stream::{ReadError, Reader, Stream, Writer};
 use crate::server::acl::SharedAcl;
-use crate::server::engine::Engine;
-use crate::server::relay::namesrv::cluster_info;
-use crate::tls::Connector;
+use crate::server::forward::Forwarder;
+use crate::server::forward::directory::FRESH_ROUTE_TTL;
 
 /// The state that the gRPC connections of a standalone NameServer share.
 pub(crate) struct GrpcNamesrv {
-    pub(crate) engine: Arc<Engine<NameServer>>,
+    pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) acl: Arc<SharedAcl>,
-    /// The connector for the brokers.
-    pub(crate) tls: Option<Connector>,
-    /// Whether the NameServer enforces TLS. If so, it does not pass calls on in plaintext.
-    pub(crate) requires_tls: bool,
     /// The name of the broker to which the NameServer passes messages.
     pub(crate) message_broker: Mutex<Option<String>>,
 }
 
 impl GrpcNamesrv {
     /// Returns the addresses of the brokers that can serve a call, in the order in which to try them.
-    fn destinations(&self, peer: &Peer, method: Method, request: Option<&Bytes>) -> Result<Vec<String>, Status> {
+    async fn destinations(&self, peer: &Peer, stream: &Stream, request: Option<&Bytes>) -> Result<Vec<String>, Status> {
         use Method::{
             AckMessage, ChangeInvisibleDuration, ForwardMessageToDeadLetterQueue, ReceiveMessage, SendMessage,
         };
-        if self.requires_tls && self.tls.is_none() {
-            let message = "this NameServer enforces TLS and does not pass calls to brokers in plaintext; start it with \
-                           --relay-tls, or use a broker as the endpoint";
-            return Err(Status::new(Code::IllegalAccessPoint, message));
-        }
-        let brokers = cluster_info(&self.engine, peer.addrs).brokers;
+        let method = stream.method;
+        self.forwarder.check_tls().map_err(|reason| Status::new(Code::IllegalAccessPoint, reason))?;
+        let brokers = self.forwarder.brokers(FRESH_ROUTE_TTL).await.map_err(lookup_failed)?;
         if let SendMessage | ReceiveMessage | AckMessage | ChangeInvisibleDuration | ForwardMessageToDeadLetterQueue =
             method
         {
@@ -58,7 +47,7 @@ impl GrpcNamesrv {
         }
         let mut addresses = masters(&brokers, |_| true);
         // A client stays with the broker that has its session, and does not wait again for one that has stalled.
-        addresses.sort_by_cached_key(|address| !peer.upstreams.is_connected(address));
+        addresses.sort_by_cached_key(|address| !peer.upstreams.is_connected(address, &stream.headers));
         Ok(addresses)
     }
 
@@ -79,10 +68,10 @@ impl GrpcNamesrv {
     pub(super) async fn pass(&self, peer: &Peer, stream: &mut Stream) {
         // The broker enforces its own limit, which the NameServer does not know.
         let has_destination =
-            stream.method != Method::SendMessage || self.destinations(peer, stream.method, None).is_ok();
+            stream.method != Method::SendMessage || self.destinations(peer, stream, None).await.is_ok();
         let max_len = stream.method.max_request_bytes(if has_destination { MAX_BODY } else { 0 });
         let Ok(request) = stream.read_request(max_len).await else { return };
-        let destinations = self.destinations(peer, stream.method, request.as_ref());
+        let destinations = self.destinations(peer, stream, request.as_ref()).await;
         pass(peer, stream, destinations, request, max_len).await;
     }
 }
@@ -102,18 +91,23 @@ pub(super) async fn broker_destinations(
     }
     let name = broker.engine.read(|broker| broker.name().to_owned());
     let is_query = matches!(method, Method::QueryRoute | Method::QueryAssignment);
-    let addresses = Box::pin(broker.routes.cluster()).await.map(|cluster| {
-        let mut addresses = masters(&cluster.brokers, |other| named.as_deref() == Some(other));
-        if addresses.is_empty() && !is_master {
-            addresses = masters(&cluster.brokers, |other| other == name);
-            addresses.extend(masters(&cluster.brokers, |other| is_query && other != name));
-        }
-        addresses
-    });
+    let addresses =
+        Box::pin(broker.forwarder.directory.cluster(FRESH_ROUTE_TTL)).await.map_err(lookup_failed).map(|cluster| {
+            let mut addresses = masters(&cluster.brokers, |other| named.as_deref() == Some(other));
+            if addresses.is_empty() && !is_master {
+                addresses = masters(&cluster.brokers, |other| other == name);
+                addresses.extend(masters(&cluster.brokers, |other| is_query && other != name));
+            }
+            addresses
+        });
     (!is_master || addresses.as_ref().is_ok_and(|addresses| !addresses.is_empty())).then_some(addresses)
 }
 
-fn masters(brokers: &[BrokerData], is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
+pub(super) fn no_master() -> Status {
+    Status::new(Code::HaNotAvailable, "no master or Raft leader is registered for this call; retry later")
+}
+
+pub(super) fn masters(brokers: &[BrokerData], is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
     brokers.iter().filter(|broker| is_wanted(&broker.name)).filter_map(BrokerData::master).map(String::from).collect()
 }
 
@@ -173,8 +167,7 @@ async fn start(
     headers: &HeaderMap,
     message: Option<&Bytes>,
 ) -> Result<(Response<RecvStream>, SendStream<Bytes>), Status> {
-    let mut error =
-        Status::new(Code::HaNotAvailable, "no master or Raft leader is registered for this call; retry later");
+    let mut error = no_master();
     for address in addresses? {
         let attempt = async {
             let (response, mut request) = peer.upstreams.open(&address, method, headers).await?;
@@ -195,15 +188,9 @@ async fn start(
 /// Copies the messages of a Telemetry request, no faster than the broker reads them.
 async fn copy_requests(reader: &mut Reader, mut request: SendStream<Bytes>, max_len: usize) -> Result<(), ReadError> {
     while let Some(message) = reader.next(max_len).await? {
-        if send_message(&mut request, message, false).is_err() {
+        if send_and_wait(&mut request, message).await.is_err() {
             return Ok(());
         }
-        request.reserve_capacity(1);
-        poll_fn(|cx| {
-            while request.capacity() == 0 && matches!(ready!(request.poll_capacity(cx)), Some(Ok(_))) {}
-            Poll::Ready(())
-        })
-        .await;
     }
     let _ = request.send_data(Bytes::new(), true);
     Ok(())

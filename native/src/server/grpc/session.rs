@@ -15,6 +15,7 @@ use futures::StreamExt as _;
 use futures::channel::mpsc;
 use http::HeaderMap;
 use skylark_core::auth::Principal;
+use skylark_core::ids::ConnAddrs;
 use skylark_grpc::{ClientState, Code, Metadata, Status, telemetry};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -56,12 +57,14 @@ impl Attachments {
         &self,
         broker: &Arc<GrpcBroker>,
         peer: &Peer,
+        addrs: ConnAddrs,
         metadata: &Metadata,
         principal: Principal,
     ) -> Result<ActiveCall, Status> {
         let (mut attached, now) = (lock(&self.0), Instant::now());
         for Attachment { session, last_call } in attached.iter_mut() {
             if session.key.0 == metadata.client_id
+                && session.key.1 == addrs.peer.ip()
                 && let Some(call) = session.start_call(&principal, now)
             {
                 *last_call = now;
@@ -76,7 +79,7 @@ impl Attachments {
             );
             Status::new(Code::TooManyRequests, message)
         })?;
-        let key = (metadata.client_id.clone(), peer.addrs.peer.ip());
+        let key = (metadata.client_id.clone(), addrs.peer.ip());
         let mut open = lock(&broker.sessions.0);
         let sessions = open.entry(key.clone()).or_default();
         let call = sessions.iter().find_map(|session| session.start_call(&principal, now)).unwrap_or_else(|| {
@@ -84,7 +87,7 @@ impl Attachments {
             let state =
                 State { last_call: now, active_at: now, calls: 1, connections: 0, streams: Vec::new(), ending: None };
             let session = Arc::new(Session {
-                link: session::Session::open(&broker.engine, peer.addrs, &principal, Some(sender)),
+                link: session::Session::open(&broker.engine, addrs, &principal, Some(sender)),
                 broker: Arc::clone(broker),
                 principal,
                 key,

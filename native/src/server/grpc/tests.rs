@@ -37,7 +37,11 @@ async fn start_broker(dir: &TempDir) -> SocketAddr {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "--listen").await.unwrap();
     let address = listener.address();
     let router = Arc::new(HttpRouter::new(true, "0123456789abcdef".into(), vec![address], &[]));
-    let grpc = Grpc::Broker(GrpcBroker::new(&engine, router.acl(), None));
+    let grpc = Grpc::Broker(GrpcBroker::new(
+        &engine,
+        router.acl(),
+        &super::Directory::of_broker(&BrokerConfig::default(), None),
+    ));
     tokio::spawn(listener.with_grpc(grpc).serve(engine, router));
     address
 }

@@ -1,7 +1,7 @@
 //! Serves one HTTP/1.1 connection with hyper, and takes the socket back for a WebSocket.
 //!
 //! Invariants:
-//! - Every buffer is charged to the connection's [`Reservation`] (SEC-7, SEC-10).
+//! - Every buffer is charged to the connection's reservation (SEC-7, SEC-10).
 //! - Every wait for the client has a timeout.
 //! - After an upgrade, none of hyper's state remains in memory.
 
@@ -17,14 +17,15 @@ use futures::FutureExt as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use skylark_core::ids::ConnAddrs;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep, timeout};
 use tracing::debug;
 
 use super::peer::{Charge, Peer};
 use super::site::Site;
-use crate::server::budget::{Reservation, frame_timeout};
+use super::ws::WebSocket;
+use crate::server::accept::Accepted;
+use crate::server::budget::frame_timeout;
 use crate::server::conn::{CLOSE_TIMEOUT, IDLE_TIMEOUT};
 use crate::tls::Socket;
 
@@ -44,64 +45,52 @@ pub(crate) struct UpgradeTarget {
     pub(crate) is_operator: bool,
 }
 
-/// A connection that has switched to WebSocket.
-pub(crate) struct Upgraded {
-    pub(crate) socket: Socket,
-    pub(crate) reservation: Reservation,
-    /// The input that followed the upgrade request.
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) target: UpgradeTarget,
-}
-
-/// An accepted connection whose client speaks HTTP.
-pub(crate) struct HttpConnection {
-    pub(crate) socket: Socket,
-    pub(crate) addrs: ConnAddrs,
-    pub(crate) reservation: Reservation,
-    /// The input that was already read during protocol detection.
-    pub(crate) bytes: Vec<u8>,
-    /// Whether to refuse the request because the connection lacks the TLS that the port enforces.
-    pub(crate) lacks_tls: bool,
-}
-
-impl HttpConnection {
-    /// Serves requests until the connection closes or switches to WebSocket.
-    pub(crate) async fn serve(self, site: Arc<Site>) -> Option<Upgraded> {
-        let Self { socket, addrs, reservation, bytes, lacks_tls } = self;
-        let is_tls = matches!(socket, Socket::Tls(_));
-        let peer = Peer::new(addrs, is_tls, reservation, Instant::now() + UNVERIFIED_LIFETIME);
-        let buffers = peer.charge(socket.heap_size() + 2 * INITIAL_BUFFER_BYTES)?;
-        let socket = Arc::new(Mutex::new(socket));
-        let transport = Transport {
-            socket: Arc::clone(&socket),
-            peer: Arc::clone(&peer),
-            unread: bytes,
-            received: 0,
-            growth: None,
-            stalled: None,
-        };
-        let result = run(transport, site, lacks_tls).await;
-        drop(buffers);
-        let state = peer.detach();
-        let mut socket = Arc::into_inner(socket)?.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let mut reservation = state.reservation?;
-        // Shrinking a reservation never fails.
-        let _ = reservation.resize(socket.heap_size());
-        let has_input = match (result, state.upgrade) {
-            (Ok(bytes), Some(target)) => return Some(Upgraded { socket, reservation, bytes, target }),
-            (Ok(bytes), None) => state.has_upload || !bytes.is_empty(),
-            (Err(error), _) => {
-                debug!(peer = %addrs.peer, %error, "HTTP connection closed");
-                error.kind() == io::ErrorKind::InvalidData
-            }
-        };
-        let _ = timeout(CLOSE_TIMEOUT, socket.shutdown()).await;
-        drop((state.stream, state.session));
-        if has_input {
-            let _ = timeout(frame_timeout(0), discard_input(&mut socket)).await;
+/// Serves requests until the connection closes. Returns the connection if it has switched to WebSocket.
+pub(crate) async fn serve(accepted: Accepted, site: Arc<Site>) -> Option<Accepted> {
+    let Accepted { socket, source, reservation, bytes, lacks_tls, .. } = accepted;
+    let peer = Peer::new(source, reservation, Instant::now() + UNVERIFIED_LIFETIME);
+    let buffers = peer.charge(socket.heap_size() + 2 * INITIAL_BUFFER_BYTES)?;
+    let socket = Arc::new(Mutex::new(socket));
+    let transport = Transport {
+        socket: Arc::clone(&socket),
+        peer: Arc::clone(&peer),
+        unread: bytes,
+        received: 0,
+        growth: None,
+        stalled: None,
+    };
+    let result = run(transport, site, lacks_tls).await;
+    drop(buffers);
+    let (mut source, state) = (peer.source(), peer.detach());
+    let mut socket = Arc::into_inner(socket)?.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut reservation = state.reservation?;
+    // Shrinking a reservation never fails.
+    let _ = reservation.resize(socket.heap_size());
+    let has_input = match (result, state.upgrade) {
+        (Ok(bytes), Some(UpgradeTarget { to, is_operator })) => {
+            source.is_operator = is_operator;
+            return Some(Accepted {
+                socket,
+                source,
+                reservation,
+                bytes,
+                lacks_tls,
+                websocket: Some(WebSocket::default()),
+                to,
+            });
         }
-        None
+        (Ok(bytes), None) => state.has_upload || !bytes.is_empty(),
+        (Err(error), _) => {
+            debug!(peer = %source.addrs.peer, %error, "HTTP connection closed");
+            error.kind() == io::ErrorKind::InvalidData
+        }
+    };
+    let _ = timeout(CLOSE_TIMEOUT, socket.shutdown()).await;
+    drop((state.stream, state.session, state.upstream));
+    if has_input {
+        let _ = timeout(frame_timeout(0), discard_input(&mut socket)).await;
     }
+    None
 }
 
 /// Runs hyper until the last response is written. Returns the input that hyper has not consumed.

@@ -7,13 +7,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::connection::UpgradeTarget;
-use super::topics::BrokerSession;
+use super::topics::{BrokerSession, Upstream};
+use crate::server::accept::Source;
 use crate::server::budget::Reservation;
 
 /// The client of one HTTP connection.
 pub(super) struct Peer {
-    pub(super) addrs: ConnAddrs,
-    pub(super) is_tls: bool,
+    source: Source,
     state: Mutex<PeerState>,
 }
 
@@ -35,6 +35,9 @@ pub(super) struct PeerState {
     pub(super) stream: Option<watch::Receiver<bool>>,
     /// The broker session of the previous send, so that per-connection quotas span the requests of a connection.
     pub(super) session: Option<BrokerSession>,
+    pub(super) upstream: Option<Upstream>,
+    /// The sender of the current request. A proxy uses one connection for many clients.
+    source: Option<Source>,
 }
 
 /// Memory that counts against a connection's [`Reservation`] until this value is dropped.
@@ -44,18 +47,37 @@ pub(super) struct Charge {
 }
 
 impl Peer {
-    pub(super) fn new(addrs: ConnAddrs, is_tls: bool, reservation: Reservation, deadline: Instant) -> Arc<Self> {
+    pub(super) fn new(source: Source, reservation: Reservation, deadline: Instant) -> Arc<Self> {
         let state = PeerState { reservation: Some(reservation), deadline: Some(deadline), ..PeerState::default() };
-        Arc::new(Self { addrs, is_tls, state: Mutex::new(state) })
+        Arc::new(Self { source, state: Mutex::new(state) })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, PeerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn begin_request(&self, headers: &hyper::HeaderMap) {
+        let (source, previous) = (self.source.of_request(headers), self.addrs());
+        let mut state = self.state();
+        if source.addrs != previous {
+            state.session = None;
+            state.reservation.iter_mut().for_each(|reservation| reservation.set_address(source.addrs.peer.ip()));
+        }
+        state.source = Some(source);
+    }
+
+    /// Returns the sender of the current request.
+    pub(super) fn source(&self) -> Source {
+        self.state().source.as_ref().unwrap_or(&self.source).clone()
+    }
+
+    pub(super) fn addrs(&self) -> ConnAddrs {
+        self.source().addrs
+    }
+
     /// Returns whether the request is hidden from the network, so that it may carry a password.
     pub(super) fn is_private(&self) -> bool {
-        self.is_tls || self.addrs.peer.ip().is_loopback()
+        self.source().is_tls || self.source.addrs.peer.ip().is_loopback()
     }
 
     /// Reserves `bytes` of memory. Returns `None` if that would exceed a budget.

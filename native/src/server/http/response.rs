@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use hyper::StatusCode;
-use hyper::body::{Bytes, Frame, SizeHint};
+use hyper::body::{Bytes, Frame, Incoming, SizeHint};
 use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue, IntoHeaderName};
 use tokio::sync::mpsc;
 
@@ -18,6 +18,8 @@ pub(super) enum Body {
     Full(Bytes),
     /// The chunks that another task produces. The body ends when that task drops its sender.
     Stream(mpsc::Receiver<Bytes>),
+    /// A broker's response. If its connection breaks, the body ends early.
+    Forwarded(Incoming),
 }
 
 impl hyper::body::Body for Body {
@@ -28,6 +30,7 @@ impl hyper::body::Body for Body {
         let chunk = match self.get_mut() {
             Self::Full(bytes) => Poll::Ready(Some(std::mem::take(bytes)).filter(|bytes| !bytes.is_empty())),
             Self::Stream(chunks) => chunks.poll_recv(cx),
+            Self::Forwarded(body) => Pin::new(body).poll_frame(cx).map(|frame| frame?.ok()?.into_data().ok()),
         };
         chunk.map(|chunk| chunk.map(|bytes| Ok(Frame::data(bytes))))
     }
@@ -40,6 +43,7 @@ impl hyper::body::Body for Body {
         match self {
             Self::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
             Self::Stream(_) => SizeHint::default(),
+            Self::Forwarded(body) => body.size_hint(),
         }
     }
 }
@@ -92,7 +96,7 @@ impl ResponseExt for Response {
     fn holding(self, guard: impl Send + 'static) -> Self {
         self.map(|body| match body {
             Body::Full(bytes) => Body::Full(guarded(bytes, guard)),
-            stream @ Body::Stream(_) => stream,
+            stream => stream,
         })
     }
 }

@@ -14,7 +14,7 @@ use super::request::RequestHead;
 use super::response::{Response, ResponseExt as _, plain, text};
 use super::topics::{self, Topics};
 use super::{HttpRouter, Route};
-use crate::server::budget::frame_timeout;
+use crate::server::budget::{Budgets, frame_timeout};
 use crate::server::engine::Engine;
 use crate::server::traits::ServerMachine;
 
@@ -40,6 +40,17 @@ impl<M: ServerMachine> Monitored for Arc<Engine<M>> {
     }
 }
 
+/// A gateway's only state is its connections.
+impl Monitored for Arc<Budgets> {
+    fn readiness(&self) -> (String, bool) {
+        ("ok\n".into(), true)
+    }
+
+    fn metrics(&self) -> BoxFuture<'_, Arc<str>> {
+        Box::pin(std::future::ready(format!("skylark_connections {}\n", self.connections()).into()))
+    }
+}
+
 /// Everything that one listener serves over HTTP.
 pub(crate) struct Site {
     pub(crate) router: Arc<HttpRouter>,
@@ -54,6 +65,7 @@ impl Site {
         request: Request<Incoming>,
         lacks_tls: bool,
     ) -> Response {
+        peer.begin_request(request.headers());
         let is_http_10 = request.version() == Version::HTTP_10;
         {
             let mut state = peer.state();
@@ -76,7 +88,7 @@ impl Site {
     }
 
     async fn serve_route(&self, peer: &Arc<Peer>, head: RequestHead) -> Response {
-        let response = match self.router.route(&head, peer.addrs.local) {
+        let response = match self.router.route(&head, peer.addrs().local) {
             Route::Response(response) => response,
             Route::File(response, len) => peer.charge(len).map_or_else(
                 || {
@@ -91,6 +103,9 @@ impl Site {
             Route::Readiness => {
                 let (body, is_ready) = self.server.readiness();
                 plain(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, body.into())
+            }
+            Route::Metrics if matches!(self.topics, Topics::FrontDoor(_)) => {
+                text(StatusCode::NOT_FOUND, "A front door does not serve metrics. Use each server's own port.")
             }
             Route::Metrics => self.metrics(peer).await,
         };

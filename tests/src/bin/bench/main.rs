@@ -16,6 +16,7 @@ mod dedup;
 mod delivery;
 mod dledger;
 mod fan_out;
+mod front_door;
 mod grpc;
 mod inboxes;
 mod latency;
@@ -89,7 +90,7 @@ struct Args {
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
-    /// lite, inboxes, bridge, grpc, dedup, delivery, fan-out, bystander, steady, and copies, which measures the cost of
+    /// lite, inboxes, bridge, grpc, dedup, front-door, delivery, fan-out, bystander, steady, and copies, which measures the cost of
     /// replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
@@ -226,6 +227,7 @@ fn main() -> ExitCode {
     let all = [
         &throughput::NAMES[..],
         &[raft::NAME, catch_up::NAME, lite::NAME, inboxes::NAME, bridge::NAME, grpc::NAME, dedup::NAME],
+        &[front_door::NAME],
         &NAMES[..],
         &COMPARISONS.map(|(name, _)| name),
     ]
@@ -258,6 +260,9 @@ fn main() -> ExitCode {
     }
     if !raft_cases.is_empty() {
         raft::measure(&raft_cases, args.peers, args.rounds, args.seconds);
+    }
+    if is_selected(front_door::NAME) {
+        front_door::measure(args.rounds, args.seconds);
     }
     if is_selected(dedup::NAME) {
         dedup::measure(args.rounds, args.seconds);

@@ -2,13 +2,17 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use skylark_admin::Transport;
+use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::MAX_FRAME;
+use skylark_core::wire::front_door::{TUNNELED, tunnel_request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::server::forward::NOT_REGISTERED;
+use crate::server::forward::handshake::{self, Parsed};
 use crate::tls::{self, Connector, Socket};
 
 /// The time for which a request may make no progress. It exceeds the 10 s for which a broker waits when it forwards a
@@ -21,6 +25,30 @@ const MAX_IDLE: Duration = Duration::from_secs(1);
 
 /// The TLS connector for all admin requests of this process. Unset means plaintext.
 static TLS: OnceLock<Connector> = OnceLock::new();
+
+/// The NameServer addresses that have turned out to be front doors, the latest one last.
+static FRONT_DOORS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Connects to a server, through the front door if the cluster is behind one.
+async fn dial(address: &str) -> io::Result<Socket> {
+    let doors = FRONT_DOORS.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    if let Some(door) = doors.last().filter(|_| doors.iter().all(|door| door != address)) {
+        let (mut socket, _) = tls::dial(door, TLS.get()).await?;
+        let response = handshake::exchange(&mut socket, &tunnel_request(address)).await?;
+        match Code(response.frame().code()) {
+            Code::SUCCESS => return Ok(socket),
+            // The address may be that of another front door.
+            _ if response.frame().remark().ends_with(NOT_REGISTERED) => {}
+            _ => return Err(io::Error::other(response.frame().remark())),
+        }
+    }
+    Ok(tls::dial(address, TLS.get()).await?.0)
+}
+
+/// Returns whether brokers are reached through a front door.
+pub(in crate::cli) fn is_tunneled() -> bool {
+    !FRONT_DOORS.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+}
 
 /// Enables TLS for all later requests if `tls` is `Some`.
 pub(in crate::cli) fn set_tls(tls: Option<Connector>) {
@@ -64,9 +92,14 @@ impl Transport for KeepAlive {
         };
         let mut socket = match idle {
             Some(socket) => socket,
-            None => timed(tls::dial(address, TLS.get())).await.map_err(describe)?.0,
+            None => timed(Box::pin(dial(address))).await.map_err(describe)?,
         };
         let response = exchange(&mut socket, &frame).await.map_err(describe)?;
+        if Parsed::new(&response).is_ok_and(|parsed| parsed.frame().field(TUNNELED).is_some()) {
+            let mut doors = FRONT_DOORS.lock().unwrap_or_else(PoisonError::into_inner);
+            doors.retain(|door| door != address);
+            doors.push(address.into());
+        }
         self.idle.borrow_mut().push((address.into(), Instant::now(), socket));
         Ok(response)
     }

@@ -53,7 +53,7 @@ pub(crate) struct LocalCluster {
     namesrv: SocketAddr,
     /// Also relay the playground to brokers that join the cluster from this network (CIDR) or IP address; can be
     /// repeated.
-    #[arg(long, value_name = "NETWORK", value_parser = crate::server::relay::parse_network)]
+    #[arg(long, value_name = "NETWORK", value_parser = crate::server::forward::parse_network)]
     allow: Vec<skylark_core::auth::Cidr>,
     /// Allow browser clients from this origin on every server. Can be repeated.
     #[arg(long, value_name = "URL", value_parser = crate::cli::parse_origin)]

@@ -150,7 +150,9 @@ impl Processes {
         } else {
             &[]
         };
+        // Only one process can listen on the front door's port.
         let common = topology.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let common = common.filter(|(key, _)| !key.starts_with("frontDoor") || (master, id) == (0, 0));
         let common = common.filter(|(key, _)| id == 0 || *key != "brokerRole");
         let base_settings = [
             ("brokerName", &*shared_name),

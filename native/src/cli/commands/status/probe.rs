@@ -9,7 +9,7 @@ use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::Credentials;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::cli::commands::admin::transport::{Tcp, set_tls};
+use crate::cli::commands::admin::transport::{Tcp, is_tunneled, set_tls};
 use crate::tls::{self, Connector};
 
 /// The reason that a request has no usable response.
@@ -70,6 +70,10 @@ impl Prober {
     /// Returns the reason that a Skylark broker gives for failing `/readyz`. Returns `None` if the broker is ready or
     /// the request fails.
     pub(super) async fn unready_reason(&self, address: &str) -> Option<String> {
+        // A tunnel carries no HTTP.
+        if is_tunneled() {
+            return None;
+        }
         let get = async {
             let (mut stream, _) = tls::dial(address, self.tls.as_ref()).await?;
             stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;

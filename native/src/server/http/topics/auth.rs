@@ -38,7 +38,7 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn anonymous(router: &HttpRouter, peer: &Peer) -> Self {
-        let (ip, acl) = (peer.addrs.peer.ip().to_canonical(), Arc::clone(&router.acl));
+        let (ip, acl) = (peer.addrs().peer.ip().to_canonical(), Arc::clone(&router.acl));
         Self { principal: Principal::Anonymous, expires_at: None, ip, acl }
     }
 
@@ -53,8 +53,9 @@ impl Caller {
         let header = match (values.next(), values.next()) {
             (Some(header), None) => header.to_str().unwrap_or_default(),
             (Some(_), Some(_)) => return Err(ApiError::bad_request("the request has two Authorization headers")),
+            (None, _) if peer.source().is_operator => return Ok(Self { principal: Principal::Operator, ..caller }),
             (None, _) if router.acl.is_enabled() => return Err(missing_credentials()),
-            (None, _) if head.is_from_browser() || router.is_proxied(head, peer.addrs.local) => {
+            (None, _) if head.is_from_browser() || router.is_proxied(head, peer.addrs().local) => {
                 return Err(needs_operator_token());
             }
             (None, _) => return Ok(caller),

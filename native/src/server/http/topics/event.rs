@@ -229,7 +229,7 @@ mod tests {
         let (budgets, address) = (Arc::new(Budgets::default()), ([127, 0, 0, 1], 1).into());
         let mut other = budgets.admit_established();
         assert!(other.resize(256 << 20));
-        let peer = Peer::new(ConnAddrs::new(address, address), false, budgets.admit_established(), Instant::now());
+        let peer = Peer::new(ConnAddrs::new(address, address).into(), budgets.admit_established(), Instant::now());
         let mut writer = EventWriter::new(peer, mpsc::channel(1).0);
         let mut batch = Box::pin(writer.start_batch(300 << 10));
         assert!(tokio::time::timeout(10 * MEMORY_RETRY, &mut batch).await.is_err());

@@ -5,15 +5,15 @@
 //!
 //! Invariants:
 //! - No request reaches the state machine without `AccessControl::permit` (SEC-4).
-//! - A request is served only by the broker that clients would choose for it. Any other server redirects or refuses it.
+//! - A request is served only by the broker that clients would choose for it. Other servers forward, redirect or refuse it.
 
 mod auth;
 mod error;
 mod event;
+mod forward;
 mod params;
 mod placement;
 mod position;
-pub(crate) mod routes;
 mod send;
 mod session;
 mod stream;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode, header};
-use skylark_core::broker::{Broker, BrokerConfig, Role};
+use skylark_core::broker::{Broker, Role};
 use skylark_core::namesrv::NameServer;
 use skylark_core::output::ServerEvent;
 use skylark_core::wire::body::TopicRoute;
@@ -33,9 +33,9 @@ use tokio::sync::watch;
 
 use self::auth::Caller;
 use self::error::ApiError;
+pub(super) use self::forward::Upstream;
 use self::params::{Operation, Target};
 use self::placement::{Access, Choice};
-use self::routes::{RouteCache, route_request};
 use self::session::Session;
 use super::HttpRouter;
 use super::peer::Peer;
@@ -43,15 +43,9 @@ use super::request::RequestHead;
 use super::response::{Response, ResponseExt as _, empty};
 use crate::server::conn::CLOSE_TIMEOUT;
 use crate::server::engine::Engine;
+use crate::server::forward::Forwarder;
+use crate::server::forward::directory::{DEFAULT_TOPIC, Directory, FRESH_ROUTE_TTL, ROUTE_TTL, route_request};
 use crate::store::{LogReader, OsFileSystem};
-use crate::tls::Connector;
-
-/// The template for auto-created topics.
-const DEFAULT_TOPIC: &str = "TBW102";
-/// Maximum age of a route with which this broker keeps serving a topic. Clients refresh their routes as often.
-const ROUTE_TTL: Duration = Duration::from_secs(30);
-/// Maximum age of a route that starts a stream, creates a topic, or turns a request away.
-const FRESH_ROUTE_TTL: Duration = Duration::from_secs(1);
 
 type FileBroker = Broker<LogReader<OsFileSystem>>;
 pub(super) type BrokerSession = Session<FileBroker>;
@@ -69,6 +63,7 @@ pub(crate) enum Topics {
     /// A NameServer, which redirects each request to a broker.
     Namesrv(Arc<Engine<NameServer>>),
     Broker(Arc<BrokerTopics>),
+    FrontDoor(Arc<Forwarder>),
 }
 
 impl Topics {
@@ -79,7 +74,7 @@ impl Topics {
         head: &RequestHead,
         request: Request<Incoming>,
     ) -> Response {
-        if let Err(message) = router.check_origin(head, peer.addrs.local) {
+        if let Err(message) = router.check_origin(head, peer.addrs().local) {
             return ApiError::forbidden(message).into_response().closing();
         }
         let mut response = if head.method == Method::OPTIONS {
@@ -130,7 +125,7 @@ impl Topics {
                     Caller::anonymous(router, peer)
                 };
                 let access = Access::of(&target, &operation);
-                let mut session = Session::open(engine, peer.addrs, caller);
+                let mut session = Session::open(engine, peer.addrs(), caller);
                 let mut route = lookup(&mut session, &target.topic).await;
                 if matches!(access, Access::Lite) {
                     route = route.or_else(|error| decode_remark(&error.message).ok_or(error));
@@ -139,8 +134,13 @@ impl Topics {
                     route = lookup(&mut session, DEFAULT_TOPIC).await.or(route);
                 }
                 let route = route?;
-                let choice = placement::choose(&route, &target.topic, access, peer.addrs.peer.port().into())?;
+                let choice = placement::choose(&route, &target.topic, access, peer.addrs().peer.port().into())?;
                 Err(placement::redirect(&route, &choice.broker, peer, &target))
+            }
+            Self::FrontDoor(door) => {
+                let caller = Caller::authenticate(router, peer, head, &parts.headers).await?;
+                Box::pin(forward::forward(door, peer, caller, (target, operation), Request::from_parts(parts, body)))
+                    .await
             }
             Self::Broker(broker) => {
                 let caller = Caller::authenticate(router, peer, head, &parts.headers).await?;
@@ -152,12 +152,6 @@ impl Topics {
                 Ok(response.unwrap_or_else(ApiError::into_response).holding(shutdown))
             }
         }
-    }
-}
-
-impl std::fmt::Debug for Topics {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Topics").finish_non_exhaustive()
     }
 }
 
@@ -189,7 +183,7 @@ impl Changes {
 pub(crate) struct BrokerTopics {
     engine: Arc<Engine<FileBroker>>,
     name: String,
-    routes: RouteCache,
+    routes: Arc<Directory>,
     events: event::EventCache,
     changes: Changes,
 }
@@ -203,17 +197,10 @@ struct LocalState {
 }
 
 impl BrokerTopics {
-    /// `tls` is the connector for the NameServers. The engine's events must be passed to `changes`.
-    pub(crate) fn new(engine: &Arc<Engine<FileBroker>>, tls: Option<Connector>, changes: Changes) -> Arc<Self> {
-        let config: BrokerConfig = engine.with_machine(|broker, _| broker.config().clone());
-        let routes = RouteCache::new(config.namesrvs, config.auth.inner, tls);
-        Arc::new(Self {
-            engine: Arc::clone(engine),
-            name: config.name,
-            routes,
-            events: event::EventCache::default(),
-            changes,
-        })
+    /// The engine's events must be passed to `changes`.
+    pub(crate) fn new(engine: &Arc<Engine<FileBroker>>, routes: Arc<Directory>, changes: Changes) -> Arc<Self> {
+        let name = engine.read(|broker| broker.config().name.clone());
+        Arc::new(Self { engine: Arc::clone(engine), name, routes, events: event::EventCache::default(), changes })
     }
 
     /// Ends all event streams, because the broker is shutting down.
@@ -283,7 +270,8 @@ impl BrokerTopics {
                 _ => Ok(-1),
             };
         };
-        let Choice { broker, queue } = placement::choose(route, &target.topic, access, peer.addrs.peer.port().into())?;
+        let Choice { broker, queue } =
+            placement::choose(route, &target.topic, access, peer.addrs().peer.port().into())?;
         if broker != self.name {
             return Err(placement::redirect(route, &broker, peer, target));
         }
@@ -292,7 +280,7 @@ impl BrokerTopics {
         }
         // Until the NameServers learn of a new leader, the route may still name this node.
         let own_address = self.engine.with_machine(|broker, _| broker.config().advertise.clone());
-        let own_address = own_address.unwrap_or_else(|| peer.addrs.local.to_string());
+        let own_address = own_address.unwrap_or_else(|| peer.addrs().local.to_string());
         if placement::master_of(route, &broker) == Some(&own_address) {
             return Err(ApiError::not_master());
         }

@@ -129,7 +129,7 @@ pub(super) fn redirect(route: &TopicRoute, broker: &str, peer: &Peer, target: &T
     let Some(address) = master_of(route, broker).filter(is_valid) else {
         return no_master(broker);
     };
-    let scheme = if peer.is_tls { "https" } else { "http" };
+    let scheme = if peer.source().is_tls { "https" } else { "http" };
     let message = format!("broker [{broker}] serves this request; repeat it, with its credentials, at the location");
     let location = Some(format!("{scheme}://{address}{}", target.uri));
     ApiError { location, ..ApiError::new(StatusCode::TEMPORARY_REDIRECT, "moved", message) }

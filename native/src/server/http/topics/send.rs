@@ -66,7 +66,7 @@ pub(super) async fn send(
     let previous = peer.state().session.take().filter(|session| session.caller.principal == caller.principal);
     let mut session = previous
         .filter(|session| !session.is_closed())
-        .unwrap_or_else(|| Session::open(&broker.engine, peer.addrs, caller.clone()));
+        .unwrap_or_else(|| Session::open(&broker.engine, peer.addrs(), caller.clone()));
     session.caller = caller;
     session.submit(0, Request::Send(SendMessage { queue_id, body: &upload.0, ..message })).await?;
     drop(upload);
@@ -163,7 +163,7 @@ mod tests {
                 let _ = sender.send(Bytes::from(vec![0; len])).await;
             }
         });
-        let peer = Peer::new(addrs, false, reservation, Instant::now());
+        let peer = Peer::new(addrs.into(), reservation, Instant::now());
         let result = read_body(&peer, response::Body::Stream(chunks), (usize::MAX, "maxMessageSize")).await;
         result.map(|(bytes, _)| bytes.len()).map_err(|error| error.status)
     }

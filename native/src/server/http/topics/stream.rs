@@ -152,7 +152,7 @@ pub(super) async fn start(
     let mut stream = Box::new(Stream {
         broker: Arc::clone(broker),
         peer: Arc::clone(peer),
-        session: Session::open(&broker.engine, peer.addrs, caller),
+        session: Session::open(&broker.engine, peer.addrs(), caller),
         changes,
         position: Position::new(&broker.name, &subscription.queue_topic),
         subscription,

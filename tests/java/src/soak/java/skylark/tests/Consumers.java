@@ -86,7 +86,7 @@ final class Consumers {
             long start = System.nanoTime();
             LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(ORDERED_WORK_MS));
             Main.report("handled", "consumer", index, "queue", message.getQueueId(), "offset", message.getQueueOffset(),
-                "start", start, "end", System.nanoTime());
+                "broker", context.getMessageQueue().getBrokerName(), "start", start, "end", System.nanoTime());
             reportConsumed(message);
             active.add(index);
             return ConsumeOrderlyStatus.SUCCESS;

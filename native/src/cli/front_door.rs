@@ -1,0 +1,79 @@
+//! Starts a broker's front door, the port through which clients outside the cluster's network use all of its servers.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use skylark_core::broker::BrokerConfig;
+use skylark_core::settings::TlsMode;
+
+use super::CommandError;
+use super::serve::{RunningBroker, ServeArgs, connect_address};
+use crate::server::budget::Budgets;
+use crate::server::forward::{self, Forwarder, FrontDoor};
+use crate::server::grpc::Grpc;
+use crate::server::http::HttpRouter;
+use crate::server::http::assets::Assets;
+use crate::server::http::topics::Topics;
+use crate::server::listen::Listener;
+use crate::tls::Acceptor;
+
+/// Checks the settings with which a broker that has its own process reaches the other servers.
+pub(super) fn check(config: &BrokerConfig) -> Result<(), String> {
+    let missing = match () {
+        () if config.front_door.is_none() => return Ok(()),
+        () if config.auth.authentication && config.auth.inner.is_none() => {
+            "the same innerClientAuthenticationCredentials on all servers"
+        }
+        () if config.tls.mode == TlsMode::Enforcing && !config.tls_client.enable => "tls.enable=true",
+        () => return Ok(()),
+    };
+    Err(format!("the front door cannot connect to the cluster's servers; set {missing}"))
+}
+
+/// Binds the front door's port, if the broker has one.
+pub(super) async fn bind(
+    config: &BrokerConfig,
+    args: &ServeArgs,
+    tls: Option<Arc<Acceptor>>,
+) -> Result<Option<Listener>, CommandError> {
+    let port = config.front_door.as_ref().and_then(|address| address.rsplit_once(':')?.1.parse().ok());
+    let address = match (port, config.front_door_listen) {
+        (None, None) => return Ok(None),
+        (None, Some(_)) => {
+            return Err(CommandError::Usage(
+                "frontDoorListen needs frontDoor; set it to the address that clients use".into(),
+            ));
+        }
+        (Some(port), listen) => listen.unwrap_or(SocketAddr::new(config.listen_ip, port)),
+    };
+    args.check_exposure(&[address], &config.auth, &config.tls)?;
+    Ok(Some(Listener::bind(address, "--front-door-listen").await?.with_tls(tls).with_proxies(&config.trusted_proxies)))
+}
+
+/// Serves the front door, and returns the address at which it listens.
+pub(super) fn start(
+    listener: Listener,
+    running: &RunningBroker,
+    token: &str,
+    args: &ServeArgs,
+    assets: Assets,
+) -> String {
+    let (broker, bound) = (&running.broker, listener.address());
+    let (config, acl) = (broker.engine.read(|broker| broker.config().clone()), Arc::clone(broker.router.acl()));
+    let address = config.front_door.unwrap_or_default();
+    let origin = |(scheme, port)| format!("{scheme}://{}", address.strip_suffix(port).unwrap_or(&address));
+    let origins = [&args.origin[..], &[("http", ":80"), ("https", ":443")].map(origin)].concat();
+    let router =
+        HttpRouter::new(true, token.into(), vec![bound], &origins).for_gateway().with_acl(&acl).with_assets(assets);
+    let own = broker.advertised.clone().map(|advertised| (advertised, connect_address(broker.bound).to_string()));
+    let front_door = Some(FrontDoor { address, cluster: config.cluster, credentials: config.auth.inner, own });
+    let door = Arc::new(Forwarder { front_door, ..Forwarder::new(&running.directory) });
+    let listener = listener
+        .with_topics(Topics::FrontDoor(Arc::clone(&door)))
+        .with_grpc(Grpc::FrontDoor(Arc::clone(&door), Arc::clone(&acl)));
+    let remoting = move |accepted| forward::remoting::serve(Arc::clone(&door), Arc::clone(&acl), accepted).boxed();
+    let (budgets, server) = (Budgets::new(config.max_connections), Box::new(Arc::clone(&broker.engine)));
+    tokio::spawn(listener.serve_with(budgets, Arc::new(router), server, Box::new(remoting)));
+    connect_address(bound).to_string()
+}

@@ -1,0 +1,113 @@
+//! The requests that precede a forwarded connection's own traffic, and single exchanges between servers.
+
+use std::io;
+
+use skylark_core::auth::Principal;
+use skylark_core::ids::{Call, ConnAddrs, ConnId};
+use skylark_core::machine::NoSlice;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::frame::{Frame, Frames, MAX_FRAME};
+use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::sign::{ACCESS_KEY, Credentials};
+use skylark_core::wire::{encode, front_door};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::Client;
+use crate::server::accept::Accepted;
+use crate::server::acl::SharedAcl;
+use crate::tls::Socket;
+
+/// A parsed copy of a frame. Parsing changes the bytes, so only the original can be forwarded.
+pub(crate) struct Parsed(Frames, Vec<u8>);
+
+impl Parsed {
+    pub(crate) fn new(bytes: &[u8]) -> io::Result<Self> {
+        let (mut frames, mut bytes) = (Frames::new(), bytes.to_vec());
+        match frames.split(&mut bytes, MAX_FRAME) {
+            Ok(0) => Err(io::Error::other("incomplete frame")),
+            Ok(_) => Ok(Self(frames, bytes)),
+            Err(error) => Err(io::Error::other(error.to_string())),
+        }
+    }
+
+    pub(crate) fn frame(&self) -> Frame<'_> {
+        self.0.get(0, &self.1).expect("`new` found a frame")
+    }
+}
+
+/// Returns the length of the first frame in `bytes`, if it is complete.
+pub(super) fn frame_len(bytes: &[u8]) -> io::Result<Option<usize>> {
+    match bytes.first_chunk().map(|len| 4 + u32::from_be_bytes(*len) as usize) {
+        Some(len) if len > MAX_FRAME => Err(io::Error::other("the peer does not speak the RocketMQ protocol")),
+        len => Ok(len.filter(|len| *len <= bytes.len())),
+    }
+}
+
+/// Returns the value of a header field, unless it is missing or empty.
+pub(super) fn text<'a>(frame: &Frame<'a>, name: &str) -> Option<&'a str> {
+    str::from_utf8(frame.field(name)?).ok().filter(|text| !text.is_empty())
+}
+
+pub(super) fn encode_reply(call: &Call, reply: &Reply<NoSlice>) -> Vec<u8> {
+    let mut frame = Vec::new();
+    encode::reply(call, reply, &mut frame);
+    frame
+}
+
+/// Sends a request and reads its response.
+pub(crate) async fn exchange(socket: &mut Socket, request: &[u8]) -> io::Result<Parsed> {
+    socket.write_all(request).await?;
+    socket.flush().await?;
+    let mut bytes = Vec::with_capacity(1 << 10);
+    while frame_len(&bytes)?.is_none() {
+        if socket.read_buf(&mut bytes).await? == 0 {
+            return Err(io::Error::other("the server closed the connection; check that both sides agree on TLS"));
+        }
+    }
+    Parsed::new(&bytes)
+}
+
+/// Tells a server whose connection this is. Apache's NameServer does not know the request, and has no use for it.
+pub(super) async fn introduce(
+    socket: &mut Socket,
+    client: Client,
+    credentials: Option<&Credentials>,
+    is_namesrv: bool,
+) -> io::Result<()> {
+    let (address, operator) = (client.address.to_string(), client.is_operator.to_string());
+    let mut request = encode::extension(front_door::INTRODUCE, &[("client", &address), ("operator", &operator)]);
+    credentials.and_then(|credentials| credentials.sign(&mut request));
+    let response = exchange(socket, &request).await?;
+    match Code(response.frame().code()) {
+        Code::SUCCESS => Ok(()),
+        Code::REQUEST_CODE_NOT_SUPPORTED if is_namesrv => Ok(()),
+        Code::REQUEST_CODE_NOT_SUPPORTED => {
+            Err(io::Error::other("the broker does not support a front door; upgrade it"))
+        }
+        _ => Err(io::Error::other(response.frame().remark())),
+    }
+}
+
+/// If a connection starts with an introduction, verifies it and makes the connection that of the named client.
+pub(crate) async fn accept_introduction(accepted: &mut Accepted, acl: &SharedAcl) -> io::Result<()> {
+    if accepted.lacks_tls || !front_door::is_introduction(&accepted.bytes) {
+        return Ok(());
+    }
+    let request = Parsed::new(&std::mem::take(&mut accepted.bytes))?;
+    let frame = request.frame();
+    let is_server = acl.access().is_none_or(|access| {
+        access.identify(&frame, false).is_ok_and(|principal| principal != Principal::Anonymous)
+            && text(&frame, ACCESS_KEY).is_some_and(|key| access.peer_secret(key).is_some())
+    });
+    let client = text(&frame, "client").and_then(|address| address.parse().ok()).filter(|_| is_server);
+    let remark =
+        "the server does not trust the front door; set the same innerClientAuthenticationCredentials on all servers";
+    let reply = if client.is_some() { Reply::Done } else { Reply::Refused(Refusal::new(Code::NO_PERMISSION, remark)) };
+    accepted.socket.write_all(&encode_reply(&frame.call(ConnId(0)), &reply)).await?;
+    accepted.socket.flush().await?;
+    let client = client.ok_or_else(|| io::Error::other(remark))?;
+    accepted.source = ConnAddrs::new(client, accepted.source.addrs.local).into();
+    (accepted.source.is_tls, accepted.source.is_operator) = (true, text(&frame, "operator") == Some("true"));
+    accepted.reservation.set_address(client.ip());
+    accepted.read_first_bytes().await
+}

@@ -1,0 +1,121 @@
+//! Passes a `/topics` request from a front door to the broker that serves it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper::header::{self, HeaderValue};
+use hyper::{Request, StatusCode, Version};
+use hyper_util::rt::TokioIo;
+use skylark_core::auth::Principal;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::auth::Caller;
+use super::error::ApiError;
+use super::params::{Operation, Target};
+use super::placement::{self, Access};
+use crate::server::forward::directory::DEFAULT_TOPIC;
+use crate::server::forward::{Client, Forwarder};
+use crate::server::http::peer::Peer;
+use crate::server::http::response::{Body, Response};
+
+/// The headers that the broker needs. The front door has already checked those that concern browsers and proxies.
+const HEADERS: [&str; 5] = ["authorization", "content-length", "content-type", "idempotency-key", "last-event-id"];
+const BUFFER_BYTES: usize = 16 << 10;
+/// A connection is reused only well before the broker would close it as idle.
+const MAX_IDLE: Duration = Duration::from_secs(5);
+
+/// The connection of a client's previous request.
+pub(in crate::server::http) struct Upstream {
+    key: (String, Client),
+    sender: SendRequest<Incoming>,
+    used_at: Instant,
+}
+
+pub(super) async fn forward(
+    door: &Arc<Forwarder>,
+    peer: &Arc<Peer>,
+    caller: Caller,
+    (target, operation): (Target, Operation),
+    mut request: Request<Incoming>,
+) -> Result<Response, ApiError> {
+    peer.mark_established();
+    let client = Client { address: peer.addrs().peer, is_operator: caller.principal == Principal::Operator };
+    let address = destination(door, &target, &operation, client).await.map_err(ApiError::unavailable)?;
+    let key = (address, client);
+    let previous = peer.state().upstream.take().filter(|it| it.key == key && it.used_at.elapsed() < MAX_IDLE);
+    let mut sender = match previous.filter(|upstream| upstream.sender.is_ready()) {
+        Some(upstream) => upstream.sender,
+        None => connect(door, peer, key.0.clone(), client).await?,
+    };
+    // Each server has its own operator token.
+    let is_user = matches!(caller.principal, Principal::User(_) | Principal::Token(_));
+    let headers = request
+        .headers()
+        .iter()
+        .filter(|(name, _)| HEADERS.contains(&name.as_str()) && (is_user || *name != header::AUTHORIZATION));
+    *request.headers_mut() = headers.map(|(name, value)| (name.clone(), value.clone())).collect();
+    request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
+    *request.version_mut() = Version::HTTP_11;
+    let is_send = matches!(operation, Operation::Send(_));
+    let mut response = sender.send_request(request).await.map_err(|error| {
+        let cause = format!("the front door lost its connection to the broker: {error}");
+        if is_send { ApiError::unconfirmed(&cause) } else { ApiError::unavailable(cause + "; retry") }
+    })?;
+    let mut state = peer.state();
+    state.upstream = Some(Upstream { key, sender, used_at: Instant::now() });
+    match response.status() {
+        StatusCode::TEMPORARY_REDIRECT => return Err(ApiError::unavailable("the topic's route is changing; retry")),
+        StatusCode::OK if is_send => state.has_upload = false,
+        StatusCode::OK => state.stream = Some(watch::channel(false).1),
+        StatusCode::UNAUTHORIZED => {
+            // The front door adds Basic where it applies.
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        _ => {}
+    }
+    response.headers_mut().remove(header::TRANSFER_ENCODING);
+    Ok(response.map(Body::Forwarded))
+}
+
+/// If the route yields no broker, any broker explains why, after it has checked the caller's permissions.
+async fn destination(
+    door: &Forwarder,
+    target: &Target,
+    operation: &Operation,
+    client: Client,
+) -> Result<String, String> {
+    let mut route = door.directory.route(&target.topic).await?;
+    if route.is_none() {
+        route = door.directory.route(DEFAULT_TOPIC).await?;
+    }
+    let (access, spread) = (Access::of(target, operation), client.address.port().into());
+    let name = match route.and_then(|route| placement::choose(&route, &target.topic, access, spread).ok()) {
+        Some(choice) => choice.broker,
+        None => door.broker_names().await?.pop().ok_or("no broker is registered; retry later")?,
+    };
+    door.address_of(&name).await
+}
+
+async fn connect(
+    door: &Arc<Forwarder>,
+    peer: &Arc<Peer>,
+    address: String,
+    client: Client,
+) -> Result<SendRequest<Incoming>, ApiError> {
+    let socket = door.connect(&address, client).await.map_err(|reason| ApiError::unavailable(reason + "; retry"))?;
+    let charge = peer.charge(socket.heap_size() + BUFFER_BYTES).ok_or_else(ApiError::overloaded)?;
+    let handshake = Builder::new().max_buf_size(BUFFER_BYTES).handshake(TokioIo::new(socket)).await;
+    let (sender, connection) = handshake.map_err(|error| ApiError::unavailable(error.to_string()))?;
+    let replaced = Arc::clone(door).replaced(address);
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = connection => {}
+            () = replaced => {}
+        }
+        drop(charge);
+    });
+    Ok(sender)
+}

@@ -1,0 +1,207 @@
+//! Tests a broker's front door and trusted proxies (SEC-12). `outside` runs the official clients through a load balancer.
+
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use skylark::client::{Client, StartFrom};
+use skylark_tests::{Cluster, Connection, Frame, binary, code, grpc, reserve_address, wait_for};
+
+use crate::http_topics::client::{Http, get, post, stream};
+
+const TIMEOUT: Duration = Duration::from_mins(1);
+const TUNNEL: i32 = 190_100;
+const INTRODUCE: i32 = 190_101;
+pub const USERS: &str = r#"authenticationEnabled=true
+authorizationEnabled=true
+initAuthenticationUser={"username":"admin","password":"admin-secret"}
+innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-secret"}
+"#;
+/// `app:app-secret`
+const APP: &str = "Authorization: Basic YXBwOmFwcC1zZWNyZXQ=";
+
+/// Starts the nodes of `cluster`, each with a front door, and returns their addresses.
+pub fn start_with_doors(cluster: &mut Cluster) -> Vec<String> {
+    let (settings, doors): (_, Vec<_>) =
+        (cluster.settings.clone(), cluster.nodes.iter().map(|_| reserve_address("127.0.0.1")).collect());
+    for (id, door) in doors.iter().enumerate() {
+        cluster.settings = format!("{settings}frontDoor={door}\n");
+        cluster.start(id);
+    }
+    cluster.settings = settings;
+    for door in &doors {
+        wait_for("the broker to be ready", TIMEOUT, || (get(door, "/readyz", &[]).status == 200).then_some(()));
+    }
+    doors
+}
+
+fn connect(address: &str) -> Connection {
+    Connection::connect(address).expect("connect to the server")
+}
+
+fn call(address: &str, code: i32, fields: &[(&str, &str)]) -> Frame {
+    connect(address).call(code, fields, b"").expect("a response")
+}
+
+fn run(address: &str, user: &str, line: &str) -> Output {
+    let credentials = ["-n", address, "--access-key", user, "--secret-key", &format!("{user}-secret")];
+    Command::new(binary()).args(line.split(' ')).args(credentials).output().expect("run skylark")
+}
+
+#[track_caller]
+fn admin(address: &str, line: &str) -> String {
+    let output = run(address, "admin", line);
+    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into()
+}
+
+#[test]
+fn requests_reach_the_broker_that_they_name_and_ambiguous_ones_are_refused() {
+    let mut cluster = Cluster::builder().masters(2).start_namesrv();
+    let door = &start_with_doors(&mut cluster)[0];
+    let mut client = connect(door);
+    client.create_topic("both", 2);
+    for name in ["broker-0", "broker-1"] {
+        assert_eq!(Vec::from_iter(client.route("both", name)), [("0".into(), door.clone())]);
+    }
+    assert_eq!(connect(&cluster.namesrv.namesrv).route("both", "broker-1")["0"], cluster.node(1).broker);
+
+    let (fields, body) = (Connection::send_fields("both", "0", ""), vec![7; 4 << 20]);
+    let sent = client.call(code::SEND_MESSAGE_V2, &[&fields[..], &[("n", "broker-1")]].concat(), &body);
+    assert_eq!(sent.expect("a response").code, 0);
+    assert_eq!([0, 1].map(|id| cluster.node(id).connect().max_offset("both", 0)), [0, 1]);
+    let queue = [("topic", "both"), ("queueId", "0"), ("bname", "broker-1")];
+    assert_eq!(client.call_ok(code::GET_MAX_OFFSET, &queue).number("offset"), 1);
+    assert!(call(door, code::GET_MAX_OFFSET, &queue[..2]).remark.contains("broker-0 or broker-1"));
+    let stats = String::from_utf8(client.call_ok(202, &queue[..1]).body).expect("text");
+    assert_eq!(["broker-0", "broker-1"].map(|name| stats.matches(name).count()), [2, 2], "{stats}");
+
+    cluster.node(1).connect().create_topic("one", 1);
+    client.send("one", 0, "", &body).expect("a response").expect("stored");
+    assert!(client.pull_all("one", 0, 0)[0].body == body);
+
+    cluster.kill(1);
+    assert_eq!(client.call(code::GET_MAX_OFFSET, &queue, b"").expect("the connection stays open").code, 14);
+    cluster.start(1);
+    wait_for("the restarted broker", TIMEOUT, || {
+        client.call(code::GET_MAX_OFFSET, &queue, b"").ok().filter(|it| it.code == 0)
+    });
+}
+
+#[test]
+fn only_brokers_of_the_own_cluster_are_reached() {
+    let mut cluster = Cluster::builder().masters(1).start_namesrv();
+    let door = &start_with_doors(&mut cluster)[0];
+    let foreign = cluster.start_broker("foreign", "brokerClusterName=other");
+    wait_for("the foreign broker", TIMEOUT, || (get(&foreign.broker, "/readyz", &[]).status == 200).then_some(()));
+    for to in [&foreign.broker, &cluster.namesrv.namesrv] {
+        assert!(call(door, TUNNEL, &[("to", to)]).remark.contains("no broker with that address"), "{to}");
+    }
+    assert!(
+        call(door, code::GET_ALL_TOPIC_CONFIG, &[("bname", "foreign")])
+            .remark
+            .contains("not registered in this cluster")
+    );
+    assert!(call(door, 103, &[]).remark.contains("cannot register through a front door"));
+    assert_eq!(get(door, "/metrics", &[]).status, 404);
+
+    let mut tunnel = connect(door);
+    tunnel.call_ok(TUNNEL, &[("to", &cluster.node(0).broker)]);
+    tunnel.write(b"GET /metrics HTTP/1.1\r\n\r\n").expect("write");
+    assert_eq!(std::io::Read::read(&mut tunnel.stream(), &mut [0]).unwrap_or(0), 0, "a tunnel carries only remoting");
+}
+
+#[test]
+fn policies_see_the_address_that_a_trusted_proxy_names() {
+    let mut cluster =
+        Cluster::builder().masters(2).shared_settings(USERS).settings("trustedProxies=127.0.0.1\n").start_namesrv();
+    let door = &start_with_doors(&mut cluster)[0];
+    admin(door, "topic create orders");
+    admin(door, "user create app --password app-secret");
+    admin(door, "admin createAcl -c DefaultCluster -s User:app -r Topic:orders -a Pub -i 192.0.2.7");
+    let v2 = [&b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c"[..], &[192, 0, 2, 7, 192, 0, 2, 1, 0, 1, 0, 2]].concat();
+    for address in [door, &cluster.node(1).broker] {
+        let (mut http, client) =
+            (Http::connect(address), grpc::Client::connect(address).with_user("app", "app-secret"));
+        for (list, status) in
+            [("192.0.2.7", 200), ("192.0.2.7, 192.0.2.8", 403), ("192.0.2.8, 192.0.2.7, 127.0.0.1", 200)]
+        {
+            assert_eq!(
+                http.post("/topics/orders", &[APP, &format!("X-Forwarded-For: {list}")], b"").status == 403,
+                status == 403,
+                "{list}"
+            );
+            let sent = client
+                .clone()
+                .with_header("x-forwarded-for", list)
+                .call("SendMessage", &grpc::requests::send("orders", "A1", b"x"));
+            assert_eq!(sent.code() == 20000, status == 200, "{list}: {}", sent.remark());
+        }
+        for header in [&b"PROXY TCP4 192.0.2.7 192.0.2.1 1 2\r\n"[..], &v2] {
+            let mut http = Http::connect(address);
+            header.chunks(5).for_each(|part| http.write(part));
+            let response =
+                http.post("/topics/orders", &[APP, "X-Forwarded-For: 127.0.0.1", "X-Forwarded-Proto: https"], b"");
+            response.assert_error(401, "unauthorized", "plaintext");
+        }
+        assert_eq!(call(address, INTRODUCE, &[("client", "192.0.2.7:1"), ("operator", "true")]).code, 16);
+    }
+    assert!(!run(door, "app", "produce orders x").status.success());
+    assert_eq!(call(door, code::GET_ROUTEINFO_BY_TOPIC, &[("topic", "orders")]).code, 16);
+
+    connect(&cluster.namesrv.namesrv).write(&v2).expect("write");
+    wait_for("the warning", TIMEOUT, || cluster.namesrv.stderr().contains("add it to trustedProxies").then_some(()));
+}
+
+#[test]
+fn stored_message_has_the_address_in_the_proxy_header() {
+    let mut cluster = Cluster::builder().masters(1).settings("trustedProxies=127.0.0.0/8\n").start_namesrv();
+    let door = &start_with_doors(&mut cluster)[0];
+    let mut client = connect(door);
+    client.write(b"PROXY TCP4 192.0.2.7 192.0.2.1 4711 2\r\n").expect("write");
+    client.send("new", 0, "", b"x").expect("a response").expect("stored");
+    let line = "admin queryMsgByOffset -t new -b broker-0 -i 0 -o 0";
+    wait_for("the route", TIMEOUT, || client.has_route("new").then_some(()));
+    assert!(admin(door, line).contains("192.0.2.7:4711"));
+}
+
+/// A frozen leader closes no connection, and a long poll would wait for 70 s.
+#[test]
+fn readers_leave_a_frozen_leader() {
+    let mut cluster = Cluster::builder().raft(3).start_namesrv();
+    let doors = start_with_doors(&mut cluster);
+    let leader = cluster.leader();
+    let door = &doors[(leader + 1) % 3];
+    cluster.node(leader).connect().create_topic("news", 1);
+    let send = |body: &str| -> Value {
+        wait_for("a send", TIMEOUT, || {
+            Some(post(door, "/topics/news", &[], body.as_bytes())).filter(|it| it.status == 200)
+        })
+        .ok()
+    };
+    assert_eq!(send("before")["broker"], json!("g"));
+    let mut events = stream(door, "/topics/news?from=first", &[]);
+    let id = events.expect("message").id;
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let mut consumers = [("inside", &cluster.namesrv.namesrv), ("outside", door)].map(|(group, address)| {
+        runtime.block_on(async {
+            let mut config = skylark::client::config(address);
+            // Only the probe can reveal the failure.
+            (config.heartbeat_interval, config.route_interval, config.commit_interval) = (100_000, 600_000, 600_000);
+            let client = Client::connect_with(config).await.expect("connect");
+            let mut consumer = client.consumer(group, "news").from(StartFrom::First).start().expect("a consumer");
+            consumer.next().await.expect("a message").ack();
+            (client, consumer)
+        })
+    });
+    cluster.node(leader).set_paused(true);
+    send("after");
+    events.assert_interrupted();
+    assert_eq!(stream(door, "/topics/news", &[&format!("Last-Event-ID: {id}")]).body(), "after");
+    for (_, consumer) in &mut consumers {
+        let receive = async { while consumer.next().await.expect("a message").text().expect("text") != "after" {} };
+        runtime
+            .block_on(async { tokio::time::timeout(TIMEOUT, receive).await })
+            .expect("the consumer follows the leader");
+    }
+}
