@@ -51,7 +51,8 @@ function startNode(id) {
 }
 
 async function findLeader() {
-  const isLeader = async (ip) => /^skylark_master\{.* 1$/m.test(await (await fetch(`http://${ip}:10911/metrics`)).text());
+  const isLeader = async (ip) =>
+    /^skylark_master\{.* 1$/m.test(await (await fetch(`http://${ip}:10911/metrics`)).text());
   return (await support.waitFor("a leader", async () => (await Promise.all(IPS.map(isLeader))).indexOf(true) + 1)) - 1;
 }
 
