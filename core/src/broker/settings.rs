@@ -59,7 +59,7 @@ settings_with_tls! {
     "enableVipPort" "" fixed vip_port = boolean(), "Also listen on listenPort - 2, for clients that use the VIP channel, and fail to start if that port is in use. Otherwise, the broker tries that port only if listenPort is 10911 or haSlaves is set.";
     "brokerIP1" "advertise" fixed advertise = advertised() as format_advertised, "Address advertised to clients, as HOST or HOST:PORT, if it differs from the listen address.";
     #[cfg(not(target_family = "wasm"))]
-    "frontDoor" "front-door" fixed front_door = front_door() as format_front_door, "HOST:PORT through which outside clients use the whole cluster, such as a load balancer's.";
+    "frontDoor" "front-door" fixed front_door = front_door() as format_front_door, "HOST:PORT through which outside clients use the whole cluster.";
     #[cfg(not(target_family = "wasm"))]
     "frontDoorListen" "" fixed front_door_listen = listen_address() as format_front_door_listen, "IP:PORT at which this broker accepts the front door's clients. If unset, the broker's IP address with the port of frontDoor.";
     "brokerPermission" "" live permission = number(0..=6), "Broker permission bits: 4 is read-only, 2 is write-only, and 6 is read-write. Without write permission, producers stop routing messages to this broker, but the broker still accepts direct sends, except to ordered topics.";

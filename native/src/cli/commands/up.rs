@@ -53,8 +53,7 @@ pub(crate) struct Up {
     /// Listen address of the broker; port 0 picks a free port [default: 127.0.0.1:10911].
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::parse_listen_address)]
     broker: Option<SocketAddr>,
-    /// Serve the playground from this directory instead of the embedded files. The directory can be populated after
-    /// startup.
+    /// Serve the playground from this directory instead of the embedded files.
     #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
     www: Option<PathBuf>,
     #[command(flatten)]

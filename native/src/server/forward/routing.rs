@@ -166,9 +166,10 @@ async fn infer_brokers(
     names.dedup();
     match frame.code() {
         _ if names.len() == 1 => Ok((names, Quorum::Any)),
-        rc::GET_CONSUMER_LIST_BY_GROUP | rc::QUERY_ASSIGNMENT | rc::QUERY_TOPIC_CONSUME_BY_WHO => {
-            Ok((names, Quorum::Any))
-        }
+        rc::GET_CONSUMER_LIST_BY_GROUP
+        | rc::QUERY_ASSIGNMENT
+        | rc::GET_TOPIC_CONFIG
+        | rc::QUERY_TOPIC_CONSUME_BY_WHO => Ok((names, Quorum::Any)),
         rc::GET_TOPIC_STATS_INFO | rc::INVOKE_BROKER_TO_RESET_OFFSET | rc::QUERY_MESSAGE => Ok((names, Quorum::All)),
         rc::SEND_REPLY_MESSAGE | rc::SEND_REPLY_MESSAGE_V2 => Ok((all.into_iter().take(1).collect(), Quorum::Any)),
         code => Err(Refusal::new(
