@@ -1,18 +1,18 @@
 // The browser client of tests/tests/outside.rs: `node outside-page.mjs HOST:PORT USER SECRET`. For each line of input, the page
 // sends messages, waits until it has consumed them, and prints the brokers that stored them.
 
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { chromium } from "playwright-core";
 import { CHROMIUM_OPTIONS } from "./engines/index.mjs";
-import { builtPackage } from "./support.mjs";
 
+const target = resolve(import.meta.dirname, "../..", process.env.CARGO_TARGET_DIR ?? "target");
 const [door, accessKey, secretKey] = process.argv.slice(2);
 const args = CHROMIUM_OPTIONS.args.map((arg) => arg.replace("EXCLUDE localhost", "$&, EXCLUDE *.test"));
 const browser = await chromium.launch({ ...CHROMIUM_OPTIONS, args });
 const page = await browser.newPage({ ignoreHTTPSErrors: true });
 await page.route("**/package/**", (route) =>
-  route.fulfill({ path: join(builtPackage(), route.request().url().split("/package/")[1]) }),
+  route.fulfill({ path: join(target, "npm/skylark-mq", route.request().url().split("/package/")[1]) }),
 );
 await page.goto(`https://${door}/livez`);
 const runRound = await page.evaluateHandle(
