@@ -82,6 +82,15 @@ struct GrpcLoad<'a> {
     consumer: Client<'a>,
 }
 
+fn open<'a>(driver: &'a Driver, kind: &str, topic: &str) -> Client<'a> {
+    let mut arguments = json!({"kind": kind, "endpoint": DOOR, "topics": [topic], "tags": "*", "tls": true});
+    (arguments["user"], arguments["secret"]) = (USER.into(), SECRET.into());
+    if kind != "producer" {
+        arguments["group"] = topic.into();
+    }
+    poll("a gRPC client to start", || driver.open(arguments.clone()).inspect_err(|error| eprintln!("{error}")).ok())
+}
+
 impl GrpcLoad<'_> {
     fn send(&self, body: &str, mut message: Value) {
         (message["topic"], message["body"]) = (self.topic.as_str().into(), body.into());
@@ -107,9 +116,13 @@ impl GrpcLoad<'_> {
                 self.driver.call("commit", &transaction, json!({})).expect("commit");
             }
         }
+        // These clients take minutes to reopen a Telemetry stream whose connection was lost, so a new producer answers.
+        let lacks_stream = round == "after" && matches!(self.driver.client, GrpcClient::Go | GrpcClient::Python);
+        let successor = lacks_stream.then(|| open(self.driver, "producer", &self.topic));
+        let checker = successor.as_ref().unwrap_or(&self.producer);
         loop {
-            let check = self.producer.next_callback();
-            self.producer.resolve(&check, true);
+            let check = checker.next_callback();
+            checker.resolve(&check, true);
             if check["body"] == **checked {
                 break;
             }
@@ -175,12 +188,7 @@ fn all_clients_use_two_raft_groups_through_one_port() {
         let topic = format!("grpc-{}", driver.client.name());
         admin(&format!("topic create {topic}"));
         admin(&format!("admin updateSubGroup -c DefaultCluster -g {topic} -o true"));
-        let open = |kind: &str, group: Value| {
-            let mut arguments = json!({"kind": kind, "endpoint": DOOR, "topics": [topic], "tags": "*", "user": USER, "secret": SECRET, "tls": true});
-            arguments.as_object_mut().expect("an object").extend(group.is_string().then(|| ("group".into(), group)));
-            poll("a gRPC client to start", || driver.open(arguments.clone()).inspect_err(|error| eprintln!("{topic}: {error}")).ok())
-        };
-        GrpcLoad { producer: open("producer", Value::Null), consumer: open("push", topic.as_str().into()), topic, driver }
+        GrpcLoad { producer: open(driver, "producer", &topic), consumer: open(driver, "push", &topic), topic, driver }
     });
 
     let page = Command::new("node")
