@@ -68,14 +68,14 @@ impl FanOut {
         let mut brokers: Vec<BrokerData> = Vec::new();
         for namesrv in &cmd.namesrvs {
             let response = cmd.request(namesrv, &Request::ClusterInfo).await;
-            let info = match response.and_then(|response| Ok(ClusterInfo::decode(&response.body)?)) {
-                Ok(info) => info,
+            let (info, behind_door) = match response.and_then(|it| Ok((ClusterInfo::decode(&it.body)?, it.field))) {
+                Ok(found) => found,
                 Err(error) => {
                     self.failed_namesrvs.push((namesrv.clone(), error));
                     continue;
                 }
             };
-            self.namesrvs.push(namesrv.clone());
+            self.namesrvs.extend(behind_door.as_ref().unwrap_or(namesrv).split(';').map(String::from));
             for broker in info.brokers {
                 let Some(known) = brokers.iter_mut().find(|known| known.name == broker.name) else {
                     brokers.push(broker);

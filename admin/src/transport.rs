@@ -5,13 +5,15 @@ use std::future::Future;
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::session::{Incoming, Session};
 use skylark_core::wire::codes::{Code, REQUESTS};
+use skylark_core::wire::front_door::TUNNELED;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::{self, Credentials};
 
 use crate::CommandError;
 
 /// Response header fields that admin commands read. A response contains at most one of them.
-const FIELDS: [&str; 6] = ["wipeTopicCount", "addTopicCount", "value", "nextBeginOffset", "offset", "timestamp"];
+const FIELDS: [&str; 7] =
+    ["wipeTopicCount", "addTopicCount", "value", "nextBeginOffset", "offset", "timestamp", TUNNELED];
 
 /// Carries request frames to servers.
 pub trait Transport {

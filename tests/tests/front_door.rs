@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skylark::client::{Client, StartFrom};
-use skylark_tests::{Cluster, Connection, Frame, binary, code, grpc, reserve_address, wait_for};
+use skylark_tests::{
+    Cluster, Connection, Frame, Options, Server, TempDir, binary, code, grpc, reserve_address, wait_for,
+};
 
 use crate::http_topics::client::{Http, get, post, stream};
 
@@ -94,7 +96,7 @@ fn only_brokers_of_the_own_cluster_are_reached() {
     let door = &start_with_doors(&mut cluster)[0];
     let foreign = cluster.start_broker("foreign", "brokerClusterName=other");
     wait_for("the foreign broker", TIMEOUT, || (get(&foreign.broker, "/readyz", &[]).status == 200).then_some(()));
-    for to in [&foreign.broker, &cluster.namesrv.namesrv] {
+    for to in [&foreign.broker, door] {
         assert!(call(door, TUNNEL, &[("to", to)]).remark.contains("no broker with that address"), "{to}");
     }
     assert!(
@@ -103,7 +105,10 @@ fn only_brokers_of_the_own_cluster_are_reached() {
             .contains("not registered in this cluster")
     );
     assert!(call(door, 103, &[]).remark.contains("cannot register through a front door"));
-    assert_eq!(get(door, "/metrics", &[]).status, 404);
+    assert!(!skylark_tests::metrics(door).contains("skylark_"));
+    let mut namesrv = connect(door);
+    namesrv.call_ok(TUNNEL, &[("to", &cluster.namesrv.namesrv)]);
+    assert!(namesrv.call(103, &[], b"").expect("a response").remark.contains("cannot register"));
 
     let mut tunnel = connect(door);
     tunnel.call_ok(TUNNEL, &[("to", &cluster.node(0).broker)]);
@@ -163,6 +168,53 @@ fn stored_message_has_the_address_in_the_proxy_header() {
     let line = "admin queryMsgByOffset -t new -b broker-0 -i 0 -o 0";
     wait_for("the route", TIMEOUT, || client.has_route("new").then_some(()));
     assert!(admin(door, line).contains("192.0.2.7:4711"));
+}
+
+#[test]
+fn bridge_copies_to_and_from_two_brokers_without_a_timeout() {
+    let (mut cluster, dir) = (Cluster::builder().masters(2).start_namesrv(), TempDir::new());
+    let door = &start_with_doors(&mut cluster)[0];
+    admin(door, "topic create out --queues 2");
+    admin(door, "topic create in --queues 1");
+    let flags = format!("--bridge-name e --bridge-to tcp://{door} --bridge-out out --bridge-in in");
+    let edge = Server::start(&dir, &Options::default().with(&flags.split(' ').collect::<Vec<_>>()));
+    let count = |server: &Server, topic| (0..8).map(|queue| server.connect().max_offset(topic, queue)).sum::<i64>();
+    for queue in 0..4 {
+        edge.connect().send("out", queue, "", b"x").expect("a response").expect("stored");
+        cluster.node(queue as usize % 2).connect().send("in", 0, "", b"x").expect("a response").expect("stored");
+    }
+    wait_for("all copies", TIMEOUT, || {
+        (count(cluster.node(0), "out") + count(cluster.node(1), "out") == 4 && count(&edge, "in") == 4).then_some(())
+    });
+    assert!(!edge.stderr().contains("timed out") && !edge.stderr().contains("no response"), "{}", edge.stderr());
+}
+
+#[test]
+fn commands_see_each_namesrv_and_the_door_outlasts_them() {
+    let (dir, [door, stranger]) = (TempDir::new(), ["127.0.0.1"; 2].map(reserve_address));
+    let namesrvs = ["one", "two"].map(|name| Server::start_role(&dir, "namesrv", name, USERS));
+    let settings = format!("{USERS}namesrvAddr={};{}\n", namesrvs[0].namesrv, namesrvs[1].namesrv);
+    let _stranger = Server::start_role(
+        &dir,
+        "broker",
+        "b",
+        &format!("{}frontDoor={stranger}", settings.replace("inner-secret", "wrong")),
+    );
+    let broker = Server::start_role(&dir, "broker", "a", &format!("{settings}frontDoor={door}"));
+    wait_for("the front door", TIMEOUT, || (get(&door, "/readyz", &[]).status == 200).then_some(()));
+    assert_eq!(get(&stranger, "/readyz", &[]).status, 503);
+    admin(&door, "user create app --password app-secret");
+    namesrvs[1].set_paused(true);
+    let status = String::from_utf8(run(&door, "admin", "status").stdout).expect("text");
+    assert!(status.contains(&format!("NameServer {} is unreachable", namesrvs[1].namesrv)), "{status}");
+    assert!(!run(&door, "admin", "user delete app --yes").status.success());
+    namesrvs[1].set_paused(false);
+    admin(&door, "user delete app --yes");
+    assert!(!run(&door, "admin", "user delete app --yes").status.success(), "a server still has the user");
+
+    drop(namesrvs);
+    wait_for("the broker to notice", TIMEOUT, || (get(&broker.broker, "/readyz", &[]).status == 503).then_some(()));
+    assert_eq!((call(&door, TUNNEL, &[("to", &broker.broker)]).code, get(&door, "/readyz", &[]).status), (0, 200));
 }
 
 /// A frozen leader closes no connection, and a long poll would wait for 70 s.

@@ -227,7 +227,12 @@ fn all_clients_use_two_raft_groups_through_one_port() {
                 load.run(round);
             }
         });
-        edge.connect().send("edge", 0, "", round.as_bytes()).expect("a response").expect("stored");
+        for queue in 0..4 {
+            edge.connect()
+                .send("edge", queue, "", format!("{round}{queue}").as_bytes())
+                .expect("a response")
+                .expect("stored");
+        }
         writeln!(page.0.stdin.as_ref().expect("stdin is piped"), "{round}").expect("write to the page");
         assert_eq!(page_output.next().expect("the page runs").expect("a line"), "broker-a,broker-b");
         admin(&format!("topic create go-{round} --queues 4 --broker {go_broker}"));
@@ -251,11 +256,8 @@ fn all_clients_use_two_raft_groups_through_one_port() {
     println!("Java: {}", history.progress());
     run_round("after", "broker-b");
 
-    let copied = admin("consume edge --from first --idle 1m --count 2");
-    assert_eq!(
-        copied.lines().filter_map(|line| line.split(' ').next_back()).collect::<BTreeSet<_>>(),
-        ["before", "after"].into()
-    );
+    let copied = admin("consume edge --from first --idle 1m --count 8");
+    assert_eq!(copied.lines().filter_map(|line| line.split(' ').next_back()).collect::<BTreeSet<_>>().len(), 8);
     poll("curl to read both messages", || {
         let read = |name| {
             curl(&["--no-buffer", "--max-time", "1"], &format!("?from=first&broker={name}"))

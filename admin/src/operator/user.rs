@@ -167,6 +167,18 @@ impl<L: Transport> Invocation<L> {
         change_servers(self, command).await
     }
 
+    /// Returns whether any server has the user, such as a slave or a NameServer that has missed its deletion.
+    pub async fn has_user(&self, name: &str) -> Result<bool> {
+        let mut fan_out = FanOut::to_brokers(self).await?;
+        fan_out.add_namesrvs(self, name).await;
+        for Target { address, .. } in &fan_out.targets {
+            if !self.request(address, &Request::Auth(Auth::GetUser { name })).await?.body.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Changes a user's permissions on every server that stores users, and returns the names of those servers.
     pub async fn change_permissions(
         &self,

@@ -384,10 +384,11 @@ impl Cluster {
         while let Some(mut output) = self.client.poll_output() {
             match &mut output {
                 Output::Dial { link, address } => {
+                    let target: Arc<str> = self.client.dial_target(*link).unwrap_or(address).into();
                     // The two clients number their links independently.
                     *link = LinkId(link.0.wrapping_mul(2) | self.side as u32);
-                    self.dials.retain(|_, earlier| **earlier != **address);
-                    self.dials.insert(*link, address.as_str().into());
+                    self.dials.retain(|_, earlier| *earlier != target);
+                    self.dials.insert(*link, target);
                     *address = format!("{}/{}", self.side, server_of(address));
                 }
                 Output::Close { conn } => closed.push(*conn),

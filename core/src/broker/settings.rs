@@ -219,7 +219,10 @@ fn format_advertised(config: &BrokerConfig) -> String {
 #[cfg(not(target_family = "wasm"))]
 fn front_door(text: &str) -> Result<Option<String>, String> {
     let address = (!text.is_empty()).then(|| text.to_owned());
-    if text.is_empty() || is_address(text) { Ok(address) } else { Err("HOST:PORT, such as mq.example.org:8443".into()) }
+    let is_wildcard = text.parse::<core::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
+    let expected =
+        "the HOST:PORT that clients use, such as mq.example.org:8443; frontDoorListen sets the listen address";
+    if text.is_empty() || is_address(text) && !is_wildcard { Ok(address) } else { Err(expected.into()) }
 }
 
 #[cfg(not(target_family = "wasm"))]

@@ -55,6 +55,11 @@ impl Client {
         self.connections.raw_failures.pop_front()
     }
 
+    /// Returns the server that a pending dial is for. The dial's own address may be that of a front door.
+    pub fn dial_target(&self, dial: crate::ids::LinkId) -> Option<&str> {
+        self.connections.dial_target(dial)
+    }
+
     /// Closes the connection to `address`, which fails its requests.
     pub fn disconnect(&mut self, now: Now, address: &str) {
         self.connections.disconnect(address);

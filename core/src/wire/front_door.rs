@@ -5,11 +5,12 @@ use alloc::vec::Vec;
 
 use super::encode;
 
-/// Asks a front door to pass the rest of the connection to the broker at the address `to`.
+/// Asks a front door to pass the rest of the connection to the server at the address `to`.
 pub const TUNNEL: i32 = 190_100;
 /// Tells a server that a front door has opened the connection for the address `client`.
 pub const INTRODUCE: i32 = 190_101;
-/// The field of a route or a list of brokers whose addresses must be reached with [`TUNNEL`].
+/// The field of a route or a list of brokers whose addresses must be reached with [`TUNNEL`]. Its value is the
+/// addresses of the NameServers, separated by `;`.
 pub const TUNNELED: &str = "tunneled";
 
 pub fn tunnel_request(to: &str) -> Vec<u8> {

@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use skylark_core::broker::BrokerConfig;
+use skylark_core::broker::{Broker, BrokerConfig};
 use skylark_core::settings::TlsMode;
 
 use super::CommandError;
 use super::serve::{RunningBroker, ServeArgs, connect_address};
 use crate::server::budget::Budgets;
+use crate::server::forward::health::Health;
 use crate::server::forward::{self, Forwarder, FrontDoor};
 use crate::server::grpc::Grpc;
 use crate::server::http::HttpRouter;
@@ -72,8 +73,10 @@ pub(super) fn start(
     let listener = listener
         .with_topics(Topics::FrontDoor(Arc::clone(&door)))
         .with_grpc(Grpc::FrontDoor(Arc::clone(&door), Arc::clone(&acl)));
+    let (health, engine) = (Arc::new(Health::default()), Arc::clone(&broker.engine));
+    tokio::spawn(Arc::clone(&health).watch(Arc::clone(&door), move || engine.read(Broker::is_registered)));
     let remoting = move |accepted| forward::remoting::serve(Arc::clone(&door), Arc::clone(&acl), accepted).boxed();
-    let (budgets, server) = (Budgets::new(config.max_connections), Box::new(Arc::clone(&broker.engine)));
+    let (budgets, server) = (Budgets::new(config.max_connections), Box::new(health));
     tokio::spawn(listener.serve_with(budgets, Arc::new(router), server, Box::new(remoting)));
     connect_address(bound).to_string()
 }

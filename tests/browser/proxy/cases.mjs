@@ -53,7 +53,12 @@ function startNode(id) {
 async function findLeader() {
   const isLeader = async (ip) =>
     /^skylark_master\{.* 1$/m.test(await (await fetch(`http://${ip}:10911/metrics`)).text());
-  return (await support.waitFor("a leader", async () => (await Promise.all(IPS.map(isLeader))).indexOf(true) + 1)) - 1;
+  return (
+    (await support.waitFor(
+      "a leader",
+      async () => (await Promise.all(IPS.map((ip) => isLeader(ip).catch(() => false)))).indexOf(true) + 1,
+    )) - 1
+  );
 }
 
 /**
@@ -164,7 +169,7 @@ test("a gRPC call reaches a broker, which requires users behind a proxy", async 
 
 test("the proxy requires the token from programs, hides the metrics and does not log the token", async () => {
   await assert.rejects(connect(`${BASE}?gateway`, { ca }), /403/);
-  assert.deepEqual([await statusOf("livez"), await statusOf("metrics")], [200, 404]);
+  assert.doesNotMatch(await (await fetch(`http://${IPS[await findLeader()]}:8443/metrics`)).text(), /skylark_/);
   const logs = ["access.log", "error.log"].map((name) => readFileSync(join(home.path, name), "utf8")).join("");
   assert.ok(logs.includes("/mq/") && !logs.includes(TOKEN), logs);
 });

@@ -442,7 +442,11 @@ impl Connections {
         }
         let address = pending.address.clone();
         // A request can time out before its dial does, for example if a firewall drops the packets.
-        let hint = if pending.conn.is_none() { advertise_hint(&self.namesrvs, &address) } else { "" };
+        let hint = if pending.conn.is_none() && self.front_door.is_none() {
+            advertise_hint(&self.namesrvs, &address)
+        } else {
+            ""
+        };
         let message = format!("no response from {address} within {} ms{hint}", pending.timeout.waited_ms());
         let error = if pending.conn.is_none() && self.awaits_token {
             ClientError::new(ErrorKind::Token, "timed out while waiting for the token provider")

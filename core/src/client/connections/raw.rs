@@ -4,7 +4,7 @@ use super::{Connections, Urgency};
 use crate::client::Purpose;
 use crate::client::raw::RawBody;
 use crate::client::timers::Timers;
-use crate::ids::RequestId;
+use crate::ids::{LinkId, RequestId};
 use crate::time::Instant;
 use crate::wire::request::Request;
 use crate::wire::sign;
@@ -32,6 +32,10 @@ impl Connections {
             }
             Err(error) => self.raw_failures.push_back((tag, error)),
         }
+    }
+
+    pub(crate) fn dial_target(&self, dial: LinkId) -> Option<&str> {
+        self.dials.get(&dial).map(|address| &**address)
     }
 
     pub(crate) fn is_raw_request(&self, id: RequestId) -> bool {

@@ -19,6 +19,8 @@ impl Connections {
         let tunnel = self.tunnels.iter_mut().find(|(id, _)| *id == dial);
         let Some((tunnel, address)) = tunnel.zip(self.dials.get(&dial)) else { return false };
         tunnel.1 = Some(conn);
+        // A bridge appends `#N` to get several connections to one broker.
+        let address = address.split('#').next().unwrap_or_default();
         self.outputs.push_back(Output::SendFrame { conn, frame: tunnel_request(address) });
         true
     }

@@ -346,7 +346,7 @@ impl Delete {
         let (Target { name, scope }, dry_run) = (&self.target, self.confirmation.dry_run);
         let cluster = scope.discover(&[], None).await?;
         let users = cluster.users(Some(name)).await;
-        if users.is_empty() {
+        if users.is_empty() && !scope.invocation(Tcp)?.has_user(name).await? {
             return Err(not_found(&cluster, "user", name));
         }
         self.target.refuse_lockout(&cluster).await?;

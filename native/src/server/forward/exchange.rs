@@ -7,6 +7,7 @@ use skylark_core::wire::frame::{Frame, MAX_FRAME};
 use skylark_core::wire::front_door;
 use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
 
+use super::Forwarder;
 use super::handshake::{Parsed, encode_reply};
 use super::routing::{Quorum, can_tunnel, go_retry_group, unavailable};
 
@@ -46,15 +47,18 @@ impl Exchange {
         is_done.then(|| response.map_or_else(|| refuse(&self.call, unavailable(reason)), |(bytes, _)| bytes))
     }
 
-    /// Handles a server's response, which is `frame` once parsed. `door` is the address for the client's routes.
-    pub(super) fn on_response(&mut self, bytes: &[u8], frame: &Frame<'_>, door: &str) -> Option<Vec<u8>> {
+    /// Handles a server's response, which is `frame` once parsed. A client that has chosen its server needs no `door`.
+    pub(super) fn on_response(&mut self, bytes: &[u8], frame: &Frame<'_>, door: Option<&Forwarder>) -> Option<Vec<u8>> {
         self.remaining -= 1;
         let code = Code(frame.code());
         let is_success = code == Code::SUCCESS;
         // A broker without results, or a NameServer without users, does not fail a request to all servers.
-        let is_neutral = matches!(code, Code::QUERY_NOT_FOUND | Code::REQUEST_CODE_NOT_SUPPORTED);
+        let is_neutral = matches!(code, Code::QUERY_NOT_FOUND | Code::REQUEST_CODE_NOT_SUPPORTED)
+            || code == Code::ILLEGAL_OPERATION && (rc::AUTH_CREATE_USER..=rc::AUTH_LIST_ACL).contains(&self.call.code);
         self.response = Some(match (self.quorum, self.response.take()) {
-            (Quorum::Any, _) if is_success => return Some(self.translate(frame, door).unwrap_or_else(|| bytes.into())),
+            (Quorum::Any, _) if is_success => {
+                return Some(door.and_then(|door| self.translate(frame, door)).unwrap_or_else(|| bytes.into()));
+            }
             (Quorum::All, _) if !is_success && !is_neutral => return Some(bytes.into()),
             (_, Some((earlier, true))) if is_success => match merge(earlier, frame.body(), self.call.code) {
                 Some(merged) => (merged, true),
@@ -69,14 +73,15 @@ impl Exchange {
     }
 
     /// Adapts a successful response that would lead the client astray.
-    fn translate(&self, response: &Frame<'_>, door: &str) -> Option<Vec<u8>> {
+    fn translate(&self, response: &Frame<'_>, forwarder: &Forwarder) -> Option<Vec<u8>> {
+        let door = &*forwarder.front_door.as_ref()?.address;
         // A broker is listed with a master even during an election, because the client keeps its route for 30 s.
         let relocate = |broker: &mut BrokerData| broker.addresses = vec![(0, door.into())];
         let reply = match self.call.code {
             rc::GET_ROUTEINFO_BY_TOPIC | rc::GET_BROKER_CLUSTER_INFO if self.can_tunnel => {
                 Reply::Generic(GenericResponse {
                     code: Code::SUCCESS,
-                    fields: vec![(front_door::TUNNELED, "true".into())],
+                    fields: vec![(front_door::TUNNELED, forwarder.directory.namesrvs.join(";"))],
                     body: response.body().into(),
                     slices: Vec::new(),
                 })

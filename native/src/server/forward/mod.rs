@@ -8,6 +8,7 @@
 pub(crate) mod directory;
 mod exchange;
 pub(crate) mod handshake;
+pub(crate) mod health;
 pub(crate) mod namesrv;
 mod pipe;
 pub(crate) mod remoting;

@@ -42,16 +42,27 @@ const MAX_BROKER_REQUESTS: usize = 1024;
 const NAMESRV_TIMEOUT: Duration = Duration::from_millis(2500);
 
 pub(crate) async fn serve(door: Arc<Forwarder>, acl: Arc<SharedAcl>, accepted: Accepted) {
-    if accepted.to.is_some() {
+    if accepted.to.as_ref().is_some_and(|to| !door.directory.namesrvs.contains(to)) {
         return door.relay(accepted).await;
     }
-    let Accepted { socket, source, reservation, bytes, websocket, .. } = accepted;
+    let Accepted { socket, source, reservation, bytes, websocket, to: namesrv, .. } = accepted;
     let mut pipe = Pipe::new(socket, websocket, bytes);
     pipe.confirm();
     let (upstreams, exchanges, heartbeat, token) = Default::default();
     let client = source.client();
-    let mut session =
-        Session { door, acl, client, pipe, reservation, upstreams, exchanges, partial_bytes: 0, heartbeat, token };
+    let mut session = Session {
+        door,
+        acl,
+        client,
+        namesrv,
+        pipe,
+        reservation,
+        upstreams,
+        exchanges,
+        partial_bytes: 0,
+        heartbeat,
+        token,
+    };
     match session.run().await {
         Ok(server) => tunnel(session.pipe, server, session.reservation, None).await,
         Err(error) => {
@@ -68,6 +79,8 @@ struct Session {
     door: Arc<Forwarder>,
     acl: Arc<SharedAcl>,
     client: Client,
+    /// The one NameServer that the client has asked for. A tunnel to it would let the client register a broker.
+    namesrv: Option<String>,
     pipe: Pipe,
     reservation: Reservation,
     upstreams: Vec<Upstream>,
@@ -132,10 +145,10 @@ impl Session {
     }
 
     /// Updates a request, and responds to it if that completes it.
-    fn update(&mut self, id: i32, step: impl FnOnce(&mut Exchange, &str) -> Option<Vec<u8>>) {
+    fn update(&mut self, id: i32, step: impl FnOnce(&mut Exchange, Option<&Forwarder>) -> Option<Vec<u8>>) {
         let Some(mut exchange) = self.exchanges.remove(&id) else { return };
         self.partial_bytes -= exchange.heap_size();
-        if let Some(response) = step(&mut exchange, self.door.front_door.as_ref().map_or("", |door| &door.address)) {
+        if let Some(response) = step(&mut exchange, self.namesrv.is_none().then_some(&self.door)) {
             self.pipe.send(&response);
             // The client may use the id again before the slower servers respond.
             for upstream in &mut self.upstreams {
@@ -183,11 +196,15 @@ impl Session {
                 upstream.send(bytes);
             }
         } else if call.code == front_door::TUNNEL && self.upstreams.is_empty() {
-            let server =
-                Box::pin(self.door.connect_registered(text(&frame, "to").unwrap_or_default(), self.client)).await;
+            let to = text(&frame, "to").unwrap_or_default();
+            self.namesrv = self.door.directory.namesrvs.iter().find(|namesrv| *namesrv == to).cloned();
+            let server = match self.namesrv {
+                Some(_) => self.door.connect(to, self.client).await.map(|_| None),
+                None => Box::pin(self.door.connect_registered(to, self.client)).await.map(Some),
+            };
             let reply = server.as_ref().map_or_else(|reason| Reply::Refused(unavailable(reason)), |_| Reply::Done);
             self.pipe.send(&encode_reply(&call, &reply));
-            return server.map(Some).map_err(io::Error::other);
+            return server.map_err(io::Error::other);
         } else if let Err(refusal) = self.forward(bytes, &frame).await {
             self.pipe.send(&refuse(&call, refusal));
         }
@@ -196,9 +213,13 @@ impl Session {
 
     async fn forward(&mut self, bytes: &[u8], frame: &Frame<'_>) -> Result<(), Refusal> {
         if self.reservation.is_unverified() {
-            Box::pin(self.authenticate(frame)).await?;
+            let locate = |it: Refusal| {
+                Refusal::new(it.code, format!("{} (refused by the broker that runs this front door)", it.remark))
+            };
+            Box::pin(self.authenticate(frame)).await.map_err(locate)?;
         }
         let (servers, quorum) = route(&self.door, frame, &self.heartbeat).await?;
+        let servers = self.namesrv.clone().map_or(servers, |address| vec![Server::Namesrv(address)]);
         if servers.is_empty() {
             return Err(unavailable("no broker of the front door's cluster is registered; retry later"));
         }

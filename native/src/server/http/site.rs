@@ -104,9 +104,6 @@ impl Site {
                 let (body, is_ready) = self.server.readiness();
                 plain(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, body.into())
             }
-            Route::Metrics if matches!(self.topics, Topics::FrontDoor(_)) => {
-                text(StatusCode::NOT_FOUND, "A front door does not serve metrics. Use each server's own port.")
-            }
             Route::Metrics => self.metrics(peer).await,
         };
         match response.status() {

@@ -34,6 +34,8 @@ pub(super) struct Namesrv {
     pub topics: Result<BTreeSet<String>, Failure>,
     /// The names of the brokers that have left recently or hold lite topics.
     pub remembered: Vec<String>,
+    /// If the address is a front door's, the addresses of its NameServers.
+    pub behind_door: Option<String>,
 }
 
 /// One broker, as a NameServer lists it.
@@ -75,6 +77,10 @@ pub(super) struct Details {
 
 pub(super) async fn collect(prober: &Prober, namesrvs: &str) -> Survey {
     let mut namesrvs = join_all(namesrvs.split(';').map(|address| ask_namesrv(prober, address))).await;
+    if let Some(list) = namesrvs.iter().find_map(|namesrv| namesrv.behind_door.clone()) {
+        namesrvs.retain(|namesrv| namesrv.behind_door.is_none());
+        namesrvs.extend(join_all(list.split(';').map(|address| ask_namesrv(prober, address))).await);
+    }
     if !do_namesrvs_agree(&namesrvs) {
         tokio::time::sleep(REGISTRATION_DELAY).await;
         let reachable = namesrvs.iter_mut().filter(|namesrv| namesrv.brokers.is_ok());
@@ -107,6 +113,7 @@ async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {
         prober.request(address, Request::TopicList),
         remembered_brokers(prober, address)
     );
+    let behind_door = brokers.as_ref().ok().and_then(|response| response.field.clone());
     let brokers = brokers.and_then(|response| ClusterInfo::decode(&response.body).map_err(Failure::malformed));
     let topics = topics.and_then(|response| TopicList::decode(&response.body).map_err(Failure::malformed));
     let registrations = |info: ClusterInfo| {
@@ -123,6 +130,7 @@ async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {
         brokers: brokers.map(registrations),
         topics: topics.map(|list| list.topics.into_iter().collect()),
         remembered,
+        behind_door,
     }
 }
 

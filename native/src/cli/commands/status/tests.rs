@@ -16,8 +16,13 @@ fn broker(id: i64, values: &str, replication: serde_json::Value) -> Broker {
 }
 
 fn survey(brokers: Vec<Broker>) -> Survey {
-    let namesrv =
-        Namesrv { address: "ns:9876".into(), brokers: Ok([].into()), topics: Ok([].into()), remembered: Vec::new() };
+    let namesrv = Namesrv {
+        address: "ns:9876".into(),
+        brokers: Ok([].into()),
+        topics: Ok([].into()),
+        behind_door: None,
+        remembered: Vec::new(),
+    };
     let set = ReplicaSet { cluster: "c".into(), name: "a".into(), brokers, is_route_read_only: false };
     Survey { namesrvs: vec![namesrv], sets: vec![set] }
 }

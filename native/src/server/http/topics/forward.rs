@@ -60,9 +60,9 @@ pub(super) async fn forward(
     request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
     *request.version_mut() = Version::HTTP_11;
     let is_send = matches!(operation, Operation::Send(_));
-    let mut response = sender.send_request(request).await.map_err(|error| {
-        let cause = format!("the front door lost its connection to the broker: {error}");
-        if is_send { ApiError::unconfirmed(&cause) } else { ApiError::unavailable(cause + "; retry") }
+    let mut response = sender.send_request(request).await.map_err(|_| {
+        let cause = "the front door lost its connection to the broker";
+        if is_send { ApiError::unconfirmed(cause) } else { ApiError::unavailable(format!("{cause}; retry")) }
     })?;
     let mut state = peer.state();
     state.upstream = Some(Upstream { key, sender, used_at: Instant::now() });
