@@ -178,7 +178,11 @@ fn bridge_copies_to_and_from_two_brokers_without_a_timeout() {
     admin(door, "topic create in --queues 1");
     let flags = format!("--bridge-name e --bridge-to tcp://{door} --bridge-out out --bridge-in in");
     let edge = Server::start(&dir, &Options::default().with(&flags.split(' ').collect::<Vec<_>>()));
-    let count = |server: &Server, topic| (0..8).map(|queue| server.connect().max_offset(topic, queue)).sum::<i64>();
+    let count = |server: &Server, topic| -> i64 {
+        let ends = ["0", "1", "2", "3"]
+            .map(|queue| call(&server.broker, code::GET_MAX_OFFSET, &[("topic", topic), ("queueId", queue)]));
+        ends.iter().filter(|end| end.code == 0).map(|end| end.number("offset")).sum()
+    };
     for queue in 0..4 {
         edge.connect().send("out", queue, "", b"x").expect("a response").expect("stored");
         cluster.node(queue as usize % 2).connect().send("in", 0, "", b"x").expect("a response").expect("stored");
