@@ -33,7 +33,9 @@ impl std::error::Error for TlsError {}
 
 /// The client side of TLS. Each new connection uses the current contents of the certificate, key and CA files.
 #[derive(Clone)]
-pub struct Connector(Arc<Source>);
+pub struct Connector {
+    source: Arc<Source>,
+}
 
 /// Loads the CA certificates to trust if the settings name none.
 type DefaultRoots = fn() -> Result<Vec<CertificateDer<'static>>, TlsError>;
@@ -122,7 +124,7 @@ impl Connector {
     /// Returns the rustls configuration for the current files. If they are invalid, the previous one stays in use.
     #[doc(hidden)]
     pub fn rustls_config(&self) -> Arc<ClientConfig> {
-        let Source { settings, default_roots, loaded } = &*self.0;
+        let Source { settings, default_roots, loaded } = &*self.source;
         let files = Files::read(settings, *default_roots);
         let (previous, config) = &mut *loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if files != *previous {
@@ -153,11 +155,8 @@ impl Connector {
 pub fn connector(settings: &TlsClient, default_roots: Option<DefaultRoots>) -> Result<Connector, TlsError> {
     let files = Files::read(settings, default_roots)?;
     let config = files.config(settings)?;
-    Ok(Connector(Arc::new(Source {
-        settings: settings.clone(),
-        default_roots,
-        loaded: Mutex::new((Ok(files), config)),
-    })))
+    let loaded = Mutex::new((Ok(files), config));
+    Ok(Connector { source: Arc::new(Source { settings: settings.clone(), default_roots, loaded }) })
 }
 
 /// Returns the cryptography provider that all TLS sessions of this process share.

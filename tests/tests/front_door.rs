@@ -195,18 +195,18 @@ fn bridge_copies_to_and_from_two_brokers_without_a_timeout() {
 
 #[test]
 fn commands_see_each_namesrv_and_the_door_outlasts_them() {
-    let (dir, [door, stranger]) = (TempDir::new(), ["127.0.0.1"; 2].map(reserve_address));
+    let (dir, [door, untrusted]) = (TempDir::new(), ["127.0.0.1"; 2].map(reserve_address));
     let namesrvs = ["one", "two"].map(|name| Server::start_role(&dir, "namesrv", name, USERS));
     let settings = format!("{USERS}namesrvAddr={};{}\n", namesrvs[0].namesrv, namesrvs[1].namesrv);
-    let _stranger = Server::start_role(
+    let _untrusted = Server::start_role(
         &dir,
         "broker",
         "b",
-        &format!("{}frontDoor={stranger}", settings.replace("inner-secret", "wrong")),
+        &format!("{}frontDoor={untrusted}", settings.replace("inner-secret", "wrong")),
     );
     let broker = Server::start_role(&dir, "broker", "a", &format!("{settings}frontDoor={door}"));
     wait_for("the front door", TIMEOUT, || (get(&door, "/readyz", &[]).status == 200).then_some(()));
-    assert_eq!(get(&stranger, "/readyz", &[]).status, 503);
+    assert_eq!(get(&untrusted, "/readyz", &[]).status, 503);
     admin(&door, "user create app --password app-secret");
     namesrvs[1].set_paused(true);
     let status = String::from_utf8(run(&door, "admin", "status").stdout).expect("text");

@@ -18,16 +18,21 @@ use crate::server::acl::SharedAcl;
 use crate::tls::Socket;
 
 /// A parsed copy of a frame. Parsing changes the bytes, so only the original can be forwarded.
+#[derive(Default)]
 pub(crate) struct Parsed(Frames, Vec<u8>);
 
 impl Parsed {
     pub(crate) fn new(bytes: &[u8]) -> io::Result<Self> {
-        let (mut frames, mut bytes) = (Frames::new(), bytes.to_vec());
-        match frames.split(&mut bytes, MAX_FRAME) {
-            Ok(0) => Err(io::Error::other("incomplete frame")),
-            Ok(_) => Ok(Self(frames, bytes)),
-            Err(error) => Err(io::Error::other(error.to_string())),
-        }
+        let mut parsed = Self::default();
+        parsed.parse(bytes)?;
+        Ok(parsed)
+    }
+
+    /// Replaces the frame, and reuses its memory.
+    pub(super) fn parse(&mut self, bytes: &[u8]) -> io::Result<Frame<'_>> {
+        bytes.clone_into(&mut self.1);
+        self.0.split(&mut self.1, MAX_FRAME).map_err(|error| io::Error::other(error.to_string()))?;
+        self.0.get(0, &self.1).ok_or_else(|| io::Error::other("incomplete frame"))
     }
 
     pub(crate) fn frame(&self) -> Frame<'_> {

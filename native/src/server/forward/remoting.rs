@@ -6,7 +6,7 @@
 //! - A request is never sent twice to a broker. If its connection is lost, the client gets an error.
 //! - Until the client has authenticated to this node, it can only open a tunnel (SEC-7).
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -85,7 +85,7 @@ struct Session {
     reservation: Reservation,
     upstreams: Vec<Upstream>,
     /// The requests in flight by id, and the total size of their incomplete responses.
-    exchanges: HashMap<i32, Exchange>,
+    exchanges: BTreeMap<i32, Exchange>,
     partial_bytes: usize,
     /// The client's latest heartbeat and token frames. They start each new connection to a broker or a NameServer.
     heartbeat: Vec<u8>,
@@ -97,15 +97,18 @@ impl Session {
     async fn run(&mut self) -> io::Result<Socket> {
         let started_at = Instant::now();
         loop {
-            let (input, mut at) = (std::mem::take(&mut self.pipe.input), 0);
+            let (input, mut at, mut parsed) = (std::mem::take(&mut self.pipe.input), 0, Parsed::default());
             while let Some(len) = frame_len(&input[at..])? {
+                let bytes = &input[at..at + len];
                 at += len;
-                if let Some(server) = self.on_client_frame(&input[at - len..at]).await? {
+                if let Some(server) = self.on_client_frame(bytes, parsed.parse(bytes)?).await? {
                     self.pipe.input = input[at..].into();
                     return Ok(server);
                 }
             }
-            self.pipe.input = if at == 0 { input } else { input[at..].into() };
+            // An idle connection keeps no buffer.
+            drop(parsed);
+            self.pipe.input = if at == 0 { input } else { { input }.split_off(at) };
             if self.reservation.is_unverified() && self.acl.is_enabled() && !self.client.is_operator {
                 let deadline = started_at + frame_timeout(self.pipe.input.len()).max(AUTH_TIMEOUT);
                 timeout_at(deadline, poll_fn(|cx| self.poll_input(cx))).await??;
@@ -171,10 +174,10 @@ impl Session {
         }
         let rest = pipe.input.split_off(len);
         let input = std::mem::replace(&mut pipe.input, rest);
-        let mut rest = &input[..];
+        let (mut rest, mut parsed) = (&input[..], Parsed::default());
         while let Some(bytes) = frame_len(rest)?.and_then(|len| rest.split_off(..len)) {
-            let (parsed, upstream) = (Parsed::new(bytes)?, &mut self.upstreams[index]);
-            let (frame, id) = (parsed.frame(), parsed.frame().opaque());
+            let (frame, upstream) = (parsed.parse(bytes)?, &mut self.upstreams[index]);
+            let id = frame.opaque();
             if !frame.is_response() {
                 upstream.requests.extend((!frame.is_oneway()).then_some(id));
                 upstream.requests.drain(..upstream.requests.len().saturating_sub(MAX_BROKER_REQUESTS));
@@ -186,9 +189,8 @@ impl Session {
         Ok(())
     }
 
-    async fn on_client_frame(&mut self, bytes: &[u8]) -> io::Result<Option<Socket>> {
-        let parsed = Parsed::new(bytes)?;
-        let (frame, call) = (parsed.frame(), parsed.frame().call(ConnId(0)));
+    async fn on_client_frame(&mut self, bytes: &[u8], frame: Frame<'_>) -> io::Result<Option<Socket>> {
+        let call = frame.call(ConnId(0));
         if frame.is_response() {
             if let Some(upstream) =
                 self.upstreams.iter_mut().find_map(|it| take(&mut it.requests, call.opaque).then_some(it))
@@ -275,7 +277,7 @@ struct Upstream {
     queued: Vec<u8>,
     pipe: Option<Pipe>,
     /// The ids of the client's requests that wait for this server, and of those that no longer need its response.
-    pending: HashSet<i32>,
+    pending: BTreeSet<i32>,
     superseded: VecDeque<i32>,
     /// The ids of the server's requests to the client.
     requests: VecDeque<i32>,
@@ -300,7 +302,7 @@ impl Upstream {
             task,
             queued,
             pipe: None,
-            pending: HashSet::new(),
+            pending: BTreeSet::new(),
             superseded,
             requests: VecDeque::new(),
             silence: None,

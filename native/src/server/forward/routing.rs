@@ -92,10 +92,16 @@ pub(super) async fn route(
             Ok((servers.collect(), if is_read { Quorum::Any } else { Quorum::All }))
         }
         _ => {
-            let (names, quorum) = match named_broker(frame).filter(|_| go_retry_group(frame).is_none()) {
-                Some(name) => (vec![name], Quorum::Any),
-                None => Box::pin(infer_brokers(door, frame, heartbeat)).await?,
+            let is_send = matches!(frame.code(), rc::SEND_MESSAGE | rc::SEND_MESSAGE_V2 | rc::SEND_BATCH_MESSAGE);
+            let name = match named_broker(frame) {
+                _ if go_retry_group(frame).is_some() => None,
+                None if is_send => place_send(door, frame).await?,
+                name => name,
             };
+            if let Some(name) = name {
+                return Ok((vec![Server::Broker(name)], Quorum::Any));
+            }
+            let (names, quorum) = Box::pin(infer_brokers(door, frame, heartbeat)).await?;
             Ok((names.into_iter().map(Server::Broker).collect(), quorum))
         }
     }
@@ -149,9 +155,6 @@ async fn infer_brokers(
         (rc::GET_CONSUMER_LIST_BY_GROUP, _) => subscriptions(heartbeat, text(frame, "consumerGroup")),
         (rc::QUERY_ASSIGNMENT, _) => Vec::from_iter(body_member(frame, "topic")),
         (_, Some(group)) => subscriptions(heartbeat, Some(group)),
-        (rc::SEND_MESSAGE | rc::SEND_MESSAGE_V2 | rc::SEND_BATCH_MESSAGE, _) => {
-            return place_send(door, frame, all).await;
-        }
         _ => Vec::from_iter(text(frame, "topic").or_else(|| text(frame, "originTopic")).map(Into::into)),
     };
     let mut names = Vec::new();
@@ -184,7 +187,7 @@ async fn infer_brokers(
 }
 
 /// Places a send by its queue id, so that each of the client's queues stays in order. A new topic starts on one broker.
-async fn place_send(door: &Forwarder, frame: &Frame<'_>, all: Vec<String>) -> Result<(Vec<String>, Quorum), Refusal> {
+async fn place_send(door: &Forwarder, frame: &Frame<'_>) -> Result<Option<String>, Refusal> {
     let Request::Send(send) = Request::decode(frame)? else { return Err(unavailable("the request is not a send")) };
     for (topic, queue) in [(send.topic, send.queue_id.max(0)), (DEFAULT_TOPIC, 0)] {
         let Some(route) = door.directory.route(topic).await.map_err(unavailable)? else { continue };
@@ -192,9 +195,9 @@ async fn place_send(door: &Forwarder, frame: &Frame<'_>, all: Vec<String>) -> Re
         let mut names: Vec<&str> = dedup_brokers(&route).filter(has_queue).collect();
         names.sort_unstable();
         let name = names.get(queue as usize % names.len().max(1)).copied();
-        return Ok((Vec::from_iter(name.or(route.queues.first().map(|it| &*it.broker)).map(Into::into)), Quorum::Any));
+        return Ok(name.or(route.queues.first().map(|it| &*it.broker)).map(Into::into));
     }
-    Ok((all.into_iter().take(1).collect(), Quorum::Any))
+    Ok(door.broker_names().await.map_err(unavailable)?.pop())
 }
 
 /// Returns the topics to which a heartbeat subscribes `group`, except its retry topic.
