@@ -65,7 +65,9 @@ impl Cluster {
         let data = |(name, address): &(String, String)| BrokerData {
             cluster: "c".to_owned(),
             name: name.clone(),
-            addresses: [(i64::from(self.has_no_masters), address.clone())].into(),
+            addresses: core::iter::once((i64::from(self.has_no_masters), address.clone()))
+                .chain(self.has_replicas.then(|| (2, format!("replica-{address}"))))
+                .collect(),
             acting_master: false,
         };
         self.brokers.iter().map(data).collect()

@@ -120,8 +120,9 @@ fn idle_lite_reader_sends_only_long_polls_on_one_connection() {
 
 #[test]
 fn lite_reader_replaces_a_silent_connection() {
-    for (is_woken, limit) in [(false, 72_000), (true, 5_000)] {
+    for (is_woken, has_replicas, limit) in [(false, false, 72_000), (true, false, 5_000), (false, true, 12_000)] {
         let mut world = World::new(&["a"]).topic("T", 1);
+        world.cluster.has_replicas = has_replicas;
         read_inbox(&mut world);
         world.cluster.silent.insert(world.address("a"));
         world.cluster.parked.clear();
@@ -129,7 +130,7 @@ fn lite_reader_replaces_a_silent_connection() {
             world.client.wake(world.time());
         }
         world.advance(limit);
-        assert!(world.conns.keys().all(|conn| *conn != ConnId(2)) && world.dials > 2, "woken: {is_woken}");
+        assert!(world.conns.keys().all(|conn| *conn != ConnId(2)) && world.dials > 2, "within {limit} ms");
     }
 }
 

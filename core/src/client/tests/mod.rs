@@ -88,6 +88,8 @@ struct Cluster {
     silent: BTreeSet<String>,
     /// If set, routes list all brokers as slaves.
     has_no_masters: bool,
+    /// If set, routes list a replica of each broker.
+    has_replicas: bool,
     send_back_code: Option<Code>,
     /// The client that holds each queue's lock, by queue ID.
     locks: BTreeMap<i32, String>,
