@@ -40,7 +40,8 @@ fn rate(is_raft: bool, is_forwarded: bool, window: u32, seconds: f64) -> f64 {
     let _forwarder = cluster.start_broker("door", &format!("frontDoor={door}"));
     node.connect().create_topic(TOPIC, QUEUES as u32);
     wait_for("the route", Duration::from_mins(1), || Connection::connect(&door).ok()?.has_route(TOPIC).then_some(()));
-    let mut workload = Workload::sends(SendSpec { body: BODY, json: true, batch: 1 });
+    // A front door matches responses by id, so the requests in flight need distinct ids.
+    let mut workload = Workload::numbered_sends(SendSpec { body: BODY, json: true, batch: 1 }, 256);
     nix::unistd::sync();
     load::run(if is_forwarded { &door } else { &node.broker }, node.pid(), &mut workload, (1, window as usize), seconds)
         .rate()
