@@ -272,7 +272,7 @@ fn follower_is_not_ready_while_it_receives_a_backlog() {
     let absent = followers(&members, leader)[0];
     world.isolate(absent, &members);
     for _ in 0..40 {
-        send(&mut world, &[leader], &[7; 20_000]).expect("two nodes are a majority");
+        send(&mut world, &[leader], &vec![7; 20_000]).expect("two nodes are a majority");
     }
     world.run(6000);
     world.blocked.clear();
