@@ -221,6 +221,8 @@ enum Purpose {
     },
     /// A request whose response the client ignores.
     Notify,
+    /// The periodic check of a broker from which this topic is read.
+    Probe(Arc<str>),
     Lock(AssignId),
     #[cfg(feature = "raw-requests")]
     Raw(u64),
@@ -352,6 +354,7 @@ impl Client {
             Purpose::Renew(assign, serial) => self.on_renewed(now, assign, serial, None),
             Purpose::PopOutcome(assign, serial) => self.on_pop_outcome(now, assign, serial, None),
             Purpose::Progress { group, queue, version } => self.on_progress(now, group, &queue, version, Err(error)),
+            Purpose::Probe(topic) => self.refresh_route_throttled(now, &topic),
             Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
             #[cfg(feature = "raw-requests")]
             Purpose::Raw(tag) => self.connections.raw_failures.push_back((tag, error)),
@@ -493,7 +496,7 @@ impl Machine for Client {
                 }
                 Purpose::SendBack(assign, offset) => self.on_send_back_response(now, assign, offset, response),
                 Purpose::Commit(assign) if response.code != Code::SUCCESS => self.on_commit_failed(assign),
-                Purpose::Commit(_) | Purpose::Notify | Purpose::Unlock => {}
+                Purpose::Commit(_) | Purpose::Notify | Purpose::Probe(_) | Purpose::Unlock => {}
                 #[cfg(feature = "raw-requests")]
                 Purpose::Raw(_) => {}
                 Purpose::Lock(assign) => self.on_lock_response(now, assign, response),

@@ -126,6 +126,7 @@ impl Client {
     }
 
     fn on_route_found(&mut self, now: Now, topic: &Arc<str>, route: &TopicRoute, default: bool) {
+        let sources = self.read_sources();
         let changed = self.routes.update(topic, route, default);
         let entry = self.routes.topic(topic);
         entry.in_flight = false;
@@ -151,6 +152,7 @@ impl Client {
             }
         }
         if changed {
+            self.probe_replaced(now, sources);
             self.on_route_changed(now, topic);
         }
         for lite in self.routes.lite_topics_of(topic) {

@@ -440,6 +440,7 @@ impl Connections {
         if expiry == Expiry::Extended {
             return None;
         }
+        let is_dead = expiry == Expiry::Silent && !matches!(pending.purpose, Purpose::Probe(_));
         let address = pending.address.clone();
         // A request can time out before its dial does, for example if a firewall drops the packets.
         let hint = if pending.conn.is_none() && self.front_door.is_none() {
@@ -456,7 +457,7 @@ impl Connections {
         self.fail(id, error);
         let link = self.by_address.get_mut(&address)?;
         link.waiting.retain(|(waiting, _)| *waiting != id);
-        if expiry == Expiry::Silent { self.disconnect(&address) } else { None }
+        if is_dead { self.disconnect(&address) } else { None }
     }
 
     /// Cancels a request, so that its response is ignored.

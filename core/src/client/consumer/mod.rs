@@ -18,6 +18,7 @@ pub mod lite_group;
 pub mod orderly;
 pub mod pop;
 pub mod pop_outcome;
+mod probe;
 pub mod process_queue;
 pub mod progress;
 pub mod pull;

@@ -9,18 +9,17 @@
 
 use alloc::format;
 use alloc::string::ToString;
-use alloc::vec::Vec;
 
 use super::TopicSubscription;
 use super::ack_window::AckWindow;
 use super::process_queue::{ANY_QUEUE, Unacked};
 use crate::client::connections::Urgency;
 use crate::client::error::{ClientError, ErrorKind, no_broker};
-use crate::client::timers::{PROBE_INTERVAL_MS, Timer};
+use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, Event, Gap, Purpose, refused};
 use crate::time::Now;
 use crate::wire::codes::Code;
-use crate::wire::request::{PullMessage, QueueRef, Request, pull_flag};
+use crate::wire::request::{PullMessage, Request, pull_flag};
 use crate::wire::response::Response;
 
 /// Pulling pauses when the next offset to pull is more than this far ahead of the oldest unacked offset. Apache's
@@ -58,33 +57,6 @@ impl Client {
         for assign in self.consumers.assigned.keys() {
             if self.timers.is_set(&Timer::Queue(*assign)) {
                 self.timers.set(now.mono, Timer::Queue(*assign));
-            }
-        }
-    }
-
-    /// Sends a request with a short timeout to each broker that is being read, because a long poll reveals a dead
-    /// connection only when it ends. The periodic probe skips brokers that have no replica to fail over to.
-    pub(crate) fn probe_readers(&mut self, now: Now, is_periodic: bool) {
-        self.timers.set(now.mono.plus_ms(PROBE_INTERVAL_MS), Timer::Probe);
-        let mut probed = Vec::new();
-        for assigned in self.consumers.assigned.values() {
-            if (!is_periodic || self.routes.is_replicated(&assigned.queue.broker))
-                && let Some((address, _)) = self.routes.pull_address(&assigned.queue.broker, assigned.suggested)
-                && !probed.contains(&address)
-            {
-                probed.push(address);
-                let request = Request::MaxOffset(QueueRef { topic: &assigned.queue.topic, queue_id: 0 });
-                let (timers, timeout, urgency) = (&mut self.timers, self.config.request_timeout, Urgency::Background);
-                self.connections.send_request(
-                    now.mono,
-                    timers,
-                    address,
-                    &request,
-                    false,
-                    timeout,
-                    urgency,
-                    Purpose::Notify,
-                );
             }
         }
     }

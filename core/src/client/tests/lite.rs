@@ -120,9 +120,8 @@ fn idle_lite_reader_sends_only_long_polls_on_one_connection() {
 
 #[test]
 fn lite_reader_replaces_a_silent_connection() {
-    for (is_woken, has_replicas, limit) in [(false, false, 72_000), (true, false, 5_000), (false, true, 12_000)] {
+    for (is_woken, limit) in [(false, 72_000), (true, 5_000)] {
         let mut world = World::new(&["a"]).topic("T", 1);
-        world.cluster.has_replicas = has_replicas;
         read_inbox(&mut world);
         world.cluster.silent.insert(world.address("a"));
         world.cluster.parked.clear();
@@ -130,8 +129,22 @@ fn lite_reader_replaces_a_silent_connection() {
             world.client.wake(world.time());
         }
         world.advance(limit);
-        assert!(world.conns.keys().all(|conn| *conn != ConnId(2)) && world.dials > 2, "within {limit} ms");
+        assert!(world.conns.keys().all(|conn| *conn != ConnId(2)) && world.dials > 2, "woken: {is_woken}");
     }
+}
+
+#[test]
+fn reader_leaves_a_silent_leader_only_when_it_has_a_successor() {
+    let mut world = World::new(&["a"]).topic("T", 1);
+    world.cluster.has_replicas = true;
+    read_inbox(&mut world);
+    world.cluster.silent.insert(world.address("a"));
+    world.cluster.parked.clear();
+    world.advance(20_000);
+    assert!(world.conns.contains_key(&ConnId(2)), "a slow download is silent too");
+    world.cluster.brokers[0].1 = "successor:1".into();
+    world.advance(9_000);
+    assert!(!world.conns.contains_key(&ConnId(2)) && world.conns.values().any(|address| address == "successor:1"));
 }
 
 #[test]
