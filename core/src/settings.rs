@@ -83,7 +83,6 @@ macro_rules! settings_with_tls {
             "tokenAudience" "" fixed auth.tokens.audience = token_text(), "Required value of a token's `aud` claim. If unset, tokens with an audience are refused.";
             "tokenRole" "" fixed auth.tokens.role = token_text(), "User whose ACL policies apply to all token holders.";
             "maxSubjectConnections" "" fixed auth.tokens.max_connections = number(1..=10_000), "Maximum number of connections to this server for one token subject.";
-            #[cfg(not(target_family = "wasm"))]
             "trustedProxies" "" fixed trusted_proxies = networks(), "IP addresses or networks (CIDR) of the proxies whose X-Forwarded-For or PROXY protocol header names the client, separated by commas.";
             "tls.server.mode" "tls" fixed tls.mode = tls_mode(), "TLS mode of the port: `disabled` (plaintext only), `permissive` (TLS and plaintext) or `enforcing` (TLS only).";
             "tls.server.certPath" "tls-cert" fixed tls.cert = file(), "PEM file with the server certificate chain, reloaded when it changes. If unset, a self-signed certificate is generated at each start.";

@@ -16,9 +16,7 @@ use super::replication::raft::settings::{
     format_member, format_members, parse_group_name, parse_member, parse_members,
 };
 use super::tables::offsets::in_flight::MAX_IN_FLIGHT_PER_QUEUE;
-#[cfg(not(target_family = "wasm"))]
-use crate::auth::networks;
-use crate::auth::{codes, credentials, format_codes, format_credentials, token_secret, token_text};
+use crate::auth::{codes, credentials, format_codes, format_credentials, networks, token_secret, token_text};
 use crate::record::{DelayLevels, MAX_BODY};
 use crate::settings::{
     boolean, bytes, client_auth, file, ip, is_address, is_host, name, number, settings_with_tls, tls_mode,
@@ -58,9 +56,7 @@ settings_with_tls! {
     "maxConnections" "" fixed max_connections = number(64..=1_000_000), "Maximum number of connections to this server. Each also needs a file descriptor.";
     "enableVipPort" "" fixed vip_port = boolean(), "Also listen on listenPort - 2, for clients that use the VIP channel, and fail to start if that port is in use. Otherwise, the broker tries that port only if listenPort is 10911 or haSlaves is set.";
     "brokerIP1" "advertise" fixed advertise = advertised() as format_advertised, "Address advertised to clients, as HOST or HOST:PORT, if it differs from the listen address.";
-    #[cfg(not(target_family = "wasm"))]
     "frontDoor" "front-door" fixed front_door = front_door() as format_front_door, "HOST:PORT through which outside clients use the whole cluster.";
-    #[cfg(not(target_family = "wasm"))]
     "frontDoorListen" "" fixed front_door_listen = listen_address() as format_front_door_listen, "IP:PORT at which this broker accepts the front door's clients. If unset, the broker's IP address with the port of frontDoor.";
     "brokerPermission" "" live permission = number(0..=6), "Broker permission bits: 4 is read-only, 2 is write-only, and 6 is read-write. Without write permission, producers stop routing messages to this broker, but the broker still accepts direct sends, except to ordered topics.";
 
@@ -216,7 +212,6 @@ fn format_advertised(config: &BrokerConfig) -> String {
     config.advertise.clone().unwrap_or_default()
 }
 
-#[cfg(not(target_family = "wasm"))]
 fn front_door(text: &str) -> Result<Option<String>, String> {
     let address = (!text.is_empty()).then(|| text.to_owned());
     let is_wildcard = text.parse::<core::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
@@ -225,17 +220,14 @@ fn front_door(text: &str) -> Result<Option<String>, String> {
     if text.is_empty() || is_address(text) && !is_wildcard { Ok(address) } else { Err(expected.into()) }
 }
 
-#[cfg(not(target_family = "wasm"))]
 fn format_front_door(config: &BrokerConfig) -> String {
     config.front_door.clone().unwrap_or_default()
 }
 
-#[cfg(not(target_family = "wasm"))]
 fn listen_address(text: &str) -> Result<Option<core::net::SocketAddr>, String> {
     (!text.is_empty()).then(|| text.parse()).transpose().map_err(|_| "IP:PORT, such as 0.0.0.0:8443".into())
 }
 
-#[cfg(not(target_family = "wasm"))]
 fn format_front_door_listen(config: &BrokerConfig) -> String {
     config.front_door_listen.map(|address| address.to_string()).unwrap_or_default()
 }

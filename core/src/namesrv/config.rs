@@ -4,9 +4,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr};
 
-#[cfg(not(target_family = "wasm"))]
-use crate::auth::networks;
-use crate::auth::{AuthConfig, codes, credentials, format_codes, format_credentials, token_secret, token_text};
+use crate::auth::{
+    AuthConfig, codes, credentials, format_codes, format_credentials, networks, token_secret, token_text,
+};
 use crate::settings::{TlsServer, boolean, client_auth, file, ip, number, settings_with_tls, tls_mode};
 
 /// NameServer configuration.
