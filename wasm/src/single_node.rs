@@ -3,8 +3,8 @@
 //!
 //! Each connection is a MessagePort, or an object with the same methods, that the caller passes in with its target
 //! address. The broker connects to its NameServer in the same way, using the normal protocol. The addresses are virtual
-//! and are never dialed over a network. Messages are stored in IndexedDB or SQLite (see `store`), or in memory until the
-//! worker ends. The caller makes sure that only one cluster opens a store at a time.
+//! unless the caller listens for the broker. Messages are stored in IndexedDB or SQLite (see `store`), or in memory until
+//! the worker ends. The caller makes sure that only one cluster opens a store at a time.
 
 use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -95,6 +95,8 @@ struct Options {
     /// Broker settings. Only those that can change at runtime are allowed.
     settings: Option<Vec<Setting>>,
     sockets: Option<SocketOptions>,
+    /// The port of 127.0.0.1 on which the caller listens for the broker. Routes and message IDs then have that address.
+    loopback_port: Option<u16>,
 }
 
 #[derive(Deserialize)]
@@ -178,6 +180,9 @@ impl SingleNode {
                 (Backend::Persistent(store.clone()), Some(store), recovered, tables)
             }
         };
+        if let Some(port) = options.loopback_port {
+            config.host = (Ipv4Addr::LOCALHOST, port).into();
+        }
         let socket_rules = sockets.map(|(rules, auth)| {
             (config.auth, tables.users) = (auth, rules.users().clone());
             rules
@@ -242,7 +247,8 @@ impl SingleNode {
     fn connection_to(&self, address: &str) -> Option<ConnAddrs> {
         let local = address.parse().ok().filter(|local| [NAMESRV, self.broker_addr].contains(local))?;
         self.last_client_port.set(self.last_client_port.get().wrapping_add(1));
-        Some(ConnAddrs { peer: SocketAddr::new(CLIENT_IP, self.last_client_port.get()), local })
+        let ip = if local.ip().is_loopback() { local.ip() } else { CLIENT_IP };
+        Some(ConnAddrs { peer: SocketAddr::new(ip, self.last_client_port.get()), local })
     }
 
     /// Returns the number of milliseconds until the broker has work to do for a delayed message, a transaction or a

@@ -1,5 +1,5 @@
-// A broker and its NameServer on SQLite, with the bridge, the sockets and the local clients. server.ts and
-// cloudflare.ts supply the storage and the limits of their platform.
+// A broker and its NameServer on SQLite, with the bridge, the sockets and the local clients. server.ts,
+// cloudflare.ts and up/ supply the storage and the limits of their platform.
 
 import type { RunningBridge } from "./bridge.js";
 import { checkBridgeOptions, storeLimitsOf } from "./bridge-options.js";
@@ -8,7 +8,7 @@ import { disposable } from "./dispose.js";
 import { SkylarkError, tell, UsageError } from "./errors.js";
 import { bytes, start } from "./load.js";
 import { OwnClients } from "./own-clients.js";
-import { openChannel } from "./server-channel.js";
+import { openChannel, type PortLike } from "./server-channel.js";
 import { refuse, type SocketLimits, Sockets } from "./server-socket.js";
 import { TokenVerifier } from "./server-tokens.js";
 import type { Broker, BrokerEvent, BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
@@ -19,6 +19,14 @@ import * as glue from "./wasm/broker.js";
 import { TAB_NAMESRV } from "./way.js";
 
 const CLOSED = "the broker is closed";
+
+/** The limits in Node, Deno and Bun. */
+export const SERVER_SOCKET_LIMITS: SocketLimits = {
+  sockets: 15_360,
+  unauthenticated: 1024,
+  inputBytes: 256 << 20,
+  outputBytes: 256 << 20,
+};
 
 export const BROKER_OPTIONS = namesOf<BrokerOptions>({
   tokens: true,
@@ -40,7 +48,10 @@ const CONNECT_OPTIONS = namesOf<LocalConnectOptions>({
 
 /** The properties of a runtime that a broker depends on. */
 export interface Platform {
-  openStorage(): Promise<SqliteStorage>;
+  /** Resolves with `undefined` to keep the messages in memory. */
+  openStorage(): Promise<SqliteStorage | undefined>;
+  /** The port of 127.0.0.1 on which the caller listens for the broker, if any. */
+  readonly loopbackPort?: number;
   readonly sockets: SocketLimits;
   /** The maximum number of message bytes that the bridge has in flight. */
   readonly windowBytes?: number;
@@ -56,7 +67,7 @@ let panic: SkylarkError | undefined;
 export class EmbeddedBroker implements Broker {
   declare [Symbol.asyncDispose]: () => Promise<void>;
   readonly #platform: Platform;
-  readonly #storage: SqliteStorage;
+  readonly #storage: SqliteStorage | undefined;
   readonly #sockets: Sockets | undefined;
   readonly #on: (event: BrokerEvent) => void;
   readonly #clients = new OwnClients();
@@ -85,7 +96,7 @@ export class EmbeddedBroker implements Broker {
 
   private constructor(
     platform: Platform,
-    storage: SqliteStorage,
+    storage: SqliteStorage | undefined,
     sockets: Sockets | undefined,
     on: (event: BrokerEvent) => void,
   ) {
@@ -106,14 +117,14 @@ export class EmbeddedBroker implements Broker {
     });
     await loading;
     if (panic !== undefined) throw panic;
-    const platform = { storage: this.#storage, openChannel };
+    const platform = this.#storage && { storage: this.#storage, openChannel };
     this.#node = await glue.SingleNode.open(settings, (event) => this.#onStoreEvent(event), platform);
     running.add(this);
     if (bridge === undefined) return;
     const { runBridge } = await import("./bridge.js");
     this.#bridge = await runBridge(bridge, {
       namesrv: TAB_NAMESRV,
-      dialLocal: (address) => this.#dial(address),
+      dialLocal: (address) => this.dial(address),
       onStatus: (status) => tell(this.#on, { kind: "bridge", status }),
       onFailure: (error) => this.#fail(error),
       windowBytes,
@@ -173,13 +184,13 @@ export class EmbeddedBroker implements Broker {
     if (this.isClosed) throw new UsageError(`cannot connect: ${CLOSED}`);
     warnUnknown("connect", options, CONNECT_OPTIONS);
     const known = Object.entries(options).filter(([name]) => CONNECT_OPTIONS.includes(name));
-    const dialer = { dial: (address: string) => this.#dial(address), close: () => undefined };
+    const dialer = { dial: (address: string) => this.dial(address), close: () => undefined };
     const wasm = this.#platform.modules?.client;
     return this.#clients.connect(() => dialer as unknown as Port, { ...Object.fromEntries(known), wasm });
   }
 
   /** Opens a trusted connection to the NameServer or the broker. */
-  #dial(address: string): object {
+  dial(address: string): PortLike {
     if (this.#node === undefined) throw new Error(CLOSED);
     const [near, far] = openChannel();
     this.#node.accept(address, far);
@@ -220,7 +231,7 @@ export class EmbeddedBroker implements Broker {
     } finally {
       running.delete(this);
       this.#sockets?.close(CLOSED);
-      this.#storage.close();
+      this.#storage?.close();
     }
   }
 
@@ -260,6 +271,7 @@ function nodeOptions(options: BrokerOptions, sockets: Sockets | undefined, platf
     canary: undefined,
     ...storeLimitsOf(options),
     residentBytes,
+    loopbackPort: platform.loopbackPort,
     settings: Object.entries(settings).map(([key, value]) => ({ key, value: String(value) })),
     sockets: sockets && {
       // Every user needs a password. This one is discarded, so only a token gives access to the role.

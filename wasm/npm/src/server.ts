@@ -1,12 +1,10 @@
 // skylark-mq/server: a persistent broker inside a program in Node, Deno or Bun.
 
 import { UsageError } from "./errors.js";
-import { BROKER_OPTIONS, EmbeddedBroker } from "./server-broker.js";
+import { BROKER_OPTIONS, EmbeddedBroker, SERVER_SOCKET_LIMITS } from "./server-broker.js";
 import type { Broker, BrokerOptions } from "./server-types.js";
 import { openSqliteFile } from "./sqlite-drivers.js";
 import { warnUnknown } from "./unknown-options.js";
-
-const SOCKET_LIMITS = { sockets: 15_360, unauthenticated: 1024, inputBytes: 256 << 20, outputBytes: 256 << 20 };
 
 /** The options of `openBroker`. */
 export interface ServerOptions extends BrokerOptions {
@@ -26,7 +24,7 @@ export async function openBroker(options: ServerOptions): Promise<Broker> {
     throw new UsageError('invalid option storage: expected the path of a SQLite file, such as "data/broker.db"');
   }
   warnUnknown("openBroker", options, ["storage", ...BROKER_OPTIONS]);
-  return EmbeddedBroker.open(options, { openStorage: () => openSqliteFile(storage), sockets: SOCKET_LIMITS });
+  return EmbeddedBroker.open(options, { openStorage: () => openSqliteFile(storage), sockets: SERVER_SOCKET_LIMITS });
 }
 
 export type { BridgedTopic, BridgeOptions, BridgeStatus } from "./bridge-types.js";

@@ -67,6 +67,14 @@ export function openDurableObjectSql(storage: DurableObjectSql): Promise<SqliteS
   });
 }
 
+/** Returns whether this runtime can open SQLite files. */
+export function hasSqlite(): Promise<boolean> {
+  return loadDriver().then(
+    () => true,
+    () => false,
+  );
+}
+
 async function loadDriver(): Promise<new (path: string) => Driver> {
   type Class = new (path: string) => Driver;
   const { versions } = (globalThis as { process?: { versions?: { node?: string; bun?: string } } }).process ?? {};

@@ -24,6 +24,8 @@ export interface HubOptions {
   settings?: readonly { readonly key: string; readonly value: string }[] | undefined;
   /** Enables `acceptSocket`. `user` and `policies` are the JSON bodies of the requests that create the token role. */
   sockets?: { readonly user: string; readonly policies: string; readonly inputBytes: number } | undefined;
+  /** The port of 127.0.0.1 that the broker advertises in place of its virtual address. */
+  loopbackPort?: number | undefined;
 }
 
 /** The services that a server or a Durable Object provides in place of a browser's. */
