@@ -1,8 +1,8 @@
-// A server that accepts tokens, set up by the notification example's own code.
+// A server that accepts tokens, set up by the chat example's own code.
 
 import { join } from "node:path";
-import { loadSecrets, provision } from "../../examples/notifications/setup.mjs";
-import { issueToken } from "../../examples/notifications/tokens.mjs";
+import { loadSecrets, provision } from "../../examples/private-chat/setup.mjs";
+import { issueToken } from "../../examples/private-chat/tokens.mjs";
 import { connectHere, folder, startServerIn } from "./support.mjs";
 
 /** Starts the server. Its role may read the user's own lite topic of `inbox`, and send to all of them. */

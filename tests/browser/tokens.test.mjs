@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, mock, test } from "node:test";
 import { inspect } from "node:util";
-import { issueToken } from "../../examples/notifications/tokens.mjs";
+import { issueToken } from "../../examples/private-chat/tokens.mjs";
 import { packageStage, waitFor } from "./support.mjs";
 import { startTokenServer } from "./token-support.mjs";
 

@@ -1,10 +1,10 @@
-// examples/notifications, started as its README says. The tests run in order and share the users' devices.
+// examples/private-chat, started as its README says. The tests run in order and share the users' devices.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { loadSecrets, provision } from "../../examples/notifications/setup.mjs";
+import { loadSecrets, provision } from "../../examples/private-chat/setup.mjs";
 import { assertAccessible } from "./console-support.mjs";
 import { folder, launch, reserveAddress, root, serve, waitFor } from "./support.mjs";
 
@@ -13,7 +13,7 @@ const home = folder();
 // The backend needs Skylark's address before Skylark starts.
 const namesrv = await reserveAddress();
 const url = `ws://${namesrv}/ws`;
-const script = join(root, "examples/notifications/server.mjs");
+const script = join(root, "examples/private-chat/server.mjs");
 const backend = spawn(process.execPath, [script, "--port", "0", "--skylark", url, "--token-seconds", "5"], {
   cwd: home.path,
   stdio: ["ignore", "pipe", "inherit"],
