@@ -354,7 +354,7 @@ export class WasmConsumer implements Consumer, Lessee {
     const queue = this.#leases.get(number)?.queue;
     this.tellDone();
     this.#release(this.#drop((other) => other === queue));
-    this.#wakeCollectors(false);
+    this.wakeCollectors(false);
     const current = this.#inHand.filter((message) => message.queue === queue);
     if (current.length === 0 || this.#options.ordered) return;
     const timer = setTimeout(() => {
@@ -499,10 +499,10 @@ export class WasmConsumer implements Consumer, Lessee {
       if (message === undefined) break;
       this.#waiters.shift()?.resolve({ done: false, value: message });
     }
-    this.#wakeCollectors(true);
+    this.wakeCollectors(true);
   }
 
-  #wakeCollectors(more: boolean): void {
+  wakeCollectors(more: boolean): void {
     if (this.#collectors.size > 0) for (const wake of [...this.#collectors]) wake(more);
   }
 
@@ -518,7 +518,7 @@ export class WasmConsumer implements Consumer, Lessee {
     this.#release(this.#drop(() => true));
     // A group commits its position after a gap, so no later consumer would report it.
     if (!this.#options.broadcast) this.#gaps.reportDue();
-    this.#wakeCollectors(false);
+    this.wakeCollectors(false);
     for (const { resolve, reject } of this.#waiters.splice(0)) void this.#last().then(resolve, reject);
   }
 
