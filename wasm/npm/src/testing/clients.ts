@@ -42,10 +42,12 @@ export class ObservedClients {
   constructor(glue: Glue) {
     const observe = (host: Host): Host =>
       new Proxy(host, {
-        get: (_, callback: keyof Host) => {
+        get: (_, callback) => {
+          // No browser throttles a virtual timer.
+          if (callback === "deferTimer") return () => false;
           this.hasEvents ||= callback !== "flush";
           this.hasReceived ||= callback === "messages";
-          return host[callback];
+          return Reflect.get(host, callback);
         },
       });
     class Driver extends glue.Driver {
@@ -94,21 +96,7 @@ export class ObservedClients {
     };
     setMembers([...this.#members, member]);
     void consumer.closed.then(() => setMembers(this.#members.filter((other) => other !== member)));
-    // Only a loop counts as a handler. A test that calls `next` itself can keep the message while time passes.
-    const iterator: AsyncIterableIterator<unknown> = {
-      async next() {
-        member.isInLoop = false;
-        const result = await consumer.next();
-        member.isInLoop = !result.done;
-        return result;
-      },
-      return() {
-        member.isInLoop = false;
-        return consumer.return();
-      },
-      [Symbol.asyncIterator]: () => iterator,
-    };
-    Object.defineProperty(consumer, Symbol.asyncIterator, { value: () => iterator });
+    observeLoop(member);
   }
 
   /** Whether a send or an admin request has no result yet. */
@@ -122,7 +110,9 @@ export class ObservedClients {
 
   /** Describes a handler or a transaction check that is running, if there is one. */
   running(): string | undefined {
-    const member = this.#members.find(({ consumer, isInLoop }) => isInLoop || consumer.isBusy);
+    const member = this.#members.find(
+      ({ consumer, isInLoop }) => consumer.isBusy || (isInLoop && consumer.state !== "closing"),
+    );
     if (member === undefined) return this.#checks.size > 0 ? "a transaction check" : undefined;
     const group = member.group === undefined ? "" : ` in group "${member.group}"`;
     return `a ${member.isInLoop ? "loop body" : "handler"} for topic "${member.topic}"${group}`;
@@ -146,6 +136,23 @@ export class ObservedClients {
   close(): void {
     for (const client of this.#clients) client.abandon(undefined);
   }
+}
+
+/** Maintains `isInLoop`. A test that calls `next` without a loop can keep the message while time passes. */
+function observeLoop(member: Member): void {
+  const { consumer } = member;
+  const next = consumer.next.bind(consumer);
+  let hasLoop = false;
+  consumer[Symbol.asyncIterator] = () => {
+    hasLoop = true;
+    return consumer;
+  };
+  consumer.next = async () => {
+    member.isInLoop = false;
+    const result = await next();
+    member.isInLoop = hasLoop && !result.done;
+    return result;
+  };
 }
 
 /** Keeps `result` in `pending` until it settles. */

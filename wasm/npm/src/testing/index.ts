@@ -57,7 +57,7 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
     node.accept(address, port2);
     return port1;
   };
-  const port = { dial } as unknown as Port;
+  let operator: Promise<Operator> | undefined;
 
   const broker: Omit<TestBroker, typeof Symbol.asyncDispose> = {
     get now() {
@@ -65,15 +65,15 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
     },
     async connect(options = {}) {
       scheduler.checkOpen();
-      return clients.connect(port, options);
+      return clients.connect({ dial } as unknown as Port, options);
     },
     idle: () => broker.advance(0),
     advance: async (duration) => scheduler.advance(parseDuration(duration), idleTimeout),
     deadLetters: async (group) => readDeadLetters(await broker.operator(), group),
     async operator() {
       scheduler.checkOpen();
-      const { openCommands } = await import("../commands.js");
-      return (await openCommands(port)).operator;
+      operator ??= import("./operator.js").then(({ openOperator }) => openOperator(dial, clock.globals));
+      return operator;
     },
     async close() {
       scheduler.stop();

@@ -6,8 +6,10 @@
 
 import type { Broker, Client } from "../load.js";
 import { builtin } from "../node-link.js";
+import type * as Admin from "../wasm/admin.js";
 
 interface Modules {
+  admin: typeof Admin;
   broker: Broker;
   client: Client;
 }
@@ -21,29 +23,31 @@ interface Compiled {
   readonly body: string;
 }
 
-const compiled: Partial<Record<keyof Modules, Promise<Compiled>>> = {};
+const compiled: Record<string, Promise<Compiled>> = {};
 
 /** Returns a new instance of a module, which sees `globals` in place of the globals with the same names. */
 export async function instantiate<Name extends keyof Modules>(name: Name, globals: object): Promise<Modules[Name]> {
-  compiled[name] ??= compile(name);
-  const { module, body } = await compiled[name];
-  // The glue checks for these classes, and their first use makes Node load its whole implementation of `fetch`.
-  const scope = { ...globals, Request: undefined, Response: undefined };
-  const glue = new Function(...Object.keys(scope), body)(...Object.values(scope)) as Modules[Name];
-  await glue.default({ module_or_path: module });
+  const { module, body } = await compile(name);
+  const evaluate = new Function(...Object.keys(globals), body);
+  const glue: Modules[Name] & { initSync(options: object): void } = evaluate(...Object.values(globals));
+  // During an asynchronous instantiation, an otherwise idle Node waits until V8 has optimized the running modules.
+  glue.initSync({ module });
   // A panic then throws from the call into the module, but that exception has no details.
   glue.onPanic((message) => console.error(`skylark-mq panicked: ${message}; report this bug`));
   return glue;
 }
 
-async function compile(name: keyof Modules): Promise<Compiled> {
-  const fs = await builtin<FileSystem>("node:fs/promises");
-  const read = (path: string): Promise<Uint8Array<ArrayBuffer>> => fs.readFile(new URL(path, import.meta.url));
-  const [module, glue] = await Promise.all([
-    read(`../wasm/${name}.wasm`).then((bytes) => WebAssembly.compile(bytes)),
-    read(`../wasm/${name}.js`),
-  ]);
-  return { module, body: toFunctionBody(new TextDecoder().decode(glue)) };
+/** Compiles a module once per process. */
+function compile(name: string): Promise<Compiled> {
+  compiled[name] ??= Promise.all([read(`../wasm/${name}.wasm`), read(`../wasm/${name}.js`)]).then(([wasm, glue]) => ({
+    module: new WebAssembly.Module(wasm),
+    body: toFunctionBody(new TextDecoder().decode(glue)),
+  }));
+  return compiled[name];
+}
+
+async function read(path: string): Promise<Uint8Array<ArrayBuffer>> {
+  return (await builtin<FileSystem>("node:fs/promises")).readFile(new URL(path, import.meta.url));
 }
 
 /** Converts the glue, which may be minified and has no imports, to the body of a function that returns its exports. */
