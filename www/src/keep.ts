@@ -1,5 +1,7 @@
 // Lets the browser keep this page's files, all of them, so that it opens without a network later. See offline.ts.
 
+import { rememberedHost } from "./data/connection/host.ts";
+
 /** When the page has long been ready, ms. */
 const LATER_MS = 3_000;
 /** What the build does not list. */
@@ -12,6 +14,7 @@ export function keepPage(): void {
 }
 
 async function keep(): Promise<void> {
+  if (rememberedHost()?.isDev) return;
   const { serviceWorker } = navigator;
   const controls = new Promise((resolve) => serviceWorker.addEventListener("controllerchange", resolve, { once: true }));
   await serviceWorker.register("sw.js");

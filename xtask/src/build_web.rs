@@ -6,9 +6,9 @@
 //! Invariants: no release module imports from `env` (an unresolved C symbol) or exceeds its size limit.
 
 use crate::node::Node;
-use crate::project::{Project, copy_file, hash_files, hash_text, make_dir, stdout_of};
+use crate::project::{Project, copy_dir, copy_file, hash_files, hash_text, make_dir, remove_dir, stdout_of};
 use crate::toolchain::{TARGET, WasmToolchain};
-use crate::wasm;
+use crate::{play, wasm};
 use anyhow::{Context, Result, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  cargo xtask build-web\n  cargo xtask build-web client")]
 pub(crate) struct Args {
-    /// Modules from wasm-pack.toml to build (default: all).
+    /// Modules from wasm-pack.toml to build (default: all, and the console of `skylark-mq up`).
     modules: Vec<String>,
 }
 
@@ -78,10 +78,11 @@ struct ModuleSizes {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
-    build(project, Quality::Release, &args.modules)
+    build(project, Quality::Release, &args.modules)?;
+    if args.modules.is_empty() { play::bundle(project) } else { Ok(()) }
 }
 
-/// Builds the npm package with the named `modules`, or with all if none is named.
+/// Builds the npm package with the named `modules`, or with all if none is named. [`play::bundle`] adds the console.
 pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> Result<()> {
     let mut config = read_config(project)?;
     if let Some(unknown) = modules.iter().find(|name| !config.variants.contains_key(*name)) {
@@ -152,6 +153,7 @@ fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, conf
 
 pub(crate) fn pack(project: &Project, _args: &PackArgs) -> Result<()> {
     build(project, Quality::Release, &[])?;
+    play::bundle(project)?;
     let dir = project.web_target().join("npm");
     project.print(&format!("  {}", write_tarball(project, &dir)?.display()));
     Ok(())
@@ -273,9 +275,15 @@ fn check(project: &Project, name: &str, variant: &Variant, module: &Path) -> Res
 /// Compiles wasm/npm/src into the package and copies in the other files that npm publishes.
 fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<()> {
     let source = project.root.join("wasm/npm");
+    // The console of an earlier build may not match the new modules.
+    remove_dir(&package.join("up"))?;
     project.step("compile wasm/npm (tsc)", || {
-        project.run(node.tool(project, "tsc").arg("--project").arg(&source).arg("--outDir").arg(package))
+        // Only the development server may use Node's types, so it is a separate project.
+        [&source.join("src/up"), &source].into_iter().try_for_each(|dir| {
+            project.run(node.tool(project, "tsc").arg("--project").arg(dir).arg("--outDir").arg(package))
+        })
     })?;
+    copy_dir(&project.root.join("node_modules/ws"), &package.join("up/ws"))?;
     for (from, name) in [(&source, "package.json"), (&source, "README.md"), (&project.root, "LICENSE")] {
         copy_file(&from.join(name), &package.join(name))?;
     }

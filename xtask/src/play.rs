@@ -7,13 +7,13 @@
 //! it. Like the npm package, target/www holds the [`Quality`] that was built last.
 
 use crate::build_web::{self, Quality};
-use crate::project::{Project, copy_file, exec, hash_files, remove_dir, stdout_of};
+use crate::project::{Project, copy_file, exec, hash_files, make_dir, remove_dir, sources, stdout_of};
 use crate::{cache, sim};
 use anyhow::{Context, Result, bail};
 use std::env::consts::EXE_SUFFIX;
 use std::fs;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// Start a single-node cluster with the playground.
@@ -93,9 +93,12 @@ pub(crate) fn build_page(project: &Project, quality: Quality) -> Result<()> {
     Ok(())
 }
 
-/// Bundles the playground with the npm package that is already built.
+/// Bundles the playground with the npm package that is already built, and adds it to that package as the console.
 pub(crate) fn bundle(project: &Project) -> Result<()> {
     let (www, package) = (www(project), build_web::package_dir(project));
+    let console = package.join("up/console");
+    // The output must not count as an input.
+    remove_dir(&console)?;
     let inputs = hash_files(&[&project.root.join("www"), &package, &project.root.join("package-lock.json")])?;
     project.step_if_changed("bundle the playground (vite)", &www.join("index.html"), inputs, || {
         // Build in a temporary directory and rename it, because a server may be serving the playground.
@@ -105,7 +108,20 @@ pub(crate) fn bundle(project: &Project) -> Result<()> {
         project.run(npm.arg("--outDir").arg(&new))?;
         remove_dir(&www)?;
         fs::rename(&new, &www).with_context(|| format!("cannot move the playground into {}", www.display()))
-    })
+    })?;
+    copy_console(&www, &console)
+}
+
+/// Copies the playground without its wasm modules. wasm/npm/src/up/site.ts serves the package's own in their place.
+fn copy_console(www: &Path, console: &Path) -> Result<()> {
+    make_dir(&console.join("assets"))?;
+    for file in sources(&www.join("assets"))? {
+        let name = file.strip_prefix(www)?;
+        if name.extension().is_none_or(|it| it != "wasm") && !name.to_string_lossy().contains(".inline-") {
+            copy_file(&file, &console.join(name))?;
+        }
+    }
+    copy_file(&www.join("index.html"), &console.join("index.html"))
 }
 
 /// Adds the simulator's module, which is already built, to the playground.

@@ -264,6 +264,15 @@ pub(crate) fn copy_file(from: &Path, to: &Path) -> Result<()> {
     fs::copy(from, to).map(drop).with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
 }
 
+pub(crate) fn copy_dir(from: &Path, to: &Path) -> Result<()> {
+    for source in sources(from)? {
+        let target = to.join(source.strip_prefix(from)?);
+        make_dir(target.parent().unwrap_or(to))?;
+        copy_file(&source, &target)?;
+    }
+    Ok(())
+}
+
 pub(crate) fn seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }

@@ -115,7 +115,7 @@ export function createSession(): Session {
     if (probed !== null) rememberHost(found);
     const before = choice();
     batch(() => {
-      if (found.kind !== host()?.kind || found.acceptsUsers !== host()?.acceptsUsers) setHost(found);
+      if (JSON.stringify(found) !== JSON.stringify(host())) setHost(found);
       if (choice() !== before) restart();
     });
     return probed && found;
@@ -165,7 +165,7 @@ export function createSession(): Session {
     if (server === null) return "";
     const tokens = storedTokens();
     const candidates = server.acceptsUsers && credentials() ? [...tokens, null] : tokens;
-    for (const token of candidates) {
+    for (const token of server.isDev ? [null] : candidates) {
       const tried =
         access?.token === token && access.host.kind === server.kind
           ? access

@@ -57,7 +57,7 @@ export function Navigation(props: { readonly current: View; readonly onNavigate?
   );
   return (
     <nav class="navigation" aria-label={s().navigation}>
-      <For each={SECTIONS}>
+      <For each={SECTIONS.filter(([section]) => section !== "learn" || !session.host()?.isDev)}>
         {([section, places]) => (
           <div>
             <p>{s().sections[section]}</p>
@@ -66,7 +66,7 @@ export function Navigation(props: { readonly current: View; readonly onNavigate?
         )}
       </For>
       <div class="navigation-end">
-        {link("welcome")}
+        <Show when={!session.host()?.isDev}>{link("welcome")}</Show>
         <p>Skylark {version}</p>
       </div>
     </nav>

@@ -84,7 +84,11 @@ export function Shell(): JSX.Element {
             {demo.error()}
           </Notice>
         </Show>
-        <Show when={view()} keyed>
+        <Show
+          when={(showsCluster() || !session.host()?.isDev) && view()}
+          keyed
+          fallback={<Notice tone="warn">{s().noSimulator}</Notice>}
+        >
           {(current) =>
             SIMULATED.includes(current) ? content(current) : <ConnectionGate>{content(current)}</ConnectionGate>
           }

@@ -28,6 +28,8 @@ export const s = defineStrings({
     searchHint: "Search topics, groups, actions or a message key",
     stopSample: "Stop sample traffic",
     sampleFailed: "The sample traffic stopped",
+    noSimulator:
+      "The development server does not include the simulator that this page needs. Use the native server (skylark up).",
     viewFailed: "This view failed to load",
     viewFailedHint: "Check the connection, then reload the page.",
     reload: "Reload",
@@ -59,6 +61,7 @@ export const s = defineStrings({
     searchHint: "搜索 Topic、消费者组、操作或消息 Key",
     stopSample: "停止示例流量",
     sampleFailed: "示例流量已停止",
+    noSimulator: "开发服务器不包含此页面所需的模拟器，请使用原生服务器（skylark up）。",
     viewFailed: "页面加载失败",
     viewFailedHint: "请检查网络连接后刷新页面。",
     reload: "刷新",

@@ -9,12 +9,12 @@ mod cross;
 mod notices;
 mod smoke;
 
-use crate::project::{Project, copy_file, make_dir, remove_dir, sources};
+use crate::project::{Project, copy_dir, copy_file, make_dir, remove_dir, sources};
 use crate::{build_web, manual, play};
 use anyhow::{Context, Result};
 use notices::Notices;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -64,8 +64,8 @@ impl Release<'_> {
     fn pack_npm(&self, notices: &Notices) -> Result<()> {
         let dir = self.staging.join("npm");
         copy_dir(&build_web::package_dir(self.project), &dir)?;
-        // package.json publishes the whole `wasm` directory, which holds all the third-party code.
-        notices.write_for_npm(&dir.join("wasm"))?;
+        // package.json publishes the whole `wasm` directory. The notices cover the console too.
+        notices.write_for_playground(&dir.join("wasm"))?;
         let mut npm = self.project.command("npm");
         npm.current_dir(dir).args(["pack", "--ignore-scripts", "--silent", "--pack-destination"]).arg(&self.files);
         self.project.run(&mut npm)
@@ -111,15 +111,6 @@ impl Release<'_> {
         fs::write(self.files.join("SHA256SUMS"), sums).context("cannot write SHA256SUMS")?;
         Ok(names)
     }
-}
-
-fn copy_dir(from: &Path, to: &Path) -> Result<()> {
-    for source in sources(from)? {
-        let target = to.join(source.strip_prefix(from)?);
-        make_dir(target.parent().unwrap_or(to))?;
-        copy_file(&source, &target)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

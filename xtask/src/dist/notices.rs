@@ -21,9 +21,7 @@ const MUSL_NOTICE: &str = "/usr/share/doc/musl-tools/copyright";
 type Packages = BTreeMap<String, Vec<String>>;
 
 pub(super) struct Notices {
-    /// The crates in the npm package's wasm modules.
-    npm: Packages,
-    /// The crates in the Lab's module, and the playground's npm packages.
+    /// The crates in the wasm modules, and the playground's npm packages.
     playground: Packages,
     /// The server's crates, and musl.
     server: Packages,
@@ -34,8 +32,8 @@ pub(super) struct Notices {
 impl Notices {
     pub(super) fn collect(project: &Project) -> Result<Self> {
         let metadata = cross::packages(project)?;
-        let npm = crates(project, &metadata, "skylark-wasm", WASM_TARGET)?;
-        let mut playground = crates(project, &metadata, "skylark-sim", WASM_TARGET)?;
+        let mut playground = crates(project, &metadata, "skylark-wasm", WASM_TARGET)?;
+        playground.extend(crates(project, &metadata, "skylark-sim", WASM_TARGET)?);
         playground.extend(npm_packages(project)?);
         let musl = read(MUSL_NOTICE.as_ref()).context("reinstall the musl-tools package")?;
         let mut server = Packages::from([("musl libc (MIT)".into(), vec![musl])]);
@@ -47,19 +45,15 @@ impl Notices {
         if !rust.exists() {
             bail!("{} is missing; build the release with a toolchain from rustup", rust.display());
         }
-        Ok(Self { npm, playground, server, rust })
-    }
-
-    pub(super) fn write_for_npm(&self, dir: &Path) -> Result<()> {
-        self.write(dir, &[&self.npm])
+        Ok(Self { playground, server, rust })
     }
 
     pub(super) fn write_for_playground(&self, dir: &Path) -> Result<()> {
-        self.write(dir, &[&self.npm, &self.playground])
+        self.write(dir, &[&self.playground])
     }
 
     pub(super) fn write_for_server(&self, dir: &Path) -> Result<()> {
-        self.write(dir, &[&self.npm, &self.playground, &self.server])
+        self.write(dir, &[&self.playground, &self.server])
     }
 
     fn write(&self, dir: &Path, parts: &[&Packages]) -> Result<()> {

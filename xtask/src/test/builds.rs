@@ -96,14 +96,12 @@ impl Builds {
             Build::Server if quality == Quality::Release => drop(play::build_release(project, true)?),
             Build::Server => drop(sim::build_checked(project, "skylark")?),
             Build::Simulator => drop(sim::build_checked(project, "skylark-sim")?),
-            Build::Package => {
-                build_web::build(project, quality, &[])?;
-                build_web::write_tarball(project, &project.web_target().join("test-package"))?;
-            }
+            Build::Package => build_web::build(project, quality, &[])?,
             Build::Lab => sim::build_wasm(project, quality)?,
             Build::Page => {
                 play::bundle(project)?;
                 play::add_lab(project, quality)?;
+                build_web::write_tarball(project, &project.web_target().join("test-package"))?;
             }
             Build::WasmTests => project
                 .step("build the wasm tests", || project.run(wasm::tests(project)?.args(["--quiet", "--no-run"])))?,

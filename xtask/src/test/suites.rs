@@ -134,7 +134,7 @@ const GRPC: &str = "grpc_clients|grpc_examples";
 pub(crate) const SERVER_TESTS: &str = "binary_id(skylark-tests::server)";
 
 /// The files in tests/browser that belong to the `npm` suite. The other files belong to the `browser` suite.
-const NPM_TESTS: [&str; 4] = ["hosts", "npm", "outbox-sqlite", "runtimes"];
+const NPM_TESTS: [&str; 5] = ["hosts", "npm", "outbox-sqlite", "runtimes", "up"];
 
 /// Returns the suite that runs the module `name` of tests/tests.
 pub(super) fn suite_of_module(name: &str) -> &'static str {

@@ -4,9 +4,11 @@ export interface Host {
   readonly kind: "namesrv" | "gateway" | "static";
   /** Whether the server accepts signed requests in place of the token. */
   readonly acceptsUsers: boolean;
+  /** Whether the server is `skylark-mq up`, which needs no token and serves neither the simulator nor the service worker. */
+  readonly isDev: boolean;
 }
 
-export const STATIC_HOST: Host = { kind: "static", acceptsUsers: false };
+export const STATIC_HOST: Host = { kind: "static", acceptsUsers: false, isDev: false };
 
 /** The page's directory: "/", or a prefix such as "/mq/" behind a reverse proxy or on a static host. */
 export const basePath: string = location.pathname.replace(/[^/]*$/, "");
@@ -47,11 +49,13 @@ export function rememberedHost(): Host | null {
   return stored === null ? null : parseHost(stored);
 }
 
-export function rememberHost({ kind, acceptsUsers }: Host): void {
-  localStorage.setItem(HOST_KEY, acceptsUsers ? `${kind}; users` : kind);
+export function rememberHost({ kind, acceptsUsers, isDev }: Host): void {
+  localStorage.setItem(HOST_KEY, `${kind}${acceptsUsers ? "; users" : ""}${isDev ? "; dev" : ""}`);
 }
 
 function parseHost(text: string): Host {
   const [kind, ...options] = text.split(/;\s*/);
-  return kind === "namesrv" || kind === "gateway" ? { kind, acceptsUsers: options.includes("users") } : STATIC_HOST;
+  return kind === "namesrv" || kind === "gateway"
+    ? { kind, acceptsUsers: options.includes("users"), isDev: options.includes("dev") }
+    : STATIC_HOST;
 }

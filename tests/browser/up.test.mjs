@@ -1,0 +1,252 @@
+// `npx skylark-mq up`, from the packed tarball in an empty directory.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { createHmac, randomBytes, randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { existsSync, readdirSync, writeFileSync } from "node:fs";
+import { get } from "node:http";
+import { connect as dial } from "node:net";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import { after, test } from "node:test";
+import { connect } from "../../target/npm/skylark-mq/index.js";
+import { goTo, listSummary, messageRow, openTopic, row, sendInPage } from "./console-support.mjs";
+import { installPackage, installRuntime } from "./install.mjs";
+import { java, javaSend, launch, live, openPage, servePackage, waitFor } from "./support.mjs";
+
+const UPGRADE = {
+  connection: "upgrade",
+  upgrade: "websocket",
+  "sec-websocket-version": "13",
+  "sec-websocket-key": randomBytes(16).toString("base64"),
+};
+const CLIENT = { timeout: 20_000 };
+const BIN = "node_modules/.bin/skylark-mq";
+const NODE_22 = [installRuntime("node"), BIN];
+const WITHOUT_SQLITE = process.versions.sqlite
+  ? [NODE_22[0], "--no-experimental-sqlite", BIN]
+  : [process.execPath, BIN];
+
+/** @type {Set<number>} */
+const processGroups = new Set();
+const killAll = () => {
+  for (const id of processGroups) process.kill(-id, "SIGKILL");
+  processGroups.clear();
+};
+process.on("exit", killAll);
+const project = installPackage();
+const [shared, browser] = await Promise.all([
+  up(["npx", "--offline", "skylark-mq"], "--origin", "https://app.test"),
+  launch(),
+]);
+after(async () => {
+  await Promise.all([browser.close(), shared.stop()]);
+  killAll();
+  project.remove();
+});
+
+/**
+ * Runs a command in its own process group, so that `stop` signals it as a terminal does.
+ *
+ * @param {string[]} command
+ */
+function run([program, ...args]) {
+  const child = spawn(program, args, { cwd: project.path, detached: true });
+  processGroups.add(child.pid);
+  const output = { stdout: "", stderr: "" };
+  for (const name of Object.keys(output)) {
+    child[name].on("data", (data) => {
+      output[name] += data;
+    });
+  }
+  const exited = once(child, "close").then(([code]) => {
+    processGroups.delete(child.pid);
+    return code;
+  });
+  return { child, output, exited, stop: (signal = "SIGINT") => process.kill(-child.pid, signal) && exited };
+}
+
+/**
+ * Starts a server on free ports.
+ *
+ * @param {string[]} command
+ * @param {string[]} flags
+ */
+async function up(command, ...flags) {
+  const server = run([...command, "up", "--port", "0", ...flags]);
+  const { output, child } = server;
+  await waitFor("the server", () => output.stdout.endsWith("\n") || child.exitCode !== null, 60_000);
+  assert.equal(child.exitCode, null, output.stderr);
+  const [namesrv, broker] = new Set(output.stdout.match(/127\.0\.0\.1:\d+/g));
+  return { ...server, namesrv, broker, url: `ws://${namesrv}/ws` };
+}
+
+/**
+ * @param {string[]} flags
+ * @param {number} code
+ * @param {RegExp} message
+ */
+async function assertFails(flags, code, message) {
+  const { exited, output } = run([...NODE_22, "up", "--port", "0", ...flags]);
+  assert.equal(await exited, code, output.stderr);
+  assert.match(output.stderr, message);
+  assert.doesNotMatch(output.stderr, /^\s+at /m);
+}
+
+/** @type {(address: string, path: string, headers?: object) => Promise<number>} */
+async function statusOf(address, path, headers = {}) {
+  const request = get(`http://${address}`, { path, headers, agent: false });
+  const [response] = await Promise.race([once(request, "response"), once(request, "upgrade")]);
+  response.socket.destroy();
+  return response.statusCode;
+}
+
+/** @type {(consumer: AsyncIterable<{ ack(): void, text(): string }>) => Promise<string | undefined>} */
+async function readOne(consumer) {
+  for await (const message of consumer) {
+    message.ack();
+    return message.text();
+  }
+}
+
+test("it serves Apache's Java producer and push consumer, and the console shows their messages", async () => {
+  await javaSend(shared, "orders", 8);
+  const flags = ["--topic", "orders", "--group", "billing", "--expect", "9", "--print", "true"];
+  const consumer = java("v5", "consume", "--namesrv", shared.namesrv, ...flags);
+  const { page, faults, close } = await openPage(browser, `http://${shared.namesrv}/`);
+  await live(page);
+  await openTopic(page, "orders");
+  assert.match(await listSummary(page), /^8 messages/);
+  const { keys } = await consumer.report(({ kind }) => kind === "message");
+  await messageRow(page, keys.split(" ")[0]).first().waitFor();
+
+  await sendInPage(page, { topic: "orders", body: "from the console" });
+  await consumer.report(({ body }) => body === "from the console");
+  await consumer.ended;
+  assert.equal(consumer.reports.filter(({ kind }) => kind === "message").length, 9);
+  await goTo(page, { place: "groups" });
+  await row(page, "billing").waitFor();
+  await goTo(page, { place: "lab" });
+  await page.getByText("does not include the simulator").waitFor();
+  assert.deepEqual(faults, []);
+  await close();
+});
+
+test("the tarball has the license of ws, and no second copy of a wasm module", async () => {
+  const installed = join(project.path, "node_modules/skylark-mq/up");
+  assert.ok(existsSync(join(installed, "ws/LICENSE")));
+  assert.doesNotMatch(readdirSync(installed, { recursive: true }).join(), /\.wasm|\.inline/);
+  assert.equal(await statusOf(shared.namesrv, "/assets/codecs.inline-a1_b-2c3.js"), 200);
+});
+
+test("a page on localhost connects without setup, and learns that there is no HTTP API", async (t) => {
+  const files = await servePackage();
+  t.after(files.close);
+  const { page, close } = await openPage(browser, files.address);
+  const [status, error] = await page.evaluate(async (address) => {
+    const client = await (await import("/index.js")).connect(`ws://${address}/ws`, { timeout: 20_000 });
+    const { status } = await client.producer().send({ topic: "notes", body: "hello" });
+    const response = await fetch(`http://${address}/topics/notes`, { headers: { authorization: "Bearer x" } });
+    return [status, await response.json()];
+  }, shared.namesrv);
+  assert.equal(status, "SEND_OK");
+  assert.match(error.message, /no HTTP API/);
+  await close();
+});
+
+test("both ports refuse other sites and rebound host names (SEC-11)", async () => {
+  for (const address of [shared.namesrv, shared.broker]) {
+    for (const origin of ["http://localhost:5173", "http://[::1]:3000", "https://app.test"]) {
+      assert.equal(await statusOf(address, "/ws", { ...UPGRADE, origin }), 101, origin);
+    }
+    for (const headers of [
+      ...["https://other.test", "http://app.test", "http://localhost.other.test", "null"].map((origin) => ({ origin })),
+      { host: "other.test" },
+      { "sec-fetch-site": "cross-site" },
+    ]) {
+      assert.equal(await statusOf(address, "/ws", { ...UPGRADE, ...headers }), 403, JSON.stringify(headers));
+      assert.equal(await statusOf(address, "/", headers), 403, JSON.stringify(headers));
+    }
+  }
+  await waitFor("the warning", () => /"https:\/\/other.test" is not allowed.*--origin/.test(shared.output.stderr));
+});
+
+test("invalid paths and bytes affect only their own connection", async () => {
+  for (const path of ["/assets/../../main.js", "/assets/%2e%2e/index.html", "/assets/none.js", "//"]) {
+    assert.equal(await statusOf(shared.namesrv, path), 404, path);
+  }
+  for (const byte of [0, 1, 0x16, 0xff]) {
+    const socket = dial(Number(shared.broker.split(":")[1]), "127.0.0.1");
+    socket.write(Buffer.alloc(64, byte));
+    assert.match(await text(socket), /^$|^HTTP\/1.1 400/);
+  }
+  assert.equal(await statusOf(shared.namesrv, "/readyz"), 200);
+});
+
+test("with SQLite, messages survive a kill, offsets survive Ctrl-C, and the directory is locked", async () => {
+  const bodies = [randomBytes(1 << 20).toString("hex"), "second"];
+  const first = await up(NODE_22, "--dir", "my data", "--json");
+  assert.equal(JSON.parse(first.output.stdout).dir, join(project.path, "my data"));
+  await assertFails(["--dir", "my data"], 1, /my data: it is in use.*--dir/);
+  const sender = await connect(`${first.url}?gateway`, CLIENT);
+  for (const body of bodies) await sender.producer().send({ topic: "kept", body }, { by: "one" });
+  await sender.close();
+  await first.stop("SIGKILL");
+  for (const body of bodies) {
+    const server = await up(NODE_22, "--dir", "my data");
+    const client = await connect(server.url, CLIENT);
+    assert.ok((await readOne(client.consumer("kept", { group: "readers", from: "first" }))) === body);
+    await client.close();
+    assert.equal(await server.stop(), 0);
+  }
+});
+
+test("without SQLite, it says what it lacks, and stops although a client is connected", async (t) => {
+  const server = await up(WITHOUT_SQLITE, "--dir", "unused");
+  const client = await connect(server.url, CLIENT);
+  t.after(() => client.close());
+  assert.equal(await server.stop("SIGTERM"), 0);
+  assert.match(server.output.stderr, /has no SQLite.*in memory.*22\.13/);
+  assert.match(server.output.stdout, /in memory.*no gRPC/s);
+  assert.ok(!existsSync(join(project.path, "unused")));
+});
+
+test("with --tokens, WebSocket clients get only their rooms, and TCP and the console keep full access", async (t) => {
+  const secret = randomUUID();
+  const policies = [{ resource: `Topic:rooms/\${grant}`, actions: ["Pub", "Sub"] }];
+  writeFileSync(join(project.path, "tokens.json"), JSON.stringify({ secret, policies }));
+  const server = await up(NODE_22, "--memory", "--tokens", "tokens.json");
+  const claims = { sub: "alice", exp: Math.floor(Date.now() / 1000) + 600, skylark: { write: ["rooms/general"] } };
+  const signed = [{ alg: "HS256" }, claims]
+    .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
+    .join(".");
+  const token = `${signed}.${createHmac("sha256", secret).update(signed).digest("base64url")}`;
+  const backend = await connect(`tcp://${server.namesrv}`, CLIENT);
+  t.after(() => backend.close());
+  await backend.admin.createTopic("rooms");
+  const alice = await connect(server.url, { ...CLIENT, token });
+  t.after(() => alice.close());
+  const send = (lite) => alice.producer().send({ topic: "rooms", lite, body: "hello" });
+  await send("general");
+  await assert.rejects(send("staff"), { codeName: "NO_PERMISSION" });
+  await assert.rejects(connect(server.url, CLIENT), { codeName: "NO_PERMISSION" });
+  const { page, close } = await openPage(browser, `http://${server.namesrv}/#place=topics&topic=rooms&tab=messages`);
+  await messageRow(page, "hello").waitFor();
+  await close();
+  assert.equal(await server.stop(), 0);
+});
+
+test("errors name the cause and the remedy", async () => {
+  const port = shared.namesrv.split(":")[1];
+  await assertFails(["--port", port, "--broker-port", "0"], 1, /it is in use.* --port/);
+  await assertFails(["--broker-port", port], 1, /it is in use.* --broker-port/);
+  await assertFails(["--dir", "package.json"], 1, /cannot open the data directory.*--dir/);
+  await assertFails(["--port", "65536"], 2, /from 0 to 65535/);
+  await assertFails(["--origin", "*"], 2, /invalid --origin/);
+  await assertFails(["--tokens", "none.json"], 2, /cannot read --tokens none.json/);
+  await assertFails(["--host"], 2, /--host.*--help/s);
+  const help = run([...NODE_22, "up", "--help"]);
+  assert.equal(await help.exited, 0);
+  assert.match(help.output.stdout, /Usage: skylark-mq up/);
+});

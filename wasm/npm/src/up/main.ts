@@ -1,0 +1,54 @@
+#!/usr/bin/env node
+// The package's executable: starts the development server, reports its addresses, and stops it on a signal.
+
+import process from "node:process";
+import type { BrokerEvent } from "../server-types.js";
+import { hasSqlite } from "../sqlite-drivers.js";
+import { HELP, LIMITATIONS, type Options, parseOptions } from "./options.js";
+import { startServer } from "./server.js";
+
+async function up(options: Options): Promise<void> {
+  // The listeners stay, because Ctrl-C arrives twice: from the terminal and from npx.
+  const signaled = new Promise((resolve) => {
+    for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, resolve);
+  });
+  let { dir } = options;
+  if (dir !== undefined && !(await hasSqlite())) {
+    const remedy = "use Node 22.13 or later to store it on disk";
+    console.error(`warning: Node ${process.versions.node} has no SQLite, so the data stays in memory; ${remedy}`);
+    dir = undefined;
+  }
+  const { namesrv, broker, close } = await startServer({ ...options, dir }, report);
+  const summary = `Skylark is ready. Press Ctrl-C to stop it.
+
+  Console     http://${namesrv}/
+  WebSocket   ws://${namesrv}/ws${options.tokens ? ` (needs a token; tcp://${namesrv} does not)` : ""}
+  NameServer  ${namesrv} (for RocketMQ's TCP clients)
+  Broker      ${broker}
+  Data        ${dir ?? "in memory, and lost when the server stops"}
+
+${LIMITATIONS}`;
+  const json = JSON.stringify({ namesrv, broker, playground: `http://${namesrv}/`, dir: dir ?? null });
+  console.log(options.json ? json : summary);
+  await signaled;
+  await close();
+}
+
+function report(event: BrokerEvent): void {
+  if (event.kind === "failed") exit(1, `the broker has stopped: ${event.error.message}`);
+  if (event.kind === "lost" || event.kind === "damaged") console.error(`warning: ${event.message}`);
+  if (event.kind === "full" && event.full) console.error("warning: the broker refuses sends; free some disk space");
+}
+
+function exit(code: number, message: string): never {
+  console.error(`error: ${message}`);
+  process.exit(code);
+}
+
+try {
+  const options = parseOptions(process.argv.slice(2));
+  if (options === "help") console.log(HELP);
+  else await up(options).catch((error: Error) => exit(1, error.message));
+} catch (error) {
+  exit(2, `${(error as Error).message}\nFor usage, run \`npx skylark-mq up --help\`.`);
+}

@@ -1,0 +1,95 @@
+// Parses the command line of `skylark-mq up`.
+
+import { readFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { parseArgs } from "node:util";
+import { UsageError } from "../errors.js";
+import type { TokenOptions } from "../server-types.js";
+
+export const LIMITATIONS = `This server is for development. Unlike the native server (\`skylark up\`), it has no gRPC,
+HTTP API (skylark-mq/http), TLS, access keys, /metrics, replication, bridge, Lab or lessons.`;
+
+export const HELP = `Run a NameServer, a broker and the console on 127.0.0.1
+
+Usage: skylark-mq up [OPTIONS]
+
+Options:
+      --port <PORT>         Port of the NameServer and the console; 0 picks a free port [default: 9876]
+      --broker-port <PORT>  Port of the broker [default: 10911, or a free port with --port 0]
+      --dir <DIR>           Data directory; needs Node 22.13 or later [default: .skylark]
+      --memory              Keep the data in memory
+      --origin <URL>        Allow pages from this origin, in addition to localhost; can be repeated
+      --tokens <FILE>       Require a token (JWT) on WebSockets. TCP and the console keep full access
+      --json                Print the addresses as one line of JSON when ready
+  -h, --help                Print help
+
+The file for --tokens holds the tokens option of skylark-mq/server, as JSON:
+  { "secret": "RANDOM TEXT OF AT LEAST 32 BYTES",
+    "policies": [{ "resource": "Topic:rooms/\${grant}", "actions": ["Pub", "Sub"] }] }
+
+${LIMITATIONS}`;
+
+const FLAGS = {
+  port: { type: "string", default: "9876" },
+  "broker-port": { type: "string" },
+  dir: { type: "string" },
+  memory: { type: "boolean", default: false },
+  origin: { type: "string", multiple: true },
+  tokens: { type: "string" },
+  json: { type: "boolean", default: false },
+  help: { type: "boolean", short: "h" },
+} as const;
+
+export interface Options {
+  readonly port: number;
+  readonly brokerPort: number;
+  /** An absolute path, or `undefined` to keep the data in memory. */
+  readonly dir: string | undefined;
+  readonly origins: readonly URL[];
+  readonly tokens: TokenOptions | undefined;
+  readonly json: boolean;
+}
+
+/** Returns the options, or throws an error for the user. */
+export function parseOptions(args: string[]): Options | "help" {
+  const [command, ...flags] = args;
+  if (command === undefined || ["help", "--help", "-h"].includes(command)) return "help";
+  if (command !== "up") throw new UsageError(`unknown command "${command}"; the only command is "up"`);
+  const { values } = parseArgs({ args: flags, options: FLAGS });
+  if (values.help) return "help";
+  if (values.dir === "") throw new UsageError('invalid --dir "": expected the path of a directory');
+  if (values.memory && values.dir) throw new UsageError("--memory conflicts with --dir; pass only one of them");
+  const port = parsePort("--port", values.port);
+  const brokerPort = parsePort("--broker-port", values["broker-port"] ?? (port === 0 ? "0" : "10911"));
+  if (port !== 0 && port === brokerPort) throw new UsageError(`--port and --broker-port are both ${port}; change one`);
+  return {
+    port,
+    brokerPort,
+    dir: values.memory ? undefined : resolve(values.dir ?? ".skylark"),
+    origins: (values.origin ?? []).map(parseOrigin),
+    tokens: values.tokens === undefined ? undefined : readTokens(values.tokens),
+    json: values.json,
+  };
+}
+
+function parsePort(flag: string, text: string): number {
+  if (/^\d+$/.test(text) && Number(text) <= 65_535) return Number(text);
+  throw new UsageError(`invalid ${flag} "${text}": expected a number from 0 to 65535`);
+}
+
+function parseOrigin(text: string): URL {
+  if (/^https?:\/\/[^/*?#@]+\/?$/i.test(text) && URL.canParse(text)) return new URL(text);
+  throw new UsageError(`invalid --origin "${text}": expected one origin without a path, such as http://app.test:3000`);
+}
+
+/** Reads the file for --tokens. The broker validates its fields. */
+function readTokens(path: string): TokenOptions {
+  try {
+    // TextDecoder removes the byte order mark that some Windows editors write.
+    return JSON.parse(new TextDecoder().decode(readFileSync(path)));
+  } catch (error) {
+    // A SyntaxError quotes the file, which holds a secret.
+    const reason = error instanceof SyntaxError ? "it is not JSON in UTF-8" : (error as Error).message;
+    throw new UsageError(`cannot read --tokens ${path}: ${reason}`);
+  }
+}

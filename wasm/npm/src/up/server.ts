@@ -1,0 +1,108 @@
+// The development server: connects the sockets of two loopback ports to an embedded NameServer and broker.
+
+import { createServer, type IncomingMessage, STATUS_CODES } from "node:http";
+import { join } from "node:path";
+import type { Duplex } from "node:stream";
+import { setImmediate } from "node:timers/promises";
+import type { SkylarkError } from "../errors.js";
+import { EmbeddedBroker, SERVER_SOCKET_LIMITS } from "../server-broker.js";
+import type { BrokerEvent } from "../server-types.js";
+import type { SqliteStorage } from "../sqlite.js";
+import { openSqliteFile } from "../sqlite-drivers.js";
+import { TAB_NAMESRV } from "../way.js";
+import { listen, type Protocols } from "./listener.js";
+import type { Options } from "./options.js";
+import { checkOrigin, isConsole } from "./origins.js";
+import { respond, sendText } from "./site.js";
+import { createWebSocketStream, WebSocketServer } from "./ws/wrapper.mjs";
+
+/** Maximum size of an incoming WebSocket message. A client that signs requests sends each frame as one message. */
+const MAX_MESSAGE_BYTES = 17 << 20;
+
+export interface DevServer {
+  readonly namesrv: string;
+  readonly broker: string;
+  /** Saves the broker's state and closes all connections. */
+  close(): Promise<void>;
+}
+
+/** Starts the server. If this fails, the caller must exit to release the ports. */
+export async function startServer(options: Options, on: (event: BrokerEvent) => void): Promise<DevServer> {
+  const namesrvListener = await listen(options.port, "--port");
+  const brokerListener = await listen(options.brokerPort, "--broker-port");
+  const broker = await EmbeddedBroker.open(
+    { tokens: options.tokens, on },
+    { openStorage: () => openStorage(options.dir), sockets: SERVER_SOCKET_LIMITS, loopbackPort: brokerListener.port },
+  );
+  const bound = { ...options, port: namesrvListener.port };
+  namesrvListener.serve(protocols(broker, TAB_NAMESRV, bound));
+  brokerListener.serve(protocols(broker, brokerListener.address, bound));
+  const close = async (): Promise<void> => {
+    await broker.close();
+    // The last responses reach their sockets in the next task.
+    await setImmediate();
+    namesrvListener.close();
+    brokerListener.close();
+  };
+  return { namesrv: namesrvListener.address, broker: brokerListener.address, close };
+}
+
+async function openStorage(dir: string | undefined): Promise<SqliteStorage | undefined> {
+  if (dir === undefined) return undefined;
+  return openSqliteFile(join(dir, "broker.db")).catch((error: SkylarkError) => {
+    const { message } = error.cause instanceof Error ? error.cause : error;
+    const reason = error.codeName === "STORAGE_LOCKED" ? "it is in use; stop the other server, or" : `${message};`;
+    throw new Error(`cannot open the data directory ${dir}: ${reason} choose another directory with --dir`);
+  });
+}
+
+/** Returns the handlers for the port of the server at `address`. */
+function protocols(broker: EmbeddedBroker, address: string, { origins, tokens, port }: Options): Protocols {
+  const webSockets = new WebSocketServer({ noServer: true, maxPayload: MAX_MESSAGE_BYTES });
+  const http = createServer((request, response) => {
+    const refusal = checkOrigin(request.headers, origins);
+    if (refusal === undefined) void respond(request, response);
+    else sendText(response, 403, refusal);
+  });
+  http.on("upgrade", (request: IncomingMessage, socket: Duplex, head: Buffer) => {
+    const [path, query] = (request.url ?? "").split("?");
+    const refusal = checkOrigin(request.headers, origins);
+    if (refusal !== undefined) return refuseUpgrade(socket, 403, refusal);
+    if (path !== "/ws") return refuseUpgrade(socket, 404, "unknown path; connect to /ws");
+    const to = new URLSearchParams(query).get("to") ?? address;
+    webSockets.handleUpgrade(request, socket, head, (webSocket) => {
+      if (tokens === undefined || isConsole(request.headers, port)) pipe(createWebSocketStream(webSocket), broker, to);
+      else broker.accept(webSocket, `?gateway&${new URLSearchParams({ to })}`);
+    });
+  });
+  return { http, remoting: (socket) => pipe(socket, broker, address) };
+}
+
+let lastRefusal = "";
+
+/** Refuses a WebSocket and prints the reason, which browsers hide from the page. */
+function refuseUpgrade(socket: Duplex, status: number, reason: string): void {
+  if (reason !== lastRefusal) console.error(`warning: refused a WebSocket: ${reason}`);
+  lastRefusal = reason;
+  const head = `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nConnection: close\r\nContent-Type: text/plain`;
+  socket.end(`${head}\r\n\r\n${reason}\n`, () => socket.destroy());
+}
+
+/** Connects a byte stream to the server at `address`, with all permissions. */
+function pipe(stream: Duplex, broker: EmbeddedBroker, address: string): void {
+  stream.on("error", () => undefined);
+  if (broker.isClosed) return void stream.destroy();
+  const port = broker.dial(address);
+  port.onmessage = ({ data }) => {
+    if (typeof data === "string") stream.end();
+    // Read no more requests while the client does not read its responses.
+    else if (data !== null && !stream.write(new Uint8Array(data))) stream.pause();
+  };
+  const close = (): void => {
+    port.postMessage("the client closed the connection");
+    port.close();
+  };
+  stream.on("data", (bytes: Buffer) => port.postMessage(bytes));
+  stream.on("drain", () => stream.resume());
+  stream.on("end", close).on("close", close);
+}
