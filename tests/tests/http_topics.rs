@@ -124,7 +124,7 @@ fn bad_requests_are_refused_with_their_cause() {
     get(address, "/topics/missing", &[]).assert_error(404, "not_found", "skylark topic create");
     get(address, "/topics/t?from=today", &[]).assert_error(400, "bad_request", "Unix time");
     get(address, "/topics/t", &[&resume("7")]).assert_error(400, "bad_request", "malformed");
-    assert_eq!(get(address, "/topics/t", &[&format!("X: {}", "x".repeat(16 << 10))]).status, 431);
+    assert_eq!(get(address, "/topics/t", &[&format!("X: {}", "x".repeat(32 << 10))]).status, 431);
     assert_eq!(server.connect().max_offset("t", 0), 0);
 
     assert_eq!(post(address, "/topics/t/a", &[], b"x").status, 200);

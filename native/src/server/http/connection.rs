@@ -29,8 +29,8 @@ use crate::server::budget::frame_timeout;
 use crate::server::conn::{CLOSE_TIMEOUT, IDLE_TIMEOUT};
 use crate::tls::Socket;
 
-/// Maximum size of the request line and headers, in bytes. It leaves 8 KiB beside a JWT of the maximum size.
-const MAX_HEADER_BYTES: usize = 16 << 10;
+/// Maximum size of the request line and headers, in bytes. It leaves 16 KiB beside a JWT of the maximum size.
+const MAX_HEADER_BYTES: usize = 32 << 10;
 const MAX_HEADERS: usize = 64;
 /// Initial size of hyper's read buffer, and of its buffer for response headers.
 const INITIAL_BUFFER_BYTES: usize = 8 << 10;

@@ -85,6 +85,15 @@ impl ApiError {
         )
     }
 
+    /// Adapts the error to a member of a combined stream, which cannot be redirected.
+    pub(super) fn for_member(self) -> Self {
+        if self.location.is_none() {
+            return self;
+        }
+        let message = "another broker serves this topic; follow it on that broker, or through a front door";
+        Self::new(self.status, self.name, message)
+    }
+
     pub(super) fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
     }

@@ -11,23 +11,26 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};
 use skylark_core::ids::LogPos;
 use skylark_core::record::properties::{KEYS, LITE_TOPIC, SHARDING_KEY, SUBJECT, TAGS, UNIQ_KEY};
 use skylark_core::record::{self, Record, sys_flag};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedMutexGuard, mpsc};
 
+use super::combined::SharedBody;
+use super::error::ApiError;
 use super::params::{CONTENT_TYPE_PROPERTY, is_user_property};
 use super::position::Position;
 use crate::server::http::peer::{Charge, Peer};
-use crate::server::http::response::guarded;
+use crate::server::http::response::{Body, Response, ResponseExt as _, guarded, uncached};
 
 /// Number of body bytes that are encoded at a time. A multiple of 3, so that Base64 needs no padding in between.
 const CHUNK_BYTES: usize = 12 << 10;
 /// Maximum factor by which JSON enlarges text: a control character becomes `\u0000`.
 const MAX_ESCAPE: usize = 6;
-/// Number of chunks that can be in memory: one in the writer, one in the channel and two in the connection.
+/// Number of fully escaped chunks that can be in memory: one in the writer, one in the channel and two in the connection.
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// Maximum size of a decompressed body. Client libraries have the same default.
 const MAX_DECOMPRESSED: usize = 16 << 20;
@@ -58,6 +61,29 @@ impl EventCache {
     }
 }
 
+/// Returns the sender of an event stream's body, and its response.
+pub(super) fn response(peer: &Peer) -> Result<(mpsc::Sender<Bytes>, Response), ApiError> {
+    if peer.state().has_upload {
+        return Err(ApiError::bad_request("a GET request cannot have a body; use POST to send a message"));
+    }
+    let (sender, chunks) = mpsc::channel(1);
+    let response = uncached(StatusCode::OK, "text/event-stream", Body::Stream(chunks));
+    // These headers keep nginx and compressing proxies from buffering the events.
+    Ok((sender, response.with("cache-control", "no-store, no-transform").with("x-accel-buffering", "no").closing()))
+}
+
+/// Runs `writing` until it ends or the client leaves.
+pub(super) fn spawn(chunks: mpsc::Sender<Bytes>, writing: impl Future<Output = ()> + Send + 'static) {
+    // The task would otherwise have room for two copies of the future.
+    let writing = Box::pin(writing);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = chunks.closed() => {}
+            () = writing => {}
+        }
+    });
+}
+
 /// The sending side of an event stream.
 pub(super) struct EventWriter {
     peer: Arc<Peer>,
@@ -65,27 +91,45 @@ pub(super) struct EventWriter {
     buffer: Vec<u8>,
     /// The charge for the current batch of messages. Each of its chunks shares it until that chunk is written.
     charge: Option<Arc<Charge>>,
+    /// The start of each event id.
+    prefix: String,
+    /// The body of the combined stream, if this stream is a member of one.
+    shared: Option<SharedBody>,
+    /// The lock on `shared`. It covers a whole batch, so all members together hold the memory of one batch.
+    guard: Option<OwnedMutexGuard<()>>,
 }
 
 impl EventWriter {
     pub(super) fn new(peer: Arc<Peer>, chunks: mpsc::Sender<Bytes>) -> Self {
-        Self { peer, chunks, buffer: Vec::new(), charge: None }
+        Self { peer, chunks, buffer: Vec::new(), charge: None, prefix: String::new(), shared: None, guard: None }
+    }
+
+    pub(super) fn member(peer: Arc<Peer>, body: SharedBody, label: &str) -> Self {
+        let writer = Self::new(peer, body.chunks.clone());
+        Self { prefix: format!("{label}:"), shared: Some(body), ..writer }
+    }
+
+    /// Buffers the event that ends a stream with an error.
+    pub(super) fn end(&mut self, position: &Position, error: ApiError) {
+        let error = if self.shared.is_some() { error.for_member() } else { error };
+        self.event("end", position, &error.to_json());
     }
 
     /// Buffers an event that is not a message.
     pub(super) fn event(&mut self, name: &str, position: &Position, data: &Value) {
         // Writing to memory cannot fail.
-        let _ = write!(self.buffer, "event: {name}\nid: {position}\ndata: {data}\n\n");
+        let _ = write!(self.buffer, "event: {name}\nid: {}{position}\ndata: {data}\n\n", self.prefix);
     }
 
     /// Buffers a comment, and an id that moves the client past the messages that the filter rejected.
     pub(super) fn keep_alive(&mut self, position: &Position) {
-        let _ = write!(self.buffer, ": keep-alive\nid: {position}\n\n");
+        let _ = write!(self.buffer, ": keep-alive\nid: {}{position}\n\n", self.prefix);
     }
 
     /// Reserves the memory for a batch of messages whose records have `bytes` bytes, and waits if other connections hold
     /// it. [`Self::flush`] ends the batch.
     pub(super) async fn start_batch(&mut self, bytes: usize) {
+        self.lock().await;
         loop {
             self.charge = self.peer.charge(MAX_ESCAPE * bytes.min(CHUNKS_IN_FLIGHT * CHUNK_BYTES)).map(Arc::new);
             if self.charge.is_some() {
@@ -105,7 +149,7 @@ impl EventWriter {
     ) {
         position.offsets[queue] = offset + 1;
         position.as_of = position.as_of.max(record.stored_at.0);
-        let _ = writeln!(self.buffer, "id: {position}");
+        let _ = writeln!(self.buffer, "id: {}{position}", self.prefix);
         let at = (queue, offset);
         if record.size() <= CHUNK_BYTES && compression(record).is_none() {
             let data = cache.get((record.position, at), || encode(record, None, at).collect::<Vec<_>>().concat());
@@ -120,7 +164,13 @@ impl EventWriter {
     /// Passes the buffered events to the connection. Waits while the client is behind.
     pub(super) async fn flush(&mut self) {
         self.send_buffer().await;
-        self.charge = None;
+        (self.charge, self.guard) = (None, None);
+    }
+
+    async fn lock(&mut self) {
+        if let (Some(body), None) = (&self.shared, &self.guard) {
+            self.guard = Some(body.lock().await);
+        }
     }
 
     async fn append(&mut self, bytes: &[u8]) {
@@ -132,6 +182,7 @@ impl EventWriter {
 
     async fn send_buffer(&mut self) {
         if !self.buffer.is_empty() {
+            self.lock().await;
             // The stream's task notices a closed connection by itself.
             let _ = self.chunks.send(guarded(std::mem::take(&mut self.buffer), self.charge.clone())).await;
         }

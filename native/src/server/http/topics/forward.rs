@@ -6,7 +6,7 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{self, HeaderValue};
-use hyper::{Request, StatusCode, Version};
+use hyper::{HeaderMap, Request, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use skylark_core::auth::Principal;
 use tokio::sync::watch;
@@ -42,22 +42,16 @@ pub(super) async fn forward(
     mut request: Request<Incoming>,
 ) -> Result<Response, ApiError> {
     peer.mark_established();
-    let client = Client { address: peer.addrs().peer, is_operator: caller.principal == Principal::Operator };
-    let address = destination(door, &target, &operation, client).await.map_err(ApiError::unavailable)?;
+    let client = client_of(peer, &caller);
+    let address =
+        destination(door, &target, Access::of(&target, &operation), client).await.map_err(ApiError::unavailable)?;
     let key = (address, client);
     let previous = peer.state().upstream.take().filter(|it| it.key == key && it.used_at.elapsed() < MAX_IDLE);
     let mut sender = match previous.filter(|upstream| upstream.sender.is_ready()) {
         Some(upstream) => upstream.sender,
         None => connect(door, peer, key.0.clone(), client).await?,
     };
-    // Each server has its own operator token.
-    let is_user = matches!(caller.principal, Principal::User(_) | Principal::Token(_));
-    let headers = request
-        .headers()
-        .iter()
-        .filter(|(name, _)| HEADERS.contains(&name.as_str()) && (is_user || *name != header::AUTHORIZATION));
-    *request.headers_mut() = headers.map(|(name, value)| (name.clone(), value.clone())).collect();
-    request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
+    *request.headers_mut() = upstream_headers(request.headers(), &caller);
     *request.version_mut() = Version::HTTP_11;
     let is_send = matches!(operation, Operation::Send(_));
     let mut response = sender.send_request(request).await.map_err(|_| {
@@ -80,18 +74,32 @@ pub(super) async fn forward(
     Ok(response.map(Body::Forwarded))
 }
 
+pub(super) fn client_of(peer: &Peer, caller: &Caller) -> Client {
+    Client { address: peer.addrs().peer, is_operator: caller.principal == Principal::Operator }
+}
+
+pub(super) fn upstream_headers(headers: &HeaderMap, caller: &Caller) -> HeaderMap {
+    // Each server has its own operator token.
+    let is_user = matches!(caller.principal, Principal::User(_) | Principal::Token(_));
+    let kept = headers
+        .iter()
+        .filter(|(name, _)| HEADERS.contains(&name.as_str()) && (is_user || *name != header::AUTHORIZATION));
+    let host = (header::HOST, HeaderValue::from_static("localhost"));
+    kept.map(|(name, value)| (name.clone(), value.clone())).chain([host]).collect()
+}
+
 /// If the route yields no broker, any broker explains why, after it has checked the caller's permissions.
-async fn destination(
+pub(super) async fn destination(
     door: &Forwarder,
     target: &Target,
-    operation: &Operation,
+    access: Access<'_>,
     client: Client,
 ) -> Result<String, String> {
     let mut route = door.directory.route(&target.topic).await?;
     if route.is_none() {
         route = door.directory.route(DEFAULT_TOPIC).await?;
     }
-    let (access, spread) = (Access::of(target, operation), client.address.port().into());
+    let spread = client.address.port().into();
     let name = match route.and_then(|route| placement::choose(&route, &target.topic, access, spread).ok()) {
         Some(choice) => choice.broker,
         None => door.broker_names().await?.pop().ok_or("no broker is registered; retry later")?,
@@ -99,12 +107,15 @@ async fn destination(
     door.address_of(&name).await
 }
 
-async fn connect(
+pub(super) async fn connect<B>(
     door: &Arc<Forwarder>,
     peer: &Arc<Peer>,
     address: String,
     client: Client,
-) -> Result<SendRequest<Incoming>, ApiError> {
+) -> Result<SendRequest<B>, ApiError>
+where
+    B: hyper::body::Body<Data: Send, Error: std::error::Error + Send + Sync> + Send + 'static,
+{
     let socket = door.connect(&address, client).await.map_err(|reason| ApiError::unavailable(reason + "; retry"))?;
     let charge = peer.charge(socket.heap_size() + BUFFER_BYTES).ok_or_else(ApiError::overloaded)?;
     let handshake = Builder::new().max_buf_size(BUFFER_BYTES).handshake(TokioIo::new(socket)).await;

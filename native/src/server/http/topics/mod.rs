@@ -8,9 +8,11 @@
 //! - A request is served only by the broker that clients would choose for it. Other servers forward, redirect or refuse it.
 
 mod auth;
+mod combined;
 mod error;
 mod event;
 mod forward;
+mod merge;
 mod params;
 mod placement;
 mod position;
@@ -22,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
+use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, header};
 use skylark_core::broker::{Broker, Role};
 use skylark_core::namesrv::NameServer;
@@ -34,7 +37,7 @@ use tokio::sync::watch;
 use self::auth::Caller;
 use self::error::ApiError;
 pub(super) use self::forward::Upstream;
-use self::params::{Operation, Target};
+use self::params::{Member, Operation, Target};
 use self::placement::{Access, Choice};
 use self::session::Session;
 use super::HttpRouter;
@@ -49,6 +52,9 @@ use crate::store::{LogReader, OsFileSystem};
 
 type FileBroker = Broker<LogReader<OsFileSystem>>;
 pub(super) type BrokerSession = Session<FileBroker>;
+
+const GATEWAY_REFUSAL: &str =
+    "a gateway does not send or stream messages over HTTP; use the port of a Skylark broker or NameServer";
 
 pub(super) fn is_topics_path(path: &str) -> bool {
     path.starts_with("/topics/")
@@ -112,30 +118,17 @@ impl Topics {
         request: Request<Incoming>,
     ) -> Result<Response, ApiError> {
         let (parts, body) = request.into_parts();
+        let members = params::parse_members(&parts)?;
+        if !members.is_empty() {
+            return Box::pin(self.serve_combined(router, peer, head, &parts, members)).await;
+        }
         let (target, operation) = params::parse(&parts)?;
         match self {
-            Self::None => Err(ApiError::not_found(
-                "a gateway does not send or stream messages over HTTP; use the port of a Skylark broker or NameServer",
-            )),
+            Self::None => Err(ApiError::not_found(GATEWAY_REFUSAL)),
             Self::Namesrv(engine) => {
-                // Without authentication, routes are public, and any credentials are meant for the broker.
-                let caller = if router.acl.is_enabled() {
-                    Caller::authenticate(router, peer, head, &parts.headers).await?
-                } else {
-                    Caller::anonymous(router, peer)
-                };
-                let access = Access::of(&target, &operation);
-                let mut session = Session::open(engine, peer.addrs(), caller);
-                let mut route = lookup(&mut session, &target.topic).await;
-                if matches!(access, Access::Lite) {
-                    route = route.or_else(|error| decode_remark(&error.message).ok_or(error));
-                }
-                if matches!(operation, Operation::Send(_)) && route.as_ref().is_err_and(ApiError::is_not_found) {
-                    route = lookup(&mut session, DEFAULT_TOPIC).await.or(route);
-                }
-                let route = route?;
-                let choice = placement::choose(&route, &target.topic, access, peer.addrs().peer.port().into())?;
-                Err(placement::redirect(&route, &choice.broker, peer, &target))
+                let mut session = Session::open(engine, peer.addrs(), route_caller(router, peer, head, &parts).await?);
+                let (route, broker) = locate(&mut session, peer, &target, &operation).await?;
+                Err(placement::redirect(&route, &broker, peer, &target))
             }
             Self::FrontDoor(door) => {
                 let caller = Caller::authenticate(router, peer, head, &parts.headers).await?;
@@ -153,6 +146,62 @@ impl Topics {
             }
         }
     }
+
+    async fn serve_combined(
+        &self,
+        router: &HttpRouter,
+        peer: &Arc<Peer>,
+        head: &RequestHead,
+        parts: &Parts,
+        members: Vec<Member>,
+    ) -> Result<Response, ApiError> {
+        let caller = Caller::authenticate(router, peer, head, &parts.headers);
+        match self {
+            Self::None => Err(ApiError::not_found(GATEWAY_REFUSAL)),
+            Self::Namesrv(engine) => {
+                let mut session = Session::open(engine, peer.addrs(), route_caller(router, peer, head, parts).await?);
+                for (mut target, params) in members.into_iter().filter_map(|member| member.request.ok()) {
+                    if let Ok((route, broker)) = locate(&mut session, peer, &target, &Operation::Stream(params)).await {
+                        target.uri = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+                        return Err(placement::redirect(&route, &broker, peer, &target));
+                    }
+                }
+                Err(ApiError::not_found("no broker serves any of these topics; request one alone to get the cause"))
+            }
+            Self::FrontDoor(door) => merge::start(door, peer, &caller.await?, &parts.headers, members),
+            Self::Broker(broker) => combined::start(broker, peer, caller.await?, members),
+        }
+    }
+}
+
+/// Authenticates a request to a NameServer.
+async fn route_caller(router: &HttpRouter, peer: &Peer, head: &RequestHead, parts: &Parts) -> Result<Caller, ApiError> {
+    // Without authentication, routes are public, and any credentials are meant for the broker.
+    if router.acl.is_enabled() {
+        Caller::authenticate(router, peer, head, &parts.headers).await
+    } else {
+        Ok(Caller::anonymous(router, peer))
+    }
+}
+
+/// Returns the route for a request, and the name of the broker that serves it.
+async fn locate(
+    session: &mut Session<NameServer>,
+    peer: &Peer,
+    target: &Target,
+    operation: &Operation,
+) -> Result<(TopicRoute, String), ApiError> {
+    let access = Access::of(target, operation);
+    let mut route = lookup(session, &target.topic).await;
+    if matches!(access, Access::Lite) {
+        route = route.or_else(|error| decode_remark(&error.message).ok_or(error));
+    }
+    if matches!(operation, Operation::Send(_)) && route.as_ref().is_err_and(ApiError::is_not_found) {
+        route = lookup(session, DEFAULT_TOPIC).await.or(route);
+    }
+    let route = route?;
+    let choice = placement::choose(&route, &target.topic, access, peer.addrs().peer.port().into())?;
+    Ok((route, choice.broker))
 }
 
 /// Gets a topic's route from the NameServer in this process.

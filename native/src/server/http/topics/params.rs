@@ -25,6 +25,12 @@ use crate::jwt;
 
 /// The user property that holds the `Content-Type` of a message that was sent over HTTP.
 pub(super) const CONTENT_TYPE_PROPERTY: &str = "contentType";
+/// Maximum number of members of a combined stream.
+const MAX_MEMBERS: usize = 64;
+/// Maximum length of a member's label.
+const MAX_LABEL: usize = 16;
+/// Maximum value of the parameter `last`.
+const MAX_LAST: i64 = 1000;
 
 /// The topic or lite topic that a request addresses.
 #[derive(Debug)]
@@ -67,6 +73,18 @@ pub(super) struct StreamParams {
     pub(super) tags: Vec<String>,
     /// The broker whose part of the topic is read.
     pub(super) broker: Option<String>,
+    /// The number of messages by which the start precedes `before` or the end of a lite topic.
+    pub(super) last: Option<i64>,
+    /// The offset at which the stream ends.
+    pub(super) before: Option<i64>,
+}
+
+/// One of the streams in a combined stream.
+pub(super) struct Member {
+    pub(super) label: String,
+    /// The member's part of the query, still encoded.
+    pub(super) parameter: String,
+    pub(super) request: Result<(Target, StreamParams), ApiError>,
 }
 
 /// The start of a stream that does not resume.
@@ -79,19 +97,18 @@ pub(super) enum Start {
 }
 
 pub(super) fn parse(request: &Parts) -> Result<(Target, Operation), ApiError> {
-    let mut target = parse_path(request.uri.path())?;
-    target.uri = request.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+    let names = request.uri.path().strip_prefix("/topics/").unwrap_or_default();
     let mut query = parse_query(request.uri.query().unwrap_or_default())?;
-    if let Some(index) = query.iter().position(|(name, _)| name == "sub") {
-        let subject = jwt::subject(&query.remove(index).1)
-            .map_err(|_| invalid("sub", "expected at most 255 bytes without control characters"))?;
-        if target.lite.replace(subject.name.to_string()).is_some() {
-            return Err(invalid("sub", "the path already names a lite topic; remove one of them"));
-        }
-    }
+    let mut target = parse_target(names, &mut query)?;
+    target.uri = request.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
     let operation = match request.method {
         Method::POST => Operation::Send(parse_send(request, &target, &query)?),
-        Method::GET => Operation::Stream(parse_stream(request, query)?),
+        Method::GET => {
+            let mut params = parse_stream(&target, query)?;
+            // The header wins, because a client that reconnects by itself keeps the URL and updates only the header.
+            params.last_event_id = last_event_id(request).or(params.last_event_id);
+            Operation::Stream(params)
+        }
         _ => {
             let message = "this method is not supported; use POST to send a message, or GET to stream messages";
             return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message));
@@ -100,8 +117,60 @@ pub(super) fn parse(request: &Parts) -> Result<(Target, Operation), ApiError> {
     Ok((target, operation))
 }
 
-fn parse_path(path: &str) -> Result<Target, ApiError> {
-    let names = path.strip_prefix("/topics/").unwrap_or_default();
+/// Returns the members of a combined stream, or none for any other request.
+pub(super) fn parse_members(request: &Parts) -> Result<Vec<Member>, ApiError> {
+    if request.method != Method::GET || request.uri.path() != "/topics/" {
+        return Ok(Vec::new());
+    }
+    if last_event_id(request).is_some() {
+        return Err(ApiError::bad_request(
+            "Last-Event-ID cannot resume several topics; pass lastEventId in each follow parameter",
+        ));
+    }
+    let query = request.uri.query().unwrap_or_default();
+    let pairs = parse_query(query)?;
+    if pairs.len() > MAX_MEMBERS {
+        let message = format!("a stream can follow at most {MAX_MEMBERS} topics; open another stream for the rest");
+        return Err(ApiError::bad_request(message));
+    }
+    let is_label = |it: &&str| (1..=MAX_LABEL).contains(&it.len()) && it.bytes().all(|b| b.is_ascii_alphanumeric());
+    let members = pairs.iter().zip(split_query(query)).map(|((name, value), parameter)| {
+        let label = name.strip_prefix("follow.").filter(is_label).ok_or_else(|| {
+            invalid(name, &format!("expected follow.LABEL, with a label of 1 to {MAX_LABEL} letters and digits"))
+        })?;
+        Ok(Member { label: label.into(), parameter: parameter.into(), request: parse_member(value) })
+    });
+    members.collect()
+}
+
+/// Parses the part of a stream's URL after `/topics/`.
+fn parse_member(url: &str) -> Result<(Target, StreamParams), ApiError> {
+    let (names, query) = url.split_once('?').unwrap_or((url, ""));
+    let mut query = parse_query(query)?;
+    let target = parse_target(names, &mut query)?;
+    let params = parse_stream(&target, query)?;
+    Ok((target, params))
+}
+
+fn last_event_id(request: &Parts) -> Option<String> {
+    let id = request.headers.get("last-event-id").filter(|id| !id.is_empty())?;
+    Some(String::from_utf8_lossy(id.as_bytes()).into_owned())
+}
+
+/// Parses `TOPIC[/LITE]`, and takes the parameter `sub` from `query`.
+fn parse_target(names: &str, query: &mut Vec<(String, String)>) -> Result<Target, ApiError> {
+    let mut target = parse_path(names)?;
+    if let Some(index) = query.iter().position(|(name, _)| name == "sub") {
+        let subject = jwt::subject(&query.remove(index).1)
+            .map_err(|_| invalid("sub", "expected at most 255 bytes without control characters"))?;
+        if target.lite.replace(subject.name.to_string()).is_some() {
+            return Err(invalid("sub", "the path already names a lite topic; remove one of them"));
+        }
+    }
+    Ok(target)
+}
+
+fn parse_path(names: &str) -> Result<Target, ApiError> {
     let (topic, lite) = names.split_once('/').map_or((names, None), |(topic, lite)| (topic, Some(lite)));
     let decode = |name| percent_decode_str(name).decode_utf8_lossy().into_owned();
     let (topic, lite) = (decode(topic), lite.map(decode));
@@ -123,6 +192,10 @@ fn parse_path(path: &str) -> Result<Target, ApiError> {
     Ok(Target { topic, lite, uri: String::new() })
 }
 
+fn split_query(query: &str) -> impl Iterator<Item = &str> {
+    query.split('&').filter(|pair| !pair.is_empty())
+}
+
 /// Decodes a query in the format of HTML forms. Only `key` and `tag` may be repeated.
 fn parse_query(query: &str) -> Result<Vec<(String, String)>, ApiError> {
     let decode = |text: &str| {
@@ -132,7 +205,7 @@ fn parse_query(query: &str) -> Result<Vec<(String, String)>, ApiError> {
         })
     };
     let (mut pairs, mut names) = (Vec::new(), BTreeSet::new());
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+    for pair in split_query(query) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (name, value) = (decode(name)?, decode(value)?);
         if value.is_empty() {
@@ -201,8 +274,9 @@ fn parse_send(request: &Parts, target: &Target, query: &[(String, String)]) -> R
     Ok(params)
 }
 
-fn parse_stream(request: &Parts, query: Vec<(String, String)>) -> Result<StreamParams, ApiError> {
+fn parse_stream(target: &Target, query: Vec<(String, String)>) -> Result<StreamParams, ApiError> {
     let mut params = StreamParams::default();
+    let has_from = query.iter().any(|(name, _)| name == "from");
     for (name, value) in query {
         match name.as_str() {
             "from" => {
@@ -219,12 +293,24 @@ fn parse_stream(request: &Parts, query: Vec<(String, String)>) -> Result<StreamP
             "tag" => params.tags.push(value),
             "lastEventId" => params.last_event_id = Some(value),
             "broker" => params.broker = Some(value),
-            _ => return Err(unknown(&name, "from, tag, lastEventId, broker and sub")),
+            "last" if target.lite.is_none() => {
+                return Err(invalid(&name, "it applies only to a lite topic; name one, or use from"));
+            }
+            "last" if has_from => return Err(invalid(&name, "from also sets the start; remove one of them")),
+            "last" => match value.parse() {
+                Ok(count @ 0..=MAX_LAST) => params.last = Some(count),
+                _ => return Err(invalid(&name, &format!("expected a number of messages from 0 to {MAX_LAST}"))),
+            },
+            "before" => match (value.as_str(), value.parse::<i64>()) {
+                ("end", _) => params.before = Some(i64::MAX),
+                (_, Ok(offset @ 0..)) => params.before = Some(offset),
+                _ => return Err(invalid(&name, "expected the offset of a message, or end")),
+            },
+            _ => return Err(unknown(&name, "from, last, before, tag, lastEventId, broker and sub")),
         }
     }
-    // The header wins, because a client that reconnects by itself keeps the URL and updates only the header.
-    if let Some(id) = request.headers.get("last-event-id").filter(|id| !id.is_empty()) {
-        params.last_event_id = Some(String::from_utf8_lossy(id.as_bytes()).into_owned());
+    if params.before.is_some() && params.last.is_none() {
+        return Err(invalid("before", "it needs the number of messages; add the parameter last"));
     }
     Ok(params)
 }

@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - Every event has the id from which a new stream continues without missing or repeating a message.
-//! - A stream that the server ends has an `end` event with the reason.
+//! - A stream that the server ends has an `end` event with the reason, or `done` if it has reached `before`.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -21,20 +21,20 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::{PullResponse, Reply};
 use skylark_core::wire::request::{Boundary, PullMessage, QueueRef, Request, pull_flag};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::auth::Caller;
 use super::error::ApiError;
-use super::event::EventWriter;
+use super::event::{self, EventWriter};
 use super::params::{Start, StreamParams, Target};
 use super::placement::Access;
 use super::position::{MAX_QUEUES, Position};
 use super::session::Session;
 use super::{BrokerSession, BrokerTopics, FRESH_ROUTE_TTL, FileBroker, LocalState, ROUTE_TTL};
 use crate::server::conn::token::MAX_READS;
-use crate::server::http::peer::Peer;
-use crate::server::http::response::{Body, Response, ResponseExt as _, uncached};
+use crate::server::http::peer::{Charge, Peer};
+use crate::server::http::response::Response;
 
 /// Interval between keep-alive comments, and between checks of the topic's queues and route.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -67,7 +67,7 @@ impl Subscription {
             topic: &self.queue_topic,
             queue_id: queue as i32,
             offset,
-            max: PULL_BATCH,
+            max: self.end().saturating_sub(offset).clamp(1, PULL_BATCH.into()) as i32,
             max_bytes: None,
             sys_flag: pull_flag::SUSPEND | pull_flag::SUBSCRIPTION | pull_flag::FOLLOW,
             commit_offset: 0,
@@ -78,6 +78,11 @@ impl Subscription {
             expression_type: Some("TAG"),
             lite: None,
         })
+    }
+
+    /// Returns the first offset that the stream does not deliver.
+    fn end(&self) -> i64 {
+        self.params.before.unwrap_or(i64::MAX)
     }
 
     fn access(&self) -> Access<'_> {
@@ -108,11 +113,50 @@ impl Subscription {
         if self.target.lite.is_none() {
             return Some(record.queue_offset);
         }
-        properties::light_offset(record.properties, &self.queue_topic).map(|offset| offset as i64)
+        properties::light_offset(record.properties, &self.queue_topic)
+            .map(|offset| offset as i64)
+            .filter(|offset| *offset < self.end())
     }
 }
 
-struct Stream {
+/// A stream's share of the queues that one response may read.
+struct QueueShare {
+    budget: Arc<Semaphore>,
+    count: usize,
+}
+
+impl QueueShare {
+    fn grow_to(&mut self, count: usize) -> Result<(), ApiError> {
+        let added = count.saturating_sub(self.count);
+        let permits = self.budget.try_acquire_many(added as u32).map_err(|_| {
+            ApiError::conflict(format!(
+                "the topics of one stream can have at most {MAX_QUEUES} queues, or {MAX_READS} with a JWT; follow this \
+                 topic on another stream"
+            ))
+        })?;
+        permits.forget();
+        self.count += added;
+        Ok(())
+    }
+}
+
+impl Drop for QueueShare {
+    fn drop(&mut self) {
+        self.budget.add_permits(self.count);
+    }
+}
+
+/// A token holder has the same limit on reads in flight as on a remoting connection.
+fn max_queues(caller: &Caller) -> usize {
+    if caller.principal.subject().is_some() { MAX_READS } else { MAX_QUEUES }
+}
+
+/// Returns a permit for each queue that one response may read.
+pub(super) fn queue_budget(caller: &Caller) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(max_queues(caller)))
+}
+
+pub(super) struct Stream {
     broker: Arc<BrokerTopics>,
     peer: Arc<Peer>,
     subscription: Subscription,
@@ -124,9 +168,11 @@ struct Stream {
     /// The queues that have no pull in flight, and the time at which they are pulled again.
     paused: (Vec<usize>, Instant),
     writer: EventWriter,
+    queues: QueueShare,
+    _charge: Charge,
 }
 
-/// Checks the request, finds its start position, and returns the response that streams the events.
+/// Returns the response that streams the events of one topic.
 pub(super) async fn start(
     broker: &Arc<BrokerTopics>,
     peer: &Arc<Peer>,
@@ -134,21 +180,36 @@ pub(super) async fn start(
     target: Target,
     params: StreamParams,
 ) -> Result<Response, ApiError> {
-    if peer.state().has_upload {
-        return Err(ApiError::bad_request("a GET request cannot have a body; use POST to send a message"));
-    }
+    let (chunks, response) = event::response(peer)?;
+    let (budget, writer) = (queue_budget(&caller), EventWriter::new(Arc::clone(peer), chunks.clone()));
+    let mut stream = open(broker, peer, caller, (target, params), budget, writer).await?;
+    peer.state().stream = Some(broker.changes.subscribe());
+    event::spawn(chunks, async move { stream.run().await });
+    Ok(response)
+}
+
+/// Checks a request and finds its start position. The stream writes nothing until it runs.
+pub(super) async fn open(
+    broker: &Arc<BrokerTopics>,
+    peer: &Arc<Peer>,
+    caller: Caller,
+    (target, params): (Target, StreamParams),
+    budget: Arc<Semaphore>,
+    writer: EventWriter,
+) -> Result<Box<Stream>, ApiError> {
     let changes = broker.changes.subscribe();
     let expression = if params.tags.is_empty() { "*".into() } else { params.tags.join("||") };
-    // A token holder has the same limit on reads in flight as on a remoting connection.
-    let max_queues = if caller.principal.subject().is_some() { MAX_READS } else { MAX_QUEUES };
+    let max_queues = max_queues(&caller);
     let subscription = Subscription { queue_topic: target.queue_topic(), expression, max_queues, target, params };
     caller.permit(&subscription.pull(0, 0))?;
     peer.mark_established();
     let local = broker.local_state(&subscription.target.topic);
+    // This precedes the first wait, so that the members of a combined stream get their queues in order.
+    let mut queues = QueueShare { budget, count: 0 };
+    queues.grow_to(subscription.queue_count(local).unwrap_or(0))?;
     broker.place(peer, &subscription.target, subscription.access(), local, FRESH_ROUTE_TTL).await?;
     let count = subscription.queue_count(local)?;
     let charge = peer.charge(count * QUEUE_BYTES).ok_or_else(ApiError::overloaded)?;
-    let (sender, chunks) = mpsc::channel(1);
     let mut stream = Box::new(Stream {
         broker: Arc::clone(broker),
         peer: Arc::clone(peer),
@@ -158,30 +219,33 @@ pub(super) async fn start(
         subscription,
         pulled_at: Vec::new(),
         paused: (Vec::new(), Instant::now()),
-        writer: EventWriter::new(Arc::clone(peer), sender.clone()),
+        writer,
+        queues,
+        _charge: charge,
     });
-    let gaps = stream.seek(count).await?;
+    let window = stream.find_last().await?;
+    let gaps = stream.seek(count, window.map(|(start, _)| start)).await?;
+    stream.report_start(window.map(|(_, has_more)| has_more), gaps);
     stream.check().await?;
     if let Some(refusal) = stream.session.first_refusal() {
         return Err(refusal.into());
     }
-    peer.state().stream = Some(broker.changes.subscribe());
-    tokio::spawn(async move {
-        tokio::select! {
-            () = sender.closed() => {}
-            () = stream.run(gaps) => {}
-        }
-        drop(charge);
-    });
-    // These headers keep nginx and compressing proxies from buffering the events.
-    let response = uncached(StatusCode::OK, "text/event-stream", Body::Stream(chunks));
-    Ok(response.with("cache-control", "no-store, no-transform").with("x-accel-buffering", "no").closing())
+    Ok(stream)
 }
 
 impl Stream {
+    /// Returns the offset that `last` selects, and whether older messages exist. Limits `before` to the stored messages.
+    async fn find_last(&mut self) -> Result<Option<(i64, bool)>, ApiError> {
+        let Some(count) = self.subscription.params.last else { return Ok(None) };
+        let end = self.find(0, Start::Last).await?.min(self.subscription.end());
+        let first = self.find(0, Start::First).await?;
+        self.subscription.params.before = self.subscription.params.before.map(|_| end);
+        Ok(Some((first.max(end - count), end - count > first)))
+    }
+
     /// Sets the start position in each of `count` queues. Returns the queues whose resumed offset new messages have
-    /// reused, each with that offset.
-    async fn seek(&mut self, count: usize) -> Result<Vec<(usize, i64)>, ApiError> {
+    /// reused, each with that offset. `start` overrides the parameter `from`.
+    async fn seek(&mut self, count: usize, start: Option<i64>) -> Result<Vec<(usize, i64)>, ApiError> {
         let (params, mut gaps) = (&self.subscription.params, Vec::new());
         let (is_resumed, from) = (params.last_event_id.is_some(), params.from);
         if let Some(id) = &params.last_event_id {
@@ -192,7 +256,8 @@ impl Stream {
         for queue in 0..count {
             let (offset, as_of) = (self.position.offsets[queue], self.position.as_of);
             if !is_resumed {
-                self.position.offsets[queue] = self.find(queue, from).await?;
+                self.position.offsets[queue] =
+                    if let Some(start) = start { start } else { self.find(queue, from).await? };
             } else if offset > 0 && as_of > 0 {
                 let newer = self.find(queue, Start::Time(Unix(as_of.saturating_add(1)))).await?;
                 gaps.extend((newer < offset).then_some((queue, offset)));
@@ -223,19 +288,29 @@ impl Stream {
         self.writer.event("gap", &self.position, &gap);
     }
 
-    async fn run(&mut self, gaps: Vec<(usize, i64)>) {
+    fn report_start(&mut self, has_more: Option<bool>, gaps: Vec<(usize, i64)>) {
         let Target { topic, lite, .. } = &self.subscription.target;
         let mut opened = json!({ "topic": topic, "broker": self.broker.name });
         if let Some(lite) = lite {
             opened["lite"] = lite.as_str().into();
         }
+        if let Some(has_more) = has_more {
+            opened["more"] = has_more.into();
+        }
         self.writer.event("start", &self.position, &opened);
         for (queue, from) in gaps {
             self.report_gap(queue, from);
         }
+    }
+
+    pub(super) async fn run(&mut self) {
         let mut tick = Instant::now() + KEEP_ALIVE;
         let mut timer = pin!(sleep_until(tick));
         let error = loop {
+            if self.is_done() {
+                self.writer.event("done", &self.position, &json!({}));
+                return self.writer.flush().await;
+            }
             self.writer.flush().await;
             if let Err(error) = self.step(&mut tick, timer.as_mut()).await {
                 // A shutdown, a new role or an expired token also fails pulls, whose errors explain less.
@@ -243,8 +318,12 @@ impl Stream {
             }
         };
         let error = if error.status == StatusCode::FORBIDDEN { ApiError { name: "revoked", ..error } } else { error };
-        self.writer.event("end", &self.position, &error.to_json());
+        self.writer.end(&self.position, error);
         self.writer.flush().await;
+    }
+
+    fn is_done(&self) -> bool {
+        self.subscription.params.before.is_some_and(|end| self.position.offsets[0] >= end)
     }
 
     /// Waits for one input and handles it.
@@ -294,6 +373,7 @@ impl Stream {
         if count < self.pulled_at.len() {
             return Err(ApiError::unavailable("the topic has fewer queues than before; resume the stream"));
         }
+        self.queues.grow_to(count)?;
         self.position.offsets.resize(count, 0);
         for queue in self.pulled_at.len()..count {
             self.pulled_at.push(Instant::now());
@@ -312,6 +392,9 @@ impl Stream {
     }
 
     async fn pull(&mut self, queue: usize) -> Result<(), ApiError> {
+        if self.is_done() {
+            return Ok(());
+        }
         self.pulled_at[queue] = Instant::now();
         self.session.submit(queue as i32, self.subscription.pull(queue, self.position.offsets[queue])).await
     }
@@ -345,7 +428,11 @@ impl Stream {
                 self.writer.message(&record, (queue, offset), &mut self.position, &self.broker.events).await;
             }
         }
-        self.position.offsets[queue] = next;
+        self.position.offsets[queue] = next.min(self.subscription.end());
+        if next < offset {
+            // The rest of a page has expired with its lite topic.
+            self.subscription.params.before = self.subscription.params.before.map(|_| next);
+        }
         if code == Code::PULL_OFFSET_MOVED && next != offset {
             self.report_gap(queue, offset);
         }
