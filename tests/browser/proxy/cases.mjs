@@ -158,6 +158,20 @@ test("a page sends and streams over HTTP after a failover", async (t) => {
   await support.waitFor("a round trip", () => page.evaluate(roundTrip, { body: "after", headers }));
 });
 
+test("a page follows 64 topics on one stream, with a long URL and a header of a token's maximum size", async (t) => {
+  const { page, close } = await support.openPage(browser, `${BASE}livez`, { ignoreHTTPSErrors: true });
+  t.after(close);
+  const countMessages = async (headers) => {
+    const topic = `${"t".repeat(100)}/${"l".repeat(64)}`;
+    await fetch(`topics/${topic}`, { method: "POST", body: "x", headers });
+    const members = Array.from({ length: 64 }, (_, n) => [`follow.${n}`, `${topic}?last=1&before=end`]);
+    const response = await fetch(`topics/?${new URLSearchParams(members)}`, { headers });
+    return (await response.text()).match(/"body":"x"/g)?.length;
+  };
+  const headers = { Authorization: `Bearer ${TOKEN}`, "X-Padding": "x".repeat(16 << 10) };
+  await support.waitFor("all messages", async () => (await page.evaluate(countMessages, headers)) === 64);
+});
+
 test("a gRPC call reaches a broker, which requires users behind a proxy", async (t) => {
   const session = connectHttp2(BASE, { ca });
   t.after(() => session.destroy());
