@@ -52,6 +52,14 @@ const CATCH_UP_MS: u32 = 20;
 /// Maximum size of an outgoing WebSocket message in bytes, because servers limit the size that they accept.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
+/// The timer for the state machine's next deadline. Dropping it cancels it.
+struct Timer {
+    at: Instant,
+    /// Whether this timer replaces one that fired late.
+    is_postponed: bool,
+    _timeout: Timeout,
+}
+
 /// Placeholder addresses for a dialed connection. Browsers do not expose socket addresses.
 const UNKNOWN_ADDRS: ConnAddrs = {
     let unspecified = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -89,6 +97,11 @@ pub(crate) trait Host<E>: 'static {
     /// Handles a server event, such as a leader change.
     #[cfg(any(feature = "broker", feature = "member"))]
     fn on_server_event(&self, _event: &ServerEvent) {}
+
+    /// Called when the timer fires. Returns `true` if the host will call [`Driver::fire_timer`] from another task.
+    fn defer_timer(&self) -> bool {
+        false
+    }
 }
 
 /// A callback with mutable access to a state machine.
@@ -107,7 +120,7 @@ struct State<M> {
     machine: M,
     conns: Map<ConnId, Conn>,
     last_conn: u64,
-    timer: Option<(Instant, Timeout)>,
+    timer: Option<Timer>,
     /// Number of client API calls from JavaScript since `Driver::run_iteration` last ran. If it is nonzero, another
     /// call to `run_iteration` is already scheduled.
     #[cfg(feature = "client")]
@@ -156,13 +169,28 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
     /// Runs `command`, a client API call, on the state machine. Schedules `run_iteration` to perform the resulting I/O.
     #[cfg(feature = "client")]
     pub(crate) fn command<T>(&self, command: impl FnOnce(&mut M, Now) -> T) -> T {
+        let (mut state, now) = self.begin_command();
+        let result = command(&mut state.machine, now);
+        self.end_command(state);
+        result
+    }
+
+    /// This and `end_command` are separate from `command`, of which the module has one copy for each caller.
+    #[cfg(feature = "client")]
+    #[inline(never)]
+    fn begin_command(&self) -> (std::cell::RefMut<'_, State<M>>, Now) {
         let mut state = self.0.state.borrow_mut();
         // `performance.now` takes 1 us in Chromium, so reuse the cached time until `Date.now` has advanced.
         if Unix(js_sys::Date::now() as i64) != state.cached_now.wall {
             state.cached_now = now();
         }
         let now = state.cached_now;
-        let result = command(&mut state.machine, now);
+        (state, now)
+    }
+
+    #[cfg(feature = "client")]
+    #[inline(never)]
+    fn end_command(&self, mut state: std::cell::RefMut<'_, State<M>>) {
         state.commands += 1;
         let commands = state.commands;
         if commands.is_multiple_of(MIN_SEND_BATCH) {
@@ -172,7 +200,6 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
             drop(state);
             self.0.host.schedule_iteration();
         }
-        result
     }
 
     /// Returns the host that the driver was created with.
@@ -372,35 +399,39 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
             return;
         };
         // If the current timer fires no later than `at`, keep it. The driver sets the next timer when it fires.
-        if state.timer.as_ref().is_some_and(|(set, _)| *set <= at) {
+        if state.timer.as_ref().is_some_and(|timer| timer.at <= at) {
             return;
         }
         let delay = at.0.saturating_sub(now().mono.0).div_ceil(1000).min(0x7FFF_FFFF) as u32;
-        state.timer = Some((at, self.timer(at, delay, false)));
+        state.timer = Some(self.timer(at, delay, false));
     }
 
     /// Starts a timer for the deadline `at`, which is `delay` ms away.
+    fn timer(&self, at: Instant, delay: u32, is_postponed: bool) -> Timer {
+        let weak = Rc::downgrade(&self.0);
+        let timeout = Timeout::new(delay, move || {
+            if let Some(shared) = weak.upgrade().filter(|shared| !shared.host.defer_timer()) {
+                Self(shared).fire_timer();
+            }
+        });
+        Timer { at, is_postponed, _timeout: timeout }
+    }
+
+    /// Handles the timer's expiry.
     ///
     /// If the timer fires late, responses may still be queued in the JavaScript event loop. The driver then starts a
-    /// second, short timer, so that it handles those responses before it times out their requests. `postponed` is
-    /// `true` for that second timer.
-    fn timer(&self, at: Instant, delay: u32, postponed: bool) -> Timeout {
-        let weak = Rc::downgrade(&self.0);
-        Timeout::new(delay, move || {
-            let Some(shared) = weak.upgrade() else { return };
-            let driver = Self(shared);
-            {
-                let mut state = driver.0.state.borrow_mut();
-                let now = now();
-                if !postponed && now.mono >= at.plus_ms(LATE_TIMER_MS) {
-                    state.timer = Some((at, driver.timer(at, CATCH_UP_MS, true)));
-                    return;
-                }
-                state.timer = None;
-                state.on_timeout(now);
-            }
-            driver.run_iteration();
-        })
+    /// second, short timer, so that it handles those responses before it times out their requests.
+    pub(crate) fn fire_timer(&self) {
+        let mut state = self.0.state.borrow_mut();
+        let Some(Timer { at, is_postponed, .. }) = state.timer.take() else { return };
+        let now = now();
+        if !is_postponed && now.mono >= at.plus_ms(LATE_TIMER_MS) {
+            state.timer = Some(self.timer(at, CATCH_UP_MS, true));
+            return;
+        }
+        state.on_timeout(now);
+        drop(state);
+        self.run_iteration();
     }
 }
 

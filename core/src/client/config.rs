@@ -164,6 +164,8 @@ pub enum Source {
         /// The position to start at. It takes precedence over [`SubscribeOptions::from`].
         offset: Option<super::Cursor>,
     },
+    /// Like [`Self::Lite`], but starts up to `count` retained messages before [`StartFrom::Last`].
+    LiteTail { name: String, count: u32 },
     /// These lite topics, as a member of a lite group. The broker tracks the group's position in each lite topic, and
     /// [`SubscribeOptions::from`] has no effect.
     LiteGroup(Vec<String>),

@@ -131,6 +131,8 @@ pub enum Event {
     TokenNeeded,
     /// An attempt to get a usable token failed. The client tries again after a backoff.
     TokenError { error: ClientError },
+    /// Every connected server has accepted the token of [`Client::refresh_token`], or one has refused it.
+    TokenRefreshed { result: Result<(), ClientError> },
     /// A consumer's assignment changed. `queues` is the complete new assignment, sorted. Every message sent to these
     /// queues from now on is delivered.
     ///

@@ -22,7 +22,7 @@ use crate::wire::codes::Code;
 use crate::wire::response::Response;
 
 /// Maximum size of a token, in bytes.
-const MAX_TOKEN_BYTES: usize = 8 << 10;
+const MAX_TOKEN_BYTES: usize = 16 << 10;
 /// Time for which the client waits for the token provider, in ms.
 pub(super) const PROVIDER_TIMEOUT_MS: u64 = 10_000;
 /// Minimum delay before a refresh, and the initial backoff, in ms. The backoff doubles with each failure.
@@ -34,6 +34,8 @@ const BACKOFF_RESET_MS: u64 = 60_000;
 /// A token is refreshed after three quarters of its lifetime, but at most this long before it expires, in ms. Jitter
 /// adds up to half. Providers often cache a token until shortly before its expiry.
 const MAX_LEAD_MS: u64 = 60_000;
+/// A provider may return its cached token until this long before the expiry without being reported, in ms.
+const MIN_LEAD_MS: u64 = 2_000;
 /// Age up to which a refused token counts as a failure of the provider, in ms. An older one is replaced immediately.
 const FRESH_MS: u64 = 5_000;
 /// The wall clock must gain this much on the monotonic clock before the client assumes that the device slept, in ms.
@@ -55,6 +57,8 @@ pub(super) struct Tokens {
     is_refused: bool,
     /// Whether the client is waiting for the provider.
     is_requested: bool,
+    /// Whether the application is waiting for [`Event::TokenRefreshed`].
+    is_refreshing: bool,
     /// The time of the next call to the provider or, during a call, of its timeout.
     due_at: Instant,
     failures: u32,
@@ -106,6 +110,24 @@ impl Client {
         self.tokens.as_ref()?.subject.as_deref()
     }
 
+    /// Makes the client use no connection on which its token has another subject name. An outbox needs this, because it
+    /// belongs to a subject before any server has seen a token.
+    pub fn expect_subject(&mut self, name: String) {
+        if let Some(tokens) = &mut self.tokens {
+            tokens.subject = Some(name);
+        }
+    }
+
+    /// Presents a token that the client has not asked for, and retries the reads that it may now permit.
+    /// [`Event::TokenRefreshed`] follows.
+    pub fn refresh_token(&mut self, now: Now, token: &str) {
+        self.provide_token(now, Ok(token));
+        if let Some(tokens) = &mut self.tokens {
+            tokens.is_refreshing = true;
+        }
+        self.wake(now);
+    }
+
     /// Responds to [`Event::TokenNeeded`] with a token, or with the reason that the provider failed. A token is accepted
     /// even after the request has timed out.
     pub fn provide_token(&mut self, now: Now, token: Result<&str, &str>) {
@@ -113,11 +135,13 @@ impl Client {
         let Some(tokens) = self.tokens.as_mut().filter(|_| !is_closed) else { return };
         tokens.account_for_sleep(now);
         let is_accepted = !tokens.is_refused && tokens.expires_at != NEVER;
+        let mut is_reported = true;
         let failure = match token.map(str::trim_ascii) {
             Err(reason) => Some(reason),
             Ok("") => Some("it returned an empty token"),
-            Ok(token) if token.len() > MAX_TOKEN_BYTES => Some("it returned a token of more than 8 KiB"),
+            Ok(token) if token.len() > MAX_TOKEN_BYTES => Some("it returned a token of more than 16 KiB"),
             Ok(token) if token == tokens.token && is_accepted && now.mono < tokens.expires_at => {
+                is_reported = tokens.expires_at.ms_since(now.mono) <= MIN_LEAD_MS;
                 Some("it returned the current token, which expires soon; return a new one")
             }
             Ok(token) => {
@@ -129,17 +153,18 @@ impl Client {
             }
         };
         if let Some(reason) = failure.filter(|_| tokens.is_requested) {
-            self.on_provider_failed(now, reason);
+            self.on_provider_failed(now, reason, is_reported);
         }
         self.process_pending(now);
     }
 
-    fn on_provider_failed(&mut self, now: Now, reason: &str) {
-        self.back_off_provider(now, ClientError::new(ErrorKind::Token, format!("the token provider failed: {reason}")));
+    fn on_provider_failed(&mut self, now: Now, reason: &str, is_reported: bool) {
+        let error = ClientError::new(ErrorKind::Token, format!("the token provider failed: {reason}"));
+        self.back_off_provider(now, error, is_reported);
     }
 
-    /// Reports that no usable token was obtained, and schedules the next call to the provider.
-    fn back_off_provider(&mut self, now: Now, error: ClientError) {
+    /// Records that no usable token was obtained, and schedules the next call to the provider.
+    fn back_off_provider(&mut self, now: Now, error: ClientError, is_reported: bool) {
         let Some(tokens) = &mut self.tokens else { return };
         if now.mono.ms_since(tokens.failed_at) >= BACKOFF_RESET_MS {
             tokens.failures = 0;
@@ -152,7 +177,9 @@ impl Client {
         tokens.due_at = now.mono.plus_ms(backoff + self.random.below(backoff as usize / 2) as u64);
         (tokens.failures, tokens.failed_at) = (tokens.failures.saturating_add(1), now.mono);
         (tokens.is_requested, tokens.last_error) = (false, Some(error.clone()));
-        self.events.push_back(Event::TokenError { error });
+        if is_reported {
+            self.events.push_back(Event::TokenError { error });
+        }
     }
 
     /// Calls the provider if that is due, and presents the current token on the connections that have not seen it.
@@ -161,7 +188,7 @@ impl Client {
         let Some(tokens) = self.tokens.as_mut().filter(|_| !is_closed) else { return };
         tokens.account_for_sleep(now);
         if tokens.due_at <= now.mono && tokens.is_requested {
-            self.on_provider_failed(now, "it returned no token within 10 s");
+            self.on_provider_failed(now, "it returned no token within 10 s", true);
         }
         let Some(tokens) = &mut self.tokens else { return };
         // A client without connections needs no token.
@@ -183,6 +210,10 @@ impl Client {
         if let Some(error) = tokens.last_error.as_ref().filter(|_| is_backing_off && (!is_valid || tokens.is_refused)) {
             self.connections.reject_unauthenticated(now.mono, error);
         }
+        if tokens.is_refreshing && !self.connections.is_authenticating() {
+            tokens.is_refreshing = false;
+            self.events.push_back(Event::TokenRefreshed { result: Ok(()) });
+        }
     }
 
     pub(super) fn on_authenticated(&mut self, now: Now, conn: ConnId, version: u32, response: &Response<'_>) {
@@ -195,7 +226,11 @@ impl Client {
         } else if !response.is_success() {
             response.remark
         } else if tokens.subject.get_or_insert_with(|| subject.to_string()) != subject {
-            "its subject differs from that of the first token; create a new client for another subject"
+            if tokens.lifetime_ms.is_some() {
+                "its subject differs from that of the first token; create a new client for another subject"
+            } else {
+                "its subject differs from that of the outbox; set outbox.subjectClaims to the server's tokenSubjectClaims"
+            }
         } else {
             if is_current && tokens.expires_at == NEVER {
                 let lifetime = response.field("expiresInMs").and_then(|ms| ms.parse::<u64>().ok()).unwrap_or(0);
@@ -215,6 +250,9 @@ impl Client {
         };
         let error =
             ClientError::new(ErrorKind::Token, format!("cannot authenticate to {address} with the token: {reason}"));
+        if is_current && core::mem::take(&mut tokens.is_refreshing) {
+            self.events.push_back(Event::TokenRefreshed { result: Err(error.clone()) });
+        }
         // Another token cannot help with other refusals, such as a limit on connections.
         let is_token_at_fault = matches!(response.code, Code::NO_PERMISSION | Code::SUCCESS);
         let is_first_refusal = is_current && is_token_at_fault && !core::mem::replace(&mut tokens.is_refused, true);
@@ -224,7 +262,7 @@ impl Client {
             if is_stale {
                 tokens.due_at = now.mono;
             } else {
-                self.back_off_provider(now, error.clone());
+                self.back_off_provider(now, error.clone(), true);
             }
         }
         // A new connection stays open if another token will follow. An established one keeps its previous token,

@@ -27,6 +27,8 @@ extern "C" {
     fn flush(this: &Host);
     #[wasm_bindgen(method, js_name = turnLater)]
     fn turn_later(this: &Host);
+    #[wasm_bindgen(method, js_name = deferTimer)]
+    fn defer_timer(this: &Host) -> bool;
     #[wasm_bindgen(method)]
     fn queue(this: &Host, queue: f64, topic: &str, broker: &str, id: i32);
     #[wasm_bindgen(method, js_name = forgetQueue)]
@@ -75,6 +77,8 @@ const QUERY: u32 = u32::MAX;
 const REPLIES: u32 = u32::MAX - 1;
 /// Pseudo consumer id for transaction checks. The client passes the half message to JavaScript under this id.
 const CHECKS: u32 = u32::MAX - 2;
+/// The call id of a token refresh. The ids of admin calls start at 1.
+const REFRESH_CALL: f64 = 0.0;
 
 /// The callbacks into the npm package, and the numeric ids by which JavaScript refers to queues.
 pub(super) struct JsHost {
@@ -93,6 +97,10 @@ impl driver::Host<Event> for JsHost {
 
     fn schedule_iteration(&self) {
         self.host.turn_later();
+    }
+
+    fn defer_timer(&self) -> bool {
+        self.host.defer_timer()
     }
 
     fn deliver(&self, events: Vec<Event>) {
@@ -229,6 +237,8 @@ impl JsHost {
                     host.forget_queue(consumer.0, queue as f64);
                 }
             }
+            Event::TokenRefreshed { result: Ok(()) } => host.answered(REFRESH_CALL, &[], &[]),
+            Event::TokenRefreshed { result: Err(error) } => host.ask_failed(REFRESH_CALL, to_js_error(&error)),
             Event::TokenNeeded => host.token_needed(),
             Event::TokenError { error } => host.token_failed(to_js_error(&error)),
             Event::Admin { id, result: Ok(AdminResponse::Messages(found)) } => {

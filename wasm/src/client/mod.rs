@@ -125,6 +125,18 @@ impl Driver {
         self.driver.command(|client, now| client.provide_token(now, if is_token { Ok(text) } else { Err(text) }));
     }
 
+    /// Presents a token now. The result arrives like that of an admin call with the id 0.
+    #[wasm_bindgen(js_name = refreshToken)]
+    pub fn refresh_token(&self, token: &str) {
+        self.driver.command(|client, now| client.refresh_token(now, token));
+    }
+
+    /// Makes the client refuse to act as any other subject.
+    #[wasm_bindgen(js_name = expectSubject)]
+    pub fn expect_subject(&self, name: String) {
+        self.driver.command(|client, _| client.expect_subject(name));
+    }
+
     /// Returns the subject name, once a server has accepted a token.
     pub fn subject(&self) -> Option<String> {
         self.driver.command(|client, _| client.subject().map(Into::into))
@@ -250,9 +262,11 @@ impl Driver {
         mut lite: Vec<String>,
         offset: Option<f64>,
         stored: Option<f64>,
+        tail: u32,
     ) -> Result<u32, JsValue> {
         let offset = offset.map(|offset| Cursor { offset: offset as u64, stored: stored.map(|ms| Unix(ms as i64)) });
         let source = match source {
+            "lite" if tail > 0 => Source::LiteTail { name: lite.pop().unwrap_or_default(), count: tail },
             "lite" => Source::Lite { name: lite.pop().unwrap_or_default(), offset },
             "liteGroup" => Source::LiteGroup(lite),
             "liteWildcard" => Source::LiteWildcard,
@@ -323,6 +337,17 @@ impl Driver {
             .map_err(|error| to_js_error(&error))
     }
 
+    /// Returns the next offset that a reader of a lite topic will pull, or 0 before it has started.
+    pub fn position(&self, consumer: u32) -> f64 {
+        self.driver.command(|client, _| client.reader_position(ConsumerId(consumer))).unwrap_or(0) as f64
+    }
+
+    /// Handles the timer that the `deferTimer` callback has deferred.
+    #[wasm_bindgen(js_name = fireTimer)]
+    pub fn fire_timer(&self) {
+        self.driver.fire_timer();
+    }
+
     /// Ends all backoff delays, so that pending retries run now. Called when the network may be available again.
     pub fn wake(&self) {
         self.driver.command(Client::wake);
@@ -351,10 +376,25 @@ impl Driver {
     }
 
     /// Rejects a message, so that it is redelivered after `delay` milliseconds, at most `retries` times. A dead letter records `error`.
-    pub fn nack(&self, consumer: u32, queue: f64, offset: f64, delay: Option<f64>, retries: Option<u32>, error: &str) {
+    /// An invalid message gets no retry.
+    #[expect(clippy::too_many_arguments, reason = "passing an options object would cost more than the call itself")]
+    pub fn nack(
+        &self,
+        consumer: u32,
+        queue: f64,
+        offset: f64,
+        delay: Option<f64>,
+        retries: Option<u32>,
+        error: &str,
+        is_invalid: bool,
+    ) {
         let policy = RetryPolicy { delay: delay.map(|ms| ms as u64), retries };
         self.settle(consumer, queue, &|client, now, queue| {
-            client.nack_with(now, ConsumerId(consumer), queue, offset as u64, policy, error);
+            if is_invalid {
+                client.nack_invalid(now, ConsumerId(consumer), queue, offset as u64, error);
+            } else {
+                client.nack_with(now, ConsumerId(consumer), queue, offset as u64, policy, error);
+            }
         });
     }
 

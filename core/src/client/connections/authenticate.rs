@@ -21,6 +21,11 @@ impl Connections {
         !self.conns.is_empty() || !self.dials.is_empty()
     }
 
+    /// Returns `true` if a server has not yet responded to a token.
+    pub(crate) fn is_authenticating(&self) -> bool {
+        self.conns.values().any(|conn| conn.is_authenticating)
+    }
+
     /// Sends the token on each connection that has not presented this version and has no authentication in flight.
     pub(crate) fn present_token(&mut self, now: Instant, timers: &mut Timers, token: &str, version: u32) {
         for (id, conn) in &mut self.conns {

@@ -23,6 +23,8 @@ const STALL_MS: u64 = 10_000;
 const ORPHAN_MS: u64 = 60_000;
 /// The policy for such a message. It never moves the message to the dead-letter queue.
 const ORPHAN_POLICY: RetryPolicy = RetryPolicy { delay: Some(600_000), retries: Some(u32::MAX) };
+/// The end of the remark with which a server refuses reads when their token expires. The code is `NO_PERMISSION`.
+const EXPIRY_REMEDY: &str = "connect again with a new token";
 
 impl Client {
     /// Reports an error to the topic's consumer, unless the last reported error was of the same kind. Errors on a retry
@@ -30,8 +32,11 @@ impl Client {
     pub(crate) fn report_consumer_error(&mut self, id: GroupId, topic: &str, error: &ClientError) {
         let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
         let Some(consumer) = sub.consumer else { return };
-        if sub.last_error.replace(error.kind) != Some(error.kind) {
-            self.events.push_back(Event::ConsumerError { consumer, error: error.clone() });
+        // An expiry is recorded as a kind of its own, so that it hides neither a lost permission nor a provider's failure.
+        let is_expiry = error.message.ends_with(EXPIRY_REMEDY);
+        let (recorded, kind) = if is_expiry { (ErrorKind::Closed, ErrorKind::Token) } else { (error.kind, error.kind) };
+        if sub.last_error.replace(recorded) != Some(recorded) {
+            self.events.push_back(Event::ConsumerError { consumer, error: ClientError { kind, ..error.clone() } });
         }
     }
 

@@ -62,6 +62,8 @@ pub(super) struct TopicSubscription {
     lite: Option<LiteSet>,
     /// The offset at which a reader of a lite topic starts, until its queue is assigned.
     start_offset: Option<super::Cursor>,
+    /// The number of messages before the end at which a reader of a lite topic starts.
+    tail: u32,
     pub(super) tags: Vec<String>,
     pub(super) version: i64,
     pub(super) paused: bool,
@@ -396,6 +398,7 @@ impl TopicSubscription {
             options,
             lite: None,
             start_offset: None,
+            tail: 0,
             tags,
             version,
             paused: false,

@@ -46,6 +46,24 @@ impl Client {
         policy: RetryPolicy,
         error: &str,
     ) {
+        self.fail_delivery(now, consumer, queue, offset, policy, (Cause::Handler, error));
+    }
+
+    /// Moves a message that no retry can help to the dead-letter queue. A broadcast consumer skips it.
+    pub fn nack_invalid(&mut self, now: Now, consumer: ConsumerId, queue: &MessageQueue, offset: u64, error: &str) {
+        let policy = RetryPolicy { delay: None, retries: Some(0) };
+        self.fail_delivery(now, consumer, queue, offset, policy, (Cause::Invalid, error));
+    }
+
+    fn fail_delivery(
+        &mut self,
+        now: Now,
+        consumer: ConsumerId,
+        queue: &MessageQueue,
+        offset: u64,
+        policy: RetryPolicy,
+        error: (Cause, &str),
+    ) {
         if let Some(assign) = self.consumers.assignment(consumer, queue) {
             self.retry(now, assign, offset, policy, error);
         } else {
@@ -79,7 +97,7 @@ impl Client {
         self.process_pending(now);
     }
 
-    fn retry(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy, error: &str) {
+    fn retry(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy, error: (Cause, &str)) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         let (group, in_order, is_broadcast) = (assigned.group, assigned.lock.is_some(), assigned.skips_commits);
         let Some(unacked) = assigned.unacked_mut(offset).filter(|at| at.state == DeliveryState::Delivered) else {
@@ -232,6 +250,6 @@ impl Client {
 }
 
 /// Returns the `failure` field for a nacked message.
-fn report(message: &Received, error: &str) -> String {
-    if message.body_error.is_some() { Cause::Invalid } else { Cause::Handler }.report(error)
+fn report(message: &Received, (cause, error): (Cause, &str)) -> String {
+    if message.body_error.is_some() { Cause::Invalid } else { cause }.report(error)
 }

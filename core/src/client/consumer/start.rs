@@ -49,6 +49,13 @@ impl Client {
         Ok(())
     }
 
+    /// Returns the next offset that a reader of a lite topic will pull, once it has started.
+    pub fn reader_position(&self, consumer: ConsumerId) -> Option<u64> {
+        let (group, topic) = self.consumers.find(consumer)?;
+        let assign = self.consumers.sub(group, topic)?.assigned.values().next()?;
+        self.consumers.assigned.get(assign)?.window.as_ref().map(AckWindow::position)
+    }
+
     /// Determines the offset to start reading a queue at: the seek target, or else the group's committed offset. An
     /// ordered queue is locked first.
     pub(crate) fn find_start(&mut self, now: Now, assign: AssignId) {
@@ -166,12 +173,7 @@ impl Client {
     fn start_from(&mut self, now: Now, assign: AssignId, from: StartFrom) {
         match from {
             StartFrom::Last => self.query_offset(now, assign, |_, queue| Request::MaxOffset(queue), true),
-            StartFrom::First => {
-                self.start_and_commit(now, assign, 0);
-                if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
-                    assigned.seeks_first = true;
-                }
-            }
+            StartFrom::First => self.start_at_retained(now, assign, 0),
             StartFrom::Time(timestamp) => {
                 let lower = Boundary::Lower;
                 self.query_offset(
@@ -187,12 +189,25 @@ impl Client {
     pub(crate) fn on_start_offset_response(&mut self, now: Now, assign: AssignId, response: &Response<'_>) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         assigned.in_flight = None;
+        let sub = self.consumers.groups.get(&assigned.group).and_then(|group| group.subs.get(&assigned.queue.topic));
+        let tail = sub.filter(|_| assigned.seek_to.is_none()).map_or(0, |sub| sub.tail);
         match (response.code, response.offset()) {
+            (Code::SUCCESS, Ok(end)) if tail > 0 => {
+                self.start_at_retained(now, assign, (end.max(0) as u64).saturating_sub(tail.into()));
+            }
             (Code::SUCCESS, Ok(offset)) => self.start_and_commit(now, assign, offset.max(0) as u64),
             (code, _) => {
                 let description = format!("cannot determine where to start consuming {}", assigned.queue);
                 self.on_read_failed(now, assign, &refused(&description, code, response.remark));
             }
+        }
+    }
+
+    /// Starts reading at the first retained message from `offset` on, without reporting a gap before it.
+    fn start_at_retained(&mut self, now: Now, assign: AssignId, offset: u64) {
+        self.start_and_commit(now, assign, offset);
+        if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
+            assigned.seeks_first = true;
         }
     }
 

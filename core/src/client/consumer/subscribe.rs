@@ -52,16 +52,18 @@ impl Client {
         source: Source,
     ) -> Result<ConsumerId, ClientError> {
         self.check_open()?;
-        let is_member = group != READER_GROUP && !matches!(source, Source::Lite { .. });
+        let tail = if let Source::LiteTail { count, .. } = source { count } else { 0 };
+        let start_offset = if let Source::Lite { offset, .. } = source { offset } else { None };
+        let is_member = group != READER_GROUP && !matches!(source, Source::Lite { .. } | Source::LiteTail { .. });
         let group = if is_member { group } else { READER_GROUP };
         check_group(group)?;
         check_topic(topic)?;
-        let (mut topic, mut lite, mut start_offset) = (Arc::<str>::from(topic), None, None);
+        let (mut topic, mut lite) = (Arc::<str>::from(topic), None);
         match source {
             Source::Topic => {}
-            Source::Lite { name, offset } => {
+            Source::Lite { name, .. } | Source::LiteTail { name, .. } => {
                 check_lite(&name)?;
-                (topic, start_offset) = (LiteTopic { parent: &topic, name: &name }.queue().into(), offset);
+                topic = LiteTopic { parent: &topic, name: &name }.queue().into();
             }
             Source::LiteGroup(names) => lite = Some(LiteSet { names: normalize(names)?, is_wildcard: false }),
             Source::LiteWildcard => lite = Some(LiteSet { names: Vec::new(), is_wildcard: true }),
@@ -120,7 +122,8 @@ impl Client {
             entry.subs.get_or_insert_with(retry.clone(), || TopicSubscription::new(None, retry_options, version));
             names.push(retry);
         }
-        let sub = TopicSubscription { lite, start_offset, ..TopicSubscription::new(Some(consumer), options, version) };
+        let sub =
+            TopicSubscription { lite, start_offset, tail, ..TopicSubscription::new(Some(consumer), options, version) };
         entry.subs.insert(topic.clone(), sub);
         if is_member {
             entry.min_version = self.heartbeats.bump_version();

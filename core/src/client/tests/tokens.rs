@@ -110,7 +110,7 @@ fn connect_names_the_cause_of_a_token_failure() {
     let cases: [(Option<Result<String, String>>, &str); 5] = [
         (Some(Err("HTTP 503".into())), "the token provider failed: HTTP 503"),
         (Some(Ok(" \n".into())), "empty token"),
-        (Some(Ok("x".repeat(9_000))), "more than 8 KiB"),
+        (Some(Ok("x".repeat(17_000))), "more than 16 KiB"),
         (Some(Ok("alice.1".into())), "the token has expired"),
         (None, "no token within 10 s"),
     ];
@@ -178,12 +178,12 @@ fn bad_provider_is_retried_with_backoff_and_the_reader_keeps_its_position() {
 }
 
 #[test]
-fn provider_that_renews_shortly_before_expiry_causes_no_reconnect() {
+fn provider_that_renews_shortly_before_expiry_causes_no_reconnect_or_error() {
     let mut device =
         Device::reading(Box::new(|now| Some(Ok(format!("alice.{}", ((now + 3_000) / 60_000 + 1) * 60_000)))));
     device.advance(300_000);
     device.expect_delivery("later");
-    assert_eq!(device.world.dials, 2);
+    assert_eq!((device.world.dials, device.token_errors()), (2, Vec::new()));
 }
 
 #[test]
