@@ -13,11 +13,11 @@ import { WasmConsumer } from "./consumer.js";
 import type { AnyConsumerOptions } from "./consumer-source.js";
 import { disposable } from "./dispose.js";
 import { errorFrom, type Failure, SkylarkError, tell, TimeoutError, UsageError } from "./errors.js";
-import { HookedProducer } from "./hooked-producer.js";
-import type { Hooks } from "./hooks.js";
+import type { ParsedHooks } from "./hooked-producer.js";
 import { type Client as Glue, listeners } from "./load.js";
 import { readMessages, type ReceivedMessage, Sent } from "./message.js";
 import type { KeptOutbox } from "./outbox.js";
+import { deferIfHidden, onPageWake } from "./page-timers.js";
 import { Parcel } from "./parcel.js";
 import { WasmProducer } from "./producer.js";
 import { isInHandler } from "./runner.js";
@@ -32,6 +32,8 @@ import type {
 const STATUS: readonly SendStatus[] = ["SEND_OK", "FLUSH_DISK_TIMEOUT", "FLUSH_SLAVE_TIMEOUT", "SLAVE_NOT_AVAILABLE"];
 /** The consumer numbers of messages that are no consumer's: found by a query, answers to requests, transactions whose end a broker asks for. */
 const [QUERY, REPLIES, CHECKS, KEYS] = [0xffffffff, 0xfffffffe, 0xfffffffd, 0xfffffffc];
+/** The call number under which the module reports the result of `refreshToken`. */
+const REFRESH_CALL = 0;
 
 /** Its `then` schedules a microtask, which takes less time in Node than `queueMicrotask`. */
 const RESOLVED = Promise.resolve();
@@ -102,8 +104,12 @@ export class WasmClient implements Client {
   tokens: TokenSource | undefined;
   /** The last warning about tokens. Repeated attempts usually fail for the same reason. */
   #tokenWarning: string | undefined;
+  /** The last call of `refreshToken`. The module handles one at a time. */
+  #refreshing: Promise<void> = RESOLVED;
+  /** The addresses that have accepted a connection. */
+  readonly #reached = new Set<string>();
   /** The validated `hooks` option. */
-  hooks: Hooks = {};
+  hooks: ParsedHooks = {};
   readonly codecs = new CodecLoader();
   /** By producer group: the functions that say how transactions ended. */
   readonly checks = new Map<string, NonNullable<ProducerOptions["check"]>>();
@@ -133,7 +139,7 @@ export class WasmClient implements Client {
     this.id = options.clientId;
     this.#driver = guard(() => new glue.Driver(options, this.#host(dial, advice)));
     listeners.add(this.#broke);
-    this.#deaf = whenBack(() => {
+    this.#deaf = onPageWake(() => {
       this.settling?.wake();
       this.outbox?.wake();
     });
@@ -163,6 +169,19 @@ export class WasmClient implements Client {
   /** Resolves when a NameServer has responded. A token's role usually lacks the permission to list the cluster. */
   reach(signal?: AbortSignal): Promise<unknown> {
     return this.ask({ op: this.tokens === undefined ? "clusters" : "connect" }, signal);
+  }
+
+  refreshToken(): Promise<void> {
+    const refresh = async (): Promise<void> => {
+      if (this.tokens === undefined) throw new UsageError("cannot refresh the token: connect with the token option");
+      this.admit();
+      // Only signing out is not retryable.
+      const token = await this.tokens.refresh().catch((error: SkylarkError) => (error.retryable ? Promise.reject(error) : this.closed));
+      if (token === undefined) return;
+      this.driver.refreshToken(token);
+      await new Promise((resolve, reject) => this.#asks.set(REFRESH_CALL, { read: undefined, resolve, reject }));
+    };
+    return (this.#refreshing = this.#refreshing.then(refresh, refresh));
   }
 
   /** Throws if the client accepts no new sends. A closing client accepts them while its handlers run. */
@@ -214,7 +233,7 @@ export class WasmClient implements Client {
   producer(options: ProducerOptions = {}): Producer {
     this.admit();
     const producer = guard(() => new WasmProducer(this, options));
-    return this.hooks.send === undefined ? producer : new HookedProducer(producer, this.hooks.send);
+    return this.hooks.wrap?.(producer) ?? producer;
   }
 
   consumer(topic: string, options: AnyConsumerOptions): LiteGroupConsumer {
@@ -344,6 +363,7 @@ export class WasmClient implements Client {
       dial: (address) => this.#watch(address, dial(address)),
       flush: () => this.#consumers.forEach((consumer) => consumer.tellDone()),
       turnLater: () => void RESOLVED.then(this.#turn),
+      deferTimer: () => deferIfHidden(() => this.#ended || this.#driver.fireTimer()),
       // `#end` closes the connections, which must wait until the module has returned from its current turn.
       closed: () => void RESOLVED.then(() => this.#end()),
       queue: (number, topic, broker, id) => void known.set(number, Object.freeze({ topic, broker, id })),
@@ -408,7 +428,9 @@ export class WasmClient implements Client {
         else this.#consumers.get(consumer)?.assign(refs);
       },
       trouble: (consumer, failure) => {
-        const message = failure.kind === "connection" ? failure.message + advice : failure.message;
+        // A server that has accepted a connection allows this origin.
+        const wasReached = failure.message.split(/:? /).some((word) => this.#reached.has(word));
+        const message = failure.kind === "connection" && !wasReached ? failure.message + advice : failure.message;
         this.#consumers.get(consumer)?.hamper(errorFrom({ ...failure, message }));
       },
       recovered: (consumer) => this.#consumers.get(consumer)?.hamper(undefined),
@@ -428,6 +450,7 @@ export class WasmClient implements Client {
     let isOpen = false;
     const opened = (): void => {
       if (!isOpen) this.tell({ kind: "connected", address });
+      this.#reached.add(address);
       isOpen = true;
     };
     const closed = (event: object): void => {
@@ -485,20 +508,6 @@ function closedError(): UsageError {
 /** A queue as a key. */
 function nameOf({ topic, broker, id }: QueueRef): string {
   return `${id} ${broker} ${topic}`;
-}
-
-/** Calls `wake` when a page is online again, or is shown again. Returns what ends that. */
-function whenBack(wake: () => void): () => void {
-  const target = globalThis as Partial<EventTarget> & { document?: EventTarget & { visibilityState: string } };
-  const shown = (): void => {
-    if (target.document?.visibilityState === "visible") wake();
-  };
-  target.addEventListener?.("online", wake);
-  target.document?.addEventListener("visibilitychange", shown);
-  return () => {
-    target.removeEventListener?.("online", wake);
-    target.document?.removeEventListener("visibilitychange", shown);
-  };
 }
 
 /** Runs a command of the module, whose refusals are Failures. */

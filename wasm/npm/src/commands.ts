@@ -12,7 +12,7 @@ import { createOperator } from "./operator.js";
 import { type CommandFailure, throwIfFailed } from "./operator-calls.js";
 import type { Operator } from "./operator-types.js";
 import { CONNECT_OPTIONS } from "./option-names.js";
-import { isCloudflareWorker } from "./request-bound-client.js";
+import { isCloudflareWorker } from "./runtime.js";
 import { namesOf, warnUnknown } from "./unknown-options.js";
 import type * as Glue from "./wasm/admin.js";
 import type { ConnectOptions, Port } from "./types.js";

@@ -4,13 +4,11 @@
 import { text } from "./check.js";
 import { abortable, WasmClient } from "./client.js";
 import { ConnectionError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
-import { parseHooks } from "./hooked-producer.js";
 import type { WayOptions } from "./connect-types.js";
-import { liteName } from "./lite-name.js";
+import { retryConnect } from "./connect-wait.js";
 import type { Load } from "./load.js";
 import { CONNECT_OPTIONS } from "./option-names.js";
-import { isCloudflareWorker, RequestBoundClient } from "./request-bound-client.js";
-import { signer } from "./sign.js";
+import { isCloudflareWorker } from "./runtime.js";
 import { TokenSource } from "./token.js";
 import type { ConnectOptions, Port, TokenConnectOptions } from "./types.js";
 import { warnUnknown } from "./unknown-options.js";
@@ -18,6 +16,11 @@ import { type NodeTransports, throughNetwork, throughPort, type Way } from "./wa
 
 /** `connect`, with a way to load the module. */
 export async function connectWith(load: Load, to: string | readonly string[] | Port, options: ConnectOptions | TokenConnectOptions = {}): Promise<WasmClient> {
+  const connect = (): Promise<WasmClient> => connectOnce(load, to, options);
+  return options.wait ? retryConnect(connect, options) : connect();
+}
+
+async function connectOnce(load: Load, to: string | readonly string[] | Port, options: ConnectOptions | TokenConnectOptions): Promise<WasmClient> {
   const { signal, clientId = randomId(), timeout = 3000 } = options;
   warnUnknown("connect", options, CONNECT_OPTIONS);
   signal?.throwIfAborted();
@@ -25,7 +28,7 @@ export async function connectWith(load: Load, to: string | readonly string[] | P
     throw new UsageError(`invalid timeout: expected milliseconds (more than 0), got ${timeout}`);
   }
   if (options.on !== undefined && typeof options.on !== "function") throw new UsageError("invalid option on: expected a function");
-  const hooks = parseHooks(options.hooks);
+  const hooks = options.hooks === undefined || options.hooks === null ? {} : (await import("./hooked-producer.js")).parseHooks(options.hooks);
   const port = typeof to === "string" || Array.isArray(to) ? undefined : (to as Port);
   const usesTokens = options.token !== undefined;
   if (usesTokens && (options.accessKey || options.secretKey)) throw new UsageError("cannot connect: both token and accessKey are set; use only one of them");
@@ -40,7 +43,8 @@ export async function connectWith(load: Load, to: string | readonly string[] | P
     namesrvs: [...way.namesrvs], clientId: text(clientId, "clientId"), timeout, seed, avoidSlow: Boolean(avoidSlow), trace: Boolean(trace),
     signed: Boolean(options.accessKey), usesTokens,
   };
-  const client = new (isCloudflareWorker() ? RequestBoundClient : WasmClient)(glue, settings, way.dial, advice, options.on);
+  const Client = isCloudflareWorker() ? (await import("./request-bound-client.js")).RequestBoundClient : WasmClient;
+  const client = new Client(glue, settings, way.dial, advice, options.on);
   client.tokens = tokens;
   client.hooks = hooks;
   client.codecs.compiled = options.codecsWasm as WebAssembly.Module | undefined;
@@ -48,13 +52,13 @@ export async function connectWith(load: Load, to: string | readonly string[] | P
     if (options.outbox) {
       // What is sent is kept, so nobody has to be there yet.
       const { KeptOutbox } = await import("./outbox.js");
-      const owner = { accessKey: options.accessKey, sub: tokens?.sub, timeout, port };
-      client.subject = tokens && (await liteName(tokens.sub));
+      const owner = { accessKey: options.accessKey, timeout, port };
       client.outbox = await KeptOutbox.open(client, way.shown, options.outbox === true ? {} : options.outbox, owner);
     } else {
       await client.reach(signal);
       client.subject = client.run((driver) => driver.subject());
     }
+    if (tokens !== undefined) tokens.onSignedOut = () => void client.close();
     return client;
   } catch (error) {
     client.abandon(error);
@@ -78,6 +82,7 @@ export async function wayTo(to: string | readonly string[] | Port, options: WayO
   if (typeof to !== "string" && !Array.isArray(to)) return throughPort(to as Port);
   const way = await throughNetwork(to, options, LAZY_TRANSPORTS);
   if (accessKey && secretKey) {
+    const { signer } = await import("./sign.js");
     const [sign, dial] = [await signer(text(accessKey, "accessKey"), text(secretKey, "secretKey")), way.dial];
     way.dialUnsigned = dial;
     way.dial = (address) => sign(dial(address));

@@ -1,6 +1,6 @@
 // Determines from a consumer's options what it reads, and rejects the options that do not apply to that source.
 
-import { time } from "./check.js";
+import { time, whole } from "./check.js";
 import { UsageError } from "./errors.js";
 import { parseLiteName, parseLiteNames } from "./lite-name.js";
 import type { BroadcastOptions, ConsumerOptions, LiteGroupOptions, LiteReaderOptions } from "./types.js";
@@ -26,12 +26,14 @@ export interface Source {
   readonly offset: number | undefined;
   /** The store time of the message before `offset`, in ms since 1970. */
   readonly stored?: number | undefined;
+  /** The number of messages before "last" at which a reader of a lite topic starts. */
+  readonly tail?: number;
 }
 
 export function parseSource(topic: string, options: ConsumerFields): Source {
   if (typeof topic !== "string" || typeof options !== "object" || options === null) throw missingGroup();
   const { group, lite, broadcast, from = "last" } = options;
-  for (const name of ["gap", "revoked"] as const) {
+  for (const name of ["gap", "revoked", "trouble"] as const) {
     if (options[name] !== undefined && typeof options[name] !== "function") {
       throw new UsageError(`invalid option ${name}: expected a function`);
     }
@@ -41,6 +43,9 @@ export function parseSource(topic: string, options: ConsumerFields): Source {
   rejectOptions(options, ["revoked"], "a consumer outside a lite group");
   const { offset, stored } = parseCursor(from);
   const start = { from: offset === undefined ? (time(from) as string | number) : "first", offset, stored };
+  if (typeof start.from === "object" && lite !== undefined) {
+    Object.assign(start, { from: "last", tail: whole((from as { last?: number } | null)?.last, "from.last") });
+  }
   if (lite === undefined) {
     if (group === undefined && !broadcast) throw missingGroup();
     // Reading the whole topic instead would deliver every user's messages.

@@ -64,6 +64,11 @@ export interface ConsumerOptions {
    * call comes after the earlier messages were delivered, and before the later ones. Default: `console.warn`.
    */
   gap?: ((gap: Gap) => void) | undefined;
+  /**
+   * Called with the new value of `consumer.trouble`, which is `undefined` after a recovery. A consumer that has lost its
+   * permission reports the code name "NO_PERMISSION", and retries until it is closed.
+   */
+  trouble?: ((error: SkylarkError | undefined) => void) | undefined;
   /** To consume lite topics, see `LiteReaderOptions` and `LiteGroupOptions`. */
   lite?: undefined;
 }

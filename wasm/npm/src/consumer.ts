@@ -57,7 +57,7 @@ export class WasmConsumer implements Consumer, Lessee {
   readonly #ignoreSignal: (() => void) | undefined;
   readonly #retries: number | undefined;
   readonly #allocate: Exclude<ConsumerOptions["allocate"], string | undefined> | undefined;
-  readonly #options: Pick<ConsumerFields, "broadcast" | "ordered" | "allocate" | "revoked">;
+  readonly #options: Pick<ConsumerFields, "broadcast" | "ordered" | "allocate" | "revoked" | "trouble">;
   readonly #kind: Source["kind"];
   readonly isLiteMember: boolean;
   #liteTopics: readonly string[];
@@ -100,7 +100,7 @@ export class WasmConsumer implements Consumer, Lessee {
 
   /** `others` are the client's consumers that have not closed. */
   constructor(client: WasmClient, topic: string, options: ConsumerFields, others: readonly WasmConsumer[]) {
-    const { kind, group, names, from, offset, stored } = parseSource(topic, options);
+    const { kind, group, names, from, offset, stored, tail = 0 } = parseSource(topic, options);
     const { tags = "*", sql, prefetch, broadcast = false, ordered = false, retries, allocate = "average", signal } = options;
     warnUnknown("consumer", options, CONSUMER_OPTIONS);
     signal?.throwIfAborted();
@@ -114,7 +114,7 @@ export class WasmConsumer implements Consumer, Lessee {
     this.#kind = kind;
     this.isLiteMember = kind === "liteGroup" || kind === "liteWildcard";
     this.#liteTopics = names;
-    this.#options = { broadcast, ordered, allocate: this.isLiteMember ? "pop" : allocate, revoked: options.revoked };
+    this.#options = { broadcast, ordered, allocate: this.isLiteMember ? "pop" : allocate, revoked: options.revoked, trouble: options.trouble };
     this.#gaps = new GapQueue(options.gap, {
       isBuffered: (message) => this.#ready.includes(message as ReceivedMessage, this.#head),
       resume: () => this.#handOut(),
@@ -128,7 +128,7 @@ export class WasmConsumer implements Consumer, Lessee {
     const limits = [maybe(whole, prefetch, "prefetch"), maybe(whole, options.prefetchBytes, "prefetchBytes")] as const;
     const subscribe = (): void => {
       const id = client.run((driver) => driver.subscribe(
-        group, topic, filter, sql !== undefined, from, ...limits, Boolean(broadcast), Boolean(ordered), allocation, kind, [...this.#liteTopics], offset, stored,
+        group, topic, filter, sql !== undefined, from, ...limits, Boolean(broadcast), Boolean(ordered), allocation, kind, [...this.#liteTopics], offset, stored, tail,
       ));
       client.subscribed((this.#id = id), this);
       if (this.#paused) this.pause();
@@ -143,6 +143,11 @@ export class WasmConsumer implements Consumer, Lessee {
 
   get assigned(): readonly QueueRef[] {
     return this.#assigned;
+  }
+
+  /** The next offset that a reader of a lite topic will fetch. */
+  get position(): number {
+    return this.#client.driver.position(this.#id ?? 0);
   }
 
   get liteTopics(): readonly string[] {
@@ -388,8 +393,8 @@ export class WasmConsumer implements Consumer, Lessee {
     else if (this.#doneCount === 1) setTimeout(this.tellDone);
   }
 
-  again(queue: number, offset: number, delay: number | undefined, error: string): void {
-    this.#command((driver, id) => driver.nack(id, queue, offset, delay, this.#retries, error));
+  again(queue: number, offset: number, delay: number | undefined, error: string, isInvalid: boolean): void {
+    this.#command((driver, id) => driver.nack(id, queue, offset, delay, this.#retries, error, isInvalid));
   }
 
   suspend(queue: number, offset: number, delay: number): void {
@@ -441,6 +446,8 @@ export class WasmConsumer implements Consumer, Lessee {
   }
 
   #tellTrouble(error: SkylarkError | undefined): void {
+    const [listener, trouble] = [this.#options.trouble, this.trouble];
+    if (listener !== undefined) queueMicrotask(() => tell(listener, trouble));
     if (error !== undefined) this.#source.warn(error);
     else if (this.trouble === undefined) this.#client.tell({ kind: "recovered", topic: this.#topic, group: this.#group });
   }

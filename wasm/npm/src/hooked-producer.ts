@@ -1,4 +1,5 @@
-// Runs the send hook around the calls of a producer. A client without a send hook does not use this class.
+// Runs the send hook around the calls of a producer. A client without a send hook does not use this class,
+// and one without hooks does not load this file.
 
 import { UsageError } from "./errors.js";
 import type { Hooks } from "./hooks.js";
@@ -17,18 +18,25 @@ import { warnUnknown } from "./unknown-options.js";
 
 type SendHook = NonNullable<Hooks["send"]>;
 
+export interface ParsedHooks extends Pick<Hooks, "consume"> {
+  /** Adds the send hook to a producer. */
+  readonly wrap?: ((producer: Producer) => Producer) | undefined;
+}
+
 /** Validates the `hooks` option. The returned functions are bound to the given object, which may be a class instance. */
-export function parseHooks(given: Hooks | undefined): Hooks {
-  if (given === undefined || given === null) return {};
+export function parseHooks(given: Hooks): ParsedHooks {
   const { send, consume } = given;
   if (typeof given !== "object" || [send, consume].some((hook) => hook !== undefined && typeof hook !== "function")) {
     throw new UsageError("invalid option hooks: expected an object with the functions send, consume or both");
   }
   if (send === undefined || consume === undefined) warnUnknown("hooks", given, HOOK_NAMES);
-  return { send: send?.bind(given), consume: consume?.bind(given) };
+  return {
+    wrap: send && ((producer) => new HookedProducer(producer, send.bind(given))),
+    consume: consume?.bind(given),
+  };
 }
 
-export class HookedProducer implements Producer {
+class HookedProducer implements Producer {
   readonly #producer: Producer;
   readonly #hook: SendHook;
 

@@ -9,7 +9,7 @@ import type { Message, QueueRef } from "./types.js";
 /** The consumer that a lease reports to. */
 export interface Lessee {
   done(queue: number, offset: number): void;
-  again(queue: number, offset: number, delay: number | undefined, error: string): void;
+  again(queue: number, offset: number, delay: number | undefined, error: string, isInvalid: boolean): void;
   suspend(queue: number, offset: number, delay: number): void;
   readonly isLiteMember: boolean;
   reply(message: Message, body: Uint8Array | string): Promise<void>;
@@ -35,8 +35,8 @@ export class Lease implements Receiver {
     if (this.#endedBy === undefined) this.#lessee.done(queue, offset);
   }
 
-  again(queue: number, offset: number, delay: number | undefined, error: string): void {
-    if (this.#endedBy === undefined) this.#lessee.again(queue, offset, delay, error);
+  again(queue: number, offset: number, delay: number | undefined, error: string, isInvalid: boolean): void {
+    if (this.#endedBy === undefined) this.#lessee.again(queue, offset, delay, error, isInvalid);
   }
 
   get canSuspend(): boolean {

@@ -3,7 +3,10 @@
 import type { Consumer, ConsumerOptions, Delivery } from "./types.js";
 
 /** The options that apply to every consumer that reads by offset. */
-type ReadOptions = Pick<ConsumerOptions, "tags" | "sql" | "signal" | "prefetch" | "prefetchBytes" | "retries" | "gap">;
+type ReadOptions = Pick<
+  ConsumerOptions,
+  "tags" | "sql" | "signal" | "prefetch" | "prefetchBytes" | "retries" | "gap" | "trouble"
+>;
 
 /** Options for a consumer that reads a whole topic without a group. The broker stores nothing about it. */
 export interface BroadcastOptions extends ReadOptions, Pick<ConsumerOptions, "from"> {
@@ -28,16 +31,17 @@ export interface LiteReaderOptions extends ReadOptions {
   group?: string | undefined;
   /**
    * The start position: after the last message (default), at the first retained message, at a time, or at an offset. To
-   * resume, save `message.cursor` and pass it here. A string of digits is an offset.
+   * resume, save `message.cursor` and pass it here. A string of digits is an offset. `{ last: 50 }` starts at the last
+   * 50 retained messages, counted before any filter.
    */
-  from?: "last" | "first" | Date | bigint | (string & {}) | undefined;
+  from?: "last" | "first" | Date | bigint | { last: number } | (string & {}) | undefined;
 }
 
 /**
  * Options for a member of a lite group. The group receives each message once, and the next message of a lite topic only
  * after the previous one is settled.
  */
-export interface LiteGroupOptions extends Pick<ConsumerOptions, "signal" | "prefetch" | "retries"> {
+export interface LiteGroupOptions extends Pick<ConsumerOptions, "signal" | "prefetch" | "retries" | "trouble"> {
   /** A consumer group whose attribute `lite.bind.topic` names the topic. */
   group: string;
   /** The lite topics to subscribe to, or "*" in a group that has the attribute `lite.sub.wildcard`. */
@@ -49,7 +53,7 @@ export interface LiteGroupOptions extends Pick<ConsumerOptions, "signal" | "pref
 }
 
 /** A member of a lite group. */
-export interface LiteGroupConsumer extends Consumer<LiteDelivery> {
+export interface LiteGroupConsumer<M extends LiteDelivery = LiteDelivery> extends Consumer<M> {
   /** The lite topics that this member subscribes to, sorted. Empty in a wildcard group. */
   readonly liteTopics: readonly string[];
   /** Replaces the lite topics that this member subscribes to. Throws in a wildcard group. */

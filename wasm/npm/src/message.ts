@@ -18,7 +18,7 @@ export interface Receiver {
   /** The message was acknowledged. */
   done(queue: number, offset: number): void;
   /** The message was given back and is to be delivered again. */
-  again(queue: number, offset: number, delay: number | undefined, error: string): void;
+  again(queue: number, offset: number, delay: number | undefined, error: string, isInvalid: boolean): void;
   /** The message was returned, and its lite topic pauses. */
   suspend(queue: number, offset: number, delay: number): void;
   /** Whether the consumer is a member of a lite group. */
@@ -147,9 +147,9 @@ export class ReceivedMessage implements Delivery {
     this.#settle()?.done(this.#place, this.#offset);
   }
 
-  nack({ delay, error }: NackOptions = {}): void {
+  nack({ delay, error, invalid }: NackOptions = {}): void {
     const after = maybe(duration, delay, "delay");
-    this.#settle()?.again(this.#place, this.#offset, after, errorText(error));
+    this.#settle()?.again(this.#place, this.#offset, after, errorText(error), Boolean(invalid));
   }
 
   suspend(delay: number): void {

@@ -36,6 +36,7 @@ export const CONNECT_OPTIONS = namesOf<ConnectOptions>({
   secretKey: true,
   token: true,
   hooks: true,
+  wait: true,
 });
 
 export const HOOK_NAMES = namesOf<Hooks>({ send: true, consume: true });
@@ -103,6 +104,7 @@ export const CONSUMER_OPTIONS = namesOf<ConsumerFields>({
   lite: true,
   gap: true,
   revoked: true,
+  trouble: true,
 });
 
 export const RUN_OPTIONS = namesOf<RunOptions>({ concurrency: true, delay: true, timeout: true, failed: true });

@@ -132,6 +132,11 @@ export class IndexedDbStore implements OutboxStore {
     this.#current.close();
   }
 
+  /** Keeps the legacy database, which all users share. */
+  async erase(): Promise<void> {
+    await Promise.all([this.#current.delete(), this.#sender.delete()]);
+  }
+
   #databaseOf(id: number): Database | undefined {
     return id <= MAX_LEGACY_ID ? this.#legacy : this.#current;
   }
@@ -224,6 +229,14 @@ class Database {
     this.#unwatch();
     this.#resume();
     this.#disconnect();
+  }
+
+  delete(): Promise<unknown> {
+    return new Promise((resolve, reject) => {
+      const request = indexedDB.deleteDatabase(this.#name);
+      request.onsuccess = resolve;
+      request.onerror = () => reject(request.error);
+    });
   }
 
   /** A suspended page cannot finish its transactions, and they would block those of all other pages. */

@@ -25,6 +25,7 @@ interface Header extends Omit<OutboxRecord, "letter"> {
 
 export class SqliteStore implements OutboxStore {
   readonly #storage: SqliteStorage;
+  readonly #path: string;
   /** The names of the spaces. */
   readonly #headers: string;
   readonly #bodies: string;
@@ -34,10 +35,11 @@ export class SqliteStore implements OutboxStore {
 
   /** Each `user` has a separate outbox in the file. */
   static async open(path: string, user: string): Promise<SqliteStore> {
-    return new SqliteStore(await openSqliteFile(path), user);
+    return new SqliteStore(await openSqliteFile(path), path, user);
   }
 
-  private constructor(storage: SqliteStorage, user: string) {
+  private constructor(storage: SqliteStorage, path: string, user: string) {
+    this.#path = path;
     this.#storage = storage;
     this.#headers = `outbox headers ${user}`;
     this.#bodies = `outbox bodies ${user}`;
@@ -114,6 +116,19 @@ export class SqliteStore implements OutboxStore {
 
   close(): void {
     this.#storage.close();
+  }
+
+  async erase(): Promise<void> {
+    const storage = await openSqliteFile(this.#path);
+    try {
+      const transaction = storage.begin();
+      for (const space of [this.#headers, this.#bodies, this.#state]) {
+        for (const key of storage.keys(space)) transaction.delete(space, key);
+      }
+      await transaction.commit(true, false);
+    } finally {
+      storage.close();
+    }
   }
 
   #count(): number {

@@ -80,6 +80,8 @@ export interface OutboxStore {
   owner(): Promise<string | undefined>;
   /** Releases the storage. Calls that have already started still complete. */
   close(): void;
+  /** Deletes the records and the senders' state, after `close`. */
+  erase(): Promise<void>;
 }
 
 /** Returns false if another sender has pinned the record since the change's sender read it. */

@@ -8,13 +8,15 @@ import { text, whole } from "./check.js";
 import { abortable, type WasmClient } from "./client.js";
 import { requestClusterId } from "./cluster-id.js";
 import { errorFrom, type Failure, failureOf, SkylarkError, UsageError } from "./errors.js";
-import { LITE_TOPIC } from "./lite-name.js";
+import { LITE_TOPIC, liteName } from "./lite-name.js";
 import { IDEMPOTENCY_KEY, loggable, unpack } from "./message.js";
 import { IndexedDbStore } from "./outbox-idb.js";
 import { type Lock, SenderLock, SoleLock } from "./outbox-lock.js";
 import { OutboxSender, type SenderHost } from "./outbox-sender.js";
 import type { OutboxRecord, OutboxStore, OutboxSummary } from "./outbox-store.js";
+import { subjectOf } from "./outbox-subject.js";
 import { ClientTransport } from "./outbox-transport.js";
+import { deferIfHidden } from "./page-timers.js";
 import { BY, type Letter, marked, ZLIB } from "./producer.js";
 import { newId } from "./request.js";
 import type { Outbox, OutboxOptions, OutgoingMessage, Port, SendResult } from "./types.js";
@@ -29,8 +31,6 @@ const MAX_TICKS_MISSING = 3;
 /** The settings of the client that owns the outbox. */
 export interface OutboxOwner {
   readonly accessKey?: string | undefined;
-  /** The `sub` claim of the client's tokens, if it uses tokens. */
-  readonly sub?: string | undefined;
   /** The client's request timeout, in ms. */
   readonly timeout?: number | undefined;
   /** The port to the tab cluster, if the client uses one. */
@@ -87,9 +87,14 @@ export class KeptOutbox implements Outbox {
     client: WasmClient,
     address: string,
     options: OutboxOptions,
-    { accessKey, sub, timeout = 3000, port }: OutboxOwner = {},
+    { accessKey, timeout = 3000, port }: OutboxOwner = {},
   ): Promise<KeptOutbox> {
     const max = whole(options.max ?? 10_000, "outbox.max");
+    const sub = client.tokens && subjectOf(client.tokens.claims, options.subjectClaims);
+    if (sub !== undefined) {
+      client.subject = await liteName(sub);
+      client.driver.expectSubject(client.subject);
+    }
     const user = sub === undefined ? (accessKey ?? "") : { sub };
     if (options.storage !== undefined) {
       const path = text(options.storage, "outbox.storage");
@@ -210,6 +215,15 @@ export class KeptOutbox implements Outbox {
     const error = new UsageError("send not acknowledged: the client was closed; the message stays in the outbox");
     for (const call of this.#calls.values()) call.reject(error);
     this.#calls.clear();
+  }
+
+  async erase(): Promise<void> {
+    // The outbox of a client that has failed can still be erased.
+    await this.#client.close({ timeout: 0 }).catch(() => undefined);
+    await this.close();
+    await this.#store.erase().catch((cause) => {
+      throw storageError("cannot erase the outbox", cause);
+    });
   }
 
   #includeLegacyLater(store: IndexedDbStore, name: string): void {
@@ -343,12 +357,13 @@ export class KeptOutbox implements Outbox {
   }
 
   #scheduleTick(): void {
-    if (!this.#isClosed) this.#tickTimer ??= setTimeout(() => this.#tick(), TICK_MS);
+    const tick = (): void => this.#tick();
+    if (!this.#isClosed) this.#tickTimer ??= setTimeout(() => deferIfHidden(tick) || tick(), TICK_MS);
   }
 
   #tick(): void {
     this.#tickTimer = undefined;
-    if (this.size === 0 && this.#calls.size === 0) return;
+    if (this.#isClosed || (this.size === 0 && this.#calls.size === 0)) return;
     if (!this.#lock.isHeld && this.#channel !== undefined) this.#checkSender();
     // While a read is in progress, `#firstId` can be older than the calls.
     if (!this.#isRefreshing) this.#rejectDeleted();

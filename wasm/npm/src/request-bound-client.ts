@@ -6,17 +6,12 @@ import { UsageError } from "./errors.js";
 
 interface WorkersGlobals {
   readonly WebSocketPair?: new () => { readonly 0: { readonly readyState: number } };
-  readonly navigator?: { readonly userAgent?: string };
 }
 
-const { WebSocketPair, navigator } = globalThis as WorkersGlobals;
+const { WebSocketPair } = globalThis as WorkersGlobals;
 
 /** The consumer methods that wait for I/O. */
 const WAITING_METHODS = ["next", "run", "runBatch", "close"];
-
-export function isCloudflareWorker(): boolean {
-  return WebSocketPair !== undefined && navigator?.userAgent === "Cloudflare-Workers";
-}
 
 /** Rejects calls from other requests. The request that connected can keep using the client. */
 export class RequestBoundClient extends WasmClient {

@@ -8,10 +8,10 @@
 import { SkylarkError, UsageError } from "./errors.js";
 import type { TokenProvider } from "./token-types.js";
 
-/** The time limit for the first token, in ms. The core applies the same limit to later tokens. */
-const FIRST_TOKEN_MS = 10_000;
+/** The time limit for the token function, in ms. The core applies the same limit to its own requests. */
+const PROVIDER_TIMEOUT_MS = 10_000;
 /** Servers refuse longer tokens. */
-const MAX_TOKEN_BYTES = 8192;
+const MAX_TOKEN_BYTES = 16_384;
 /** The maximum length of a provider's error in a message. */
 const MAX_CAUSE_LENGTH = 200;
 /** The core gives its own errors the same prefix. */
@@ -22,15 +22,20 @@ const JWT_IN_TEXT = /eyJ[\w.-]*/g;
 
 interface Token {
   readonly jwt: string;
-  readonly sub: string;
+  readonly claims: { readonly sub: string };
 }
 
 export class TokenSource {
-  /** The `sub` claim of the tokens. No server has verified it. */
-  readonly sub: string;
+  /** The claims of the first token. No server has verified them. */
+  readonly claims: Token["claims"];
   readonly #provider: TokenProvider;
   /** The first token, until the core asks for it. */
   #first: string | undefined;
+  #calls = 0;
+  /** The token of the latest call that has returned. A slower, earlier call must not bring back older grants. */
+  #latest = { call: 0, jwt: "" };
+  /** Called when the provider returns `null`. */
+  onSignedOut: (() => void) | undefined;
 
   /** Gets the first token. `given` is the `token` option. */
   static async open(given: unknown, signal: AbortSignal | undefined): Promise<TokenSource> {
@@ -45,7 +50,7 @@ export class TokenSource {
   private constructor(provider: TokenProvider, first: Token) {
     this.#provider = provider;
     this.#first = first.jwt;
-    this.sub = first.sub;
+    this.claims = first.claims;
   }
 
   /** Passes a current token to `respond`, or the reason that there is none. */
@@ -56,13 +61,22 @@ export class TokenSource {
     );
   }
 
+  /** Calls the provider now. */
+  refresh(): Promise<string> {
+    this.#first = undefined;
+    return withinLimit(this.#next(), undefined);
+  }
+
   async #next(): Promise<string> {
     const first = this.#first;
     this.#first = undefined;
     if (first !== undefined) return first;
-    const { jwt, sub } = await request(this.#provider);
-    if (sub === this.sub) return jwt;
-    throw tokenError("it returned another user's token; close this client and connect again");
+    const call = ++this.#calls;
+    const { jwt, claims } = await request(this.#provider, this.onSignedOut);
+    if (claims.sub !== this.claims.sub)
+      throw tokenError("it returned another user's token; close this client and connect again");
+    if (call > this.#latest.call) this.#latest = { call, jwt };
+    return this.#latest.jwt;
   }
 }
 
@@ -91,15 +105,15 @@ export function checkToken(given: unknown): Token {
   throw new UsageError(`invalid token: expected a JWT or a function that returns one, got ${token}`);
 }
 
-function withinLimit(token: Promise<Token>, signal: AbortSignal | undefined): Promise<Token> {
+function withinLimit<T>(token: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return new Promise((resolve, reject) => {
     const fail = (error: unknown): void => {
       stop();
       reject(error);
     };
     const abort = (): void => fail(signal?.reason);
-    const late = `it returned no token within ${FIRST_TOKEN_MS / 1000} s; check the service that it calls`;
-    const timer = setTimeout(() => fail(tokenError(late)), FIRST_TOKEN_MS);
+    const late = `it returned no token within ${PROVIDER_TIMEOUT_MS / 1000} s; check the service that it calls`;
+    const timer = setTimeout(() => fail(tokenError(late)), PROVIDER_TIMEOUT_MS);
     const stop = (): void => {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
@@ -110,12 +124,21 @@ function withinLimit(token: Promise<Token>, signal: AbortSignal | undefined): Pr
   });
 }
 
-async function request(provider: TokenProvider): Promise<Token> {
+async function request(provider: TokenProvider, onSignedOut?: () => void): Promise<Token> {
   let value: unknown;
   try {
     value = await provider();
   } catch (cause) {
     throw tokenError(describeError(cause), { cause });
+  }
+  if (value === null) {
+    onSignedOut?.();
+    throw new SkylarkError(
+      `${FAILURE_PREFIX}the user is signed out; connect after the next sign-in`,
+      -1,
+      "TOKEN",
+      false,
+    );
   }
   const token = parse(value);
   if (typeof token === "string") throw tokenError(`expected a JWT, got ${token}`);
@@ -129,14 +152,16 @@ function parse(value: unknown): Token | string {
   const payload = JWT.exec(jwt)?.[1];
   if (payload === undefined) return describeText(jwt);
   if (jwt.length > MAX_TOKEN_BYTES) return `${jwt.length} bytes; remove claims to stay within ${MAX_TOKEN_BYTES} bytes`;
-  let sub: unknown;
+  let claims: Token["claims"] | null;
   try {
     const bytes = Uint8Array.from(atob(payload.replace(/-/g, "+").replace(/_/g, "/")), (char) => char.charCodeAt(0));
-    sub = JSON.parse(new TextDecoder().decode(bytes)).sub;
+    claims = JSON.parse(new TextDecoder().decode(bytes));
   } catch {
     return "text whose payload is not a JSON object; check how the token is encoded";
   }
-  return typeof sub === "string" && sub !== "" ? { jwt, sub } : "one without a sub claim; set sub to the user's ID";
+  return typeof claims?.sub === "string" && claims.sub !== ""
+    ? { jwt, claims }
+    : "one without a sub claim; set sub to the user's ID";
 }
 
 function describeValue(value: unknown): string {

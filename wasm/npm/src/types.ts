@@ -25,6 +25,11 @@ export type Port = typeof globalThis extends { MessagePort: { prototype: infer F
 export interface ConnectOptions {
   /** Gives up connecting when it aborts. Once connected it has no effect. */
   signal?: AbortSignal | undefined;
+  /**
+   * Makes `connect` retry while the server is unreachable or the token function yields no accepted token, until `signal` aborts. Attempts
+   * are up to 5 s apart, and each new kind of failure is logged. Default: false.
+   */
+  wait?: boolean | undefined;
   /** This client's name among its consumer groups. Must differ between clients. Default: random. */
   clientId?: string | undefined;
   /**
@@ -305,7 +310,7 @@ export interface Message {
   readonly offset: bigint;
   /** The lite topic that the message was sent to, if any. */
   readonly lite?: string | undefined;
-  /** The `sub` claim of the sender's token, if the sender used one. A Skylark broker sets it, and senders cannot forge it. */
+  /** The `sub` claim (or `tokenSubjectClaims`) of the sender's token, if the sender used one. A Skylark broker sets it, and senders cannot forge it. */
   readonly subject?: string | undefined;
   /** The id that its producer gave it. */
   readonly messageId: string;
@@ -346,6 +351,8 @@ export interface NackOptions {
   delay?: number | undefined;
   /** The reason for the failure. If this was the last attempt, the dead letter records the first 512 bytes of its text. */
   error?: unknown;
+  /** Makes the message a dead letter now, with the cause "invalid". A broadcast consumer skips it. Default: false. */
+  invalid?: boolean | undefined;
 }
 
 /** A message that a consumer received, and what becomes of it. What was settled once is settled. */
@@ -507,6 +514,11 @@ export interface OutboxOptions {
    * While a client has the file open, `connect` fails with the code name "STORAGE_LOCKED". Default: IndexedDB.
    */
   storage?: string | undefined;
+  /**
+   * The server's setting `tokenSubjectClaims`, such as "firebase.tenant,sub". The client needs it to select the user's outbox and to set
+   * `subject` without a network. If the server derives another subject, the client sends nothing. Default: "sub".
+   */
+  subjectClaims?: string | undefined;
 }
 
 /**
@@ -521,6 +533,11 @@ export interface Outbox {
   readonly size: number;
   /** The time when the oldest pending message was saved. */
   readonly oldest: Date | undefined;
+  /**
+   * Closes the client if it is open, and deletes the outbox with its pending messages. Call it when the user signs out. Another tab that
+   * is still connected as that user continues with an empty outbox.
+   */
+  erase(): Promise<void>;
 }
 
 /** An event that the outbox reports to the client's `on` listener. */

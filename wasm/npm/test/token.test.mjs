@@ -21,11 +21,10 @@ test("a value that is not a JWT is described and never quoted", async () => {
     [`Bearer ${jwt}`, /remove "Bearer "/],
     [new Response(jwt), /response\.text\(\)/],
     [" \n", /an empty string/],
-    [null, /no value/],
     ["eyJ0123456789abcdef", /access token belongs in the URL/],
     ["eyJ.eyJ.eyJ", /not a JSON object/],
     [jwtOf({ name: "ann" }), /without a sub claim/],
-    [jwtOf({ sub: "ann", padding: "x".repeat(8192) }), /within 8192 bytes/],
+    [jwtOf({ sub: "ann", padding: "x".repeat(16_384) }), /within 16384 bytes/],
   ];
   for (const [value, expected] of cases) {
     const [direct, provided] = await Promise.all([value, () => value].map((token) => open({ token }).catch((e) => e)));

@@ -14,6 +14,8 @@ export interface Host {
   flush(): void;
   /** Must schedule a call of `turn` as a microtask. */
   turnLater(): void;
+  /** Called when the timer fires. If it returns true, the host must call `fireTimer`. */
+  deferTimer(): boolean;
   /** Introduces a queue. From then on it has this number, which is never reused. */
   queue(number: number, topic: string, broker: string, id: number): void;
   /** The number of a consumer's lite topic is no longer valid. This call can happen during a command. */
@@ -125,6 +127,14 @@ export class Driver {
   constructor(options: DriverOptions, host: Host);
   /** Responds to `tokenNeeded`. `text` is a token, or the reason that there is none. */
   provideToken(text: string, isToken: boolean): void;
+  /** Presents a token now. The result arrives like that of an admin call with the number 0. */
+  refreshToken(token: string): void;
+  /** Makes the client refuse to act as any other subject. */
+  expectSubject(name: string): void;
+  /** Returns the next offset that a reader of a lite topic will pull. */
+  position(consumer: number): number;
+  /** Handles the timer that `deferTimer` has deferred. */
+  fireTimer(): void;
   /** Returns the subject name, once a server has accepted a token. */
   subject(): string | undefined;
   /** Settings for sends, times in ms. Answers their number. */
@@ -144,7 +154,7 @@ export class Driver {
   subscribe(
     group: string, topic: string, tags: string, sql: boolean, from: string | number, prefetch: number | undefined,
     prefetchBytes: number | undefined, broadcast: boolean, ordered: boolean, allocation: string,
-    source: "topic" | "lite" | "liteGroup" | "liteWildcard", lite: string[], offset: number | undefined, stored: number | undefined,
+    source: "topic" | "lite" | "liteGroup" | "liteWildcard", lite: string[], offset: number | undefined, stored: number | undefined, tail: number,
   ): number;
   /** Replaces the lite topics that a member of a lite group subscribes to. */
   setLiteTopics(consumer: number, names: string[]): void;
@@ -165,7 +175,7 @@ export class Driver {
   /** Returns true if a connection to at least one server is open. */
   isConnected(): boolean;
   /** Gives a message back. It comes again after so many ms, at most so often. */
-  nack(consumer: number, queue: number, offset: number, delay: number | undefined, retries: number | undefined, error: string): void;
+  nack(consumer: number, queue: number, offset: number, delay: number | undefined, retries: number | undefined, error: string, isInvalid: boolean): void;
   /** Commits and leaves the group; then comes `unsubscribed`. */
   unsubscribe(consumer: number): void;
   /** Asks. */

@@ -1,0 +1,3 @@
+export function isCloudflareWorker(): boolean {
+  return "WebSocketPair" in globalThis && globalThis.navigator?.userAgent === "Cloudflare-Workers";
+}
