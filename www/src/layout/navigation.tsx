@@ -40,10 +40,15 @@ const SECTIONS = [
   ["advanced", ["commands", "storage"]],
 ] as const;
 
+/** The development server has neither users nor the simulator. */
+const NOT_ON_DEV_SERVER: readonly View[] = ["access", "learn", "lab", "welcome"];
+
 export function Navigation(props: { readonly current: View; readonly onNavigate?: () => void }): JSX.Element {
   const { session } = useCluster();
+  const isAvailable = (place: View): boolean =>
+    place === "storage" ? session.choice() === "tab" : !(session.host()?.isDev && NOT_ON_DEV_SERVER.includes(place));
   const link = (place: View): JSX.Element => (
-    <Show when={place !== "storage" || session.choice() === "tab"}>
+    <Show when={isAvailable(place)}>
       <a
         href={href({ place })}
         aria-current={props.current === place ? "page" : undefined}
@@ -57,7 +62,7 @@ export function Navigation(props: { readonly current: View; readonly onNavigate?
   );
   return (
     <nav class="navigation" aria-label={s().navigation}>
-      <For each={SECTIONS.filter(([section]) => section !== "learn" || !session.host()?.isDev)}>
+      <For each={SECTIONS.filter(([, places]) => places.some(isAvailable))}>
         {([section, places]) => (
           <div>
             <p>{s().sections[section]}</p>
@@ -66,7 +71,7 @@ export function Navigation(props: { readonly current: View; readonly onNavigate?
         )}
       </For>
       <div class="navigation-end">
-        <Show when={!session.host()?.isDev}>{link("welcome")}</Show>
+        {link("welcome")}
         <p>Skylark {version}</p>
       </div>
     </nav>

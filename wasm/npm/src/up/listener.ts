@@ -4,7 +4,7 @@ import { once } from "node:events";
 import type { Server as HttpServer } from "node:http";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 
-/** A remoting frame starts with its length in four bytes, and has at most 16 MiB. HTTP starts with a letter. */
+/** A remoting frame starts with its length in four bytes, and has at most 16 MiB. HTTP starts with ASCII text. */
 const MAX_FIRST_REMOTING_BYTE = 1;
 
 export interface Protocols {
@@ -37,7 +37,7 @@ export async function listen(port: number, flag: string): Promise<Listener> {
     await once(server.listen(port, "127.0.0.1"), "listening");
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;
-    const reason = code === "EADDRINUSE" ? "it is in use; stop the program that uses it, or" : `${message};`;
+    const reason = code === "EADDRINUSE" ? "it is in use; stop the process that uses it, or" : `${message};`;
     throw new Error(`cannot listen on port ${port}: ${reason} choose another port with ${flag}`);
   }
   const bound = server.address() as AddressInfo;
