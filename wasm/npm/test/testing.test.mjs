@@ -139,6 +139,20 @@ test("idle waits for a chain of a loop, a partial batch and a handler, with mock
   assert.deepEqual(log, ["a@0"]);
 });
 
+test("idle waits for the asynchronous validator of a typed loop", async (t) => {
+  const { defineTopic } = await import(new URL("typed/index.js", folder));
+  const { broker, client, send, dead } = await setUp(t);
+  const validate = (value) => realWork().then(() => (value > 0 ? { value } : { issues: [{ message: "too small" }] }));
+  const amounts = defineTopic(topic, { "~standard": { version: 1, vendor: "test", validate } });
+  const seen = [];
+  void (async () => {
+    for await (const { data } of amounts.consumer(client, { group })) seen.push(data);
+  })();
+  await Promise.all([send("0"), send("7")]);
+  await broker.idle();
+  assert.deepEqual([seen, await dead()], [[7], ["0"]]);
+});
+
 for (const ordered of [false, true]) {
   test(`idle handles every message while members join and leave (ordered: ${ordered})`, async (t) => {
     const { broker, client, send, handler, log } = await setUp(t);
