@@ -9,7 +9,7 @@ import { gzipSync } from "node:zlib";
 import { build } from "rolldown";
 import { readEvents } from "../../target/npm/skylark-mq/http/events.js";
 import { follow, open, startBrokers, tokenOf } from "./http-support.mjs";
-import { builtPackage, launch, openPage, servePackage, waitFor } from "./support.mjs";
+import { builtPackage, folder, launch, openPage, serve, servePackage, waitFor } from "./support.mjs";
 
 const files = await servePackage();
 const cluster = await startBrokers("--origin", files.address.slice(0, -1));
@@ -157,6 +157,18 @@ test("a front door merges the large messages of two brokers, and outlasts one of
   await cluster.start(1);
   await client.send("open-b/x", "after");
   assert.deepEqual((await readers[2].received(2)).slice(1), ["after"]);
+});
+
+test("a NameServer redirects to the broker of the first topic that has one", async (t) => {
+  const home = folder();
+  const listen = ["--listen", "127.0.0.1:0"];
+  const { namesrv, stop } = await serve(folder(), ["namesrv", ...listen]);
+  const broker = await serve(home, ["broker", ...listen, "--namesrv", namesrv, "--dir", join(home.path, "store")]);
+  t.after(() => broker.stop().finally(stop));
+  const client = open(t, `http://${namesrv}`, { token: undefined });
+  await waitFor("the broker", () => client.send("news", "x").catch(() => false));
+  follow(client, "missing");
+  assert.deepEqual(await follow(client, "news", FIRST).received(1), ["x"]);
 });
 
 test("limits and invalid arguments are refused with their cause", async (t) => {
