@@ -5,6 +5,7 @@
 import { parseAddresses } from "./address-list.js";
 import type { BridgeOptions } from "./bridge-types.js";
 import { UsageError } from "./errors.js";
+import { TLS_OPTIONS } from "./option-names.js";
 import { checkToken } from "./token.js";
 import { namesOf, warnUnknown } from "./unknown-options.js";
 
@@ -37,6 +38,7 @@ const TOPIC = /^[\w%|-]{1,127}(\/[\w-]{1,64})?$/;
 export function checkBridgeOptions(given: unknown): BridgeOptions {
   if (typeof given !== "object" || given === null) throw invalid("bridge", "an object such as { name, to, out, in }");
   warnUnknown("bridge", given, OPTION_NAMES);
+  warnUnknown("tls", (given as BridgeOptions).tls, TLS_OPTIONS);
   const known = OPTION_NAMES.map((name) => [name, (given as Record<string, unknown>)[name]]);
   const options = Object.fromEntries(known) as BridgeOptions;
   const { name, to, token, accessKey, secretKey, whenFull } = options;

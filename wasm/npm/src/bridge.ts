@@ -3,11 +3,10 @@
 // Invariant: as in way.ts, no import of this file has an `import()` of a literal path.
 
 import type { BridgedTopic, BridgeOptions, BridgeStatus } from "./bridge-types.js";
-import { errorFrom, type Failure, redact, SkylarkError, tell } from "./errors.js";
+import { errorFrom, type Failure, redact, SkylarkError, tell, withTlsOptions } from "./errors.js";
 import { bytes, start } from "./load.js";
 import * as tcp from "./tcp.js";
 import * as tls from "./tls.js";
-import { withTlsRemedy } from "./tls-errors.js";
 import { lazyTokens, type ProvideToken } from "./token.js";
 import * as glue from "./wasm/bridge.js";
 import { type NodeTransports, throughNetwork, type Way } from "./way.js";
@@ -163,5 +162,5 @@ function describeTopic(topic: BridgedTopic): BridgedTopic {
   if (topic.error === undefined) return topic;
   // A token function usually calls a backend, so it fails whenever the network is down.
   const isOffline = topic.state === "paused" && topic.error.includes("the token provider");
-  return { ...topic, state: isOffline ? "offline" : topic.state, error: withTlsRemedy(redact(topic.error)) };
+  return { ...topic, state: isOffline ? "offline" : topic.state, error: withTlsOptions(redact(topic.error)) };
 }

@@ -7,7 +7,7 @@ import { ConnectionError, SkylarkError, TimeoutError, UsageError } from "./error
 import type { WayOptions } from "./connect-types.js";
 import { retryConnect } from "./connect-wait.js";
 import type { Load } from "./load.js";
-import { CONNECT_OPTIONS } from "./option-names.js";
+import { CONNECT_OPTIONS, TLS_OPTIONS } from "./option-names.js";
 import { isCloudflareWorker } from "./runtime.js";
 import { TokenSource } from "./token.js";
 import type { ConnectOptions, Port, TokenConnectOptions } from "./types.js";
@@ -80,6 +80,7 @@ export async function wayTo(to: string | readonly string[] | Port, options: WayO
     throw new UsageError("cannot connect: incomplete credentials; pass both accessKey and secretKey, or neither");
   }
   if (typeof to !== "string" && !Array.isArray(to)) return throughPort(to as Port);
+  warnUnknown("tls", options.tls, TLS_OPTIONS);
   const way = await throughNetwork(to, options, LAZY_TRANSPORTS);
   if (accessKey && secretKey) {
     const { signer } = await import("./sign.js");

@@ -3,8 +3,6 @@
 // A caller's mistake is a UsageError and is thrown where it is made. Aborting is not an error of ours: it
 // throws the signal's own reason.
 
-import { withTlsRemedy } from "./tls-errors.js";
-
 /** What the wasm module reports: whose fault (`kind`), a RocketMQ code, its name, and a sentence. */
 export interface Failure {
   readonly kind: "connection" | "timeout" | "refused" | "usage" | "other";
@@ -98,12 +96,21 @@ export function errorFrom(failure: Failure): SkylarkError {
   const { kind, code, codeName, retryable } = failure;
   const message = redact(failure.message);
   switch (kind) {
-    case "connection": return new ConnectionError(withTlsRemedy(message), code, codeName, retryable);
+    case "connection": return new ConnectionError(withTlsOptions(message), code, codeName, retryable);
     case "timeout": return new TimeoutError(message, code, codeName, retryable);
     case "refused": return new RefusedError(message, code, codeName, retryable);
     case "usage": return new UsageError(message, code, codeName);
     case "other": return new SkylarkError(message, code, codeName, retryable);
   }
+}
+
+/** Names this package's options in the core's advice to enable TLS. */
+export function withTlsOptions(message: string): string {
+  // A server may close the connection without an alert if the client certificate is missing.
+  return message.replace(
+    "requires TLS, enable TLS",
+    "requires TLS, use wss:// or the tls option; for mutual TLS, set the tls.cert and tls.key options",
+  );
 }
 
 /** Removes the token and a proxy's credentials from URLs, which some runtimes quote in their errors (SEC-11). */

@@ -1,5 +1,7 @@
 // A connection of Node that looks like a WebSocket to the module.
 
+import { withTlsRemedy } from "./tls-errors.js";
+
 /** What is used of a socket of `node:net`. */
 export interface Socket {
   readonly connecting: boolean;
@@ -56,7 +58,7 @@ export abstract class NodeLink extends EventTarget {
   }
 
   protected failed({ message, code = "" }: NodeError): void {
-    this.onerror?.({ message: message || code });
+    this.onerror?.({ message: withTlsRemedy(message || code) });
   }
 
   protected closed(reason = ""): void {

@@ -13,6 +13,7 @@ import type {
   RunBatchOptions,
   RunOptions,
   SendOptions,
+  TlsOptions,
   TopicOptions,
   TransactionOptions,
 } from "./types.js";
@@ -38,6 +39,8 @@ export const CONNECT_OPTIONS = namesOf<ConnectOptions>({
   hooks: true,
   wait: true,
 });
+
+export const TLS_OPTIONS = namesOf<TlsOptions>({ ca: true, cert: true, key: true, passphrase: true, servername: true });
 
 export const HOOK_NAMES = namesOf<Hooks>({ send: true, consume: true });
 

@@ -4,7 +4,7 @@
 // would neither send nor hold the other tab's messages.
 
 import type { BridgeOptions } from "./bridge-types.js";
-import { warnOnce } from "./unknown-options.js";
+import { warnOnce } from "./warn-once.js";
 
 /** The options that the tabs of a cluster should agree on, in a form that can be compared. */
 export interface SharedSettings {

@@ -1,7 +1,17 @@
 // RocketMQ's own port, for Node: Apache's servers have no other.
 
+import { UsageError } from "./errors.js";
 import { builtin, NodeLink, type Socket } from "./node-link.js";
 import type { NodeTlsOptions } from "./tls.js";
+
+/** Returns the host:port of a tcp:// URL. */
+export function tcpAddress(url: string): string {
+  const { hostname, port } = URL.canParse(url) ? new URL(url) : { hostname: "", port: "" };
+  if (hostname === "" || port === "") {
+    throw new UsageError(`cannot connect: "${url}" has no host or port; use a URL such as tcp://127.0.0.1:9876`);
+  }
+  return `${hostname}:${port}`;
+}
 
 /** Opens connections to host:port, with TLS if `tls` is given. */
 export async function dialer(tls: NodeTlsOptions | undefined): Promise<(address: string) => object> {

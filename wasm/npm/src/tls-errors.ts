@@ -17,10 +17,5 @@ const REMEDIES: readonly (readonly [cause: RegExp, remedy: string])[] = [
 /** Returns `message`, with a remedy if it describes a TLS failure. */
 export function withTlsRemedy(message: string): string {
   const remedy = REMEDIES.find(([cause]) => cause.test(message))?.[1];
-  if (remedy !== undefined) return `${message.trim()}; ${remedy}`;
-  // A server may close the connection without an alert if the client certificate is missing.
-  return message.replace(
-    "requires TLS, enable TLS",
-    "requires TLS, use wss:// or the tls option; for mutual TLS, set the tls.cert and tls.key options",
-  );
+  return remedy === undefined ? message : `${message.trim()}; ${remedy}`;
 }

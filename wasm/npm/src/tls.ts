@@ -4,7 +4,6 @@ import { UsageError } from "./errors.js";
 import { builtin } from "./node-link.js";
 import type { Pem, TlsOptions } from "./tls-types.js";
 import type { ConnectOptions } from "./types.js";
-import { namesOf, warnUnknown } from "./unknown-options.js";
 
 /** The options for `tls.connect` and `https.request`. */
 export interface NodeTlsOptions {
@@ -22,11 +21,6 @@ export async function parseTls({ tls, ca: topLevelCa }: Pick<ConnectOptions, "tl
     throw new UsageError("invalid option tls: expected true, false or an object");
   }
   const given: TlsOptions = tls === true ? {} : (tls ?? {});
-  warnUnknown(
-    "tls",
-    given,
-    namesOf<TlsOptions>({ ca: true, cert: true, key: true, passphrase: true, servername: true }),
-  );
   const { ca = topLevelCa, cert, key, passphrase, servername } = given;
   if ((cert === undefined) !== (key === undefined)) {
     throw new UsageError("cannot connect: incomplete client certificate; pass both tls.cert and tls.key, or neither");

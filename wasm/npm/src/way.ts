@@ -8,7 +8,7 @@ import type { Hello, WayOptions } from "./connect-types.js";
 import { UsageError } from "./errors.js";
 import type { NodeTlsOptions } from "./tls.js";
 import type { Port, WebSocketConstructor } from "./types.js";
-import { warnOnce } from "./unknown-options.js";
+import { warnOnce } from "./warn-once.js";
 
 /** The virtual address of a tab cluster's NameServer. */
 export const TAB_NAMESRV = "10.0.0.1:9876";
@@ -110,18 +110,10 @@ async function throughTcp(urls: NonEmpty<string>, options: WayOptions, node: Nod
   if ((globalThis as Runtime).process?.versions?.node === undefined) {
     throw new UsageError("cannot connect: tcp:// requires Node; use the ws:// URL of a Skylark server or gateway");
   }
+  const { dialer, tcpAddress } = await node.tcp();
   const [first, ...others] = urls;
   const namesrvs = [tcpAddress(first), ...others.map(tcpAddress)] as const;
-  const { dialer } = await node.tcp();
   return { namesrvs, shown: `tcp://${namesrvs[0]}`, advice: "", dial: await dialer(await nodeTls(options, node)) };
-}
-
-function tcpAddress(url: string): string {
-  const { hostname, port } = URL.canParse(url) ? new URL(url) : { hostname: "", port: "" };
-  if (hostname === "" || port === "") {
-    throw new UsageError(`cannot connect: "${url}" has no host or port; use a URL such as tcp://127.0.0.1:9876`);
-  }
-  return `${hostname}:${port}`;
 }
 
 /** Returns the way to a tab cluster. Each connection is a new channel, whose other end is posted on `given`. */

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, beforeEach, mock, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { startTabCluster, take } from "./package.mjs";
 
 const cluster = await startTabCluster();
@@ -16,7 +17,7 @@ const warnings = [];
 const warn = mock.method(console, "warn", (text) => warnings.push(text));
 beforeEach(() => warnings.splice(0));
 
-test("each call names an unknown option once and suggests a replacement", async () => {
+test("each call names an unknown option once and suggests a replacement", { timeout: 60_000 }, async ({ signal }) => {
   const cases = [
     [() => cluster.connect({ username: "ann" }), /connect option "username"; did you mean "accessKey"/],
     [() => cluster.connect({ clientID: "a" }), /connect option "clientID"; did you mean "clientId"/],
@@ -35,6 +36,8 @@ test("each call names an unknown option once and suggests a replacement", async 
   for (const [call, expected] of cases) {
     await call();
     await call();
+    // The first warning waits for the suggestions to load.
+    while (warnings.length === 0) await setImmediate(undefined, { signal });
     assert.equal(warnings.length, 1, `${expected}: ${warnings}`);
     assert.match(warnings.pop(), expected);
   }
