@@ -1,8 +1,15 @@
 // A program with an outbox in a SQLite file. It saves the given messages, prints "saved", and ends when all are sent.
+// With the option `erase`, it erases the outbox instead of waiting.
 
 import process from "node:process";
 
-const { entry, urls, storage, messages, options } = JSON.parse(process.argv[2]);
+const {
+  entry,
+  urls,
+  storage,
+  messages,
+  options: { erase, ...options },
+} = JSON.parse(process.argv[2]);
 const { connect } = await import(entry);
 let onEmpty = () => undefined;
 const on = ({ kind, size }) => kind === "outbox" && size === 0 && onEmpty();
@@ -23,5 +30,6 @@ await Promise.all(
   ),
 );
 process.stdout.write("saved\n");
-if (hasWork) await empty;
+if (erase) await client.outbox.erase();
+else if (hasWork) await empty;
 await client.close();

@@ -132,3 +132,11 @@ test("each user has a separate outbox in the file", async (t) => {
   await start([], alice).exited;
   assert.deepEqual(await storedBodies(), ["anonymous", "alice"]);
 });
+
+test("erase deletes the pending messages", async (t) => {
+  const { network, start, storedBodies } = await setUp(t, "erased");
+  assert.equal(await start([{ topic: "erased", body: "old" }], { erase: true }).exited, 0);
+  network.isUp = true;
+  assert.equal(await start([{ topic: "erased", body: "new" }]).exited, 0);
+  assert.deepEqual(await storedBodies(), ["new"]);
+});
