@@ -1,10 +1,12 @@
-// The page of react.test.mjs: renders the example and a job worker under StrictMode.
+// The page of react.test.mjs: renders a message list and a job worker under StrictMode.
 
 import { type ReactElement, StrictMode } from "react";
 import { flushSync } from "react-dom";
-import { createRoot } from "react-dom/client";
-import { App } from "../../../examples/react/app.tsx";
-import { type Connection, useClient, useSubscription } from "../../../examples/react/hooks.ts";
+import { createRoot, hydrateRoot, type Root } from "react-dom/client";
+import { type Connection, useClient, useSubscription } from "skylark-mq/react";
+import { List, type ListProps, renders } from "./list.js";
+
+export { renders };
 
 interface WorkerProps {
   readonly url: string;
@@ -15,20 +17,40 @@ interface WorkerProps {
   readonly subscriptionKey: number;
 }
 
-const root = createRoot(document.body.appendChild(document.createElement("div")));
-const render = (element: ReactElement): void => flushSync(() => root.render(<StrictMode>{element}</StrictMode>));
+const container = document.body.appendChild(document.createElement("div"));
+let root: Root | undefined;
+
+function render(element: ReactElement): void {
+  root ??= createRoot(container);
+  flushSync(() => root?.render(<StrictMode>{element}</StrictMode>));
+}
 
 /** The start and the end of each handler call, in order. */
 export const log: string[] = [];
 
 /** The job named "slow" runs until this function is called. */
 export let finishSlowJob: () => void;
-const slowJob = new Promise<void>((resolve) => {
-  finishSlowJob = resolve;
-});
+let slowJob: Promise<void>;
 
-export function renderApp(url: string): void {
-  render(<App url={url} />);
+export function reset(): void {
+  log.length = renders.length = 0;
+  slowJob = new Promise((resolve) => {
+    finishSlowJob = resolve;
+  });
+}
+
+export function renderList(props: ListProps): void {
+  render(<List {...props} />);
+}
+
+export function hydrateList(html: string, props: ListProps): void {
+  container.innerHTML = html;
+  root = hydrateRoot(
+    container,
+    <StrictMode>
+      <List {...props} />
+    </StrictMode>,
+  );
 }
 
 export function renderWorker(props: WorkerProps): void {
@@ -36,7 +58,8 @@ export function renderWorker(props: WorkerProps): void {
 }
 
 export function unmount(): void {
-  root.unmount();
+  root?.unmount();
+  root = undefined;
 }
 
 function JobWorker({ url, topic, subscriptionKey }: WorkerProps): ReactElement {
