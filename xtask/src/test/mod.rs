@@ -115,13 +115,14 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         scope.spawn(|| run_all(Schedule::Background, 2));
         run_all(Schedule::Exclusive, 1);
     });
-    run_all(Schedule::Shared, 2);
+    // All builds are done, so a run that is stopped later still speeds up the next one.
     if tier != Tier::Changed
         && args.suites.is_empty()
         && let Err(error) = cache::save(project, is_new)
     {
         println!("  cannot save the build cache, so the next clone will build from scratch: {error:#}");
     }
+    run_all(Schedule::Shared, 2);
 
     let outcomes = outcomes.into_inner().unwrap_or_else(PoisonError::into_inner);
     print_times(&builds, &outcomes, start.elapsed());
