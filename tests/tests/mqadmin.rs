@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use skylark_tests::{Connection, Java, JavaClient, Options, Server, TempDir, soak, wait_for};
+use skylark_tests::{Connection, Java, JavaClient, Options, Server, TempDir, code, soak, wait_for};
 
 const TOPIC: &str = "mqadmin-topic";
 const GROUP: &str = "mqadmin-group";
@@ -285,7 +285,10 @@ fn normalize(command: &str, out: &str) -> BTreeSet<String> {
 
 /// Runs all commands and returns their normalized output, with cluster-specific values replaced by placeholders.
 fn run_commands(tools: &JavaClient, tmp: &TempDir, namesrv: &str, broker: &str) -> Vec<BTreeSet<String>> {
-    Connection::connect(broker).expect("connect to the broker").create_topic(TOPIC, 4);
+    let mut conn = Connection::connect(broker).expect("connect to the broker");
+    conn.create_topic(TOPIC, 4);
+    // Apache's first response to this request can take longer than mqadmin waits.
+    conn.call(code::GET_BROKER_RUNTIME_INFO, &[], &[]).expect("the broker's statistics");
     let mut routes = Connection::connect(namesrv).expect("connect to the NameServer");
     wait_for("the topic's route", Duration::from_mins(1), || routes.has_route(TOPIC).then_some(()));
     for (name, text) in FILES {
