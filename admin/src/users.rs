@@ -56,6 +56,7 @@ pub(crate) async fn change_servers(cmd: &Invocation<impl Transport>, name: &str)
         "createUser" => vec![Auth::CreateUser { name: target, user }],
         "updateUser" => vec![Auth::UpdateUser { name: target, user }],
         "deleteUser" => vec![Auth::DeleteUser { name: target }],
+        "disconnectUser" => vec![Auth::DisconnectSubject { name: target, subject: cmd.require("subject")? }],
         "createAcl" => vec![Auth::CreateAcl { subject: target, policies }],
         "updateAcl" => vec![Auth::UpdateAcl { subject: target, policies }],
         _ if resources.is_empty() => vec![Auth::DeleteAcl { subject: target, kind: None, resource: None }],
@@ -127,8 +128,12 @@ async fn apply(cmd: &Invocation<impl Transport>, address: &str, requests: &[Auth
             Auth::CreateUser { name, .. } if has_remark("The user is existed") => {
                 compare_user(cmd, address, name, error).await.unwrap_or_else(Outcome::Failed)
             }
+            // A caller who may not list users cannot tell beforehand whether a NameServer has its own.
+            Auth::DisconnectSubject { .. } if has_remark("authentication is disabled on this") => Outcome::Done,
             Auth::DeleteAcl { .. } if has_remark("The acl is not exist") => Outcome::Done,
-            Auth::DeleteAcl { .. } if has_remark("The user is not exist") => Outcome::Unneeded(error),
+            Auth::DeleteAcl { .. } | Auth::DisconnectSubject { .. } if has_remark("The user is not exist") => {
+                Outcome::Unneeded(error)
+            }
             _ => Outcome::Failed(error),
         };
     }

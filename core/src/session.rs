@@ -149,7 +149,7 @@ impl Session {
     /// Checks that a verified token does not change the connection's identity.
     pub fn check_token(&self, token: &Token) -> Result<(), Refusal> {
         let reason = match self.token() {
-            Some(current) if current.subject == token.subject => return Ok(()),
+            Some(current) if current.subject.id == token.subject.id => return Ok(()),
             Some(_) => "token refused: its subject differs from that of the connection; open a new connection",
             None if self.verified => "token refused: a token must be the first request; open a new connection",
             None => return Ok(()),

@@ -81,6 +81,8 @@ macro_rules! settings_with_tls {
             "tokenJwks" "" fixed auth.tokens.jwks = token_text(), "File or https URL of a JSON Web Key Set that verifies RS256, ES256 and EdDSA tokens.";
             "tokenIssuer" "" fixed auth.tokens.issuer = token_text(), "Required value of a token's `iss` claim. If unset, any issuer is accepted.";
             "tokenAudience" "" fixed auth.tokens.audience = token_text(), "Required value of a token's `aud` claim. If unset, tokens with an audience are refused.";
+            "tokenRequiredClaims" "" fixed auth.tokens.required_claims = required_claims(), "Further claims that a token must have, as comma-separated rules such as `azp=web` or `is_anonymous!=true`.";
+            "tokenSubjectClaims" "" fixed auth.tokens.subject_claims = subject_claims(), "Comma-separated claims that together identify a user, such as `tid,oid`.";
             "tokenRole" "" fixed auth.tokens.role = token_text(), "User whose ACL policies apply to all token holders.";
             "maxSubjectConnections" "" fixed auth.tokens.max_connections = number(1..=10_000), "Maximum number of connections to this server for one token subject.";
             "trustedProxies" "" fixed trusted_proxies = networks(), "IP addresses or networks (CIDR) of the proxies whose X-Forwarded-For or PROXY protocol header names the client, separated by commas.";

@@ -10,6 +10,7 @@ use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::session::{Incoming, Session};
 use skylark_core::testing;
+use skylark_core::time::Unix;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::request::CONSUME_MESSAGE_DIRECTLY;
 use skylark_core::wire::codes::{Code, REQUESTS, Support};
@@ -35,7 +36,7 @@ fn access(authorization: bool) -> Arc<AccessControl> {
 }
 
 fn apply(access: &mut Arc<AccessControl>, request: &Auth<'_>) {
-    assert_eq!(AccessControl::handle(access, request), Ok(None), "{request:?}");
+    assert_eq!(AccessControl::handle(access, request, Unix(0)), Ok(None), "{request:?}");
 }
 
 /// Submits frames on a new connection. Returns each frame's request code or refusal remark, and whether the connection
@@ -283,7 +284,7 @@ fn responses_and_debug_output_contain_no_secrets_sec_13() {
     ];
     let mut text = format!("{access:?}");
     for request in requests {
-        let body = AccessControl::handle(&mut access, &request).expect("a response").expect("a body");
+        let body = AccessControl::handle(&mut access, &request, Unix(0)).expect("a response").expect("a body");
         text += &String::from_utf8(body).expect("text");
     }
     assert!(text.contains("alice"));
@@ -312,7 +313,7 @@ fn invalid_user_and_acl_requests_are_refused() {
         (Auth::CreateAcl { subject: "User:alice", policies: Body(b"{}") }, "empty"),
         (Auth::DeleteAcl { subject: "User:alice", kind: None, resource: None }, "not exist"),
     ] {
-        let refusal = AccessControl::handle(&mut access, &request).expect_err(expected);
+        let refusal = AccessControl::handle(&mut access, &request, Unix(0)).expect_err(expected);
         assert!(refusal.remark.contains(expected) && !refusal.remark.contains("hidden"), "{request:?}: {refusal:?}");
         assert_eq!(access, before);
     }

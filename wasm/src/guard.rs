@@ -1,4 +1,4 @@
-//! Access control for the sockets that a server or a Durable Object accepts. JavaScript verifies each token and closes
+//! Access control for the sockets that a server or a Durable Object accepts. JavaScript verifies signatures and closes
 //! the socket when the token expires (`wasm/npm/src/server-socket.ts`). Core's session enforces the role's policies.
 //!
 //! Invariant: no request of a guarded connection reaches a state machine without a verified token (SEC-5).
@@ -7,7 +7,10 @@ use std::sync::Arc;
 
 use js_sys::Promise;
 use serde::Deserialize;
-use skylark_core::auth::{AccessControl, AuthConfig, Principal, Subject, Token, TokenConfig, Users, is_read_request};
+use skylark_core::auth::{
+    AccessControl, AuthConfig, Claims, Principal, Token, TokenConfig, Users, is_read_request, required_claims,
+    subject_claims,
+};
 use skylark_core::ids::Call;
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::session::{Incoming, Session};
@@ -39,24 +42,25 @@ extern "C" {
     #[derive(Clone)]
     #[wasm_bindgen(extends = MessagePort)]
     pub type SocketPort;
-    /// Resolves with a [`Verdict`].
+    /// Resolves with a [`Verdict`] whose value is the token's payload.
     #[wasm_bindgen(method)]
     fn verify(this: &SocketPort, token: &str) -> Promise;
+    /// Resolves with a [`Verdict`] whose value is the subject name.
+    #[wasm_bindgen(method)]
+    fn admit(this: &SocketPort, id: &str, expires_at: f64) -> Promise;
     /// A plain field, so reading it runs no JavaScript that could call back into the driver.
     #[wasm_bindgen(method, getter, js_name = queuedBytes)]
     fn queued_bytes(this: &SocketPort) -> usize;
 }
 
-/// The result of verifying a token. The other fields are meaningful only without `refusal`.
+/// The result of one step in accepting a token.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Verdict {
     refusal: Option<String>,
     /// Whether a limit, not the token, is the reason for the refusal.
     is_busy: bool,
-    id: String,
-    name: String,
-    expires_at: f64,
+    value: String,
 }
 
 /// The rules for all sockets of one broker.
@@ -67,6 +71,10 @@ pub(crate) struct SocketOptions {
     user: String,
     /// The body of a `CreateAcl` request for the role.
     policies: String,
+    issuer: String,
+    audience: String,
+    required_claims: String,
+    subject_claims: String,
     /// Maximum total size of the sockets' input buffers, in bytes.
     input_bytes: usize,
 }
@@ -81,15 +89,24 @@ pub(crate) struct SocketRules {
 impl SocketRules {
     /// Creates the role, and returns the rules with the broker's matching settings.
     pub(crate) fn new(options: &SocketOptions, cluster: &str) -> Result<(Self, AuthConfig), String> {
+        let invalid = |option: &str, expected: String| format!("invalid tokens.{option}: expected {expected}");
         // Core never reads keys, but it applies the rules for token holders only if a source of keys is set.
-        let tokens = TokenConfig { role: ROLE.0.into(), jwks: "tokens".into(), ..TokenConfig::default() };
+        let tokens = TokenConfig {
+            role: ROLE.0.into(),
+            jwks: "tokens".into(),
+            issuer: options.issuer.clone(),
+            audience: options.audience.clone(),
+            required_claims: required_claims(&options.required_claims).map_err(|it| invalid("requiredClaims", it))?,
+            subject_claims: subject_claims(&options.subject_claims).map_err(|it| invalid("subjectClaims", it))?,
+            ..TokenConfig::default()
+        };
         let config = AuthConfig { authentication: true, authorization: true, tokens, ..AuthConfig::default() };
         let mut access = Arc::new(AccessControl::new(config.clone(), cluster, Users::default()));
         for request in [
             Auth::CreateUser { name: ROLE.0, user: Body(options.user.as_bytes()) },
             Auth::CreateAcl { subject: ROLE.1, policies: Body(options.policies.as_bytes()) },
         ] {
-            let result = AccessControl::handle(&mut access, &request);
+            let result = AccessControl::handle(&mut access, &request, Unix(0));
             result.map_err(|refusal| format!("invalid tokens.policies: {}", refusal.remark))?;
         }
         Ok((Self { access, input_bytes: options.input_bytes }, config))
@@ -125,7 +142,11 @@ impl Guard {
     pub(crate) fn start_verification(&mut self, session: &Session, input: &[u8]) -> Option<Verification> {
         let token = session.pending_token(input).filter(|_| !self.is_verifying)?;
         self.is_verifying = true;
-        Some(Verification { port: self.port.clone(), token: String::from_utf8_lossy(token).into_owned() })
+        Some(Verification {
+            access: Arc::clone(&self.rules.access),
+            port: self.port.clone(),
+            token: String::from_utf8_lossy(token).into_owned(),
+        })
     }
 
     pub(crate) fn finish_verification(&mut self, session: &mut Session, result: Result<Token, Refusal>, input: &[u8]) {
@@ -183,7 +204,7 @@ impl Guard {
         let (mut total, mut own) = (0, 0);
         for (guard, bytes) in buffers.filter(|(_, bytes)| *bytes > FREE_INPUT_BYTES) {
             total += bytes;
-            own += if guard.principal == self.principal { bytes } else { 0 };
+            own += if guard.principal.identity() == self.principal.identity() { bytes } else { 0 };
         }
         total > self.rules.input_bytes || own > SUBJECT_INPUT_BYTES.min(self.rules.input_bytes / 2)
     }
@@ -191,21 +212,30 @@ impl Guard {
 
 /// A token that JavaScript has yet to verify.
 pub(crate) struct Verification {
+    access: Arc<AccessControl>,
     port: SocketPort,
     token: String,
 }
 
 impl Verification {
     pub(crate) async fn run(self) -> Result<Token, Refusal> {
-        let verdict = JsFuture::from(self.port.verify(&self.token)).await.and_then(from_js::<Verdict>);
-        let Verdict { refusal, is_busy, id, name, expires_at } = verdict
-            .map_err(|error| Refusal::new(Code::SYSTEM_ERROR, format!("token refused: {}", error_message(&error))))?;
-        if let Some(remark) = refusal {
-            return Err(Refusal::new(if is_busy { Code::FLOW_CONTROL } else { Code::NO_PERMISSION }, remark));
-        }
-        Ok(Token {
-            subject: Arc::new(Subject { id: id.into(), name: name.into() }),
-            expires_at: Unix(expires_at as i64),
-        })
+        let payload = await_verdict(self.port.verify(&self.token)).await?;
+        let claims = Claims::check(&payload, self.access.token_config(), Unix(js_sys::Date::now() as i64));
+        let claims = claims.map_err(|reason| {
+            // The setting `tokenIssuer` is the option `tokens.issuer` here, and so on.
+            let names =
+                [("tokenI", "tokens.i"), ("tokenA", "tokens.a"), ("tokenR", "tokens.r"), ("tokenS", "tokens.s")];
+            let reason = names.iter().fold(reason, |text, (setting, option)| text.replace(setting, option));
+            Refusal::new(Code::NO_PERMISSION, format!("token refused: {reason}"))
+        })?;
+        let name = await_verdict(self.port.admit(&claims.id, claims.expires_at.0 as f64)).await?;
+        Ok(claims.into_token(&name))
     }
+}
+
+async fn await_verdict(promise: Promise) -> Result<String, Refusal> {
+    let Verdict { refusal, is_busy, value } = (JsFuture::from(promise).await.and_then(from_js::<Verdict>))
+        .map_err(|error| Refusal::new(Code::SYSTEM_ERROR, format!("token refused: {}", error_message(&error))))?;
+    let code = if is_busy { Code::FLOW_CONTROL } else { Code::NO_PERMISSION };
+    refusal.map_or(Ok(value), |remark| Err(Refusal::new(code, remark)))
 }

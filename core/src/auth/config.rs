@@ -55,6 +55,8 @@ pub struct TokenConfig {
     pub jwks: String,
     pub issuer: String,
     pub audience: String,
+    pub required_claims: String,
+    pub subject_claims: String,
     /// The user whose policies apply to token holders.
     pub role: String,
     /// Maximum number of connections that one subject may have to this server.
@@ -63,8 +65,18 @@ pub struct TokenConfig {
 
 impl Default for TokenConfig {
     fn default() -> Self {
-        let (jwks, issuer, audience, role) = Default::default();
-        Self { secret: TokenSecret(None), jwks, issuer, audience, role, max_connections: 32 }
+        let (jwks, issuer, audience, required_claims, role) = Default::default();
+        let subject_claims = "sub".into();
+        Self {
+            secret: TokenSecret(None),
+            jwks,
+            issuer,
+            audience,
+            required_claims,
+            subject_claims,
+            role,
+            max_connections: 32,
+        }
     }
 }
 

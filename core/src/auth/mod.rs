@@ -15,6 +15,7 @@
 //! - A request is refused unless its sender has the permissions that the `rules` module requires (SEC-4).
 //! - Secrets are written in plaintext only to the users file (SEC-13).
 
+mod claims;
 mod config;
 mod pattern;
 mod policy;
@@ -29,6 +30,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
+pub use claims::{Claims, Grants, MAX_LIFETIME_MS, required_claims, subject_claims};
 pub use config::{
     AuthConfig, MIN_SECRET_BYTES, Networks, TokenConfig, TokenSecret, codes, credentials, format_codes,
     format_credentials, networks, token_secret, token_text,
@@ -41,6 +43,7 @@ use users::User;
 pub use users::Users;
 
 use crate::record::properties;
+use crate::time::Unix;
 use crate::wire::codes::{Code, request};
 use crate::wire::frame::Frame;
 use crate::wire::light::{LiteTopic, is_light};
@@ -66,6 +69,13 @@ impl Principal {
     /// Returns the subject of the sender's token, if it has one.
     pub fn subject(&self) -> Option<&Arc<Subject>> {
         if let Self::Token(subject) = self { Some(subject) } else { None }
+    }
+
+    /// Returns the part of the principal that stays the same when a token is refreshed.
+    #[must_use]
+    pub fn identity(&self) -> Self {
+        let Some(Subject { id, name, .. }) = self.subject().map(|subject| &**subject) else { return self.clone() };
+        Self::Token(Arc::new(Subject { id: Arc::clone(id), name: Arc::clone(name), ..Subject::default() }))
     }
 }
 
@@ -97,6 +107,10 @@ impl AccessControl {
         self.config.authorization
     }
 
+    pub fn token_config(&self) -> &TokenConfig {
+        &self.config.tokens
+    }
+
     pub fn users(&self) -> &Users {
         &self.users
     }
@@ -111,9 +125,13 @@ impl AccessControl {
 
     /// Handles a user or ACL request. A query returns the response body. An update replaces `access` and returns
     /// `None`. On an error, nothing changes.
-    pub fn handle(access: &mut Arc<Self>, request: &Auth<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+    pub fn handle(access: &mut Arc<Self>, request: &Auth<'_>, now: Unix) -> Result<Option<Vec<u8>>, Refusal> {
+        let role = &access.config.tokens.role;
+        if matches!(request, Auth::DisconnectSubject { name, .. } if !role.is_empty() && name != role) {
+            return Err(denied(format!("the token role of this server is {role} (tokenRole); name that user")));
+        }
         let mut updated = Self::clone(access);
-        let body = updated.users.handle(request)?;
+        let body = updated.users.handle(request, now)?;
         if body.is_none() {
             *access = Arc::new(updated);
         }
@@ -294,9 +312,14 @@ impl AccessControl {
         *principal == Principal::Operator || self.user_of(principal).is_ok()
     }
 
-    /// Checks that the role of token holders exists and is enabled.
-    pub fn check_token_role(&self) -> Result<(), Refusal> {
-        self.token_role().map(drop)
+    /// Checks that the role of token holders is enabled, and that no disconnect has revoked `token`.
+    pub fn check_token(&self, token: &Token) -> Result<(), Refusal> {
+        self.user_of(&token.principal()).map(drop)
+    }
+
+    /// Returns whether token holders may be able to read messages of `topic`.
+    pub(crate) fn is_readable_with_token(&self, topic: &str) -> bool {
+        self.users.find(&self.config.tokens.role).is_some_and(|(_, role)| role.policies.may_read(topic))
     }
 
     /// Returns whether token holders may have lost a permission that they had under `earlier`.
@@ -317,14 +340,21 @@ impl AccessControl {
             return Ok(None);
         }
         let (name, user) = self.user_of(principal)?;
-        let subject = principal.subject().map(|subject| &*subject.name);
+        let subject = principal.subject().map(|subject| &**subject);
         Ok((subject.is_some() || !user.is_super).then_some(Caller { name, user, ip, subject }))
     }
 
     /// Returns the user whose policies apply to `principal`. Fails if there is none, or if the user is disabled.
     fn user_of(&self, principal: &Principal) -> Result<(&str, &User), Refusal> {
         let user = match principal {
-            Principal::Token(_) => return self.token_role(),
+            Principal::Token(subject) => {
+                let (name, role) = self.token_role()?;
+                if role.disconnects.get(&*subject.id).is_some_and(|at| subject.issued_at <= Some(*at)) {
+                    let reason = "token refused: its subject was disconnected, and its iat claim is missing or earlier; connect again with a new token";
+                    return Err(denied(reason));
+                }
+                return Ok((name, role));
+            }
             Principal::User(name) => self.users.find(name).filter(|(_, user)| user.enabled),
             Principal::Operator | Principal::Anonymous => None,
         };
@@ -351,8 +381,7 @@ struct Caller<'a> {
     name: &'a str,
     user: &'a User,
     ip: IpAddr,
-    /// The subject name, if the sender has a token.
-    subject: Option<&'a str>,
+    subject: Option<&'a Subject>,
 }
 
 impl Caller<'_> {
@@ -366,11 +395,13 @@ impl Caller<'_> {
         // A user's permission for a retry or dead-letter topic comes from its consumer group.
         let group = resource.group().filter(|_| subject.is_none());
         let resource = group.map_or(resource, |group| Resource(ResourceKind::Group, group));
-        let holder = subject.map(|subject| format!(" (token subject {subject})")).unwrap_or_default();
+        let holder = subject.map(|subject| format!(" (token subject {})", subject.name)).unwrap_or_default();
         let actions = actions.to_string().replace(',', " or ");
+        let is_room = subject.is_some() && resource.lite_topic().is_some();
+        let claim = if is_room { ", and a ${grant} policy also needs it in the token's skylark claim" } else { "" };
         Err(denied(format!(
             "User:{name}{holder} has no permission to access {resource} from {ip}, {reason}. Required permission: \
-             {actions}; a super user can grant it with `skylark user grant`"
+             {actions}; a super user can grant it with `skylark user grant`{claim}"
         )))
     }
 }

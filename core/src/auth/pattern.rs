@@ -2,6 +2,7 @@
 //!
 //! A pattern may contain `${sub}`, which stands for the subject name of the sender's token and matches nothing without
 //! a token. `Topic:parent/name` matches lite topics, and a pattern that matches a parent also matches its lite topics.
+//! `Topic:parent/${grant}` matches the lite topics that the sender's token grants.
 
 use alloc::format;
 use alloc::string::String;
@@ -14,6 +15,7 @@ use crate::wire::names::{RETRY_PREFIX, parse_unique_retry};
 use crate::wire::reply::Refusal;
 
 const SUBJECT: &str = "${sub}";
+const GRANT: &str = "${grant}";
 
 /// The kind of resource that a policy applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,15 +125,18 @@ impl Pattern {
 
     /// Refuses a new pattern that cannot match, or that would let one subject cover the names of another.
     pub fn check(&self) -> Result<(), Refusal> {
+        if self.is_grant() {
+            return Self { lite: Some("NAME".into()), ..self.clone() }.check();
+        }
         let text = format!("{self}");
         let is_valid_lite =
             |lite: &str| self.prefix && lite.is_empty() || is_valid_lite_name(&lite.replace(SUBJECT, "a"));
         let reason = if text.replacen(SUBJECT, "", 1).contains("${") {
-            "the only variable is ${sub}, and it can occur once"
+            "the only variables are ${sub}, which can occur once, and ${grant} as in Topic:PARENT/${grant}"
         } else if self.is_ambiguous() {
             "user 1 would also cover user 12; put two underscores between ${sub} and *, as in ${sub}__*"
         } else if self.lite.as_deref().is_some_and(|lite| self.name.is_empty() || !is_valid_lite(lite)) {
-            "expected Topic:PARENT/NAME, where NAME has 1 to 64 letters, digits, hyphens and underscores; in a shell, put ${sub} in single quotes"
+            "expected Topic:PARENT/NAME, where NAME has 1 to 64 letters, digits, hyphens and underscores; in a shell, put ${sub} and ${grant} in single quotes"
         } else {
             return Ok(());
         };
@@ -145,7 +150,8 @@ impl Pattern {
         match (kind, resource.0) {
             (ResourceKind::Topic, ResourceKind::Topic) => match (resource.lite_topic(), &self.lite) {
                 (Some(topic), Some(lite)) => {
-                    self.is_within(topic.parent, subject) && matches_part(lite, self.prefix, topic.name, subject)
+                    self.is_within(topic.parent, subject)
+                        && (self.is_grant() || matches_part(lite, self.prefix, topic.name, subject))
                 }
                 (Some(topic), None) => matches_name(topic.parent),
                 (None, _) => matches_name(resource.1),
@@ -159,7 +165,7 @@ impl Pattern {
 
     /// Returns whether the pattern matches some lite topics of `parent`.
     pub fn is_within(&self, parent: &str, subject: Option<&str>) -> bool {
-        self.lite.as_ref().is_some_and(|lite| subject.is_some() || !lite.contains(SUBJECT))
+        self.lite.as_ref().is_some_and(|lite| subject.is_some() || !lite.contains("${"))
             && matches_part(&self.name, false, parent, subject)
     }
 
@@ -170,15 +176,29 @@ impl Pattern {
             && !self.name.split_once(SUBJECT).is_some_and(|(_, rest)| rest.contains("__"))
     }
 
+    /// Returns whether the pattern applies only as far as a token's grants do, which [`Self::matches`] does not check.
+    pub fn is_grant(&self) -> bool {
+        !self.prefix && self.lite.as_deref() == Some(GRANT)
+    }
+
+    /// Returns whether the pattern may match `topic` or one of its lite topics for some subject.
+    pub fn may_cover(&self, topic: &str) -> bool {
+        let is_personal = self.name.split_once(SUBJECT).is_some_and(|(before, _)| topic.starts_with(before));
+        is_personal && self.kind == Some(ResourceKind::Topic)
+            || self.is_within(topic, Some(""))
+            || self.matches(Resource::topic(topic), Some(""))
+    }
+
     fn is_ambiguous(&self) -> bool {
         is_ambiguous(self.lite.as_ref().unwrap_or(&self.name), self.prefix)
     }
 
-    /// Returns the sort key for precedence. The lowest key wins. `${sub}` counts as no characters.
-    pub fn precedence(&self) -> (bool, bool, bool, Reverse<usize>) {
+    /// Returns the sort key for precedence. The lowest key wins. A variable counts as no characters, and `${grant}` as a
+    /// prefix, so that a policy such as `Topic:rooms/admin*` bounds it.
+    pub fn precedence(&self) -> (bool, bool, bool, Reverse<usize>, bool) {
         let literal_len = |part: &str| part.len() - part.matches(SUBJECT).count() * SUBJECT.len();
-        let len = literal_len(&self.name) + self.lite.as_deref().map_or(0, literal_len);
-        (self.kind.is_none(), self.lite.is_none(), self.prefix, Reverse(len))
+        let len = literal_len(&self.name) + self.lite.as_deref().filter(|_| !self.is_grant()).map_or(0, literal_len);
+        (self.kind.is_none(), self.lite.is_none(), self.prefix || self.is_grant(), Reverse(len), self.prefix)
     }
 }
 
@@ -248,6 +268,8 @@ mod tests {
             ("Group:${sub}-*", "${sub}__*"),
             ("Topic:inbox/${user}", "the only variable"),
             ("Topic:${sub}/${sub}", "once"),
+            ("Topic:${grant}", "PARENT/${grant}"),
+            ("Topic:inbox/${grant}*", "PARENT/${grant}"),
             ("Topic:inbox/", "single quotes"),
             ("Topic:inbox/auth0|7", "letters"),
             ("Topic:/a", "PARENT/NAME"),

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::net::IpAddr;
 
+use super::Subject;
 use super::pattern::{Pattern, Resource, ResourceKind};
 use crate::wire::WireError;
 use crate::wire::codes::Code;
@@ -132,7 +133,11 @@ struct PolicyEntry {
 
 impl PolicyEntry {
     /// Returns whether the entry decides about `actions` on `resource`, regardless of the source address.
-    fn applies_to(&self, resource: Resource<'_>, actions: Actions, subject: Option<&str>) -> bool {
+    fn applies_to(&self, resource: Resource<'_>, mut actions: Actions, subject: Option<&Subject>) -> bool {
+        if self.resource.is_grant() && resource.0 != ResourceKind::Route {
+            actions.0 &= subject.map_or(0, |subject| subject.grants.actions(resource.1).0);
+        }
+        let subject = subject.map(|subject| &*subject.name);
         let is_within = || self.resource.is_within(resource.1, subject);
         self.actions.overlaps(actions)
             && match resource.0 {
@@ -160,19 +165,25 @@ pub struct Policies(Vec<PolicyEntry>);
 
 impl Policies {
     /// Finds the first entry that matches the resource, the source address and any of `actions`, and returns whether
-    /// that entry allows access. Returns `None` if no entry matches. `subject` is the subject name of the sender's token.
+    /// that entry allows access. Returns `None` if no entry matches. `subject` is that of the sender's token.
     pub fn decide(
         &self,
         resource: Resource<'_>,
         actions: Actions,
         peer_ip: IpAddr,
-        subject: Option<&str>,
+        subject: Option<&Subject>,
     ) -> Option<bool> {
         let matches = |entry: &&PolicyEntry| {
             entry.applies_to(resource, actions, subject)
                 && (entry.sources.is_empty() || entry.sources.iter().any(|cidr| cidr.contains(peer_ip)))
         };
         self.0.iter().find(matches).map(|entry| entry.allow)
+    }
+
+    /// Returns whether some subject may be able to read messages of `topic`.
+    pub fn may_read(&self, topic: &str) -> bool {
+        let reads = Actions::SUB.or(Actions::GET);
+        self.0.iter().any(|entry| entry.allow && entry.actions.overlaps(reads) && entry.resource.may_cover(topic))
     }
 
     /// Returns whether these policies may deny something that `earlier` allowed.
@@ -383,6 +394,10 @@ mod tests {
         all
     }
 
+    fn named(name: &str) -> Subject {
+        Subject { name: name.into(), ..Subject::default() }
+    }
+
     fn can_publish(all: &Policies, name: &str) -> Option<bool> {
         all.decide(Resource::topic(name), Actions::PUB, CLIENT_IP, None)
     }
@@ -472,7 +487,10 @@ mod tests {
         ]);
         for (subject, allowed) in [("a", true), ("b", false)] {
             let queue = format!("%LMQ%$inbox${subject}");
-            assert_eq!(all.decide(Resource::topic(&queue), Actions::SUB, CLIENT_IP, Some(subject)), Some(allowed));
+            assert_eq!(
+                all.decide(Resource::topic(&queue), Actions::SUB, CLIENT_IP, Some(&named(subject))),
+                Some(allowed)
+            );
         }
     }
 
@@ -491,7 +509,11 @@ mod tests {
             ("%RETRY%a_b__app", Some(true)),
             ("%RETRY%shared-work", Some(true)),
         ] {
-            assert_eq!(all.decide(Resource::topic(topic), Actions::SUB, CLIENT_IP, Some("a_b")), decision, "{topic}");
+            assert_eq!(
+                all.decide(Resource::topic(topic), Actions::SUB, CLIENT_IP, Some(&named("a_b"))),
+                decision,
+                "{topic}"
+            );
         }
     }
 

@@ -53,9 +53,14 @@ pub(super) fn requires_super_user(request: &Request<'_>) -> bool {
         | Request::Namesrv(Namesrv::Heartbeat { .. } | Namesrv::QueryVersion { .. } | Namesrv::RegisterTopic { .. }) => {
             true
         }
-        Request::Auth(auth) => {
-            !matches!(auth, Auth::GetUser { .. } | Auth::ListUsers { .. } | Auth::GetAcl { .. } | Auth::ListAcls { .. })
-        }
+        Request::Auth(auth) => !matches!(
+            auth,
+            Auth::GetUser { .. }
+                | Auth::ListUsers { .. }
+                | Auth::GetAcl { .. }
+                | Auth::ListAcls { .. }
+                | Auth::DisconnectSubject { .. }
+        ),
         _ => false,
     }
 }
@@ -151,6 +156,9 @@ pub(super) fn check_request(
         Request::TopicConfigs | Request::TopicList => require(Resource(ResourceKind::Cluster, cluster), GET_OR_LIST),
         #[cfg(not(target_family = "wasm"))]
         Request::ConfigPage { .. } => require(Resource(ResourceKind::Cluster, cluster), GET_OR_LIST),
+        Request::Auth(Auth::DisconnectSubject { name, .. }) => {
+            require(Resource(ResourceKind::Namespace, name), Actions::DELETE)
+        }
         Request::BrokerInfo | Request::Auth(_) => require(Resource(ResourceKind::Cluster, cluster), GET),
         Request::DeleteExpired | Request::RegisterBroker(_) | Request::UnregisterBroker { .. } => {
             require(Resource(ResourceKind::Cluster, cluster), UPDATE)

@@ -12,7 +12,7 @@ use crate::wire::codes::Code;
 use crate::wire::light::{LiteTopic, is_valid_lite_name};
 use crate::wire::names::RETRY_PREFIX;
 use crate::wire::reply::Refusal;
-use crate::wire::request::{ProducerRequest, Request, SendMessage};
+use crate::wire::request::{Auth, ProducerRequest, Request, SendMessage};
 
 type Require<'a> = dyn FnMut(Resource<'_>, Actions) -> Result<(), Refusal> + 'a;
 
@@ -67,7 +67,7 @@ fn batch_properties<'a>(send: &SendMessage<'a>) -> impl Iterator<Item = &'a str>
     batch::entries(if send.batch { send.body } else { &[] }).map_while(Result::ok).map(|entry| entry.properties)
 }
 
-/// Refuses the producer requests with which a token holder could affect other senders' messages, whatever the role
+/// Refuses the requests with which a token holder could affect other senders or their messages, whatever the role
 /// allows. Requires `Pub` for a reply, which users may send without a policy.
 pub(super) fn check_token_holder(
     request: &Request<'_>,
@@ -81,6 +81,7 @@ pub(super) fn check_token_holder(
     let send = match request {
         // A recall names a message only by a key that the sender chooses, so its owner is unknown.
         Request::Producer(ProducerRequest::Recall { .. }) => return refuse("recall messages"),
+        Request::Auth(Auth::DisconnectSubject { .. }) => return refuse("disconnect a subject"),
         Request::Send(send) => send,
         Request::SendReply(send) => {
             let (topic, actions) = topic_permission(send.topic, cluster, Actions::PUB);

@@ -1,17 +1,17 @@
-//! The identity in a verified token (JWT). Drivers verify signatures and claims; core sees only the result.
+//! The identity in a verified token (JWT). Drivers verify its signature, and `claims` checks the rest.
 
 use alloc::string::ToString as _;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::Principal;
+use super::{Grants, Principal};
 use crate::time::Unix;
 use crate::wire::codes::{Code, request};
 use crate::wire::light::is_valid_lite_name;
 use crate::wire::reply::{GenericResponse, Refusal, Reply};
 
 /// Maximum length of a token in bytes.
-pub const MAX_TOKEN_BYTES: usize = 8 << 10;
+pub const MAX_TOKEN_BYTES: usize = 16 << 10;
 
 /// Returns the refusal for a token on a server that has no key to verify it with.
 pub fn tokens_disabled() -> Refusal {
@@ -37,16 +37,26 @@ pub fn is_read_request(code: i32) -> bool {
     )
 }
 
-/// The application user that a token was issued to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The application user that a token was issued to, with that token's grants.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
-    /// The token's `sub` claim. It has no control characters.
+    /// The token's `sub` claim, or those in `tokenSubjectClaims`. It alone identifies the user.
     pub id: Arc<str>,
     /// The form of `id` that is valid in resource names, and that `${sub}` stands for in a policy.
     pub name: Arc<str>,
+    pub issued_at: Option<Unix>,
+    pub grants: Grants,
 }
 
 impl Subject {
+    /// Validates an ID. The length limit is that of OpenID Connect.
+    pub fn check_id(id: &str) -> Result<(), &'static str> {
+        // All unpaired surrogates decode to the replacement character, so different users would get the same ID.
+        let is_invalid = |char: char| char.is_control() || char == char::REPLACEMENT_CHARACTER;
+        let is_valid = (1..=255).contains(&id.len()) && !id.contains(is_invalid);
+        is_valid.then_some(()).ok_or("must be a string of 1 to 255 bytes without control characters")
+    }
+
     /// Returns whether a `sub` claim is its own subject name. Any other claim is hashed to a name that starts with `_`.
     /// No name contains `__`, so that separator ends a name unambiguously.
     pub fn is_plain(id: &str) -> bool {
@@ -62,7 +72,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// Returns the principal of the token's holder. Tokens with the same subject have equal principals.
+    /// Returns the principal of the token's holder.
     pub fn principal(&self) -> Principal {
         Principal::Token(Arc::clone(&self.subject))
     }

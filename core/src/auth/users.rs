@@ -2,13 +2,17 @@
 //!
 //! Invariants: passwords are written only to the users file (SEC-13), and the table size is limited (SEC-10).
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::Subject;
+use super::claims::{LEEWAY_MS, MAX_LIFETIME_MS};
 use super::pattern::Pattern;
 use super::policy::{Policies, invalid, is_default};
+use crate::time::Unix;
 use crate::wire::WireError;
 use crate::wire::codes::Code;
 use crate::wire::json::{self, Object, Reader};
@@ -18,6 +22,8 @@ use crate::wire::sign::{Credentials, Secret};
 
 /// Maximum number of users.
 const MAX_USERS: usize = 10_000;
+/// Maximum number of subjects that are disconnected within one token lifetime. A Raft entry holds them all.
+const MAX_DISCONNECTS: usize = 4096;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct User {
@@ -25,6 +31,8 @@ pub(super) struct User {
     pub(super) is_super: bool,
     pub(super) enabled: bool,
     pub(super) policies: Policies,
+    /// For a token role, the time at which each subject was last disconnected.
+    pub(super) disconnects: BTreeMap<String, Unix>,
 }
 
 /// All users, sorted by name.
@@ -56,6 +64,7 @@ struct UserSpec {
     kind: String,
     status: String,
     policies: Policies,
+    disconnects: BTreeMap<String, Unix>,
 }
 
 impl UserSpec {
@@ -67,6 +76,7 @@ impl UserSpec {
             "userType" => r.string().map(|text| spec.kind = text),
             "userStatus" => r.string().map(|text| spec.status = text),
             "policies" => Policies::restore(r).map(|policies| spec.policies = policies),
+            "disconnects" => r.object(|r, id| r.i64().map(|at| _ = spec.disconnects.insert(id.into(), Unix(at)))),
             _ => r.skip(),
         })?;
         Ok(spec)
@@ -110,7 +120,7 @@ impl Users {
             "users" => r.list(|r| {
                 let mut spec = UserSpec::read(r)?;
                 let (name, policies) = (core::mem::take(&mut spec.name), core::mem::take(&mut spec.policies));
-                let mut user = User { policies, ..User::new("") };
+                let mut user = User { policies, disconnects: core::mem::take(&mut spec.disconnects), ..User::new("") };
                 let bad = WireError::Malformed { item: "user table", at: 0 };
                 if !is_valid_username(&name) || spec.password.is_empty() || users.0.len() >= MAX_USERS {
                     return Err(bad);
@@ -132,6 +142,9 @@ impl Users {
                 json::object(out, |o| {
                     user.write(o, name, user.secret.reveal());
                     user.policies.write(o);
+                    if !user.disconnects.is_empty() {
+                        o.object("disconnects", |o| user.disconnects.iter().for_each(|(id, at)| o.int(id, at.0)));
+                    }
                 });
             });
         });
@@ -192,7 +205,10 @@ impl Users {
     #[cfg(feature = "raft")]
     pub fn changed_by<'a>(request: &Auth<'a>) -> Option<&'a str> {
         match *request {
-            Auth::CreateUser { name, .. } | Auth::UpdateUser { name, .. } | Auth::DeleteUser { name } => Some(name),
+            Auth::CreateUser { name, .. }
+            | Auth::UpdateUser { name, .. }
+            | Auth::DeleteUser { name }
+            | Auth::DisconnectSubject { name, .. } => Some(name),
             Auth::CreateAcl { subject, .. } | Auth::UpdateAcl { subject, .. } | Auth::DeleteAcl { subject, .. } => {
                 Some(parse_subject(subject).unwrap_or(subject))
             }
@@ -206,7 +222,11 @@ impl Users {
         let Some(existing) = Self::changed_by(request).and_then(|name| self.get(name)) else { return false };
         match *request {
             Auth::CreateUser { user, .. } => {
-                let mut requested = User { policies: existing.policies.clone(), ..User::new("") };
+                let mut requested = User {
+                    policies: existing.policies.clone(),
+                    disconnects: existing.disconnects.clone(),
+                    ..User::new("")
+                };
                 UserSpec::from_body(user.0).and_then(|spec| spec.apply(&mut requested)).is_ok()
                     && requested == *existing
             }
@@ -224,7 +244,7 @@ impl Users {
     }
 
     /// Handles a user or ACL request. Returns the response body for a query, and `None` for an update.
-    pub(super) fn handle(&mut self, request: &Auth<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+    pub(super) fn handle(&mut self, request: &Auth<'_>, now: Unix) -> Result<Option<Vec<u8>>, Refusal> {
         match *request {
             Auth::CreateUser { name, user } => {
                 check_username(name)?;
@@ -253,6 +273,11 @@ impl Users {
                 self.set(name, updated);
             }
             Auth::DeleteUser { name } => self.0.retain(|(existing, _)| **existing != *name),
+            Auth::DisconnectSubject { name, subject } => {
+                let mut updated = self.existing(name)?.clone();
+                updated.disconnect(subject, now)?;
+                self.set(name, updated);
+            }
             Auth::GetUser { name } => {
                 check_username(name)?;
                 return Ok(Some(self.get(name).map_or_else(Vec::new, |user| object(|o| user.write(o, name, "")))));
@@ -314,7 +339,26 @@ impl Users {
 
 impl User {
     fn new(secret: &str) -> Self {
-        Self { secret: Secret::new(secret), is_super: false, enabled: true, policies: Policies::default() }
+        Self {
+            secret: Secret::new(secret),
+            is_super: false,
+            enabled: true,
+            policies: Policies::default(),
+            disconnects: BTreeMap::new(),
+        }
+    }
+
+    fn disconnect(&mut self, subject: &str, now: Unix) -> Result<(), Refusal> {
+        Subject::check_id(subject).map_err(|rule| invalid(format!("the subject {rule}")))?;
+        self.disconnects.retain(|_, at| now - *at <= MAX_LIFETIME_MS + LEEWAY_MS);
+        let at = self.disconnects.entry(subject.into()).or_insert(now);
+        *at = now.max(*at);
+        if self.disconnects.len() > MAX_DISCONNECTS {
+            return Err(invalid(format!(
+                "{MAX_DISCONNECTS} subjects were disconnected within 24 hours; let the token expire, or change the signing key"
+            )));
+        }
+        Ok(())
     }
 
     fn write(&self, o: &mut Object<'_>, name: &str, password: &str) {

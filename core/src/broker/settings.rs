@@ -16,7 +16,10 @@ use super::replication::raft::settings::{
     format_member, format_members, parse_group_name, parse_member, parse_members,
 };
 use super::tables::offsets::in_flight::MAX_IN_FLIGHT_PER_QUEUE;
-use crate::auth::{codes, credentials, format_codes, format_credentials, networks, token_secret, token_text};
+use crate::auth::{
+    codes, credentials, format_codes, format_credentials, networks, required_claims, subject_claims, token_secret,
+    token_text,
+};
 use crate::record::{DelayLevels, MAX_BODY};
 use crate::settings::{
     boolean, bytes, client_auth, file, ip, is_address, is_host, name, number, settings_with_tls, tls_mode,

@@ -173,7 +173,7 @@ impl NameServer {
             let reason = "authentication is disabled on this NameServer; send the request to a broker, or set authenticationEnabled=true";
             return Err(Refusal::new(Code::ILLEGAL_OPERATION, reason));
         }
-        if let Some(body) = AccessControl::handle(&mut self.access, request)? {
+        if let Some(body) = AccessControl::handle(&mut self.access, request, self.now.wall)? {
             return Ok(Some(Reply::Body(body)));
         }
         self.table_writer.mark_changed(Table::Users);

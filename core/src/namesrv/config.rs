@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr};
 
 use crate::auth::{
-    AuthConfig, codes, credentials, format_codes, format_credentials, networks, token_secret, token_text,
+    AuthConfig, codes, credentials, format_codes, format_credentials, networks, required_claims, subject_claims,
+    token_secret, token_text,
 };
 use crate::settings::{TlsServer, boolean, client_auth, file, ip, number, settings_with_tls, tls_mode};
 

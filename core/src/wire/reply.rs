@@ -40,6 +40,17 @@ pub struct SendResponse {
     pub recall_handle: Box<str>,
 }
 
+impl SendResponse {
+    /// Sets the queue offset and the log positions to 0.
+    pub fn hide_position(&mut self) {
+        self.queue_offset = 0;
+        match &mut self.positions {
+            Positions::One(position) => *position = LogPos(0),
+            Positions::Many(positions) => positions.fill(LogPos(0)),
+        }
+    }
+}
+
 /// The `UNIQ_KEY` in a send response. Most clients generate 32-byte keys, which are stored without an allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UniqueKey {

@@ -356,7 +356,7 @@ fn wildcard_consumer_in_another_group_reports_the_attribute_until_it_is_set() {
 
 #[test]
 fn lite_group_member_needs_permission_only_for_the_group_and_its_lite_topics() {
-    let subject = Principal::Token(Arc::new(Subject { id: "a".into(), name: "a".into() }));
+    let subject = Principal::Token(Arc::new(Subject { id: "a".into(), name: "a".into(), ..Subject::default() }));
     for (principal, resource) in [(subject, "Topic:T/${sub}"), (Principal::User("web".into()), "Topic:T/a")] {
         let secret = token_secret(&"s".repeat(32)).expect("a valid secret");
         let tokens = TokenConfig { secret, role: "web".into(), ..TokenConfig::default() };

@@ -109,7 +109,7 @@ fn read_users(bytes: &[u8]) {
         Auth::GetAcl { subject },
         Auth::DeleteAcl { subject, kind: None, resource: None },
     ] {
-        sink(AccessControl::handle(&mut access, &request));
+        sink(AccessControl::handle(&mut access, &request, Unix(0)));
     }
 }
 

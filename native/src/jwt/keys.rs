@@ -12,6 +12,9 @@ pub(super) const MAX_BYTES: usize = 1 << 20;
 /// Maximum number of keys that are tried for a token without a key ID.
 const MAX_CANDIDATES: usize = 4;
 
+const CERTIFICATES: &str = "it has X.509 certificates instead of JSON Web Keys; for Firebase, use \
+    https://www.googleapis.com/service_accounts/v1/jwk/securetoken@system.gserviceaccount.com";
+
 #[derive(Debug)]
 struct Key {
     id: Option<String>,
@@ -36,12 +39,18 @@ impl KeySet {
             Value::Array(keys) => Ok(Self(keys.iter().filter_map(Key::parse).collect())),
             _ if json["kty"].is_string() => Ok(Self(Key::parse(&json).into_iter().collect())),
             _ if json["jwks_uri"].is_string() => Err("it is an OpenID discovery document; use its jwks_uri".into()),
+            _ if json.to_string().contains("BEGIN CERTIFICATE") => Err(CERTIFICATES.into()),
             _ => Err(expected.into()),
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns whether a key has the algorithm and the exact key ID, if any, of this header.
+    pub(super) fn has_key_for(&self, header: &Header) -> bool {
+        self.0.iter().any(|key| key.algorithm == header.alg && (header.kid.is_none() || key.id == header.kid))
     }
 
     /// Returns the keys that may have signed a token with this header.

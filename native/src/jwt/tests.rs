@@ -4,7 +4,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use skylark_core::auth::token_secret;
+use serde_json::json;
+use skylark_core::auth::{required_claims, subject_claims, token_secret};
 use skylark_core::wire::id::base64;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -105,14 +106,20 @@ fn invalid_claims_are_refused_with_the_reason() {
         (json!({ "exp": "1700000600" }), "no expiry time"),
         (json!({ "nbf": 1_700_000_061 }), "not valid yet"),
         (json!({ "iss": "https://id.example.evil" }), "issuer"),
-        (json!({ "iss": null }), "iss claim is missing"),
+        (json!({ "iss": null }), "(iss) is missing"),
         (json!({ "aud": ["other"] }), "audience"),
-        (json!({ "aud": null }), "aud claim is missing"),
+        (json!({ "aud": null }), "(aud) is missing"),
         (json!({ "sub": null }), "subject"),
         (json!({ "sub": 7 }), "must be a string"),
         (json!({ "sub": "a\u{2}TAGS\u{1}b" }), "control characters"),
         (json!({ "sub": "a".repeat(256) }), "255 bytes"),
-        (json!({ "padding": "a".repeat(7000) }), "the limit is 8192"),
+        (json!({ "padding": "a".repeat(13_000) }), "the limit is 16384"),
+        (json!({ "skylark": ["rooms/a"] }), "skylark claim is invalid"),
+        (json!({ "skylark": { "reed": [] } }), "skylark claim is invalid"),
+        (json!({ "skylark": { "read": "rooms/a" } }), "skylark claim is invalid"),
+        (json!({ "skylark": { "read": ["rooms"] } }), "PARENT/NAME"),
+        (json!({ "skylark": { "write": ["rooms/*"] } }), "PARENT/NAME"),
+        (json!({ "skylark": { "read": (0..257).map(|n| format!("r/{n}")).collect::<Vec<_>>() } }), "more than 256"),
     ] {
         assert_refused(&verifier, &with_claims(&changes), reason);
     }
@@ -120,6 +127,62 @@ fn invalid_claims_are_refused_with_the_reason() {
     assert!(verifier.verify(at_the_limits.as_bytes(), NOW).is_ok());
     let no_audience = Verifier::new(&TokenConfig { audience: String::new(), ..config(SECRET, "") }).expect("valid");
     assert_refused(&no_audience, &at_the_limits, "audience");
+}
+
+/// Each provider has the claims of a user's token, and a change that makes it the token of another app or of nobody.
+#[test]
+fn documented_settings_admit_only_the_users_of_each_identity_provider() {
+    let firebase = |provider| json!({ "sign_in_provider": provider, "tenant": "shop-a", "identities": {} });
+    let (groups, other_app) = (vec!["0c4b1e5a-7f0e-4d5b-9a43-2f6f6e1c9d11"; 200], json!({ "azp": "other" }));
+    let auth0 = json!({ "aud": ["API_ID", "https://TENANT.auth0.com/userinfo"], "azp": "CLIENT_ID", "sub": "auth0|7" });
+    let entra = json!({ "aud": "API_ID", "azp": "CLIENT_ID", "tid": "TENANT", "oid": "7", "groups": groups });
+    let cognito = json!({ "aud": null, "client_id": "CLIENT_ID", "token_use": "access" });
+    let google = json!({ "aud": "PROJECT", "firebase": firebase("password") });
+    let manual = std::fs::read_to_string("../docs/reference/tokens.md").expect("the token reference");
+    for (provider, mut claims, id, change) in [
+        ("Auth0", auth0, "auth0|7", other_app.clone()),
+        ("Keycloak", json!({ "aud": "account", "azp": "CLIENT_ID", "typ": "Bearer" }), "alice", other_app.clone()),
+        ("Firebase", google.clone(), "alice", json!({ "firebase": firebase("anonymous") })),
+        ("Firebase with tenants", google, "shop-a/alice", json!({ "firebase": { "tenant": "shop-a" } })),
+        (
+            "Supabase",
+            json!({ "aud": "authenticated", "is_anonymous": false }),
+            "alice",
+            json!({ "is_anonymous": true }),
+        ),
+        ("Cognito", cognito, "alice", json!({ "client_id": "other" })),
+        ("Clerk", json!({ "aud": null, "azp": "APP_ORIGIN", "sid": "sess_1" }), "alice", other_app.clone()),
+        ("Entra ID", entra, "7", other_app),
+    ] {
+        let row = manual.lines().find(|line| line.starts_with(&format!("| {provider} |"))).expect(provider);
+        let cells: Vec<_> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
+        assert!(fetch::Endpoint::parse(&cells[3].replace("ISSUER", cells[2])).is_ok(), "{row}");
+        let config = TokenConfig {
+            issuer: cells[2].into(),
+            audience: cells[4].into(),
+            required_claims: required_claims(cells[5]).expect(row),
+            subject_claims: subject_claims(cells[6]).expect(row),
+            ..config(SECRET, "")
+        };
+        let verifier = Verifier::new(&config).expect(row);
+        claims["iss"] = cells[2].into();
+        assert_eq!(&*verifier.verify(with_claims(&claims).as_bytes(), NOW).expect(row).subject.id, id);
+        claims.as_object_mut().expect("claims").extend(change.as_object().expect("claims").clone());
+        assert_refused(&verifier, &with_claims(&claims), "tokenRequiredClaims");
+    }
+}
+
+#[test]
+fn claim_settings_are_unambiguous() {
+    for rules in ["azp", "azp=", "=a", "a!=\"b\"", "a!=b # c", "a!=b;c=d", "a!==b", "a=b||c"] {
+        assert!(required_claims(rules).is_err(), "{rules}");
+    }
+    let (required_claims, subject_claims) = ("https://a.example/roles=x|y".into(), "iss, sub".into());
+    let verifier =
+        Verifier::new(&TokenConfig { required_claims, subject_claims, ..config(SECRET, "") }).expect("valid");
+    let token = |sub| with_claims(&json!({ "https://a.example/roles": ["w", "y"], "sub": sub }));
+    assert_eq!(&*verifier.verify(token("7").as_bytes(), NOW).expect("valid").subject.id, "https://id.example/7");
+    assert_refused(&verifier, &token("a/7"), "contains a slash");
 }
 
 #[test]
@@ -138,7 +201,7 @@ fn subject_names_are_valid_and_distinct() {
 
 #[test]
 fn issued_token_has_the_configured_issuer_and_audience() {
-    let token = issue(&config(SECRET, ""), &subject("a@b").expect("valid"), NOW + 1500).expect("a token");
+    let token = issue(&config(SECRET, ""), Map::from_iter([("sub".into(), "a@b".into())]), NOW, 1500).expect("a token");
     let token = verifier(SECRET, "").verify(token.as_bytes(), NOW).expect("a valid token");
     assert_eq!((&*token.subject.id, token.expires_at), ("a@b", NOW + 2000));
 }
@@ -159,6 +222,7 @@ fn key_file_is_read_in_any_encoding_and_unusable_ones_fail_at_startup() {
     }
     for (text, reason) in [
         ("-----BEGIN PUBLIC KEY-----", "expected a JSON Web Key Set"),
+        (r#"{"a1":"-----BEGIN CERTIFICATE-----"}"#, "for Firebase, use https://"),
         (r#"{"jwks_uri":"https://id.example/keys"}"#, "use its jwks_uri"),
         (r#"{"keys":[{"kty":"oct","k":"c2VjcmV0"},{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#, "no public signing key"),
         (&JWKS.replace("\"sig\"", "\"enc\""), "no public signing key"),
@@ -255,6 +319,23 @@ async fn unknown_key_reloads_at_a_bounded_rate_and_old_keys_survive_failures() {
     server.respond("200 OK", JWKS);
     skip_time(reload::MIN_INTERVAL).await;
     assert!(accepts(&verifier, rotated).await, "the first token with a new key waits for the reload");
+}
+
+#[tokio::test]
+async fn key_without_an_id_does_not_hide_a_new_ed25519_key() {
+    use ring::signature::{Ed25519KeyPair, KeyPair as _};
+    let server = KeyServer::start().await;
+    let verifier = verifier("", &server.url);
+    for (seed, kid) in [(1, None), (2, Some("new"))] {
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).expect("a key");
+        let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": kid, "x": encode(pair.public_key().as_ref()) });
+        server.respond("200 OK", &jwk.to_string());
+        skip_time(reload::MIN_INTERVAL).await;
+        let token = sign(&json!({ "alg": "Ed25519", "kid": kid }), &json!({}), b"replaced");
+        let (signed, _) = token.rsplit_once('.').expect("a signature");
+        let token = format!("{signed}.{}", encode(pair.sign(signed.as_bytes()).as_ref()));
+        assert!(accepts(&verifier, token.as_bytes()).await, "{kid:?}");
+    }
 }
 
 #[tokio::test]

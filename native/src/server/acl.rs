@@ -74,13 +74,13 @@ impl SharedAcl {
         self.verifier.as_ref().is_some_and(Verifier::lacks_keys)
     }
 
-    /// Verifies a token, and checks that its role is enabled. Waits for a reload of the key set if the key is unknown.
+    /// Verifies a token, and checks that it is not revoked. Waits for a reload of the key set if the key is unknown.
     pub async fn verify_token(&self, token: &[u8]) -> Result<Token, Refusal> {
         let (Some(verifier), Some(access)) = (&self.verifier, self.access()) else { return Err(tokens_disabled()) };
         let token = token.trim_ascii();
         verifier.load_key_for(token).await;
         let verified = verifier.verify(token, Clock::default().now().wall);
-        let result = verified.and_then(|token| access.check_token_role().map(|()| token));
+        let result = verified.and_then(|token| access.check_token(&token).map(|()| token));
         if result.is_ok() { &ACCEPTED_TOKENS } else { &REFUSED_TOKENS }.fetch_add(1, Ordering::Relaxed);
         result
     }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::{AbortHandle, Abortable};
 use skylark_core::settings::DEFAULT_MAX_CONNECTIONS;
+use tokio::time::Instant;
 
 /// Number of buffer bytes per connection that do not count toward any memory budget.
 pub const FREE_BYTES: usize = 8 << 10;
@@ -37,6 +38,9 @@ const ADDRESS_BYTES: usize = 18 << 20;
 const NON_TOKEN_SHARE: usize = 16;
 /// Time for a new connection to authenticate. It exceeds the 10 s for which clients wait for a token provider.
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(15);
+/// Age at which a subject's oldest connection, which may be dead, gives way to a new one. It limits how often live
+/// connections replace each other.
+const REPLACEABLE_AGE: Duration = Duration::from_secs(15);
 /// Base timeout for a new connection to send its first valid frame. One second is added for every [`MIN_RATE`] bytes of
 /// the frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -127,7 +131,11 @@ pub struct Budgets {
     token_bytes: Pool,
     token_connections: Pool,
     subjects: Mutex<Usage<Arc<str>>>,
+    subject_tasks: Mutex<SubjectTasks>,
 }
+
+/// The time of admission and the task of each connection with a token, by subject and connection id.
+type SubjectTasks = BTreeMap<(Arc<str>, u64), (Instant, AbortHandle)>;
 
 impl Budgets {
     pub fn new(max_connections: usize) -> Arc<Self> {
@@ -161,6 +169,13 @@ impl Budgets {
         lock(&self.unverified).evict(u64::MAX, |_| true);
     }
 
+    /// Closes a subject's oldest connection if it is old enough, and returns whether it did.
+    fn evict_oldest_of(&self, name: &Arc<str>) -> bool {
+        let (mut tasks, keys) = (lock(&self.subject_tasks), (Arc::clone(name), 0)..(Arc::clone(name), u64::MAX));
+        let oldest = tasks.range(keys).find(|(_, (at, _))| at.elapsed() >= REPLACEABLE_AGE).map(|(key, _)| key.clone());
+        oldest.and_then(|key| tasks.remove(&key)).inspect(|(_, task)| task.abort()).is_some()
+    }
+
     /// Returns the number of open connections.
     pub fn connections(&self) -> usize {
         self.connections.used.load(Ordering::Relaxed)
@@ -170,7 +185,14 @@ impl Budgets {
     /// send a valid frame first, and no connection limit applies to it.
     pub fn admit_established(self: &Arc<Self>) -> Reservation {
         self.connections.used.fetch_add(1, Ordering::Relaxed);
-        Reservation { budgets: Arc::clone(self), unverified_id: None, subject: None, is_grpc: false, reserved: 0 }
+        Reservation {
+            budgets: Arc::clone(self),
+            unverified_id: None,
+            task: None,
+            subject: None,
+            is_grpc: false,
+            reserved: 0,
+        }
     }
 }
 
@@ -180,6 +202,8 @@ impl Budgets {
 pub struct Reservation {
     budgets: Arc<Budgets>,
     unverified_id: Option<u64>,
+    /// The connection's id, and the handle that evicts it.
+    task: Option<(u64, AbortHandle)>,
     /// The subject name of the connection's token. A connection with a subject is established.
     subject: Option<Arc<str>>,
     is_grpc: bool,
@@ -207,9 +231,10 @@ impl Reservation {
     }
 
     /// Runs the connection's future, and drops it if the connection is evicted.
-    pub fn until_evicted<F: Future>(self, serve: impl FnOnce(Self) -> F) -> Abortable<F> {
+    pub fn until_evicted<F: Future>(mut self, serve: impl FnOnce(Self) -> F) -> Abortable<F> {
         let (task, registration) = AbortHandle::new_pair();
         if let Some(id) = self.unverified_id {
+            self.task = Some((id, task.clone()));
             match lock(&self.budgets.unverified).entries.get_mut(&id) {
                 Some(entry) => entry.task = Some(task),
                 None => task.abort(),
@@ -262,14 +287,14 @@ impl Reservation {
     }
 
     /// Moves this connection to the budget for token holders, under the subject `name` instead of any earlier subject.
-    /// Fails without a change if the subject already has `max` connections, or if token holders have too many in total.
+    /// Fails without a change if the subject has `max` recent connections, or if token holders have too many in total.
     pub fn assign_subject(&mut self, name: &Arc<str>, max: usize) -> Result<(), &'static str> {
         if self.subject.as_ref() == Some(name) {
             return Ok(());
         }
         let budgets = Arc::clone(&self.budgets);
         let mut subjects = lock(&budgets.subjects);
-        if subjects.get(name).is_some_and(|(count, _)| *count >= max) {
+        if subjects.get(name).is_some_and(|(count, _)| *count >= max) && !budgets.evict_oldest_of(name) {
             return Err(
                 "the token's subject has too many connections (maxSubjectConnections); close one, or raise that setting",
             );
@@ -284,6 +309,9 @@ impl Reservation {
         self.release();
         budgets.token_bytes.used.fetch_add(self.reserved, Ordering::Relaxed);
         self.subject = Some(Arc::clone(name));
+        if let Some((id, task)) = self.task.clone() {
+            lock(&budgets.subject_tasks).insert((Arc::clone(name), id), (Instant::now(), task));
+        }
         Ok(())
     }
 
@@ -302,6 +330,9 @@ impl Reservation {
         if let Some(subject) = self.subject.take() {
             release(&mut lock(&self.budgets.subjects), &subject, self.reserved);
             self.budgets.token_connections.release(1);
+            if let Some((id, _)) = self.task {
+                lock(&self.budgets.subject_tasks).remove(&(subject, id));
+            }
         }
     }
 
@@ -420,6 +451,25 @@ mod tests {
             assert_eq!(pool.used.load(Ordering::Relaxed), 0);
         }
         assert!(budgets.subjects.lock().expect("lock").is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn dead_connections_do_not_lock_their_subject_out() {
+        let budgets = Arc::new(Budgets::default());
+        let connect = |name: &str| {
+            let mut is_admitted = false;
+            let task = budgets.admit(A).expect("admitted").until_evicted(|mut held| {
+                is_admitted = held.assign_subject(&name.into(), 2).is_ok();
+                async { drop(held) }
+            });
+            is_admitted.then_some(task)
+        };
+        let old = ["bob", "alice", "alice"].map(|name| connect(name).expect("admitted"));
+        assert!(connect("alice").is_none());
+        tokio::time::advance(REPLACEABLE_AGE).await;
+        assert!(connect("alice").is_some());
+        assert_eq!(old.map(|task| task.is_aborted()), [false, true, false]);
+        assert!(lock(&budgets.subject_tasks).is_empty());
     }
 
     #[test]

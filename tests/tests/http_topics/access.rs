@@ -150,7 +150,7 @@ fn bad_credentials_are_refused_and_streams_end_with_their_access() {
         ("Authorization: Digest x", "Authorization"),
         ("Authorization: Bearer garbage", "not a JWT"),
         (&format!("{unsigned}.{}", "A".repeat(43)), "signature"),
-        (&format!("{alice}{}", "A".repeat(9000)), "limit"),
+        (&format!("{alice}{}", "A".repeat(17_000)), "limit"),
         // `admin:wrong`
         ("Authorization: Basic YWRtaW46d3Jvbmc=", "wrong"),
     ] {

@@ -2,7 +2,7 @@
 
 mod verifier;
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Output};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -291,7 +291,7 @@ fn mutated_tokens_and_claims_are_refused_or_valid() {
     const SEED: u64 = 1;
     println!("seed {SEED}");
     let (mut random, mut accepted) = (Random::new(SEED), 0);
-    for original in TOKENS.lines().chain([CLAIMS]) {
+    for original in TOKENS.lines().chain([CLAIMS, r#"{"read":["rooms/a","b/c"],"write":["rooms/a"]}"#]) {
         assert!(check_token(original.as_bytes()), "{original}");
         for _ in 0..400 {
             let mut data = original.as_bytes().to_vec();
@@ -308,4 +308,49 @@ fn mutated_tokens_and_claims_are_refused_or_valid() {
         }
     }
     assert!(accepted > 10, "too few mutations reached the checks of the claims: {accepted}");
+}
+
+#[test]
+fn room_is_lost_at_a_refresh_and_a_disconnect_outlasts_a_restart() {
+    let tmp = TempDir::new();
+    let config = write_config(&tmp, "");
+    let start =
+        || Server::run(&tmp, &mut Server::command(&tmp.join("store"), &Options::default().with(&["-c", &config])));
+    let server = start();
+    create_role(&server.namesrv);
+    admin(&server.namesrv, "user grant web --topic inbox/${grant} --actions sub");
+    admin(&server.namesrv, "user create backend --password 12345678");
+    admin(&server.namesrv, "user grant backend --resource Namespace:web --actions delete");
+    let claims = json!({ "skylark": { "read": ["inbox/room"] }, "padding": "a".repeat(12_000) }).to_string();
+    let member = stdout(&["token", "alice", "--config", &config, "--claims", &claims]);
+    let [mut phone, mut laptop] = [(); 2].map(|()| connect(&server.broker, &member));
+    let pull = start_pull(&mut phone, "room", "0");
+    assert_eq!(send(&mut phone, "alice").code, 0, "the pull is permitted, and waits");
+    phone.start_call(AUTHENTICATE, &[], issue(&config, "alice", "1h").as_bytes()).expect("write the request");
+    for _ in 0..2 {
+        let response = phone.read_response().expect("a response");
+        assert_eq!(response.code, if response.opaque == pull { NO_PERMISSION } else { 0 }, "{response:?}");
+    }
+
+    let backend = ["-n", &server.namesrv, "--access-key", "backend", "--secret-key", "12345678"];
+    stdout(&[&["user", "disconnect", "web", "alice"], &backend[..]].concat());
+    assert!(laptop.call(AUTHENTICATE, &[], member.as_bytes()).is_err(), "the connection is closed");
+    drop(server);
+    let server = start();
+    assert_refused(&authenticate(&mut server.connect(), &member), NO_PERMISSION, "was disconnected");
+    connect(&server.broker, &issue(&config, "alice", "1h"));
+}
+
+#[test]
+fn key_set_without_an_issuer_is_reported_and_its_absence_is_temporary() {
+    let (tmp, silent) = (TempDir::new(), std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let config = write_config(&tmp, &format!("tokenJwks=http://{}/\n", silent.local_addr().expect("an address")));
+    let server = Server::start(&tmp, &Options::default().with(&["-c", &config]));
+    drop(silent);
+    let (mut stream, mut status) = (TcpStream::connect(&server.broker).expect("connect"), [0; 12]);
+    let token = TOKENS.lines().nth(1).expect("an RS256 token");
+    let request = format!("GET /topics/a HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {token}\r\n\r\n");
+    stream.write_all(request.as_bytes()).and_then(|()| stream.read_exact(&mut status)).expect("a response");
+    assert_eq!(&status, b"HTTP/1.1 503");
+    assert!(server.stderr().contains("set tokenIssuer"));
 }

@@ -23,14 +23,20 @@ static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
         .expect("valid")
 });
 
-/// Verifies `data` as a token, and as the claims of a correctly signed token. Returns whether either was accepted.
+/// Verifies `data` as a token, and as the claims and the grants of a signed one. Returns whether any was accepted.
 pub(crate) fn check_token(data: &[u8]) -> bool {
     let as_token = VERIFIER.verify(data, NOW).is_ok();
     assert_eq!(as_token, TOKENS.lines().any(|token| token.as_bytes() == data), "only unchanged tokens are valid");
+    // Random data rarely gets past the other claims to the grants.
+    let valid = br#"{"sub":"a","iss":"https://id.example","aud":"mq","exp":1700000600,"skylark":"#;
+    check_claims(data) | check_claims(&[valid, data, b"}"].concat()) | as_token
+}
+
+fn check_claims(data: &[u8]) -> bool {
     let message = format!("{}.{}", base64_url(br#"{"alg":"HS256"}"#), base64_url(data));
     let key = EncodingKey::from_secret(SECRET.as_bytes()).expect("a key");
     let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &key, Algorithm::HS256).expect("a signature");
-    let Ok(token) = VERIFIER.verify(format!("{message}.{signature}").as_bytes(), NOW) else { return as_token };
+    let Ok(token) = VERIFIER.verify(format!("{message}.{signature}").as_bytes(), NOW) else { return false };
     assert!(is_valid_lite_name(&token.subject.name) && !token.subject.name.contains("__"), "{token:?}");
     assert!(!token.subject.id.contains(char::is_control), "{token:?}");
     assert!((1..=MAX_LIFETIME_MS + 60_000).contains(&(token.expires_at - NOW)), "{token:?}");

@@ -91,6 +91,11 @@ export interface Operator {
   updateUser(user: string, change: UserChange): Promise<ChangeResult>;
   /** Deletes a user with all permissions. Refuses to delete the last enabled super user. */
   deleteUser(user: string): Promise<ChangeResult>;
+  /**
+   * Closes the connections of a token subject, and refuses its tokens whose `iat` is missing or not later than now. Needs
+   * a super user, or `Delete` on `Namespace:ROLE`.
+   */
+  disconnectSubject(role: string, subject: string): Promise<ChangeResult>;
   /** Adds actions to a user's permissions on resources such as `Topic:orders`, `Group:billing-*` or `*`. */
   grant(
     user: string,

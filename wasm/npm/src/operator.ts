@@ -130,6 +130,9 @@ export function createOperator(backend: Backend): Operator {
     async deleteUser(user) {
       return read("deleteUser", { username: args.name(user, "user") });
     },
+    async disconnectSubject(role, subject) {
+      return read("disconnectUser", { username: args.name(role, "role"), subject: args.name(subject, "subject") });
+    },
     async grant(user, resources, actions, options = {}) {
       warnUnknown("operator.grant", options, ["deny", "sourceIps"]);
       const deny = maybe(args.boolean, options.deny, "deny");

@@ -276,7 +276,7 @@ function nodeOptions(options: BrokerOptions, sockets: Sockets | undefined, platf
     sockets: sockets && {
       // Every user needs a password. This one is discarded, so only a token gives access to the role.
       user: JSON.stringify({ password: crypto.randomUUID() }),
-      policies: sockets.verifier.policies,
+      ...sockets.verifier.rules,
       inputBytes: platform.sockets.inputBytes,
     },
   };

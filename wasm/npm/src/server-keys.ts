@@ -17,6 +17,8 @@ const MAX_AGE_MS = 300_000;
 const DOWNLOAD_TIMEOUT_MS = 5000;
 /** Maximum time that a token waits for a download if the previous key set has its key. */
 const REFRESH_WAIT_MS = 1000;
+const CERTIFICATES =
+  "it has X.509 certificates instead of JSON Web Keys; for Firebase, use https://www.googleapis.com/service_accounts/v1/jwk/securetoken@system.gserviceaccount.com";
 const NO_KEYS = "it has no public signing key for RS256 (2048 bits or more), ES256 or EdDSA";
 
 /** The WebCrypto parameters of each algorithm, for both importing a key and verifying a signature. */
@@ -63,7 +65,7 @@ export class KeySet {
 
   /** Returns the keys that may have signed a token. Downloads the key set first if it is old or has no such key. */
   async find(algorithm: Algorithm, id: string | undefined): Promise<CryptoKey[]> {
-    if (this.#candidates(algorithm, id).length === 0) {
+    if (!this.#keys.some((key) => key.algorithm === algorithm && (id === undefined || key.id === id))) {
       await this.#reload();
     } else if (this.#url !== undefined && Date.now() - this.#loadedAt >= MAX_AGE_MS) {
       await new Promise<void>((resolve) => {
@@ -147,6 +149,7 @@ async function download(url: URL): Promise<unknown> {
 async function parseKeys(json: unknown): Promise<PublicKey[]> {
   const { keys, kty, jwks_uri: uri } = (json ?? {}) as Record<string, unknown>;
   if (!Array.isArray(keys) && typeof kty !== "string") {
+    if (JSON.stringify(json).includes("BEGIN CERTIFICATE")) throw new Error(CERTIFICATES);
     const isDiscovery = typeof uri === "string";
     throw new Error(isDiscovery ? "it is an OpenID discovery document; use its jwks_uri" : "expected { keys: [...] }");
   }

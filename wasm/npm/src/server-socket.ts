@@ -5,8 +5,9 @@
 // - No message passes in either direction after the socket's token has expired.
 // - The subject of a socket never changes.
 
+import { liteName } from "./lite-name.js";
 import { PortLike, type PortMessage } from "./server-channel.js";
-import type { Identity, TokenVerifier } from "./server-tokens.js";
+import type { TokenVerifier } from "./server-tokens.js";
 import type { ServerSocket, SocketHandler } from "./server-types.js";
 import { TAB_NAMESRV } from "./way.js";
 
@@ -15,6 +16,8 @@ const AUTHENTICATION_MS = 10_000;
 /** Maximum number of bytes that a socket may send before it has a valid token. */
 const UNAUTHENTICATED_BYTES = 32 << 10;
 const MAX_REFUSED_TOKENS = 8;
+/** The age at which a subject's oldest socket, which may be dead, gives way to a new one. */
+const REPLACEABLE_MS = 15_000;
 /** A socket is closed after this time without traffic. A 1 MiB message takes 170 s to arrive at 50 kbit/s. */
 const IDLE_MS = 300_000;
 /** Maximum size of an outgoing message. A client sees the progress of a slow download only between messages. */
@@ -47,8 +50,11 @@ interface AnySocket extends ServerSocket {
   terminate?(): void;
 }
 
-/** The result of `SocketPort.verify`. See `Verdict` in wasm/src/guard.rs. */
-type Verdict = Identity | { readonly refusal: string; readonly isBusy?: boolean };
+/** The subject of a socket's token, and its expiry in ms since 1970. */
+type Identity = { readonly id: string; readonly expiresAt: number };
+
+/** See `Verdict` in wasm/src/guard.rs. */
+type Verdict = { readonly value: string } | { readonly refusal: string; readonly isBusy?: boolean };
 
 /** The open sockets of one broker. */
 export class Sockets {
@@ -57,8 +63,8 @@ export class Sockets {
   readonly #ports = new Set<SocketPort>();
   /** In the order of their arrival. */
   readonly #unauthenticated = new Set<SocketPort>();
-  /** The number of sockets by `sub` claim. */
-  readonly #subjects = new Map<string, number>();
+  /** Each subject's sockets with their times of admission, oldest first. */
+  readonly #subjects = new Map<string, Map<SocketPort, number>>();
   #queuedBytes = 0;
 
   constructor(verifier: TokenVerifier, limits: SocketLimits) {
@@ -86,15 +92,18 @@ export class Sockets {
 
   /** Counts a socket toward its subject's limit. Returns the reason if a limit is reached. */
   admit(port: SocketPort, subject: string): string | undefined {
-    const [count, { maxConnections }] = [this.#subjects.get(subject) ?? 0, this.verifier];
-    if (count >= maxConnections) {
+    const [ports, { maxConnections }] = [this.#subjects.get(subject) ?? new Map<SocketPort, number>(), this.verifier];
+    const [oldest] = ports;
+    if (ports.size >= maxConnections && oldest && Date.now() - oldest[1] >= REPLACEABLE_MS) {
+      oldest[0].terminate("a newer connection of the subject needs its place (tokens.maxConnections)");
+    } else if (ports.size >= maxConnections) {
       return `the subject has ${maxConnections} connections; close one, or raise tokens.maxConnections`;
     }
     if (this.#ports.size - this.#unauthenticated.size >= this.#limits.sockets) {
       return `the server has reached its limit of ${this.#limits.sockets} connections; retry later`;
     }
     this.#unauthenticated.delete(port);
-    this.#subjects.set(subject, count + 1);
+    this.#subjects.set(subject, ports.set(port, Date.now()));
     return undefined;
   }
 
@@ -111,9 +120,9 @@ export class Sockets {
     this.#ports.delete(port);
     this.#unauthenticated.delete(port);
     if (subject === undefined) return;
-    const count = (this.#subjects.get(subject) ?? 0) - 1;
-    if (count > 0) this.#subjects.set(subject, count);
-    else this.#subjects.delete(subject);
+    const ports = this.#subjects.get(subject);
+    ports?.delete(port);
+    if (ports?.size === 0) this.#subjects.delete(subject);
   }
 
   /** Closes all sockets without calling the wasm module. */
@@ -143,7 +152,7 @@ export class SocketPort extends PortLike {
   #identity: Identity | undefined;
   #isOpen = true;
   #unauthenticatedBytes = 0;
-  #refusedTokens = 0;
+  #attempts = 0;
   #receivedAt = Date.now();
   #sentAt = Date.now();
   #deadline: ReturnType<typeof setTimeout>;
@@ -181,17 +190,17 @@ export class SocketPort extends PortLike {
 
   /** Called by the wasm module for each token that the client presents, one at a time. */
   async verify(token: string): Promise<Verdict> {
-    if (this.#refusedTokens >= MAX_REFUSED_TOKENS) this.terminate("too many refused tokens");
-    const verdict = await this.#judge(token);
-    if ("refusal" in verdict && this.#identity === undefined) this.#refusedTokens++;
-    return verdict;
-  }
-
-  async #judge(token: string): Promise<Verdict> {
+    if (this.#identity === undefined && this.#attempts++ >= MAX_REFUSED_TOKENS)
+      this.terminate("too many refused tokens");
     // Without this parameter, the client would look for the broker at its virtual address.
     if (!this.#isGatewayUrl) return { refusal: 'connection refused: the URL lacks "?gateway"; add it' };
-    const identity = await this.#sockets.verifier.verify(token);
-    if (typeof identity === "string") return { refusal: `token refused: ${identity}` };
+    const verified = await this.#sockets.verifier.verify(token);
+    return typeof verified === "string" ? { refusal: `token refused: ${verified}` } : { value: verified.claims };
+  }
+
+  /** Called by the wasm module once it has accepted a token's claims. */
+  async admit(id: string, expiresAt: number): Promise<Verdict> {
+    const [identity, name] = [{ id, expiresAt }, await liteName(id)];
     if (!this.#checkOpen()) return { refusal: "connection refused: it is closed" };
     if (this.#identity === undefined) {
       const limit = this.#sockets.admit(this, identity.id);
@@ -201,7 +210,7 @@ export class SocketPort extends PortLike {
     }
     this.#identity = identity;
     this.#watchDeadlines(identity);
-    return identity;
+    return { value: name };
   }
 
   #watchDeadlines(identity: Identity): void {

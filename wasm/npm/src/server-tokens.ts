@@ -1,4 +1,4 @@
-// Verifies tokens (JWTs) with WebCrypto. The rules match native/src/jwt, and docs/operate/tokens.md states them.
+// Verifies the signatures of tokens (JWTs) with WebCrypto, as native/src/jwt does. Core checks their claims.
 //
 // Invariants:
 // - Only the options supply keys. The `jku`, `jwk`, `x5u` and `x5c` headers of a token are ignored.
@@ -6,17 +6,12 @@
 // - A refusal never quotes the token or any part of it.
 
 import { UsageError } from "./errors.js";
-import { liteName } from "./lite-name.js";
 import { ALGORITHMS, type Algorithm, fromBase64Url, KeySet } from "./server-keys.js";
 import type { TokenOptions, TokenPolicy } from "./server-types.js";
 import { namesOf } from "./unknown-options.js";
 
-const MAX_TOKEN_BYTES = 8192;
+const MAX_TOKEN_BYTES = 16_384;
 const MIN_SECRET_BYTES = 32;
-const MAX_SUBJECT_BYTES = 255;
-const MAX_LIFETIME_MS = 24 * 3_600_000;
-/** Maximum lead of the issuer's clock over the server's. The leeway never extends a token's expiry. */
-const LEEWAY_MS = 60_000;
 const MALFORMED = "it is not a JWT that is signed with HS256, RS256, ES256 or EdDSA";
 
 const OPTION_NAMES = namesOf<TokenOptions>({
@@ -24,29 +19,17 @@ const OPTION_NAMES = namesOf<TokenOptions>({
   jwks: true,
   issuer: true,
   audience: true,
+  requiredClaims: true,
+  subjectClaims: true,
   policies: true,
   maxConnections: true,
 });
 const POLICY_FIELDS = namesOf<TokenPolicy>({ resource: true, actions: true, decision: true });
 
-/** A valid token's subject and expiry. */
-export interface Identity {
-  /** The `sub` claim. */
-  readonly id: string;
-  /** The subject name, which `${sub}` stands for in a policy. */
-  readonly name: string;
-  /** In ms since 1970. */
-  readonly expiresAt: number;
-}
-
-type Fields = Readonly<Record<string, unknown>>;
-
 export class TokenVerifier {
-  /** The policies as the body of a `CreateAcl` request. Core validates their resources and actions. */
-  readonly policies: string;
+  /** The options that core validates and applies. `policies` is the body of a `CreateAcl` request. */
+  readonly rules: Record<"policies" | "issuer" | "audience" | "requiredClaims" | "subjectClaims", string>;
   readonly maxConnections: number;
-  readonly #issuer: string | undefined;
-  readonly #audience: string | undefined;
   #secret: CryptoKey | undefined;
   #keys: KeySet | undefined;
 
@@ -66,24 +49,32 @@ export class TokenVerifier {
       verifier.#secret = await crypto.subtle.importKey("raw", bytes, ALGORITHMS.HS256, false, ["verify"]);
     }
     if (jwks !== undefined) verifier.#keys = await KeySet.open(jwks);
+    if (jwks !== undefined && options.issuer === undefined) {
+      console.warn("skylark-mq: tokens.jwks accepts tokens of every issuer that shares these keys; set tokens.issuer");
+    }
     return verifier;
   }
 
-  private constructor({ issuer, audience, policies, maxConnections = 32 }: TokenOptions) {
-    for (const [name, value] of Object.entries({ issuer, audience })) {
+  private constructor(options: TokenOptions) {
+    const { issuer, audience, requiredClaims, subjectClaims = "sub", policies, maxConnections = 32 } = options;
+    for (const [name, value] of Object.entries({ issuer, audience, requiredClaims, subjectClaims })) {
       if (value === "" || typeof (value ?? "") !== "string") throw invalid(`tokens.${name}`, "a non-empty string");
     }
     if (!Number.isInteger(maxConnections) || maxConnections < 1) {
       throw invalid("tokens.maxConnections", "a positive integer");
     }
-    this.policies = encodePolicies(policies);
+    this.rules = {
+      policies: encodePolicies(policies),
+      issuer: issuer ?? "",
+      audience: audience ?? "",
+      requiredClaims: requiredClaims ?? "",
+      subjectClaims,
+    };
     this.maxConnections = maxConnections;
-    this.#issuer = issuer;
-    this.#audience = audience;
   }
 
-  /** Returns the token's identity, or the reason to refuse the token. */
-  async verify(token: string): Promise<Identity | string> {
+  /** Returns the token's claims as JSON, or the reason to refuse the token. */
+  async verify(token: string): Promise<{ claims: string } | string> {
     if (token.length > MAX_TOKEN_BYTES) {
       return `it has ${token.length} bytes, but the limit is ${MAX_TOKEN_BYTES}; remove claims from it`;
     }
@@ -95,7 +86,7 @@ export class TokenVerifier {
     for (const key of keys) {
       // Some runtimes throw on a signature of the wrong length.
       const isValid = await crypto.subtle.verify(ALGORITHMS[algorithm], key, signature, signed).catch(() => false);
-      if (isValid) return this.#checkParties(claims) ?? identityOf(claims, Date.now());
+      if (isValid) return { claims };
     }
     return "its signature is wrong; sign it with the key in tokens.secret or tokens.jwks";
   }
@@ -111,14 +102,6 @@ export class TokenVerifier {
       ? "the server has not loaded its signing keys (tokens.jwks); retry later, and see the server's log"
       : "no key in tokens.jwks has its key ID (kid) and algorithm; publish the key before signing with it";
   }
-
-  #checkParties({ iss, aud }: Fields): string | undefined {
-    if (this.#issuer !== undefined && iss !== this.#issuer) {
-      return "its issuer (iss) is missing or differs from tokens.issuer";
-    }
-    const isForServer = this.#audience === undefined ? aud === undefined : [aud].flat().includes(this.#audience);
-    return isForServer ? undefined : "its audience (aud) is missing or differs from tokens.audience";
-  }
 }
 
 interface ParsedToken {
@@ -126,16 +109,15 @@ interface ParsedToken {
   readonly keyId: string | undefined;
   readonly signed: Uint8Array<ArrayBuffer>;
   readonly signature: Uint8Array<ArrayBuffer>;
-  readonly claims: Fields;
+  readonly claims: string;
 }
 
 function parse(token: string): ParsedToken | undefined {
   const [, header = "", payload = "", signature = ""] = /^([\w-]+)\.([\w-]+)\.([\w-]+)$/.exec(token) ?? [];
-  const decode = (part: string): Fields => ({
-    ...JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(fromBase64Url(part))),
-  });
+  const decode = (part: string): string => new TextDecoder("utf-8", { fatal: true }).decode(fromBase64Url(part));
   try {
-    const { alg, kid, crit } = decode(header);
+    const { alg: name, kid, crit } = JSON.parse(decode(header));
+    const alg: unknown = name === "Ed25519" ? "EdDSA" : name;
     const isSupported = typeof alg === "string" && Object.hasOwn(ALGORITHMS, alg) && crit === undefined;
     if (!isSupported || typeof (kid ?? "") !== "string") return undefined;
     return {
@@ -148,24 +130,6 @@ function parse(token: string): ParsedToken | undefined {
   } catch {
     return undefined;
   }
-}
-
-async function identityOf({ sub, exp, nbf }: Fields, now: number): Promise<Identity | string> {
-  if (typeof exp !== "number") return "it has no expiry time; set its exp claim to a number of seconds since 1970";
-  const expiresAt = Math.trunc(exp * 1000);
-  if (expiresAt <= now) return `it expired ${Math.trunc((now - expiresAt) / 1000)} s ago; get a new token`;
-  if (expiresAt - now > MAX_LIFETIME_MS + LEEWAY_MS) {
-    return "it expires more than 24 hours from now; shorten its lifetime, and give exp in seconds";
-  }
-  if (nbf !== undefined && (typeof nbf !== "number" || nbf * 1000 - now > LEEWAY_MS)) {
-    return "it is not valid yet (nbf); check the clocks of the issuer and the server";
-  }
-  // All unpaired surrogates (Cs) encode to the same UTF-8, so different subjects would get the same name.
-  const isText = typeof sub === "string" && /^[^\p{Cc}\p{Cs}]+$/u.test(sub);
-  if (!isText || new TextEncoder().encode(sub).length > MAX_SUBJECT_BYTES) {
-    return `its subject (sub) must be a string of 1 to ${MAX_SUBJECT_BYTES} bytes without control characters`;
-  }
-  return { id: sub, name: await liteName(sub), expiresAt };
 }
 
 function encodePolicies(policies: readonly TokenPolicy[]): string {

@@ -33,6 +33,10 @@ export interface TokenOptions {
   issuer?: string | undefined;
   /** The required `aud` claim. If unset, a token must have no audience. */
   audience?: string | undefined;
+  /** Further claims that a token must have, such as `"azp=web,is_anonymous!=true"`. */
+  requiredClaims?: string | undefined;
+  /** The claims that together identify a user, such as `"tid,oid"`. Default: `"sub"`. */
+  subjectClaims?: string | undefined;
   /** The permissions of all token holders. Anything that no policy allows is denied. */
   policies: readonly TokenPolicy[];
   /** The maximum number of sockets for one subject. A client usually has two. Default: 32. */
@@ -41,7 +45,7 @@ export interface TokenOptions {
 
 /** Allows or denies actions on a resource. */
 export interface TokenPolicy {
-  /** A resource pattern such as `"Topic:orders"`, `"Topic:inbox/${sub}"` or `"Group:${sub}__*"`. */
+  /** A resource pattern such as `"Topic:inbox/${sub}"`, `"Topic:rooms/${grant}"` or `"Group:${sub}__*"`. */
   resource: string;
   actions: readonly ("Pub" | "Sub" | "Create" | "Update" | "Delete" | "Get" | "List" | "All")[];
   /** Default: `"Allow"`. */

@@ -7,11 +7,7 @@ import { folder } from "./package.mjs";
 const { Sockets } = await import(new URL("server-socket.js", folder));
 
 const LIMITS = { sockets: 3, unauthenticated: 2, inputBytes: 0, outputBytes: 4 << 20 };
-/** Accepts any token but "bad" as the name of a subject. */
-const verifier = {
-  maxConnections: 2,
-  verify: async (id) => (id === "bad" ? "it is bad" : { id, name: id, expiresAt: Date.now() + 3_600_000 }),
-};
+const verifier = { maxConnections: 2, verify: async () => "it is bad" };
 
 /** Returns a function that opens a socket, which buffers everything that it is sent. */
 function setUp(t) {
@@ -32,7 +28,7 @@ function setUp(t) {
         socket.received += data.byteLength ?? 0;
       };
     });
-    socket.verdict = token && (await socket.port.verify(token));
+    socket.verdict = token && (await socket.port.admit(token, Date.now() + 3_600_000));
     return socket;
   };
 }
@@ -44,8 +40,8 @@ test("a socket without a token is limited in time, data, attempts and number", a
   assert.deepEqual([large.received, large.reason], [32 << 10, "too much data arrived before a valid token"]);
 
   const guessing = await open();
-  for (let count = 0; count < 8; count++) await guessing.port.verify("bad");
-  assert.match((await guessing.port.verify("alice")).refusal, /closed/);
+  for (let count = 0; count < 9; count++) await guessing.port.verify("bad");
+  assert.match((await guessing.port.admit("alice", 1)).refusal, /closed/);
   assert.equal(guessing.reason, "too many refused tokens");
 
   const [valid, oldest, second, third] = [await open("alice"), await open(), await open(), await open()];
@@ -58,12 +54,15 @@ test("a socket without a token is limited in time, data, attempts and number", a
 
 test("sockets are limited per subject and in total, and a closed one frees its share", async (t) => {
   const open = setUp(t);
-  const [first] = [await open("alice"), await open("alice")];
+  const [first, second] = [await open("alice"), await open("alice")];
   assert.match((await open("alice")).verdict.refusal, /raise tokens.maxConnections/);
-  assert.equal((await open("bob")).verdict.id, "bob");
+  assert.equal((await open("bob")).verdict.value, "bob");
   assert.match((await open("carol")).verdict.refusal, /limit of 3 connections/);
   first.handler.close();
-  assert.equal((await open("alice")).verdict.id, "alice");
+  assert.equal((await open("alice")).verdict.value, "alice");
+  t.mock.timers.tick(15_000);
+  assert.equal((await open("alice")).verdict.value, "alice", "dead sockets do not lock their subject out");
+  assert.match(second.reason, /needs its place/);
 });
 
 test("a slow socket gets its output in order, and the slowest is closed at the limit", async (t) => {

@@ -1,7 +1,7 @@
-// The token rules of `skylark-mq/server` and `skylark-mq/cloudflare`, with the native broker's golden tokens.
+// The signature checks of `skylark-mq/server` and `skylark-mq/cloudflare`, with the native broker's golden tokens.
 
 import assert from "node:assert/strict";
-import { createHmac } from "node:crypto";
+import { createHmac, generateKeyPairSync, sign as signWith } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -35,22 +35,14 @@ function setClock(t) {
   return clock;
 }
 
-test("the golden tokens are accepted, and subjects get the native broker's names", async (t) => {
-  setClock(t);
+test("the golden tokens are accepted", async () => {
   const verifier = await TokenVerifier.open(OPTIONS);
-  for (const token of TOKENS) {
-    assert.deepEqual(await verifier.verify(token), { id: "alice", name: "alice", expiresAt: (NOW + 600) * 1000 });
-  }
-  const { name } = await verifier.verify(sign({ sub: "auth0|123", nbf: NOW + 60 }));
-  assert.equal(name, "_4043445eadeeeb2a5d885af3c133f60ef57523a1");
+  for (const token of TOKENS) assert.equal(JSON.parse((await verifier.verify(token)).claims).sub, "alice");
 });
 
-test("forged tokens and invalid claims are refused without being quoted", async (t) => {
-  setClock(t);
-  const [verifier, keysOnly, noAudience] = await Promise.all(
-    [{}, { secret: undefined }, { audience: undefined }].map((changes) =>
-      TokenVerifier.open({ ...OPTIONS, ...changes }),
-    ),
+test("forged tokens are refused without being quoted", async () => {
+  const [verifier, keysOnly] = await Promise.all(
+    [{}, { secret: undefined }].map((changes) => TokenVerifier.open({ ...OPTIONS, ...changes })),
   );
   const publicKey = Buffer.from(JWKS.keys.find((key) => key.n).n, "base64url");
   const ownKey = { kty: "oct", k: Buffer.from("other").toString("base64url") };
@@ -63,18 +55,7 @@ test("forged tokens and invalid claims are refused without being quoted", async 
     [sign({}, { alg: "HS256", jwk: ownKey }, "other"), /signature is wrong/],
     [sign({}, { alg: "RS256", kid: "rsa" }), /signature is wrong/],
     [sign({}, { alg: "RS256", kid: "ec" }), /no key in tokens.jwks/],
-    [sign({ padding: "x".repeat(8192) }), /the limit is 8192/],
-    [sign({ exp: undefined }), /no expiry time/],
-    [sign({ exp: `${NOW + 600}` }), /no expiry time/],
-    [sign({ exp: NOW }), /expired 0 s ago/],
-    [sign({ exp: NOW + 86_461 }), /more than 24 hours/],
-    [sign({ nbf: NOW + 61 }), /not valid yet/],
-    [sign({ iss: "https://id.example.org" }), /issuer/],
-    [sign({ iss: undefined }), /issuer/],
-    [sign({ aud: ["other"] }), /audience/],
-    [sign({ aud: undefined }), /audience/],
-    [sign({}), /audience/, noAudience],
-    ...[undefined, "", 7, "a\u0002b", "\ud800", "é".repeat(128)].map((sub) => [sign({ sub }), /subject \(sub\)/]),
+    [sign({ padding: "x".repeat(16_384) }), /the limit is 16384/],
   ]) {
     const refusal = await by.verify(token);
     assert.match(refusal, reason);
@@ -110,6 +91,17 @@ test("a key set is reloaded at a bounded rate, and its old keys serve while it i
   [clock.seconds, source.status, source.keys] = [clock.seconds + 300, 200, JWKS.keys.filter((key) => key.kid === "ec")];
   await verifier.verify(sign({}, { alg: "RS256", kid: "new" }));
   assert.match(await verifier.verify(rsa), /no key in tokens.jwks/);
+
+  // A key without an ID must not hide its successor.
+  for (const kid of [undefined, "new"]) {
+    const { publicKey, privateKey } = generateKeyPairSync("ed25519");
+    [clock.seconds, source.keys] = [clock.seconds + 10, [{ ...publicKey.export({ format: "jwk" }), kid }]];
+    const signed = sign({}, { alg: "Ed25519", kid }).replace(/\.[^.]*$/, "");
+    const [isAccepted] = await check(
+      `${signed}.${signWith(null, Buffer.from(signed), privateKey).toString("base64url")}`,
+    );
+    assert.ok(isAccepted);
+  }
 });
 
 test("unsafe or misspelled token options are refused", async () => {
@@ -123,6 +115,7 @@ test("unsafe or misspelled token options are refused", async () => {
       { jwks: { keys: [{ kty: "oct", k: "AAAA" }, { kty: "RSA", n: "AQAB", e: "AQAB" }, null] } },
       /no public signing key/,
     ],
+    [{ jwks: { a1: "-----BEGIN CERTIFICATE-----" } }, /for Firebase/],
     [{ isuer: "x" }, /got "isuer"/],
     [{ policies: [] }, /tokens.policies/],
     [{ policies: [{ ...policy, effect: "Deny" }] }, /got "effect"/],

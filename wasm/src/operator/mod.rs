@@ -37,7 +37,7 @@ pub async fn operate(
     let invocation = || Invocation::new(JsTransport(exchange.clone()), namesrvs.clone(), None);
     let args = serde_json::from_slice(args.as_bytes()).unwrap_or_default();
     let result = match &*operation {
-        "createUser" | "updateUser" | "deleteUser" | "grant" | "revoke" => {
+        "createUser" | "updateUser" | "deleteUser" | "disconnectUser" | "grant" | "revoke" => {
             users::change(&operation, Args(&args), &invocation).await
         }
         _ => run(&operation, Args(&args), invocation(), &bodies, &progress).await,

@@ -30,7 +30,7 @@ pub(super) async fn list(cluster: &JsCluster) -> Value {
     object([("users", cluster.users(None).await.into_iter().map(user).collect())])
 }
 
-/// Runs `createUser`, `updateUser`, `deleteUser`, `grant` or `revoke`.
+/// Runs `createUser`, `updateUser`, `deleteUser`, `disconnectUser`, `grant` or `revoke`.
 pub(super) async fn change(
     operation: &str,
     args: Args<'_>,
@@ -42,7 +42,7 @@ pub(super) async fn change(
         Cluster::discover(invocation(), &[], None).await?.refuse_lockout(user).await?;
     }
     let servers = if operation.ends_with("User") {
-        for flag in ["username", "password", "userType", "userStatus"] {
+        for flag in ["username", "password", "userType", "userStatus", "subject"] {
             cmd.flags.extend(args.0[flag].as_str().map(|value| (flag.into(), value.into())));
         }
         cmd.change_user(operation).await?

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message as _;
 use skylark_core::auth::{AccessControl, AuthConfig, Principal, Users};
+use skylark_core::time::Unix;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::request::{Auth, Body, Group, Request, SendMessage};
 
@@ -441,7 +442,7 @@ fn the_host_checks_the_topic_of_a_receive_unless_the_client_names_its_lite_topic
         Auth::CreateUser { name: "alice", user: Body(br#"{"password":"s3cret"}"#) },
         Auth::CreateAcl { subject: "User:alice", policies: Body(policies) },
     ] {
-        AccessControl::handle(&mut access, &request).unwrap();
+        AccessControl::handle(&mut access, &request, Unix(0)).unwrap();
     }
     // Only the host enforces these policies, as it alone knows the address of a forwarded client.
     host.world.borrow_mut().access = access;

@@ -18,7 +18,12 @@ use crate::wire::request::Auth;
 impl<S: Store> Broker<S> {
     /// Records the principal for a connection's subsequent requests. Not called if authentication is disabled.
     pub(crate) fn set_principal(&mut self, conn: ConnId, principal: &Principal) {
-        self.clients.principals.insert(conn, principal.clone());
+        let earlier = self.clients.principals.insert(conn, principal.clone());
+        if let (Some(Principal::Token(earlier)), Some(subject)) = (earlier, principal.subject())
+            && earlier.grants != subject.grants
+        {
+            self.end_forbidden_reads(conn);
+        }
         // The user may have been disabled or deleted since the request's signature was verified.
         self.close_if_revoked(conn);
     }
@@ -33,7 +38,7 @@ impl<S: Store> Broker<S> {
         if self.is_raft_node() && crate::auth::Users::changed_by(request).is_some() {
             return self.replicate_request(call, &crate::wire::request::Request::Auth(*request));
         }
-        if let Some(body) = AccessControl::handle(&mut self.tables.access, request)? {
+        if let Some(body) = AccessControl::handle(&mut self.tables.access, request, self.now.wall)? {
             return Ok(Some(Reply::Body(body)));
         }
         self.writer.mark_changed(Table::Users);
@@ -67,11 +72,12 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Closes a connection if its user is disabled or deleted.
+    /// Closes a connection if its user is disabled or deleted, or its subject was disconnected.
     pub(crate) fn close_if_revoked(&mut self, conn: ConnId) {
         let principal = self.clients.principals.get(&conn).filter(|principal| **principal != Principal::Anonymous);
         let is_closing = self.clients.subjects.revoked.contains(&conn);
         if !is_closing && principal.is_some_and(|principal| !self.tables.access.is_active(principal)) {
+            self.clients.subjects.revoked.extend(principal.and_then(Principal::subject).map(|_| conn));
             self.out.push_back(Output::Close { conn });
         }
     }

@@ -45,16 +45,16 @@ pub struct DirectConsume {
 }
 
 impl<S: Store> Broker<S> {
-    fn describe_connection<'a>(&self, conn: ConnId, member: &'a Member) -> Connection<'a> {
+    fn describe_connection<'a>(&self, viewer: ConnId, conn: ConnId, member: &'a Member) -> Connection<'a> {
         Connection {
-            address: self.peer(conn).to_string().into(),
+            address: self.peer_seen_by(conn, viewer).to_string().into(),
             client_id: (&*member.client_id).into(),
             language: (&*member.language).into(),
             version: member.version,
         }
     }
 
-    pub(crate) fn consumer_connections(&self, name: &str) -> HandlerResult<S::LogSlice> {
+    pub(crate) fn consumer_connections(&self, viewer: ConnId, name: &str) -> HandlerResult<S::LogSlice> {
         let Some(group) = self.clients.groups.consumers(name) else {
             let reason = format!("the consumer group[{}] not online", name.escape_debug());
             return Err(Refusal::new(Code::CONSUMER_NOT_ONLINE, reason));
@@ -63,26 +63,28 @@ impl<S: Store> Broker<S> {
         let conflict_details = group.conflict.as_ref().map(|conflict| (&conflict.members, &conflict.subscriptions));
         let summary =
             ConsumerConnections { from, consume_type, broadcast: group.is_broadcasting(), conflict: conflict_details };
-        let connections = group.members().map(|(conn, member)| self.describe_connection(conn, member));
+        let connections = group.members().map(|(conn, member)| self.describe_connection(viewer, conn, member));
         Ok(Some(Reply::Body(summary.encode(connections, group.subscriptions()))))
     }
 
-    pub(crate) fn producer_connections(&self, name: &str) -> HandlerResult<S::LogSlice> {
+    pub(crate) fn producer_connections(&self, viewer: ConnId, name: &str) -> HandlerResult<S::LogSlice> {
         let Some((_, members)) = self.clients.groups.all_producers().find(|(group, _)| *group == name) else {
             let reason = format!("the producer group[{}] not exist", name.escape_debug());
             return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
         };
-        let connections = members.iter().map(|(conn, member)| self.describe_connection(*conn, member));
+        let connections = members.iter().map(|(conn, member)| self.describe_connection(viewer, *conn, member));
         Ok(Some(Reply::Body(encode_connections(connections))))
     }
 
-    pub(crate) fn all_producer_connections(&self) -> HandlerResult<S::LogSlice> {
+    pub(crate) fn all_producer_connections(&self, viewer: ConnId) -> HandlerResult<S::LogSlice> {
         let now = self.now;
         let last_seen_ms = |member: &Member| now.wall.0 - member.idle_ms(now.mono) as i64;
         let groups = self.clients.groups.all_producers().map(|(group, members)| {
             (
                 group,
-                members.iter().map(|(conn, member)| (self.describe_connection(*conn, member), last_seen_ms(member))),
+                members
+                    .iter()
+                    .map(|(conn, member)| (self.describe_connection(viewer, *conn, member), last_seen_ms(member))),
             )
         });
         Ok(Some(Reply::Body(encode_producers(groups))))

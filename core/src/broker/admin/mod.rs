@@ -94,9 +94,9 @@ impl<S: Store> Broker<S> {
                     self.tables.topics.iter().map(|topic| &topic.name).filter(|name| self.is_system_topic(name));
                 Ok(Some(Reply::Body(encode_topics(None, system))))
             }
-            Admin::ConsumerConnections { group } => self.consumer_connections(group),
-            Admin::ProducerConnections { group } => self.producer_connections(group),
-            Admin::Producers => self.all_producer_connections(),
+            Admin::ConsumerConnections { group } => self.consumer_connections(call.conn, group),
+            Admin::ProducerConnections { group } => self.producer_connections(call.conn, group),
+            Admin::Producers => self.all_producer_connections(call.conn),
             Admin::ResetOffset { group, topic, queue_id, offset, timestamp, force } => {
                 let to = ResetTarget {
                     queue_id: queue_id.unwrap_or(-1),

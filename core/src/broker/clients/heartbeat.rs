@@ -30,7 +30,7 @@ impl<S: Store> Broker<S> {
         let heartbeat = &*self.without_invalid_groups(call, heartbeat);
         #[cfg(feature = "grpc")]
         let heartbeat = &*self.with_known_subscriptions(heartbeat);
-        let principal = self.clients.principals.get(&call.conn).unwrap_or(&Principal::Anonymous);
+        let principal = &self.clients.principals.get(&call.conn).map(Principal::identity).unwrap_or_default();
         self.clients.groups.check_capacity((call.conn, principal), heartbeat, self.config.max_client_bytes)?;
         for data in &heartbeat.consumers {
             // If the consumer group cannot be created, skip it. Its pulls are later refused with
@@ -49,7 +49,7 @@ impl<S: Store> Broker<S> {
         }
         let (config, filters) = (&self.config, &mut self.clients.filters);
         let compile = &mut |new: &Subscription| filters.for_subscription(config, new).ok();
-        let principal = self.clients.principals.get(&call.conn).unwrap_or(&Principal::Anonymous);
+        let principal = &self.clients.principals.get(&call.conn).map(Principal::identity).unwrap_or_default();
         let (changed, sub_changed) =
             self.clients.groups.apply_heartbeat(now.mono, (call.conn, principal), heartbeat, compile);
         self.out.extend(self.clients.groups.take_conflicts().map(|(group, conflict)| {

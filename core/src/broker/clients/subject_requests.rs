@@ -3,15 +3,20 @@
 //! Invariants:
 //! - A token holder creates a topic or a consumer group only if the role has the `Create` permission for it.
 //! - Every message that a token holder sends has the token's subject in `__SUBJECT`.
+//! - A message that token holders send or can read has no sender's address.
 //! - Quotas count per subject, across all its connections. A compressed body counts with its expanded size.
 
 use alloc::format;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::{Ipv4Addr, SocketAddr};
 
 use super::throttle::quota_exceeded;
-use crate::auth::{Principal, Subject, is_read_request};
+use crate::auth::{Actions, Principal, Subject, is_read_request};
 use crate::broker::Broker;
 use crate::broker::config::Quota;
+use crate::broker::consume::source::Source;
+use crate::broker::parked::pulls::HeldPull;
 use crate::ids::{Call, ConnId};
 use crate::machine::Admission;
 use crate::record::compression::{CompressionError, decompress};
@@ -39,6 +44,41 @@ impl<S: Store> Broker<S> {
             return None;
         }
         self.clients.principals.get(&conn)?.subject()
+    }
+
+    /// Returns the sender's address to store in the messages of `send`.
+    #[inline]
+    pub(crate) fn born_host(&self, conn: ConnId, send: &SendMessage<'_>) -> SocketAddr {
+        let peer = self.peer(conn);
+        let is_hidden = self.config.auth.tokens.is_enabled()
+            && (self.subject_of(conn).is_some() || self.tables.access.is_readable_with_token(send.topic));
+        // The port lets a transaction check find the sender's connection.
+        if is_hidden { (Ipv4Addr::UNSPECIFIED, if is_half(send) { peer.port() } else { 0 }).into() } else { peer }
+    }
+
+    /// Returns the address of `conn`, unless `viewer` is a token holder.
+    pub(crate) fn peer_seen_by(&self, conn: ConnId, viewer: ConnId) -> SocketAddr {
+        self.subject_of(viewer).map_or(self.peer(conn), |_| (Ipv4Addr::UNSPECIFIED, 0).into())
+    }
+
+    /// Ends the waiting reads that a connection's new token does not grant. Lite pops check each lite topic themselves.
+    pub(crate) fn end_forbidden_reads(&mut self, conn: ConnId) {
+        let (sender, access) = (self.conn_identity(conn), &self.tables.access);
+        let refusal = |pull: &HeldPull| {
+            let Source::Light(queue) = &pull.source else { return None };
+            access.permit_topic(&sender, pull.call.code, queue, Actions::SUB).err()
+        };
+        let pulls = self.parked.pulls.take_selected(Some(conn), &|pull| refusal(pull).is_some());
+        let mut ended: Vec<_> = pulls.iter().filter_map(|pull| Some((pull.call, refusal(pull)?))).collect();
+        self.parked.loads.cancel(|waiter| {
+            let is_ended = waiter.call.conn == conn && is_read_request(waiter.call.code);
+            let retry = || Refusal::new(Code::FLOW_CONTROL, "the token's grants have changed; read again");
+            ended.extend(is_ended.then(|| (waiter.call, retry())));
+            is_ended
+        });
+        for (call, refusal) in ended {
+            self.finish(call, Err(refusal));
+        }
     }
 
     #[inline(never)]
@@ -76,7 +116,9 @@ impl<S: Store> Broker<S> {
             self.clients.subjects.pop_groups.entry(Arc::clone(name)).or_default().insert(group.into());
         }
         let (before, topics, groups) = (self.statistics.stored(), self.tables.topics.len(), self.tables.groups.len());
-        let admission = if let Request::Send(_) = request {
+        let admission = if let Request::Send(send) = &request {
+            // A transaction is ended by its position.
+            self.clients.subjects.hides_position = !is_half(send) && is_lite(send);
             self.send_as(now, call, request, subject)
         } else {
             self.route_request(now, call, request)
@@ -105,6 +147,7 @@ impl<S: Store> Broker<S> {
         self.defaults.default_properties += &properties::encode([(properties::SUBJECT, &*subject.id)]);
         let admission = self.route_request(now, call, send);
         self.defaults.default_properties.truncate(len);
+        self.clients.subjects.hides_position = false;
         let total = self.clients.subjects.creatable.take().map_or(0, |left| share - left);
         if total > created && self.log.end() > end {
             self.clients.subjects.created_by(now.mono, &subject.name).light_queues = total;
@@ -199,7 +242,7 @@ impl<S: Store> Broker<S> {
 fn expanded_size(send: &SendMessage<'_>, max: usize) -> Option<usize> {
     let add = |total: usize, body: &[u8]| match decompress(send.sys_flag, body, max.checked_sub(total)?) {
         Ok(plain) => Some(total + plain.len()),
-        Err(CompressionError::Unsupported) => Some(total),
+        Err(CompressionError::Unsupported) if !cfg!(feature = "codecs") => Some(total),
         Err(_) => None,
     };
     if send.sys_flag & sys_flag::COMPRESSED == 0 {
@@ -211,6 +254,18 @@ fn expanded_size(send: &SendMessage<'_>, max: usize) -> Option<usize> {
     }
 }
 
+fn is_half(send: &SendMessage<'_>) -> bool {
+    properties::get(send.properties, properties::TRAN_MSG).is_some()
+}
+
+fn is_lite(send: &SendMessage<'_>) -> bool {
+    let first = batch::entries(if send.batch { send.body } else { &[] }).next().and_then(Result::ok);
+    properties::get(first.map_or(send.properties, |entry| entry.properties), properties::LITE_TOPIC).is_some()
+}
+
 fn revoked() -> Refusal {
-    Refusal::new(Code::NO_PERMISSION, "the permissions of the token role have changed; connect again")
+    Refusal::new(
+        Code::NO_PERMISSION,
+        "the token role has changed, or the subject was disconnected; connect again with a new token",
+    )
 }

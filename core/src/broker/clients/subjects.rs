@@ -29,7 +29,9 @@ pub struct Subjects {
     pub pop_groups: BTreeMap<Arc<str>, BTreeSet<String>>,
     /// While the broker stores a token holder's send, the number of light queues that its subject may still create.
     pub creatable: Option<usize>,
-    /// Connections that are closing because the role lost a permission. They receive no more messages.
+    /// Whether the broker is storing a token holder's send whose response must not reveal the traffic of others.
+    pub hides_position: bool,
+    /// Connections that are closing because their access was revoked. They receive no more messages.
     pub revoked: BTreeSet<ConnId>,
     /// The users and policies under which the open connections' earlier requests were permitted.
     pub access: Option<Arc<AccessControl>>,

@@ -88,7 +88,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn expiry_on(&self, conn: ConnId, group: &str) -> Failure {
         match self.clients.groups.consumers(group).and_then(|group| group.client_of(conn)) {
             Some(client) => Failure::expired(client),
-            None => Failure::expired(&self.peer(conn).to_string()),
+            None => Failure::expired(&self.peer_seen_by(conn, conn).to_string()),
         }
     }
 

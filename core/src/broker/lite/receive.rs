@@ -191,8 +191,11 @@ impl<S: Store> Broker<S> {
         let parent = group.ok_or_else(|| unknown_client(&pop.group))?.settings.parent.clone();
         self.check_lite_readable(now, &pop.group, &parent)?;
         let is_wildcard = self.lite.members.is_wildcard(&pop.group);
+        // A token's grants may have changed while the request waited.
+        let current = self.subject_of(pop.call.conn).map(|_| self.conn_identity(pop.call.conn));
+        let sender = current.as_ref().unwrap_or(&pop.sender);
         let permit = |broker: &Self, topic: &str| {
-            broker.tables.access.permit_topic(&pop.sender, request::POP_LITE_MESSAGE, topic, Actions::SUB)
+            broker.tables.access.permit_topic(sender, request::POP_LITE_MESSAGE, topic, Actions::SUB)
         };
         if is_wildcard {
             permit(self, &parent)?;

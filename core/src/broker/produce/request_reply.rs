@@ -41,7 +41,7 @@ impl<S: Store> Broker<S> {
         let props = SystemProperties { half: false, ..SystemProperties::parse(&stored_text) };
         self.validate_message(send, &props)?;
         let destination = self.writable_destination(send, false)?;
-        let peer = self.peer(call.conn);
+        let peer = self.peer_seen_by(call.conn, if self.subject_of(conn).is_some() { conn } else { call.conn });
         let subject = properties::encode(self.subject_of(call.conn).map(|subject| (SUBJECT, &*subject.id)));
         let stored =
             self.put(now, peer, &SendMessage { properties: &stored_text, ..*send }, &props, &destination, &subject)?;

@@ -142,7 +142,7 @@ impl<S: Store> Broker<S> {
         }
         let stored = self.put(
             now,
-            self.peer(call.conn),
+            self.born_host(call.conn, send),
             send,
             &props,
             &destination,
@@ -300,8 +300,10 @@ impl<S: Store> Broker<S> {
             self.assign_batch_light(send.topic, send.properties, &mut entries)?;
         }
         let default_properties = core::mem::take(&mut self.defaults.default_properties);
-        let common =
-            NewRecord { extra: &default_properties, ..self.new_record(now, self.peer(call.conn), send, &destination) };
+        let common = NewRecord {
+            extra: &default_properties,
+            ..self.new_record(now, self.born_host(call.conn, send), send, &destination)
+        };
         let mut records: Vec<_> = entries
             .iter()
             .map(|(flag, properties, body, props)| {
@@ -560,6 +562,11 @@ impl<S: Store> Broker<S> {
         wait: bool,
         mut reply: Reply<S::LogSlice>,
     ) {
+        if self.clients.subjects.hides_position
+            && let Reply::Sent(response) = &mut reply
+        {
+            response.hide_position();
+        }
         let needs_flush = wait && self.config.flush == FlushMode::Sync && !planted(Bug::AckBeforeFlush);
         let mut watermarks =
             if needs_flush { WatermarkSet::WRITTEN.with(Watermark::Flushed) } else { WatermarkSet::WRITTEN };

@@ -21,6 +21,12 @@ family! {
         DeleteUser = AUTH_DELETE_USER {
             name: &'a str = "username",
         },
+        /// Closes the connections of a token subject, and refuses its earlier tokens (code 190017).
+        DisconnectSubject = DISCONNECT_SUBJECT {
+            /// The token role.
+            name: &'a str = "username",
+            subject: &'a str = "subject",
+        },
         /// Gets a user, without the password (code 3004).
         GetUser = AUTH_GET_USER {
             name: &'a str = "username",

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use serde_json::{Map, Value};
 use skylark_core::time::Unix;
 
 use crate::cli::args::{paths, time};
@@ -13,7 +14,8 @@ use crate::jwt;
 
 /// Options for `skylark token`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  skylark token alice --config broker.conf --ttl 10m\n\n\
+#[command(after_help = "Examples:\n  skylark token alice --config broker.conf --ttl 10m\n  \
+    skylark token alice --config broker.conf --claims '{\"skylark\":{\"read\":[\"rooms/general\"]}}'\n\n\
     The command reads tokenSecret, tokenIssuer and tokenAudience from the file or from SKYLARK_TOKEN_SECRET,\n\
     SKYLARK_TOKEN_ISSUER and SKYLARK_TOKEN_AUDIENCE. It does not connect to a server. In production, the\n\
     application signs its own tokens. This is not the playground token in the URL that `skylark up` prints.")]
@@ -23,6 +25,9 @@ pub(crate) struct Token {
     /// Lifetime of the token, from 1s to 24h.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_lifetime)]
     ttl: i64,
+    /// Further claims, as a JSON object.
+    #[arg(long, value_name = "JSON")]
+    claims: Option<Map<String, Value>>,
     /// Broker configuration file with tokenSecret.
     #[arg(long, short, value_name = "FILE", value_parser = paths::parser())]
     config: Option<PathBuf>,
@@ -42,7 +47,9 @@ impl Token {
             let remedy = "pass the server's configuration file with --config, or set SKYLARK_TOKEN_SECRET";
             return Err(refuse(format!("tokenSecret is not set; {remedy}")));
         }
-        print_line(&jwt::issue(&config, &subject, Unix(time::now_ms() + self.ttl)).map_err(refuse)?);
+        let mut claims = self.claims.unwrap_or_default();
+        claims.insert("sub".into(), (&*subject.id).into());
+        print_line(&jwt::issue(&config, claims, Unix(time::now_ms()), self.ttl).map_err(refuse)?);
         Ok(())
     }
 }

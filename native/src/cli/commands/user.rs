@@ -52,6 +52,14 @@ enum UserCommand {
     /// Remove actions from a user's permissions on resources.
     #[command(after_help = "Example:\n  skylark user revoke alice --topic 'orders-*' --actions pub")]
     Revoke(Revoke),
+    /// Close the connections of one token subject, and refuse its earlier tokens. USER is the token role.
+    #[command(after_help = "Example:\n  skylark user disconnect web alice")]
+    Disconnect {
+        #[command(flatten)]
+        target: Target,
+        /// The tokens' `sub` claim, or the values of tokenSubjectClaims joined by `/`.
+        subject: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -113,7 +121,8 @@ struct Delete {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("resources").args(["topic", "group", "resource"]).required(true).multiple(true))]
 struct Resources {
-    /// Topic name, `PREFIX*`, `*` or `PARENT/LITE_TOPIC`; can be repeated. `${sub}` stands for a token's subject.
+    /// Topic name, `PREFIX*`, `*` or `PARENT/LITE_TOPIC`; can be repeated. `${sub}` stands for a token's subject,
+    /// and `PARENT/${grant}` for the lite topics that a token grants.
     #[arg(long, short)]
     topic: Vec<String>,
     /// Consumer group name, `PREFIX*` or `*`; can be repeated.
@@ -180,6 +189,11 @@ impl User {
                     return Err(CommandError::Usage(reason.into()));
                 }
                 target.print_change("Updated", &target.run_command("updateUser", flags).await?);
+                Ok(())
+            }
+            UserCommand::Disconnect { target, subject } => {
+                let verb = format!("Disconnected subject {subject} of");
+                target.print_change(&verb, &target.run_command("disconnectUser", [("subject", Some(subject))]).await?);
                 Ok(())
             }
             UserCommand::Delete(delete) => delete.run().await,

@@ -54,7 +54,8 @@ impl Exchange {
         let is_success = code == Code::SUCCESS;
         // A broker without results, or a NameServer without users, does not fail a request to all servers.
         let is_neutral = matches!(code, Code::QUERY_NOT_FOUND | Code::REQUEST_CODE_NOT_SUPPORTED)
-            || code == Code::ILLEGAL_OPERATION && (rc::AUTH_CREATE_USER..=rc::AUTH_LIST_ACL).contains(&self.call.code);
+            || code == Code::ILLEGAL_OPERATION
+                && matches!(self.call.code, rc::AUTH_CREATE_USER..=rc::AUTH_LIST_ACL | rc::DISCONNECT_SUBJECT);
         self.response = Some(match (self.quorum, self.response.take()) {
             (Quorum::Any, _) if is_success => {
                 return Some(door.and_then(|door| self.translate(frame, door)).unwrap_or_else(|| bytes.into()));

@@ -83,7 +83,7 @@ pub(super) async fn route(
         | rc::WIPE_WRITE_PERM_OF_BROKER
         | rc::ADD_WRITE_PERM_OF_BROKER
         | rc::FORGET_BROKER => Ok((namesrvs().collect(), Quorum::All)),
-        code @ rc::AUTH_CREATE_USER..=rc::AUTH_LIST_ACL => {
+        code @ (rc::AUTH_CREATE_USER..=rc::AUTH_LIST_ACL | rc::DISCONNECT_SUBJECT) => {
             let is_read = matches!(code, rc::AUTH_GET_USER | rc::AUTH_LIST_USER | rc::AUTH_GET_ACL | rc::AUTH_LIST_ACL);
             let brokers =
                 if can_tunnel(frame) { Vec::new() } else { door.broker_names().await.map_err(unavailable)? };

@@ -397,12 +397,13 @@ impl<S: Store> Broker<S> {
         let get = |name| properties::get(half.properties, name);
         let group = get(PGROUP).unwrap_or_default();
         let prefers_sender = times == 1 || times < self.config.transaction_check_max;
-        let born_host = (half.born_host.ip().to_canonical(), half.born_host.port());
+        let (ip, port) = (half.born_host.ip().to_canonical(), half.born_host.port());
         let (mut fallback, mut candidates) = (None, 0);
         for conn in self.clients.groups.producers(group, self.links.request_count()) {
             candidates += 1;
             let peer = self.peer(conn);
-            let is_preferred = ((peer.ip().to_canonical(), peer.port()) == born_host) == prefers_sender;
+            let is_sender = peer.port() == port && (ip.is_unspecified() || peer.ip().to_canonical() == ip);
+            let is_preferred = is_sender == prefers_sender;
             if (is_preferred || fallback.is_none())
                 && self.tables.access.permit_transaction(&self.conn_identity(conn), half.properties).is_ok()
             {

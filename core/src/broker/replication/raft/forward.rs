@@ -66,7 +66,7 @@ impl<S: Store> Broker<S> {
     fn change_user(&mut self, request: &Auth<'_>, caller: Option<ConnId>) -> Result<(), Refusal> {
         let (name, mut access) = (Users::changed_by(request).unwrap_or_default(), Arc::clone(&self.tables.access));
         if !access.users().is_repeat(request) {
-            AccessControl::handle(&mut access, request)?;
+            AccessControl::handle(&mut access, request, self.now.wall)?;
         }
         let len = name.len() + access.users().only(name).map_or(0, |user| user.to_file().len());
         let max = self.max_payload_len().saturating_sub(USER_OVERHEAD);

@@ -9,7 +9,7 @@ use crate::broker::metrics::prometheus::Metrics;
 /// Creates a broker without ACLs whose connections 1 to 4 belong to two users, a subject and the operator.
 fn with_owners(config: BrokerConfig) -> World {
     let mut world = World::new(config);
-    let subject = Principal::Token(Arc::new(Subject { id: "ann".into(), name: "ann".into() }));
+    let subject = Principal::Token(Arc::new(Subject { id: "ann".into(), name: "ann".into(), ..Subject::default() }));
     let owners = [Principal::User("ann".into()), Principal::User("bob".into()), subject, Principal::Operator];
     for (conn, owner) in (1..).zip(owners) {
         world.broker.clients.principals.insert(ConnId(conn), owner);

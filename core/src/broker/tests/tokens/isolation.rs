@@ -6,7 +6,7 @@
 use alloc::collections::BTreeSet;
 
 use super::*;
-use crate::ids::LogPos;
+use crate::ids::{ConnAddrs, LogPos};
 use crate::record::offset_id;
 use crate::wire::codes::{REQUESTS, Support, request as rc};
 use crate::wire::request::Lane;
@@ -14,11 +14,13 @@ use crate::wire::{encode as wire, json};
 
 /// The body of all of Bob's messages.
 const SECRET: &str = "for Bob only";
+const BOBS_IP: [u8; 4] = [127, 66, 79, 66];
 const BOBS_INBOX: &str = "%LMQ%$inbox$bob";
 
-/// The role: the subject's own lite topic and groups, a topic that all write to, one that all read, and shared groups.
-const ROLE: [(&str, &str); 7] = [
-    ("Topic:inbox/${sub}", "Pub,Sub,Get"),
+const INBOX: &str = "Topic:inbox/${sub}";
+
+/// The rest of the role: the subject's own groups, a topic that all write to, one that all read, and shared groups.
+const ROLE: [(&str, &str); 6] = [
     ("Group:${sub}__*", "Sub,Get,Create"),
     ("Topic:requests", "Pub"),
     ("Topic:DefaultCluster_REPLY_TOPIC", "Pub"),
@@ -83,10 +85,12 @@ struct Scene {
     /// The physical offsets of Bob's messages. The first is 0, which is also his first queue offset.
     positions: Vec<i64>,
     half: i64,
+    poll_time: &'static str,
 }
 
 impl Scene {
-    fn new() -> Self {
+    /// `own` is the resource that gives each subject its lite topic.
+    fn new(own: &str) -> Self {
         let mut config = BrokerConfig { subject_quota: Quota::default(), ..BrokerConfig::default() };
         let settings = b"enableLmq=true\nenableMultiDispatch=true\ntransactionCheckInterval=1000\ntransactionTimeOut=0";
         for property in crate::settings::properties(core::str::from_utf8(settings).expect("text")) {
@@ -94,6 +98,9 @@ impl Scene {
             (setting.expect("a setting").set)(&mut config, &property.value).expect("a valid value");
         }
         let mut world = TokenWorld::new(config);
+        let peer = (BOBS_IP, 4000).into();
+        world.world.broker.handle_connected(world.world.now, BOB, ConnAddrs { peer, local: peer });
+        world.allow(own, "Pub,Sub,Get");
         for (resource, actions) in ROLE {
             world.allow(resource, actions);
         }
@@ -115,12 +122,13 @@ impl Scene {
         }
         world.send(ALICE, "inbox", &[(LITE_TOPIC, "alice"), key], b"own");
         world.send(OPERATOR, "news", &[key], b"public");
+        world.ok(BOB, Request::Heartbeat(consumer_groups::consumer_heartbeat("member", "shared", Vec::new())));
         let queue = QueueRef { topic: BOBS_INBOX, queue_id: 0 };
         world.ok(BOB, Request::UpdateOffset { group: "shared", queue, offset: 1, last_read: None });
         world.ok(BOB, producer_heartbeat("client"));
         world.ok(BOB, Request::Lane(Lane::Open { topic: "requests", lane: "x", writer: "bob", durable: true }));
         world.ok(BOB, Request::Lane(Lane::Mark { topic: "requests", lane: "x", end: 0, position: SECRET }));
-        let mut scene = Self { world, positions, half };
+        let mut scene = Self { world, positions, half, poll_time: "0" };
         // The operator's subscription creates the lite group. Bob then has a message in flight in it.
         for conn in [OPERATOR, BOB] {
             let reply = scene.send(conn, rc::LITE_SUBSCRIPTION_CTL, AT_BOB);
@@ -179,7 +187,8 @@ impl Scene {
             ("endTimestamp", "9999999999999"),
             ("maxNum maxMsgNum maxMsgNums count", "32"),
             ("d defaultTopicQueueNums readQueueNums writeQueueNums perm", "1"),
-            ("e f h flag queueId queueOffset commitOffset subVersion suspendTimeoutMillis pollTime initMode", "0"),
+            ("e f h flag queueId queueOffset commitOffset subVersion suspendTimeoutMillis initMode", "0"),
+            ("pollTime", self.poll_time),
             ("beginTimestamp delayLevel tranStateTableOffset brokerId index masterFlushOffset", "0"),
             ("username namespace value cluster clusterName brokerName brokerAddr statsKey statsName", "x"),
             ("bornHost storeHost member lane writer position", "x"),
@@ -258,12 +267,22 @@ fn with_request<T>(bytes: Vec<u8>, use_request: impl FnOnce(Request<'_>) -> T) -
 fn reveals_secret(reply: &Reply<ChunkSlice>) -> bool {
     let mut bytes = Vec::new();
     wire::reply(&Call::new(ALICE, 0), reply, &mut bytes);
-    contains(&bytes, SECRET) || wire::slices(reply).iter().any(|slice| contains(slice.as_ref(), SECRET))
+    contains(&bytes, SECRET)
+        || contains(&bytes, &core::net::Ipv4Addr::from(BOBS_IP).to_string())
+        || wire::slices(reply).iter().any(|slice| contains(slice.as_ref(), SECRET))
 }
 
 #[test]
 fn token_reaches_no_other_users_messages_by_any_request() {
-    let mut scene = Scene::new();
+    try_every_request(Scene::new(INBOX));
+}
+
+#[test]
+fn token_reaches_no_room_that_it_does_not_grant_by_any_request() {
+    try_every_request(Scene::new("Topic:inbox/${grant}"));
+}
+
+fn try_every_request(mut scene: Scene) {
     let (before, mut permitted) = (scene.bobs_state(), BTreeSet::new());
     // The second round runs with the subscriptions and memberships that the first one has obtained.
     for round in 0..2 {
@@ -323,20 +342,37 @@ fn same_requests_reveal_the_messages_to_an_operator() {
         rc::RECEIVE_DELIVERY,
     ];
     for code in codes {
-        let mut scene = Scene::new();
+        let mut scene = Scene::new(INBOX);
         let reveals = |aim| scene.send(OPERATOR, code, aim).is_some_and(|reply| reveals_secret(&reply));
-        assert!(Scene::new().aims(code).into_iter().any(reveals), "{code}");
+        assert!(Scene::new(INBOX).aims(code).into_iter().any(reveals), "{code}");
     }
 }
 
 #[test]
 fn the_lite_topic_field_needs_the_same_permission_as_the_light_queue() {
-    let mut scene = Scene::new();
+    let mut scene = Scene::new(INBOX);
     for code in [rc::PULL_MESSAGE, rc::LITE_PULL_MESSAGE, rc::SEARCH_OFFSET_BY_TIMESTAMP] {
         // The variants name Bob's lite topic, Alice's, and none.
         let codes = [0, 1, 2].map(|variant| {
             scene.send(ALICE, code, Aim { topic: "inbox", group: READER_GROUP, variant }).map(|reply| reply.code())
         });
         assert_eq!(codes, [Code::NO_PERMISSION, Code::SUCCESS, Code::NO_PERMISSION].map(Some), "{code}");
+    }
+}
+
+#[test]
+fn waiting_lite_pop_follows_the_grants_of_the_newest_token() {
+    for (claim, is_delivered) in [(r#"{"read":["inbox/alice"]}"#, true), ("{}", false)] {
+        let (mut scene, aim) = (Scene::new("Topic:inbox/${grant}"), Aim { variant: 4, ..AT_BOB });
+        scene.send(ALICE, rc::LITE_SUBSCRIPTION_CTL, aim);
+        scene.send(ALICE, rc::POP_LITE_MESSAGE, aim);
+        // The unacknowledged message blocks the lite topic for 60 s.
+        scene.world.send(OPERATOR, "inbox", &[(LITE_TOPIC, "alice")], SECRET.as_bytes());
+        scene.world.advance(59);
+        scene.poll_time = "90000";
+        assert_eq!(scene.send(ALICE, rc::POP_LITE_MESSAGE, aim), None);
+        scene.world.world.broker.handle_authenticated(ALICE, &holder("alice", claim, None));
+        scene.world.advance(5);
+        assert_eq!(scene.world.world.replies.iter().any(|(_, reply)| reveals_secret(reply)), is_delivered);
     }
 }

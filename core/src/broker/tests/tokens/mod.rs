@@ -1,11 +1,12 @@
 //! Tests what the broker does for token holders: the role, the subject on messages, quotas and revocation.
 
 mod isolation;
+mod rooms;
 
 use alloc::sync::Arc;
 
 use super::*;
-use crate::auth::{AuthConfig, Subject, TokenConfig, Users, token_secret};
+use crate::auth::{AuthConfig, Grants, Subject, TokenConfig, Users, token_secret};
 use crate::broker::config::Quota;
 use crate::record::properties::{LITE_TOPIC, SUBJECT, encode};
 use crate::record::sys_flag::TRANSACTION_COMMIT;
@@ -24,8 +25,14 @@ struct TokenWorld {
     world: World,
 }
 
+/// Returns a holder whose token grants the lite topic of its own name, which counts only with a `${grant}` policy.
 fn principal(id: &str) -> Principal {
-    Principal::Token(Arc::new(Subject { id: format!("id|{id}").into(), name: id.into() }))
+    holder(id, &format!(r#"{{"read":["inbox/{id}"],"write":["inbox/{id}"]}}"#), None)
+}
+
+fn holder(id: &str, claim: &str, issued_at: Option<Unix>) -> Principal {
+    let grants = Grants::parse(claim).expect("a valid claim");
+    Principal::Token(Arc::new(Subject { id: format!("id|{id}").into(), name: id.into(), issued_at, grants }))
 }
 
 impl TokenWorld {

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::error::ApiError;
 use crate::clock::Clock;
+use crate::jwt::KEYS_NOT_LOADED;
 use crate::server::acl::SharedAcl;
 use crate::server::http::HttpRouter;
 use crate::server::http::peer::Peer;
@@ -81,7 +82,13 @@ impl Caller {
 
     async fn with_token(self, token: &str, peer: &Peer) -> Result<Self, ApiError> {
         let verified = self.acl.verify_token(token.as_bytes()).await;
-        let token = verified.map_err(|refusal| ApiError::unauthorized(refusal.remark))?;
+        let token = verified.map_err(|refusal| {
+            if refusal.remark.ends_with(KEYS_NOT_LOADED) {
+                ApiError::unavailable(refusal.remark)
+            } else {
+                ApiError::unauthorized(refusal.remark)
+            }
+        })?;
         if let Some(reservation) = &mut peer.state().reservation {
             self.acl.admit_subject(&token, reservation)?;
         }
