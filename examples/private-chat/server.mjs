@@ -1,4 +1,4 @@
-// The backend of the notification app: it serves the page, signs users in, and issues their tokens. Messages travel
+// The chat's backend: it serves the page, signs users in, manages rooms and issues tokens. Users' messages travel
 // between the page and Skylark, and never pass through this process.
 //
 // The sign-in is a demo that accepts any name without a password. Replace it with your app's own.
@@ -9,14 +9,17 @@ import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { extname } from "node:path";
 import { parseArgs } from "node:util";
-import { loadSecrets, provision } from "./setup.mjs";
+import { connect, liteName } from "skylark-mq";
+import { openCommands } from "skylark-mq/admin";
+import { RequestError, Rooms } from "./rooms.mjs";
+import { loadSecrets, provision, ROLE } from "./setup.mjs";
 import { issueToken } from "./tokens.mjs";
 
 /** @typedef {{ status: number, body?: string | Buffer, headers?: Record<string, string> }} Reply */
 
 const CONFIG = "data/skylark.conf";
 const MAX_SESSIONS = 10_000;
-const MAX_NAME_LENGTH = 100;
+const MAX_NAME_LENGTH = 60;
 const PAGE = new URL("public/", import.meta.url);
 const PACKAGE = new URL(".", import.meta.resolve("skylark-mq"));
 const TYPES = new Map([
@@ -30,7 +33,7 @@ const { values: flags } = parseArgs({
   options: {
     port: { type: "string", default: "3000" },
     skylark: { type: "string", default: "ws://127.0.0.1:9876/ws" },
-    "token-seconds": { type: "string", default: "60" },
+    "token-seconds": { type: "string", default: "300" },
   },
 });
 const tokenSeconds = Number(flags["token-seconds"]);
@@ -39,9 +42,20 @@ const { tokenSecret, adminPassword } = loadSecrets(CONFIG);
 /** @type {Map<string, string>} The user of each session, oldest first. */
 const sessions = new Map();
 
+const admin = { accessKey: "admin", secretKey: adminPassword };
+const { operator } = await openCommands(flags.skylark, admin);
+/** @type {import("skylark-mq").Producer | undefined} */
+let producer;
+const rooms = new Rooms({
+  revokeTokens: (user) => operator.disconnectSubject(ROLE, user),
+  notify: async (user, body) => producer?.send({ topic: "inbox", lite: await liteName(user), body }),
+});
+
 const server = createServer(async (request, response) => {
-  const { status, body, headers } = await route(request).catch(() => /** @type {Reply} */ ({ status: 400 }));
-  response.writeHead(status, { "cache-control": "no-store", ...headers }).end(body);
+  const { status, body, headers } = await route(request).catch(errorReply);
+  response
+    .writeHead(status, { "content-type": "text/plain; charset=utf-8", "cache-control": "no-store", ...headers })
+    .end(body);
 });
 await once(server.listen(Number(flags.port), "127.0.0.1"), "listening");
 const origin = `http://127.0.0.1:${/** @type {import("node:net").AddressInfo} */ (server.address()).port}`;
@@ -49,6 +63,7 @@ await provision(flags.skylark, adminPassword, () => {
   console.log(`Waiting for Skylark at ${flags.skylark}. Start it in this directory:`);
   console.log(`  skylark up --config ${CONFIG} --dir data/store --origin ${origin}`);
 });
+producer = (await connect(flags.skylark, admin)).producer({ timeout: 60_000 });
 console.log(`Ready. Open ${origin}`);
 
 /**
@@ -57,7 +72,7 @@ console.log(`Ready. Open ${origin}`);
  */
 async function route({ method, url = "/", headers }) {
   const { pathname, searchParams } = new URL(url, origin);
-  const session = /(?:^|; )notifications=([\w-]+)/.exec(headers.cookie ?? "")?.[1] ?? "";
+  const session = /(?:^|; )chat=([\w-]+)/.exec(headers.cookie ?? "")?.[1] ?? "";
   const user = sessions.get(session);
   // Other sites must not sign a visitor in or out, or obtain a token.
   if (method !== "GET" && headers.origin !== origin) return { status: 403, body: `Open the app at ${origin}.` };
@@ -65,15 +80,49 @@ async function route({ method, url = "/", headers }) {
     case "GET /session":
       return { status: 200, body: JSON.stringify({ user, skylark: flags.skylark }) };
     case "POST /session":
-      return signIn(searchParams.get("user") ?? "");
+      return signIn(parseName(searchParams.get("user")));
     case "DELETE /session":
       sessions.delete(session);
       return { status: 204 };
-    case "POST /token":
-      return user === undefined ? { status: 401 } : { status: 200, body: issueToken(user, tokenSecret, tokenSeconds) };
-    default:
-      return serveFile(pathname === "/" ? "/index.html" : pathname);
   }
+  if (method === "GET" && pathname !== "/rooms") return serveFile(pathname === "/" ? "/index.html" : pathname);
+  if (user === undefined) return { status: 401, body: "Your session has ended. Sign in again." };
+  const room = searchParams.get("room") ?? "";
+  switch (`${method} ${pathname}`) {
+    case "POST /token": {
+      const grants = rooms.of(user).map(({ id }) => `rooms/${id}`);
+      return { status: 200, body: issueToken(user, tokenSecret, tokenSeconds, grants) };
+    }
+    case "GET /rooms":
+      return { status: 200, body: JSON.stringify(rooms.of(user)) };
+    case "POST /rooms":
+      return { status: 201, body: rooms.create(user, parseName(searchParams.get("name"))) };
+    case "POST /members":
+      rooms.add(user, room, parseName(searchParams.get("user")));
+      return { status: 204 };
+    case "DELETE /members":
+      await rooms.remove(user, room, parseName(searchParams.get("user")));
+      return { status: 204 };
+    default:
+      return { status: 404 };
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @returns {Reply}
+ */
+function errorReply(error) {
+  if (error instanceof RequestError) return { status: error.status, body: error.message };
+  console.error(error);
+  return { status: 500, body: "The request failed. See the backend's log." };
+}
+
+/** @param {string | null} value */
+function parseName(value) {
+  const name = value?.trim();
+  if (name && name.length <= MAX_NAME_LENGTH && !/\p{Cc}/u.test(name)) return name;
+  throw new RequestError(400, `Enter a name of 1 to ${MAX_NAME_LENGTH} printable characters.`);
 }
 
 /**
@@ -81,13 +130,10 @@ async function route({ method, url = "/", headers }) {
  * @returns {Reply}
  */
 function signIn(user) {
-  if (user === "" || user.length > MAX_NAME_LENGTH) {
-    return { status: 400, body: `Enter a name of 1 to ${MAX_NAME_LENGTH} characters.` };
-  }
   if (sessions.size >= MAX_SESSIONS) sessions.delete(sessions.keys().next().value ?? "");
   const session = randomUUID();
   sessions.set(session, user);
-  return { status: 204, headers: { "set-cookie": `notifications=${session}; HttpOnly; SameSite=Strict` } };
+  return { status: 204, headers: { "set-cookie": `chat=${session}; HttpOnly; SameSite=Strict` } };
 }
 
 /**
@@ -97,7 +143,7 @@ function signIn(user) {
  * @returns {Promise<Reply>}
  */
 async function serveFile(path) {
-  const [, inPackage, name] = /^\/(skylark-mq\/)?((?:wasm\/)?\w[\w.-]*)$/.exec(path) ?? [];
+  const [, inPackage, name] = /^\/(skylark-mq\/)?((?:\w+\/)?\w[\w.-]*)$/.exec(path) ?? [];
   const type = TYPES.get(extname(path));
   const body = name && type && (await readFile(new URL(name, inPackage ? PACKAGE : PAGE)).catch(() => undefined));
   return body && type ? { status: 200, body, headers: { "content-type": type } } : { status: 404 };

@@ -8,7 +8,7 @@ import { ConnectionError, connect } from "skylark-mq";
 import { openCommands } from "skylark-mq/admin";
 import { AUDIENCE, ISSUER } from "./tokens.mjs";
 
-const ROLE = "web-user";
+export const ROLE = "web-user";
 const RETRY_MS = 250;
 
 /**
@@ -37,7 +37,7 @@ export function loadSecrets(path) {
 }
 
 /**
- * Waits until Skylark runs, then creates the topic and the role unless they exist.
+ * Waits until Skylark runs, then creates the topics and the role unless they exist.
  *
  * @param {string} url
  * @param {string} adminPassword
@@ -53,8 +53,12 @@ export async function provision(url, adminPassword, onWait = () => undefined) {
   // biome-ignore lint/suspicious/noTemplateCurlyInString: Skylark replaces the placeholder with the token's user.
   await operator.grant(ROLE, ["Topic:inbox/${sub}"], ["Sub"]);
   await operator.grant(ROLE, ["Topic:inbox/*"], ["Pub"]);
+  // biome-ignore lint/suspicious/noTemplateCurlyInString: The placeholder matches the rooms that the token names.
+  await operator.grant(ROLE, ["Topic:rooms/${grant}"], ["Pub", "Sub"]);
   const attributes = { "message.type": "LITE", "reserve.time": "24" };
-  await operator.applyTopic(await operator.planTopic("inbox", { attributes }, { create: true }));
+  for (const topic of ["inbox", "rooms"]) {
+    await operator.applyTopic(await operator.planTopic(topic, { attributes }, { create: true }));
+  }
 }
 
 /**

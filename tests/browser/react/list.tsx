@@ -13,7 +13,7 @@ export interface ListProps {
   readonly token?: string | null;
 }
 
-/** What the hooks returned in each render. */
+/** The hooks' results in each render. */
 export const renders: { user: ListProps["user"]; client: Client | undefined; values: unknown[] }[] = [];
 
 export function List({ url, topic, options, user, token = null }: ListProps): ReactElement {

@@ -36,7 +36,7 @@ export interface MessageList<T = string> extends Subscription {
   readonly items: readonly MessageItem<T>[];
   /** The latest gap. If it is set, messages may be missing from the list. */
   readonly gap?: Gap | undefined;
-  /** Whether older messages may exist and the list has room for them. */
+  /** Whether older messages may exist and the list is not full. */
   readonly hasOlder: boolean;
   /** Whether `loadOlder` is running. Further calls do nothing until it finishes. */
   readonly loadingOlder: boolean;
