@@ -15,8 +15,12 @@ export function subjectOf(claims: object, names: unknown = "sub"): string {
   return values.join("/");
 }
 
-/** A name with dots is a claim of its own, such as a URL, or else a path. */
-function claim(claims: unknown, name: string): unknown {
-  const field = (value: unknown, key: string): unknown => (value as Record<string, unknown> | undefined)?.[key];
-  return field(claims, name) ?? name.split(".").reduce(field, claims);
+/** A dot in `path` is part of a name, such as a URL, or selects a member. */
+function claim(claims: unknown, path: string): unknown {
+  let found: unknown;
+  for (const [key, value] of Object.entries(claims ?? {})) {
+    if (key === path) return value;
+    if (path.startsWith(`${key}.`)) found ??= claim(value, path.slice(key.length + 1));
+  }
+  return found;
 }
