@@ -203,6 +203,24 @@ describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
     assert.match(stdout, /^# pass [1-9]/m);
   });
 
+  test("a JavaScript broker applies the rules for claims and rooms", async (t) => {
+    const policies = [
+      { resource: "Topic:*", actions: ["Create", "Get"] },
+      { resource: `Topic:rooms/\${grant}`, actions: ["Pub"] },
+    ];
+    const tokens = { secret: SECRET, requiredClaims: "azp=web", subjectClaims: "uid", policies };
+    const host = await start(t, "workerd", { tokens });
+    await assert.rejects(connect(t, host), /azp claim .* tokens.requiredClaims/);
+    const token = tokenFor("alice", 600, { azp: "web", uid: "7", skylark: { write: ["rooms/a"] } });
+    const client = await connect(t, host, { token });
+    assert.equal(client.subject, "7");
+    await client.admin.createTopic("rooms");
+    await client.producer().send({ topic: "rooms", lite: "a", body: "x" });
+    await assert.rejects(client.producer().send({ topic: "rooms", lite: "b", body: "x" }), {
+      codeName: "NO_PERMISSION",
+    });
+  });
+
   test("the entry points for pages do not load the hosts' code", () => {
     for (const entry of ["index.js", "inline.js", "tab.js", "tab-worker.js", "commands.js"]) {
       // Only a client whose outbox has the `storage` option loads the SQLite modules.

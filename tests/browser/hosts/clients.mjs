@@ -22,9 +22,10 @@ export const OPEN_ACCESS = {
  *
  * @param {string} sub
  * @param {number} [seconds] The token's lifetime.
+ * @param {object} [claims]
  */
-export function tokenFor(sub, seconds = 600) {
-  const signed = encode({ alg: "HS256" }, { sub, exp: Date.now() / 1000 + seconds });
+export function tokenFor(sub, seconds = 600, claims = {}) {
+  const signed = encode({ alg: "HS256" }, { sub, exp: Date.now() / 1000 + seconds, ...claims });
   return `${signed}.${createHmac("sha256", SECRET).update(signed).digest("base64url")}`;
 }
 
