@@ -1,11 +1,26 @@
 // RocketMQ's own port, for Node: Apache's servers have no other.
 
+import type { NonEmpty } from "./address-list.js";
+import type { WayOptions } from "./connect-types.js";
 import { UsageError } from "./errors.js";
 import { builtin, NodeLink, type Socket } from "./node-link.js";
 import type { NodeTlsOptions } from "./tls.js";
+import type { Runtime, Way } from "./way.js";
 
-/** Returns the host:port of a tcp:// URL. */
-export function tcpAddress(url: string): string {
+/** Returns the way to the NameServers at tcp:// URLs. */
+export async function throughTcp(urls: NonEmpty<string>, options: WayOptions, tls: () => Promise<NodeTlsOptions | undefined>): Promise<Way> {
+  if (options.resolve !== undefined) {
+    throw new UsageError("cannot connect: the resolve option does not apply to tcp://; remove it");
+  }
+  if ((globalThis as Runtime).process?.versions?.node === undefined) {
+    throw new UsageError("cannot connect: tcp:// requires Node; use the ws:// URL of a Skylark server or gateway");
+  }
+  const [first, ...others] = urls;
+  const namesrvs = [tcpAddress(first), ...others.map(tcpAddress)] as const;
+  return { namesrvs, shown: `tcp://${namesrvs[0]}`, advice: "", dial: await dialer(await tls()) };
+}
+
+function tcpAddress(url: string): string {
   const { hostname, port } = URL.canParse(url) ? new URL(url) : { hostname: "", port: "" };
   if (hostname === "" || port === "") {
     throw new UsageError(`cannot connect: "${url}" has no host or port; use a URL such as tcp://127.0.0.1:9876`);
@@ -14,7 +29,7 @@ export function tcpAddress(url: string): string {
 }
 
 /** Opens connections to host:port, with TLS if `tls` is given. */
-export async function dialer(tls: NodeTlsOptions | undefined): Promise<(address: string) => object> {
+async function dialer(tls: NodeTlsOptions | undefined): Promise<(address: string) => object> {
   const net = await builtin<{ connect(options: object): Socket }>(tls === undefined ? "node:net" : "node:tls");
   return (address) => {
     const [, name = "", port] = /^(.*):(\d+)$/.exec(address) ?? [];

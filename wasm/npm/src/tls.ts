@@ -4,6 +4,7 @@ import { UsageError } from "./errors.js";
 import { builtin } from "./node-link.js";
 import type { Pem, TlsOptions } from "./tls-types.js";
 import type { ConnectOptions } from "./types.js";
+import { warnOnce } from "./warn-once.js";
 
 /** The options for `tls.connect` and `https.request`. */
 export interface NodeTlsOptions {
@@ -40,6 +41,17 @@ export async function parseTls({ tls, ca: topLevelCa }: Pick<ConnectOptions, "tl
     );
   }
   return options;
+}
+
+/** Warns if the options do not apply to `url`. `isBuiltIn` means that the package's WebSocket for Node is in use. */
+export function warnIfIgnored(options: Pick<ConnectOptions, "tls" | "ca">, url: string, isBuiltIn: boolean): void {
+  if (url.startsWith("ws:")) {
+    warnOnce("the tls and ca options do not encrypt a ws:// connection; use a wss:// URL");
+  } else if (!isBuiltIn && (options.tls !== true || options.ca !== undefined)) {
+    warnOnce(
+      "ignoring the tls and ca options, which apply only to the package's WebSocket for Node; configure the runtime or your WebSocket class",
+    );
+  }
 }
 
 function pemText(pem: Pem, option: string): string {

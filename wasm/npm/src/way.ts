@@ -8,7 +8,6 @@ import type { Hello, WayOptions } from "./connect-types.js";
 import { UsageError } from "./errors.js";
 import type { NodeTlsOptions } from "./tls.js";
 import type { Port, WebSocketConstructor } from "./types.js";
-import { warnOnce } from "./warn-once.js";
 
 /** The virtual address of a tab cluster's NameServer. */
 export const TAB_NAMESRV = "10.0.0.1:9876";
@@ -41,32 +40,27 @@ export interface Ended {
   readonly ended: string;
 }
 
-interface Runtime {
+export interface Runtime {
   readonly process?: { readonly versions?: { readonly node?: string } };
   readonly navigator?: { readonly userAgent?: string };
 }
 
 /** Returns the way to the NameServers at one or more URLs. Opens no connection. */
-export function throughNetwork(
+export async function throughNetwork(
   to: string | readonly string[],
   options: WayOptions,
   node: NodeTransports,
 ): Promise<Way> {
   const urls = parseAddresses(to);
-  return (isTcp(urls[0]) ? throughTcp : throughWebSockets)(urls, options, node);
+  if (isTcp(urls[0])) return (await node.tcp()).throughTcp(urls, options, () => nodeTls(options, node));
+  return throughWebSockets(urls, options, node);
 }
 
 async function throughWebSockets(urls: NonEmpty<string>, options: WayOptions, node: NodeTransports): Promise<Way> {
   const routes = new WebSocketRoutes(urls, options.resolve);
   const [{ namesrv, shown }, ...others] = routes.endpoints;
   const isBuiltIn = options.WebSocket === undefined && isNode();
-  if (wantsTls(options) && shown.startsWith("ws:")) {
-    warnOnce("the tls and ca options do not encrypt a ws:// connection; use a wss:// URL");
-  } else if (wantsTls(options) && !isBuiltIn && (options.tls !== true || options.ca !== undefined)) {
-    warnOnce(
-      "ignoring the tls and ca options, which apply only to the package's WebSocket for Node; configure the runtime or your WebSocket class",
-    );
-  }
+  if (wantsTls(options)) (await node.tls()).warnIfIgnored(options, shown, isBuiltIn);
   const open = isBuiltIn
     ? await (await node.websocket()).dialer(shown.startsWith("wss:") ? await nodeTls(options, node) : undefined)
     : opener(options.WebSocket);
@@ -101,19 +95,6 @@ function isNode(): boolean {
   const { process, navigator } = globalThis as Runtime;
   // Node 20 has no navigator.
   return process?.versions?.node !== undefined && (navigator?.userAgent ?? "Node.js").startsWith("Node.js");
-}
-
-async function throughTcp(urls: NonEmpty<string>, options: WayOptions, node: NodeTransports): Promise<Way> {
-  if (options.resolve !== undefined) {
-    throw new UsageError("cannot connect: the resolve option does not apply to tcp://; remove it");
-  }
-  if ((globalThis as Runtime).process?.versions?.node === undefined) {
-    throw new UsageError("cannot connect: tcp:// requires Node; use the ws:// URL of a Skylark server or gateway");
-  }
-  const { dialer, tcpAddress } = await node.tcp();
-  const [first, ...others] = urls;
-  const namesrvs = [tcpAddress(first), ...others.map(tcpAddress)] as const;
-  return { namesrvs, shown: `tcp://${namesrvs[0]}`, advice: "", dial: await dialer(await nodeTls(options, node)) };
 }
 
 /** Returns the way to a tab cluster. Each connection is a new channel, whose other end is posted on `given`. */
