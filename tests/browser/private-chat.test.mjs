@@ -162,9 +162,14 @@ async function signIn(user, width = 1400) {
   frames.set(page, []);
   page.on("websocket", (socket) => socket.on("framereceived", ({ payload }) => frames.get(page).push(payload)));
   page.on("pageerror", (error) => errors.push(error.message));
+  // Only one user fills in the form, because it costs a second page load.
+  const usesForm = user === BOB;
+  if (!usesForm) await post(page, `/session?user=${user}`);
   await page.goto(origin);
-  await page.getByLabel("Name").fill(user);
-  await page.getByRole("button", { name: "Sign in" }).click();
+  if (usesForm) {
+    await page.getByLabel("Name").fill(user);
+    await page.getByRole("button", { name: "Sign in" }).click();
+  }
   await page.getByRole("status").getByText("Live").waitFor();
   return page;
 }
