@@ -73,7 +73,8 @@ async function generate(out) {
   });
   app.converter.on(Converter.EVENT_RESOLVE_BEGIN, ({ project }) => {
     for (const module of project.getReflectionsByKind(ReflectionKind.Module)) {
-      module.name = entryPoints().find(({ file }) => file === module.name)?.specifier ?? module.name;
+      module.name =
+        entryPoints().find(({ file }) => file.replace(/\/index$/, "") === module.name)?.specifier ?? module.name;
     }
   });
   app.renderer.on(PageEvent.END, (page) => {

@@ -12,15 +12,15 @@ import { isCloudflareWorker } from "./runtime.js";
 import { TokenSource } from "./token.js";
 import type { ConnectOptions, Port, TokenConnectOptions } from "./types.js";
 import { warnUnknown } from "./unknown-options.js";
-import { type NodeTransports, throughNetwork, throughPort, type Way } from "./way.js";
+import { throughNetwork, throughPort, type Way } from "./way.js";
 
 /** `connect`, with a way to load the module. */
-export async function connectWith(load: Load, to: string | readonly string[] | Port, options: ConnectOptions | TokenConnectOptions = {}): Promise<WasmClient> {
-  const connect = (): Promise<WasmClient> => connectOnce(load, to, options);
+export async function connectWith(load: Load, to: string | readonly string[] | Port, options: ConnectOptions | TokenConnectOptions = {}, parts = LAZY_PARTS): Promise<WasmClient> {
+  const connect = (): Promise<WasmClient> => connectOnce(load, to, options, parts);
   return options.wait ? retryConnect(connect, options) : connect();
 }
 
-async function connectOnce(load: Load, to: string | readonly string[] | Port, options: ConnectOptions | TokenConnectOptions): Promise<WasmClient> {
+async function connectOnce(load: Load, to: string | readonly string[] | Port, options: ConnectOptions | TokenConnectOptions, parts: typeof LAZY_PARTS): Promise<WasmClient> {
   const { signal, clientId = randomId(), timeout = 3000 } = options;
   warnUnknown("connect", options, CONNECT_OPTIONS);
   signal?.throwIfAborted();
@@ -28,11 +28,11 @@ async function connectOnce(load: Load, to: string | readonly string[] | Port, op
     throw new UsageError(`invalid timeout: expected milliseconds (more than 0), got ${timeout}`);
   }
   if (options.on !== undefined && typeof options.on !== "function") throw new UsageError("invalid option on: expected a function");
-  const hooks = options.hooks === undefined || options.hooks === null ? {} : (await import("./hooked-producer.js")).parseHooks(options.hooks);
+  const hooks = options.hooks === undefined || options.hooks === null ? {} : (await parts.hooks()).parseHooks(options.hooks);
   const port = typeof to === "string" || Array.isArray(to) ? undefined : (to as Port);
   const usesTokens = options.token !== undefined;
   if (usesTokens && (options.accessKey || options.secretKey)) throw new UsageError("cannot connect: both token and accessKey are set; use only one of them");
-  const way = await wayTo(to, options);
+  const way = await wayTo(to, options, parts);
   if (usesTokens && port !== undefined) throw new UsageError("cannot connect: a tab cluster does not verify tokens; remove the token option");
   const advice = usesTokens && way.advice !== "" ? PAGE_WITH_TOKEN : way.advice;
   const loading = Promise.all([load(options.wasm as WebAssembly.Module | undefined), usesTokens ? TokenSource.open(options.token, signal) : undefined]);
@@ -66,24 +66,26 @@ async function connectOnce(load: Load, to: string | readonly string[] | Port, op
   }
 }
 
-/** Loads the transports for Node only when an address needs them. */
-const LAZY_TRANSPORTS: NodeTransports = {
+/** Loads code only when an address or an option needs it. */
+export const LAZY_PARTS = {
+  hooks: () => import("./hooked-producer.js"),
+  sign: () => import("./sign.js"),
   websocket: () => import("./websocket.js"),
   tcp: () => import("./tcp.js"),
   tls: () => import("./tls.js"),
 };
 
 /** Returns the way to the cluster at `to`. Its connections sign requests if `options` has a key pair. */
-export async function wayTo(to: string | readonly string[] | Port, options: WayOptions): Promise<Way> {
+export async function wayTo(to: string | readonly string[] | Port, options: WayOptions, parts = LAZY_PARTS): Promise<Way> {
   const { accessKey, secretKey } = options;
   if ((accessKey ?? "") === "" !== ((secretKey ?? "") === "")) {
     throw new UsageError("cannot connect: incomplete credentials; pass both accessKey and secretKey, or neither");
   }
   if (typeof to !== "string" && !Array.isArray(to)) return throughPort(to as Port);
   warnUnknown("tls", options.tls, TLS_OPTIONS);
-  const way = await throughNetwork(to, options, LAZY_TRANSPORTS);
+  const way = await throughNetwork(to, options, parts);
   if (accessKey && secretKey) {
-    const { signer } = await import("./sign.js");
+    const { signer } = await parts.sign();
     const [sign, dial] = [await signer(text(accessKey, "accessKey"), text(secretKey, "secretKey")), way.dial];
     way.dialUnsigned = dial;
     way.dial = (address) => sign(dial(address));

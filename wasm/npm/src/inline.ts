@@ -1,8 +1,11 @@
 // skylark-mq/inline: the same, with the wasm module inside the script, for bundles of one file and places that
 // cannot fetch. Larger by a third of the module.
 
-import { connectWith } from "./connect.js";
+import { connectWith, LAZY_PARTS } from "./connect.js";
+import * as hooks from "./hooked-producer.js";
 import { bytesOf, type Client as Glue, type Load, start } from "./load.js";
+import * as sign from "./sign.js";
+import * as tls from "./tls.js";
 import type { Client, ConnectOptions, Port, TokenClient, TokenConnectOptions, TokenProvider } from "./types.js";
 import { base64 } from "./wasm/client.inline.js";
 import * as glue from "./wasm/client.js";
@@ -24,7 +27,8 @@ export function connect(url: string | readonly string[], options: TokenConnectOp
  */
 export function connect(url: string | readonly string[] | Port, options?: ConnectOptions | TokenConnectOptions): Promise<Client>;
 export function connect(url: string | readonly string[] | Port, options?: ConnectOptions | TokenConnectOptions): Promise<Client> {
-  return connectWith(load, url, options);
+  // A service worker cannot use `import()`.
+  return connectWith(load, url, options, { ...LAZY_PARTS, hooks: async () => hooks, sign: async () => sign, tls: async () => tls });
 }
 
 export { BodyError, ConnectionError, RefusedError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
