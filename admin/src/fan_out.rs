@@ -12,7 +12,7 @@ use serde_json::Value;
 use skylark_core::sorted::sort;
 use skylark_core::wire::body::{BrokerData, ClusterInfo};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{Admin, Auth, Request};
+use skylark_core::wire::request::{Admin, Auth, Namesrv, Request};
 
 use crate::cluster::properties;
 use crate::{CommandError, Invocation, Transport, no_brokers, pluralize};
@@ -56,6 +56,19 @@ impl FanOut {
         fan_out.other_masters = others.iter().filter_map(master).collect();
         for broker in &selected {
             fan_out.add_replicas(cmd, broker).await;
+        }
+        let mut known: BTreeSet<String> = selected.into_iter().chain(others).map(|broker| broker.name).collect();
+        for namesrv in fan_out.namesrvs.clone() {
+            // Apache's NameServer does not remember stopped brokers.
+            let response = cmd.request(&namesrv, &Request::Namesrv(Namesrv::Departed)).await;
+            let Ok(Value::Array(departed)) = response.and_then(|response| response.json()) else { continue };
+            let departed = departed.iter().filter(|broker| cluster.is_none_or(|cluster| broker["cluster"] == cluster));
+            for name in departed.filter_map(|broker| broker["name"].as_str()) {
+                if known.insert(name.into()) {
+                    let reason = "it is down; start it, or retire it with `skylark status --forget`";
+                    fan_out.miss(name.into(), CommandError::Failed(reason.into()));
+                }
+            }
         }
         Ok(fan_out)
     }
@@ -112,7 +125,7 @@ impl FanOut {
         }
         if broker.master().is_none() {
             let reason = if is_raft {
-                "the Raft group has no leader; start a majority of its nodes"
+                "the Raft group has no leader; wait for the election, or start a majority of its nodes"
             } else {
                 "the master is not registered; start it, or promote a slave"
             };

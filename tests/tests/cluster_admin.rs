@@ -86,6 +86,29 @@ fn changes_reach_masters_slaves_and_namesrvs_and_can_be_repeated() {
 }
 
 #[test]
+fn disconnect_names_a_stopped_broker_even_without_cluster_permissions() {
+    let tmp = TempDir::new();
+    let namesrv = Server::start_role(&tmp, "namesrv", "ns", AUTH);
+    let address = &*namesrv.namesrv;
+    let [_running, stopped] = ["a", "b"].map(|name| start_broker(&tmp, name, address, &format!("brokerName={name}\n")));
+    for line in ["createUser -u web -p s3cret", "createAcl -s User:web -r Namespace:web -a Delete"] {
+        admin(address, line).expect(line);
+    }
+    let gone = stopped.broker.clone();
+    stopped.kill();
+    wait_for("the broker to leave", Duration::from_mins(1), || {
+        admin(address, "departedBrokers").ok().filter(|list| list.contains(&gone))
+    });
+    let args = "user disconnect web alice --access-key web --secret-key s3cret -n".split(' ');
+    let output = Command::new(binary()).args(args).arg(address).output().expect("run skylark");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && error.contains("done on a") && error.contains("Missed b: it is down"),
+        "{error}"
+    );
+}
+
+#[test]
 fn namesrvs_without_authentication_are_skipped() {
     let tmp = TempDir::new();
     let (first, second) =

@@ -86,6 +86,18 @@ impl TokenConfig {
     pub fn is_enabled(&self) -> bool {
         self.secret.0.is_some() || !self.jwks.is_empty()
     }
+
+    /// Refuses a disconnect that could match no token. `subject` is an ID, or a subject name that starts with `_`.
+    pub(crate) fn check_disconnect(&self, user: &str, subject: &str) -> Result<(), String> {
+        let Self { role, subject_claims, .. } = self;
+        if !role.is_empty() && user != role {
+            return Err(format!("the token role of this server is {role} (tokenRole); name that user"));
+        }
+        if !subject.starts_with('_') && subject.split('/').count() < subject_claims.split(',').count() {
+            return Err(format!("a subject consists of the claims {subject_claims}; join their values with /"));
+        }
+        Ok(())
+    }
 }
 
 /// The shared key for HS256 tokens. Neither `Display` nor `Debug` reveals it (SEC-13).

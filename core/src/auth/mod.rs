@@ -126,9 +126,8 @@ impl AccessControl {
     /// Handles a user or ACL request. A query returns the response body. An update replaces `access` and returns
     /// `None`. On an error, nothing changes.
     pub fn handle(access: &mut Arc<Self>, request: &Auth<'_>, now: Unix) -> Result<Option<Vec<u8>>, Refusal> {
-        let role = &access.config.tokens.role;
-        if matches!(request, Auth::DisconnectSubject { name, .. } if !role.is_empty() && name != role) {
-            return Err(denied(format!("the token role of this server is {role} (tokenRole); name that user")));
+        if let Auth::DisconnectSubject { name, subject } = request {
+            access.config.tokens.check_disconnect(name, subject).map_err(denied)?;
         }
         let mut updated = Self::clone(access);
         let body = updated.users.handle(request, now)?;
@@ -349,7 +348,8 @@ impl AccessControl {
         let user = match principal {
             Principal::Token(subject) => {
                 let (name, role) = self.token_role()?;
-                if role.disconnects.get(&*subject.id).is_some_and(|at| subject.issued_at <= Some(*at)) {
+                let disconnect = role.disconnects.get(&*subject.id).max(role.disconnects.get(&*subject.name));
+                if disconnect.is_some_and(|at| subject.issued_at <= Some(*at)) {
                     let reason = "token refused: its subject was disconnected, and its iat claim is missing or earlier; connect again with a new token";
                     return Err(denied(reason));
                 }

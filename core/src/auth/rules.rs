@@ -216,7 +216,9 @@ fn check_namesrv(
     require: &mut dyn FnMut(Resource<'_>, Actions) -> Result,
 ) -> Result {
     let (cluster, actions) = match request {
-        Namesrv::GetKv { .. } | Namesrv::ListKv { .. } | Namesrv::Config | Namesrv::Departed => (cluster, GET),
+        Namesrv::GetKv { .. } | Namesrv::ListKv { .. } | Namesrv::Config => (cluster, GET),
+        // Whoever changes all brokers must learn which ones the change misses.
+        Namesrv::Departed => return Ok(()),
         Namesrv::ClusterTopics { cluster } => (*cluster, GET_OR_LIST),
         Namesrv::SystemTopics | Namesrv::UnitTopics | Namesrv::UnitSubTopics | Namesrv::UnitSubOnlyTopics => {
             (cluster, GET_OR_LIST)

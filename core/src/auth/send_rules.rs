@@ -12,7 +12,7 @@ use crate::wire::codes::Code;
 use crate::wire::light::{LiteTopic, is_valid_lite_name};
 use crate::wire::names::RETRY_PREFIX;
 use crate::wire::reply::Refusal;
-use crate::wire::request::{Auth, ProducerRequest, Request, SendMessage};
+use crate::wire::request::{Auth, Namesrv, ProducerRequest, Request, SendMessage};
 
 type Require<'a> = dyn FnMut(Resource<'_>, Actions) -> Result<(), Refusal> + 'a;
 
@@ -82,6 +82,7 @@ pub(super) fn check_token_holder(
         // A recall names a message only by a key that the sender chooses, so its owner is unknown.
         Request::Producer(ProducerRequest::Recall { .. }) => return refuse("recall messages"),
         Request::Auth(Auth::DisconnectSubject { .. }) => return refuse("disconnect a subject"),
+        Request::Namesrv(Namesrv::Departed) => return require(Resource(ResourceKind::Cluster, cluster), Actions::GET),
         Request::Send(send) => send,
         Request::SendReply(send) => {
             let (topic, actions) = topic_permission(send.topic, cluster, Actions::PUB);

@@ -57,7 +57,7 @@ enum UserCommand {
     Disconnect {
         #[command(flatten)]
         target: Target,
-        /// The tokens' `sub` claim, or the values of tokenSubjectClaims joined by `/`.
+        /// The tokens' `sub` claim, the values of tokenSubjectClaims joined by `/`, or the subject name.
         subject: String,
     },
 }

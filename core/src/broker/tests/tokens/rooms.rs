@@ -84,7 +84,8 @@ fn disconnect_refuses_a_subjects_earlier_tokens_until_they_have_expired() {
     assert_eq!(tokens.map(|token| access.is_active(&token)), [false, false, true]);
     assert_eq!(Users::decode(&access.users().to_file()).as_ref(), Ok(access.users()));
     world.world.tick(25 * 3_600_000);
-    world.ok(OPERATOR, disconnect("web", "carol"));
+    world.ok(OPERATOR, disconnect("web", "bob"));
+    assert_eq!(world.world.closed.last(), Some(&BOB), "a subject's name works like its ID");
     assert!(!contains(&world.world.broker.tables.access.users().to_file(), "alice"));
 }
 
@@ -113,4 +114,10 @@ fn token_holder_cannot_send_a_body_that_readers_cannot_decompress() {
         world.assert_refused(ALICE, send, Code::MESSAGE_ILLEGAL, "compression is corrupt");
         world.advance(5);
     }
+}
+
+#[test]
+fn disconnect_needs_every_claim_of_the_subject() {
+    let config = TokenConfig { subject_claims: "tenant,sub".into(), ..TokenConfig::default() };
+    assert_eq!(["7", "a/7"].map(|subject| config.check_disconnect("web", subject).is_ok()), [false, true]);
 }
