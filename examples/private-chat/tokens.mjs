@@ -21,7 +21,7 @@ export function issueToken(user, secret, seconds, grants) {
     iss: ISSUER,
     aud: AUDIENCE,
     // After `disconnectSubject`, Skylark accepts only tokens with a later `iat`.
-    iat: Math.floor(now),
+    iat: now,
     exp: Math.ceil(now) + seconds,
     skylark: grants && { read: grants, write: grants },
   };

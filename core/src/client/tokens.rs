@@ -173,6 +173,9 @@ impl Client {
         // Retry more often as the expiry approaches, for a provider that renews its token at the last moment.
         if now.mono < tokens.expires_at && !tokens.is_refused {
             backoff = backoff.min(tokens.expires_at.ms_since(now.mono) / 2).max(MIN_DELAY_MS);
+        } else if tokens.is_refused {
+            // After a disconnect, servers refuse every token whose `iat` is the same second.
+            backoff = backoff.max(1000);
         }
         tokens.due_at = now.mono.plus_ms(backoff + self.random.below(backoff as usize / 2) as u64);
         (tokens.failures, tokens.failed_at) = (tokens.failures.saturating_add(1), now.mono);

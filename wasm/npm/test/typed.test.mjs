@@ -100,3 +100,7 @@ test("a value that does not survive JSON, and wrong arguments, are refused", asy
   await assert.rejects(dates.send({}), /call send\(client, data\)/);
   assert.throws(() => defineTopic("t", { id: z.string() }), /Standard Schema/);
 });
+
+test("a topic parses a message of the HTTP client", async () => {
+  assert.deepEqual(await defineTopic("t", SCHEMAS.zod).parse({ body: '{"id":"7"}' }), { id: 7 });
+});

@@ -281,3 +281,11 @@ fn connection_that_closes_during_a_refresh_names_the_token() {
     let error = device.world.sent(id).unwrap_err();
     assert!(error.message.contains("the token may have expired"), "{error}");
 }
+
+#[test]
+fn refused_token_is_replaced_in_a_later_second() {
+    let mut device = Device::new(Box::new(|_| Some(Ok("alice.0".into()))));
+    device.send(OutgoingMessage::new("T", "x"), 5_000);
+    device.advance(5_000);
+    assert!(device.calls[1] - device.calls[0] >= 1_000, "{:?}", device.calls);
+}

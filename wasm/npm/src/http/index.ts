@@ -6,7 +6,7 @@
 
 import { HttpError } from "./error.js";
 import { readEvents } from "./events.js";
-import { isTokenRefused } from "./retry.js";
+import { isTokenRefused, schedule } from "./retry.js";
 import { Stream } from "./stream.js";
 import { Transport, topicPath } from "./transport.js";
 import type { HistoryOptions, HistoryPage, HttpClient, HttpClientOptions, SendOptions, SendResult } from "./types.js";
@@ -78,7 +78,23 @@ async function send(
     headers,
     body: typeof body === "string" || body instanceof Blob ? body : new Blob([body]),
   };
-  return await transport.call(async (signal) => (await transport.request(path, signal, init)).json(), outer);
+  // A frozen broker never responds, and its successor needs a new request. The limit allows for 5 kB/s.
+  let limit = 8000 + new Blob([init.body]).size / 5;
+  return await transport.call(async (signal) => {
+    const attempt = new AbortController();
+    const abort = (): void => attempt.abort(signal.reason);
+    signal.addEventListener("abort", abort);
+    const cancel = schedule(limit, () => {
+      limit *= 2;
+      attempt.abort(new HttpError("timeout", "no response"));
+    });
+    try {
+      return await (await transport.request(path, attempt.signal, init)).json();
+    } finally {
+      cancel();
+      signal.removeEventListener("abort", abort);
+    }
+  }, outer);
 }
 
 async function history(transport: Transport, topic: string, options: HistoryOptions): Promise<HistoryPage> {

@@ -108,7 +108,7 @@ export class Transport {
     const abort = (): void => controller.abort(outer?.reason);
     let cause: HttpError | undefined;
     const cancel = schedule(timeout, () => {
-      const message = `the call timed out after ${timeout} ms, and may have taken effect: ${cause?.message ?? "no response"}`;
+      const message = `the call timed out after ${timeout} ms (${cause?.message ?? "no complete response"}); a send may have taken effect`;
       controller.abort(new HttpError("timeout", message, { cause }));
     });
     outer?.addEventListener("abort", abort);

@@ -87,7 +87,7 @@ export interface Gap {
 
 /** Options for `subscribe`. */
 export interface SubscribeOptions extends TopicOptions {
-  /** The start. `{ last: N }` needs a lite topic, and N is at most 1,000. Default: `"last"`, for new messages only. */
+  /** The start. `{ last: N }` needs a lite topic, and N is at most 1,000. Default: `"last"`, for the messages after `onStart`. */
   from?: "first" | "last" | Date | { last: number };
   /** A saved cursor of the same topic. It overrides `from`. */
   after?: string | null | undefined;

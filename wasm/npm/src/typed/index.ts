@@ -27,13 +27,13 @@ export function defineTopic<Input, Output>(name: string, schema: Schema<Input, O
       throw new ValidationError(name, [{ message: `expected JSON: ${(error as Error).message}` }]);
     }
   };
-  const parse = (message: Pick<Message, "text">): MaybePromise<Output> => {
-    const value: unknown = convert(() => JSON.parse(message.text()));
+  const parse = (message: Pick<Message, "text"> | { body?: string }): MaybePromise<Output> => {
+    const value: unknown = convert(() => JSON.parse("text" in message ? message.text() : (message.body ?? "")));
     return validate(name, schema, value);
   };
   const encode = (data: Input, fields?: MessageFields): MaybePromise<OutgoingMessage> => {
     const body = convert(() => JSON.stringify(data));
-    return andThen(parse({ text: () => body }), () => ({ ...fields, topic: name, body }));
+    return andThen(parse({ body }), () => ({ ...fields, topic: name, body }));
   };
   return {
     name,

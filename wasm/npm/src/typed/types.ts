@@ -24,7 +24,8 @@ export interface TypedTopic<Input, Output = Input> {
   readonly name: string;
   /**
    * Sends `data` as JSON, or rejects with a `ValidationError`. The JSON is what is validated, so a `Date` counts as a
-   * string. With an asynchronous validator, await each send to keep the order.
+   * string. Fields that the schema strips are still sent, so use a strict schema to refuse them. With an asynchronous
+   * validator, await each send to keep the order.
    */
   send(
     sender: Client | Producer,
@@ -39,8 +40,8 @@ export interface TypedTopic<Input, Output = Input> {
   ): Promise<void>;
   /** Validates `data` as `send` does, and returns a message for a batch, a transaction or a request. */
   message(data: Input, fields?: MessageFields): Promise<OutgoingMessage & { body: string }>;
-  /** Returns the data of a message from another source, such as `history`, or rejects with a `ValidationError`. */
-  parse(message: Pick<Message, "text">): Promise<Output>;
+  /** Returns the data of a message from `history` or `skylark-mq/http`, or rejects with a `ValidationError`. */
+  parse(message: Pick<Message, "text"> | { body?: string }): Promise<Output>;
   /** Joins a lite group. An invalid message becomes a dead letter without retries. */
   consumer(
     client: Client,
