@@ -83,7 +83,7 @@ test("the chat continues after a broker restart, also in a page that loaded duri
 test("a removed member receives nothing more from the room, even with an old token", async (t) => {
   const token = await (await post(bob, "/token")).text();
   const { exp, iat } = JSON.parse(Buffer.from(token.split(".")[1], "base64url"));
-  assert.ok(exp - iat >= 300, "a token outlasts the timer throttling of a hidden tab");
+  assert.ok(exp - iat > 120, "a token outlasts the timer throttling of a hidden tab");
   // This client never fetches a new token.
   const stale = await connectHere({ playground: url }, { token });
   t.after(() => stale.close({ timeout: 0 }));

@@ -78,10 +78,7 @@ test("a removed member loses the room and keeps the inbox", async () => {
   rooms = [];
   await backend.onRemoved("ann", "general");
   await shows(inbox, "Removed from general");
-  await room
-    .getByRole("alert")
-    .getByText(/permission/i)
-    .waitFor();
+  await room.getByTitle(/permission/i).waitFor();
 });
 
 test("the pages close their clients when the session has ended", async () => {
