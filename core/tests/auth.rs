@@ -196,6 +196,7 @@ fn user_without_policies_is_denied_by_default_sec_4() {
         "RESUME_CHECK_HALF_MESSAGE",
         "CHECK_CLIENT_CONFIG",
         "GET_BROKER_CLUSTER_INFO",
+        "GET_DEPARTED_BROKERS",
         "UNREGISTER_CLIENT",
         "LITE_SUBSCRIPTION_CTL",
         "NOTIFY_UNSUBSCRIBE_LITE",

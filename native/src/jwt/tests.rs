@@ -129,7 +129,7 @@ fn invalid_claims_are_refused_with_the_reason() {
     assert_refused(&no_audience, &at_the_limits, "audience");
 }
 
-/// Each provider has the claims of a user's token, and a change that makes it the token of another app or of nobody.
+/// Each provider has the claims of a user's token, and a change that makes it the token of another app or a guest.
 #[test]
 fn documented_settings_admit_only_the_users_of_each_identity_provider() {
     let firebase = |provider| json!({ "sign_in_provider": provider, "tenant": "shop-a", "identities": {} });
