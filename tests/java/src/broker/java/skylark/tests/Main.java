@@ -53,6 +53,8 @@ public final class Main {
         int code = 1;
         // The broker's logging tells a long story there.
         System.setOut(new PrintStream(OutputStream.nullOutputStream()));
+        // Otherwise each listener generates an RSA key, which takes a random time and most of the startup.
+        System.setProperty("tls.server.mode", "disabled");
         try {
             new Main().run(args);
             code = 0;
