@@ -195,6 +195,7 @@ impl Lane {
         if let Some(broker) = existing.brokers.iter().find(|broker| broker.master().is_none()) {
             return Err(away(side, &broker.name));
         }
+        let source_brokers = route(cx, self.queue.side, &self.names.mapping.source.topic)?.queues.len();
         let mut home = lite_broker(&existing);
         let keeps_lite = matches!(self.names.lite, LiteRule::Keep) && !existing.brokers.is_empty();
         let is_lite = destination.lite.is_some() || keeps_lite && recorded_home(&existing).is_some();
@@ -215,7 +216,12 @@ impl Lane {
         }
         candidates.retain(|queues| is_writable(queues) && (!is_lite || home == Some(&queues.broker)));
         let spread = mix_text(self.placement.origin.unwrap_or(0), &cx.config.name) >> 1;
-        let Some(queues) = candidates.get(((spread + self.queue.id as u64) % candidates.len().max(1) as u64) as usize)
+        // A migration keeps each queue's broker and ID, so that a key's new messages follow its backlog. Many edges with
+        // one default name must not crowd the center's broker of that name.
+        let is_migration = cx.config.standalone && (side == Side::Local || source_brokers > 1);
+        let same = candidates.iter().find(|it| is_migration && it.broker == self.queue.broker);
+        let Some(queues) =
+            same.or(candidates.get(((spread + self.queue.id as u64) % candidates.len().max(1) as u64) as usize))
         else {
             let missing = "does not exist, and no broker creates topics automatically; create it, or start its broker";
             let problem = if existing.brokers.is_empty() { missing } else { "is read-only; give it write permission" };
@@ -224,7 +230,7 @@ impl Lane {
         let slot = match &destination.lite {
             Some(name) => java_hash(name).unsigned_abs().into(),
             // Queue ids are kept, unless many small sources would then crowd the first queues of a large topic.
-            None if queues.write_queues <= source_queues => self.queue.id as u64,
+            None if same.is_some() || queues.write_queues <= source_queues => self.queue.id as u64,
             None => (spread >> 16) + self.queue.id as u64,
         };
         let target = Target { broker: queues.broker.clone(), queue_id: (slot % queues.write_queues as u64) as i32 };
