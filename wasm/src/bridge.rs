@@ -31,6 +31,8 @@ extern "C" {
     fn uses_token(this: &BridgeSettings) -> bool;
     #[wasm_bindgen(method, getter, js_name = windowBytes)]
     fn window_bytes(this: &BridgeSettings) -> Option<usize>;
+    #[wasm_bindgen(method, getter, js_name = keepaliveInterval)]
+    fn keepalive_ms(this: &BridgeSettings) -> Option<u32>;
     #[wasm_bindgen(method, getter)]
     fn seed(this: &BridgeSettings) -> u64;
 
@@ -97,6 +99,7 @@ fn read_config(settings: &BridgeSettings) -> Result<BridgeConfig, ConfigError> {
         outbound: Mapping::parse_list(&settings.outbound())?,
         inbound: Mapping::parse_list(&settings.inbound())?,
         window_bytes: settings.window_bytes().unwrap_or(defaults.window_bytes),
+        keepalive_ms: settings.keepalive_ms().map_or(defaults.keepalive_ms, u64::from),
         ..defaults
     })
 }

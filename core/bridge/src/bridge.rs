@@ -60,8 +60,8 @@ impl Bridge {
         config.validate()?;
         let group = group_name(&config.name);
         let mut clusters = [
-            Cluster::new(Side::Local, &config.local, &group, mix(seed, 1), now)?,
-            Cluster::new(Side::Remote, &config.remote, &group, mix(seed, 2), now)?,
+            Cluster::new(Side::Local, &config.local, &group, config.keepalive_ms, mix(seed, 1), now)?,
+            Cluster::new(Side::Remote, &config.remote, &group, config.keepalive_ms, mix(seed, 2), now)?,
         ];
         clusters[0].routes.track(ALL_BROKERS);
         clusters[0].routes.track(TEMPLATE_TOPIC);

@@ -33,8 +33,6 @@ use crate::routes::{ALL_BROKERS, Routes};
 
 /// The silence after which a request fails and its connection is closed, in ms. Large uploads get more time.
 const REQUEST_TIMEOUT_MS: u64 = 30_000;
-/// The longest time without a request on a connection, in ms. Proxies commonly close connections after 60 s.
-const KEEPALIVE_MS: u64 = 54_000;
 /// Maximum delay before a server that refused the token is dialed again, in ms. Each attempt costs a handshake.
 const MAX_TOKEN_RETRY_MS: u64 = 300_000;
 /// Maximum delay after a refusal for a quota, in ms. The quota may be raised in the meantime.
@@ -99,6 +97,7 @@ pub struct Cluster {
     dials: Map<LinkId, Arc<str>>,
     pending: Map<Ticket, (Owner, Arc<str>)>,
     last_ticket: u64,
+    keepalive_ms: u64,
     seed: u64,
     pub notices: VecDeque<Notice>,
     pub outputs: VecDeque<Output<NoSlice>>,
@@ -175,7 +174,14 @@ pub fn describe(response: &Response<'_>) -> String {
 }
 
 impl Cluster {
-    pub fn new(side: Side, endpoint: &Endpoint, name: &str, seed: u64, now: Now) -> Result<Self, ConfigError> {
+    pub fn new(
+        side: Side,
+        endpoint: &Endpoint,
+        name: &str,
+        keepalive_ms: u64,
+        seed: u64,
+        now: Now,
+    ) -> Result<Self, ConfigError> {
         /// An interval in ms that keeps the client's periodic work from ever running.
         const NEVER_MS: u64 = 1 << 42;
         let config = ClientConfig {
@@ -200,6 +206,7 @@ impl Cluster {
             dials: Map::new(),
             pending: Map::new(),
             last_ticket: side as u64,
+            keepalive_ms,
             seed,
             notices: VecDeque::new(),
             outputs: VecDeque::new(),
@@ -222,6 +229,7 @@ impl Cluster {
         self.last_ticket += 2;
         let ticket = Ticket(self.last_ticket);
         self.pending.insert(ticket, (owner, address.clone()));
+        let keepalive_at = now.mono.plus_ms(self.keepalive_ms);
         let server = self.server(address);
         if let Some(fault) =
             server.fault.clone().filter(|_| server.conn.is_none() && now.mono < server.backoff.retry_at)
@@ -234,7 +242,7 @@ impl Cluster {
         match request {
             // A long poll proves nothing about the link, so it does not replace a keepalive.
             Request::Pull(pull) if pull.sys_flag & pull_flag::SUSPEND != 0 => timeout_ms += pull.suspend_ms as u64,
-            _ => server.keepalive_at = now.mono.plus_ms(KEEPALIVE_MS),
+            _ => server.keepalive_at = keepalive_at,
         }
         self.client.send_raw(now, address, request, body, timeout_ms, ticket.0);
         ticket

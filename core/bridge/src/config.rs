@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
+use core::ops::RangeInclusive;
 
 use skylark_core::wire::body::bridge::{MAX_NAME, MAX_TOPICS, is_valid_name};
 use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};
@@ -16,6 +17,10 @@ pub const DEFAULT_WINDOW_BYTES: usize = 32 << 20;
 pub const MIN_WINDOW_BYTES: usize = 64 << 10;
 /// The time after which the bridge gives up a dial, in ms. It allows for a proxy, TLS and WebSocket on a slow link.
 pub const CONNECT_TIMEOUT_MS: u64 = 30_000;
+/// The default for [`BridgeConfig::keepalive_ms`]. Proxies commonly close idle connections after 50 or 60 s.
+pub const DEFAULT_KEEPALIVE_MS: u64 = 45_000;
+/// The valid values of [`BridgeConfig::keepalive_ms`]. Servers close idle connections after 120 s.
+pub const KEEPALIVE_RANGE_MS: RangeInclusive<u64> = 1_000..=110_000;
 const MAX_TOPIC: usize = 127;
 /// Maximum number of mappings in each direction.
 const MAX_MAPPINGS: usize = MAX_TOPICS / 2;
@@ -37,6 +42,8 @@ pub struct BridgeConfig {
     pub inbound: Vec<Mapping>,
     /// Maximum number of message bytes in flight over all lanes. One message can exceed it.
     pub window_bytes: usize,
+    /// The longest time without a request on a connection, in ms.
+    pub keepalive_ms: u64,
     /// Whether the bridge runs outside the local broker, and so must set its retention hold as a group attribute.
     pub standalone: bool,
     /// Whether a mapping is `synced` only if the queues that were removed from its source have no messages.
@@ -89,6 +96,7 @@ impl BridgeConfig {
             outbound: Vec::new(),
             inbound: Vec::new(),
             window_bytes: DEFAULT_WINDOW_BYTES,
+            keepalive_ms: DEFAULT_KEEPALIVE_MS,
             standalone: false,
             drain: false,
         }
@@ -104,6 +112,10 @@ impl BridgeConfig {
         if self.window_bytes < MIN_WINDOW_BYTES {
             let bytes = self.window_bytes;
             return Err(ConfigError(format!("the bridge's window is {bytes} bytes; use at least {MIN_WINDOW_BYTES}")));
+        }
+        if !KEEPALIVE_RANGE_MS.contains(&self.keepalive_ms) {
+            let (ms, (min, max)) = (self.keepalive_ms, KEEPALIVE_RANGE_MS.into_inner());
+            return Err(ConfigError(format!("the bridge's keepalive interval is {ms} ms; use {min} to {max}")));
         }
         validate_mappings(&self.outbound)?;
         validate_mappings(&self.inbound)

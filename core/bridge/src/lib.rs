@@ -41,7 +41,7 @@ mod window;
 
 pub use bridge::Bridge;
 pub use config::{
-    BridgeConfig, CONNECT_TIMEOUT_MS, ConfigError, DEFAULT_WINDOW_BYTES, Endpoint, MIN_WINDOW_BYTES, Mapping, Side,
-    TopicName, group_name, validate_name,
+    BridgeConfig, CONNECT_TIMEOUT_MS, ConfigError, DEFAULT_KEEPALIVE_MS, DEFAULT_WINDOW_BYTES, Endpoint,
+    KEEPALIVE_RANGE_MS, MIN_WINDOW_BYTES, Mapping, Side, TopicName, group_name, validate_name,
 };
 pub use event::{BridgeEvent, SourceQueue};

@@ -101,6 +101,7 @@ fn invalid_settings_name_the_cause_and_no_secret() {
         ("bridge.tlsCa=ca.pem", "use tls:// or wss://"),
         ("bridge.to=tls://a\nbridge.tlsCa=missing.pem", "cannot read missing.pem"),
         ("bridge.proxy=socks5://user:hunter2@host", "an HTTP proxy"),
+        ("bridge.keepaliveInterval=30", "110000"),
         ("bridge.whenFull=block", "dropOldest"),
     ] {
         assert_rejected(&check(&format!("{valid}{extra}")), part);

@@ -27,6 +27,7 @@ const OPTION_NAMES = namesOf<BridgeOptions>({
   accessKey: true,
   secretKey: true,
   whenFull: true,
+  keepaliveInterval: true,
   tls: true,
   ca: true,
   resolve: true,
@@ -41,7 +42,7 @@ export function checkBridgeOptions(given: unknown): BridgeOptions {
   warnUnknown("tls", (given as BridgeOptions).tls, TLS_OPTIONS);
   const known = OPTION_NAMES.map((name) => [name, (given as Record<string, unknown>)[name]]);
   const options = Object.fromEntries(known) as BridgeOptions;
-  const { name, to, token, accessKey, secretKey, whenFull } = options;
+  const { name, to, token, accessKey, secretKey, whenFull, keepaliveInterval: keepalive } = options;
   if (typeof name !== "string" || !/^[\w-]{1,64}$/.test(name)) {
     throw invalid("bridge.name", '1 to 64 letters, digits, "-" or "_"');
   }
@@ -50,6 +51,9 @@ export function checkBridgeOptions(given: unknown): BridgeOptions {
   }
   if (whenFull !== undefined && whenFull !== "refuse" && whenFull !== "dropOldest") {
     throw invalid("bridge.whenFull", '"refuse" or "dropOldest"');
+  }
+  if (keepalive !== undefined && !(Number.isInteger(keepalive) && keepalive >= 1000 && keepalive <= 110_000)) {
+    throw invalid("bridge.keepaliveInterval", "milliseconds from 1000 to 110000");
   }
   if ((accessKey || secretKey) && [accessKey, secretKey].some((key) => typeof key !== "string" || key === "")) {
     throw invalid("bridge.accessKey", "both accessKey and secretKey as strings, or neither");

@@ -24,6 +24,11 @@ export interface BridgeOptions
    * oldest unsent messages.
    */
   whenFull?: "refuse" | "dropOldest" | undefined;
+  /**
+   * The time after which the bridge sends a request on an idle connection, in ms (1,000 to 110,000). Keep it below the
+   * idle timeout of any proxy. Default: 45,000.
+   */
+  keepaliveInterval?: number | undefined;
 }
 
 /** The settings of a tab cluster's bridge. It runs in a worker, which cannot call `resolve` or a `WebSocket` class. */

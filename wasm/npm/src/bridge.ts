@@ -95,6 +95,7 @@ class WasmBridge implements RunningBridge {
       secretKey: options.secretKey || undefined,
       usesToken: provideToken !== undefined,
       windowBytes: host.windowBytes,
+      keepaliveInterval: options.keepaliveInterval,
       seed,
     };
     try {

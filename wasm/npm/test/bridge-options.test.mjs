@@ -17,6 +17,7 @@ test("an invalid option is refused before anything starts, and the error names i
     [{ bridge: { ...bridge, out: ["a", "a:a"] } }, /bridge\.out: .* got "a:a" twice/],
     [{ bridge: { ...bridge, out: [] } }, /at least one topic/],
     [{ bridge: { ...bridge, whenFull: "drop" } }, /bridge\.whenFull: expected "refuse" or "dropOldest"/],
+    [{ bridge: { ...bridge, keepaliveInterval: 30 } }, /bridge\.keepaliveInterval: expected milliseconds/],
     [{ bridge: { ...bridge, accessKey: "shop" } }, /both accessKey and secretKey/],
     [{ bridge: { ...bridge, accessKey: "shop", secretKey: "s", token: () => "" } }, /either token or accessKey/],
     [{ bridge: { ...bridge, token: "Bearer x" } }, /invalid token: .*remove "Bearer "/],

@@ -174,8 +174,17 @@ fn an_idle_bridge_moves_less_than_a_megabyte_a_day() {
     let [broker, namesrv] = [broker, namesrv].map(|(bytes, writes)| bytes + writes * WRITE_OVERHEAD);
     let daily = 24 * broker + namesrv + namesrv / h.link.dials.len() * LATER_DIALS + dial_bytes;
     println!("{daily} bytes on the first day");
-    assert!(daily < 1_000_000 && h.link.longest_pause_ms < 60_000);
+    assert!(daily < 1_000_000 && h.link.longest_pause_ms < 50_000);
     assert_eq!((h.remote_connections(), h.link.dials.len(), h.bridge(0).is_caught_up()), (1, 4, true));
+}
+
+#[test]
+fn the_keepalive_interval_limits_the_silence_on_a_link() {
+    let (mut h, _, _, config) = one_way(true);
+    assert!(BridgeConfig { keepalive_ms: 0, ..config.clone() }.validate().is_err());
+    h.start(BridgeConfig { keepalive_ms: 20_000, ..config });
+    h.run(200_000);
+    assert!((19_000..21_000).contains(&h.link.longest_pause_ms), "{} ms", h.link.longest_pause_ms);
 }
 
 #[test]

@@ -2,9 +2,12 @@
 //!
 //! Invariant (SEC-13): passwords and tokens, including those in URLs, are never displayed.
 
-use skylark_bridge::{BridgeConfig, DEFAULT_WINDOW_BYTES, Endpoint, MIN_WINDOW_BYTES, Mapping, validate_name};
+use skylark_bridge::{
+    BridgeConfig, DEFAULT_KEEPALIVE_MS, DEFAULT_WINDOW_BYTES, Endpoint, KEEPALIVE_RANGE_MS, MIN_WINDOW_BYTES, Mapping,
+    validate_name,
+};
 use skylark_core::broker::{BrokerConfig, Hold, WhenLogFull};
-use skylark_core::settings::{Setting, TlsClient, bytes, file};
+use skylark_core::settings::{Setting, TlsClient, bytes, file, number};
 use skylark_core::wire::sign::{Credentials, Secret};
 
 use crate::bridge::{Access, ClusterAddress, Dialer, Proxy, RunningBridge};
@@ -26,6 +29,7 @@ pub(crate) struct BridgeSettings {
     inbound: Vec<Mapping>,
     when_full: Option<WhenLogFull>,
     window_bytes: Option<usize>,
+    keepalive_ms: Option<u64>,
     access_key: String,
     secret_key: Option<Secret>,
     token: Option<Secret>,
@@ -65,6 +69,7 @@ pub(crate) const SETTINGS: &[Setting<BridgeSettings>] = &[
     setting!("bridge.in" plain inbound = parse_mappings, format_mappings(), "Topics to copy from the remote cluster, in the form of bridge.out."),
     setting!("bridge.whenFull" plain when_full = parse_when_full, format_when_full(as_ref), "What `skylark up` does when unsent messages fill its log: `refuse` new messages, or `dropOldest`. Overrides whenLogFull."),
     setting!("bridge.windowBytes" plain window_bytes = parse_window, format_window(as_ref), "Maximum size of the messages in flight, which limits the bridge's memory."),
+    setting!("bridge.keepaliveInterval" plain keepalive_ms = parse_keepalive, format_keepalive(as_ref), "Time after which the bridge sends a request on an idle connection, in ms (1000 to 110000). Keep it below the idle timeout of any proxy."),
     setting!("bridge.accessKey" plain access_key = parse_text, format_text(), "Access key (username) for the remote cluster."),
     setting!("bridge.secretKey" secret secret_key = parse_secret, format_secret(as_ref), "Secret key (password) for bridge.accessKey."),
     setting!("bridge.token" secret token = parse_secret, format_secret(as_ref), "Token (JWT) for the remote cluster, instead of an access key. The bridge pauses when it expires."),
@@ -118,6 +123,7 @@ impl BridgeSettings {
             outbound: self.outbound.clone(),
             inbound: self.inbound.clone(),
             window_bytes: self.window_bytes.unwrap_or(DEFAULT_WINDOW_BYTES),
+            keepalive_ms: self.keepalive_ms.unwrap_or(DEFAULT_KEEPALIVE_MS),
             ..BridgeConfig::new(name, Endpoint::default(), remote)
         };
         let dialer = Dialer::remote(to, self.connector(to)?, proxy);
@@ -220,6 +226,11 @@ fn parse_window(text: &str) -> Result<Option<usize>, String> {
     optional(text, |text| bytes(text, MIN_WINDOW_BYTES as i64..=1 << 30))
 }
 
+fn parse_keepalive(text: &str) -> Result<Option<u64>, String> {
+    let (min, max) = KEEPALIVE_RANGE_MS.into_inner();
+    optional(text, |text| number(text, min.cast_signed()..=max.cast_signed()))
+}
+
 fn parse_secret(text: &str) -> Result<Option<Secret>, String> {
     optional(text, |text| Ok(Secret::new(text)))
 }
@@ -250,6 +261,10 @@ fn format_when_full(when_full: Option<&WhenLogFull>) -> String {
 
 fn format_window(bytes: Option<&usize>) -> String {
     bytes.unwrap_or(&DEFAULT_WINDOW_BYTES).to_string()
+}
+
+fn format_keepalive(ms: Option<&u64>) -> String {
+    ms.unwrap_or(&DEFAULT_KEEPALIVE_MS).to_string()
 }
 
 fn format_secret(secret: Option<&Secret>) -> String {

@@ -16,6 +16,7 @@ export interface BridgeSettings {
   readonly secretKey: string | undefined;
   readonly usesToken: boolean;
   readonly windowBytes: number | undefined;
+  readonly keepaliveInterval: number | undefined;
   /** Random bits. */
   readonly seed: bigint;
 }
