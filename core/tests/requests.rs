@@ -63,6 +63,7 @@ fn request_families_round_trip() {
         Request::Lite(Lite::List { topic: "T", prefix: Some("a"), cursor: Some(7), limit: None }),
         Request::Lane(Lane::Open { topic: "T/a", lane: "shop/0", writer: "w", durable: true }),
         Request::Lane(Lane::Read { topic: "T", lane: "a", from: 1 << 40, max: 256 }),
+        Request::Lane(Lane::Find { topic: "T", lite: "", key: "K", via: "shop", origin: "0123456789ABCDEF" }),
         Request::Lane(Lane::Mark { topic: "T", lane: "a", end: 7, position: "\"größer\"" }),
         Request::Delivery(Delivery::Ack {
             group: "G",

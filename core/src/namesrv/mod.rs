@@ -251,7 +251,8 @@ impl NameServer {
         if self.config.order_in_routes {
             route.order_conf = self.kv.get(kv::ORDER, topic).map(String::from);
         }
-        Ok(Some(Reply::Body(route.encode_with_placement(standard_json && zone.is_none(), &absent, home))))
+        let replaced = self.routes.replaced_brokers(topic);
+        Ok(Some(Reply::Body(route.encode_with_placement(standard_json && zone.is_none(), &absent, home, &replaced))))
     }
 
     fn cluster_info(&self, conn: ConnId) -> Vec<u8> {

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::departed::Departed;
+use crate::wire::body::placement::{REPLACED_BROKERS, format_replaced, merge_replaced};
 use crate::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
@@ -82,6 +83,9 @@ pub struct Routes {
     absent: BTreeMap<String, BTreeSet<String>>,
     /// The registered or absent brokers whose master does not report its lite topics.
     legacy: BTreeSet<String>,
+    /// The attribute [`REPLACED_BROKERS`] by broker and topic. An absent broker's values remain, so that its retirement
+    /// can pass them on to the other brokers.
+    replaced: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl Routes {
@@ -131,6 +135,7 @@ impl Routes {
         let has_lowest_id = broker.addresses.keys().next() == Some(&new.id);
         let acting = has_lowest_id && new.id != 0 && broker.acting_master == Some(true);
         if new.id == 0 || has_lowest_id && broker.acting_master.is_some() {
+            self.update_replaced(new, delete_missing || new.is_full == Some(true));
             if delete_missing {
                 let names: BTreeSet<&str> = new.topics.iter().map(|topic| &*topic.name).collect();
                 self.topics.retain(|topic, queues| {
@@ -157,6 +162,30 @@ impl Routes {
         }
         let master = self.brokers.get(&new.name).and_then(|b| b.addresses.get(&0)).filter(|_| new.id != 0);
         Ok(RegisterResult { master: master.map(|m| m.address.clone()), ha: master.map(|m| m.ha.clone()), is_min })
+    }
+
+    fn update_replaced(&mut self, broker: &RegisterBroker, is_full: bool) {
+        let mut values = self.replaced.remove(&broker.name).filter(|_| !is_full).unwrap_or_default();
+        for topic in &broker.topics {
+            values.remove(&topic.name);
+            if let Some((_, value)) = topic.attributes.iter().find(|(name, _)| name == REPLACED_BROKERS) {
+                let mut entries = Vec::new();
+                merge_replaced(&mut entries, value);
+                values.insert(topic.name.clone(), format_replaced(&entries));
+            }
+        }
+        if !values.is_empty() {
+            self.replaced.insert(broker.name.clone(), values);
+        }
+    }
+
+    /// Returns the merged attribute [`REPLACED_BROKERS`] of a topic.
+    pub(super) fn replaced_brokers(&self, topic: &str) -> String {
+        let mut entries = Vec::new();
+        for value in self.replaced.values().filter_map(|values| values.get(topic)) {
+            merge_replaced(&mut entries, value);
+        }
+        format_replaced(&entries)
     }
 
     /// Rejects a registration if a broker at another address already holds the same broker name and ID.
@@ -281,6 +310,7 @@ impl Routes {
     /// Forgets the absent brokers that have no registered replica and are no longer listed as departed.
     pub(super) fn prune_absent(&mut self, departed: &Departed) {
         self.absent.retain(|name, _| self.brokers.contains_key(name) || departed.has_name(name));
+        self.replaced.retain(|name, _| self.brokers.contains_key(name) || self.absent.contains_key(name));
         if self.legacy.len() > self.brokers.len() + self.absent.len() {
             self.legacy.retain(|name| self.brokers.contains_key(name) || self.absent.contains_key(name));
         }
@@ -364,9 +394,12 @@ impl Routes {
         for topics in self.absent.values_mut() {
             topics.remove(topic);
         }
+        let is_kept = |name: &str| cluster.is_some_and(|c| self.brokers.get(name).is_some_and(|b| b.cluster != c));
+        for (_, values) in self.replaced.iter_mut().filter(|(name, _)| !is_kept(name)) {
+            values.remove(topic);
+        }
         let Some(queues) = self.topics.get_mut(topic) else { return };
-        let brokers = &self.brokers;
-        queues.retain(|name, _| cluster.is_some_and(|c| brokers.get(name).is_some_and(|b| b.cluster != c)));
+        queues.retain(|name, _| is_kept(name));
         if queues.is_empty() {
             self.topics.remove(topic);
         }

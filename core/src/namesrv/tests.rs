@@ -538,3 +538,24 @@ fn lite_messages_outside_their_home_are_reported() {
         assert!(namesrv.out.iter().any(|output| matches!(output, Output::Event(event) if *event == expected)));
     }
 }
+
+#[test]
+fn route_merges_the_replaced_brokers_of_registered_and_absent_brokers() {
+    let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+    for (conn, name, value) in [(1, "a", "x@1;y@5"), (2, "b", "x@2;y@4;invalid")] {
+        let mut broker = broker(name, &format!("127.0.0.1:{conn}"));
+        broker.topics[0].attributes.push((placement::REPLACED_BROKERS.into(), value.into()));
+        call_namesrv(&mut namesrv, conn, &Request::RegisterBroker(broker));
+    }
+    let replaced = |namesrv: &mut NameServer, topic| {
+        let request = Request::Route { topic, standard_json: false, zone: None };
+        let Reply::Body(body) = call_namesrv(namesrv, 99, &request) else { panic!("no route") };
+        placement::format_replaced(&placement::replaced_brokers(&body))
+    };
+    namesrv.handle_closed(NOW, ConnId(2));
+    assert_eq!([replaced(&mut namesrv, "T"), replaced(&mut namesrv, "U")], ["x@2;y@5", ""]);
+    call_namesrv(&mut namesrv, 99, &Request::Namesrv(Namesrv::ForgetBroker { broker: "b" }));
+    assert_eq!(replaced(&mut namesrv, "T"), "x@1;y@5");
+    assert!(register(&mut namesrv, 1, "a", "127.0.0.1:1"));
+    assert_eq!(replaced(&mut namesrv, "T"), "");
+}

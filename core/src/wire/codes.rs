@@ -215,6 +215,7 @@ requests! {
     ACKNOWLEDGE_LOSSES = 190_015, "Skylark", "", Supported, "remove entries from a broker's list of lost messages";
     FORGET_BROKER = 190_016, "Skylark", "", Supported, "remove a retired broker from a NameServer's absent brokers";
     DISCONNECT_SUBJECT = 190_017, "Skylark", "", Supported, "close the connections of a token subject, and refuse its earlier tokens";
+    FIND_COPY = 190_022, "Skylark", "", Supported, "ask whether a topic has a bridge's copy of a message";
     POP_MESSAGE = 200_050, "client", "5.0", Supported, "receive (pop) messages and hide them from other consumers until a timeout";
     ACK_MESSAGE = 200_051, "client", "5.0", Supported, "acknowledge a popped message";
     PEEK_MESSAGE = 200_052, "mqadmin, proxy", "5.0", Supported, "read messages without consuming them";

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::tag_scan::TagScan;
+use crate::broker::machine::not_master;
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, LogPos};
 use crate::record::{Record, properties};
@@ -23,6 +24,8 @@ const MAX_UNIQUE_RESULTS: usize = 32;
 pub(super) const MAX_CANDIDATES: usize = 4 * MAX_RESULTS;
 /// Maximum size of one response in bytes. The first message may exceed it.
 const MAX_RESULT_BYTES: usize = 8 << 20;
+/// Maximum total size of the fields of `FIND_COPY`, which a suspended query keeps in memory.
+const MAX_LOOKUP_BYTES: usize = 64 << 10;
 
 /// A query for messages. The query may have to wait while storage reads the index or a record, so it owns its
 /// data instead of borrowing from the request.
@@ -40,8 +43,27 @@ pub struct Query {
     visible_end: LogPos,
     /// Set if the key is a tag.
     tag_scan: Option<TagScan>,
+    /// Set if the query only asks whether a bridge's copy exists.
+    copy: Option<CopyFilter>,
     candidates: Option<IndexResult>,
     loads: usize,
+}
+
+/// The properties that identify a bridge's copy among the messages with its unique key.
+#[derive(Clone, Debug)]
+struct CopyFilter {
+    lite: String,
+    via: String,
+    origin: String,
+}
+
+impl CopyFilter {
+    fn matches(&self, record: &Record<'_>) -> bool {
+        let get = |name| properties::get(record.properties, name).unwrap_or_default();
+        get(properties::LITE_TOPIC) == self.lite
+            && get(properties::BRIDGE_VIA).split(',').any(|name| name == self.via)
+            && get(properties::BRIDGE_AT).contains(&*self.origin)
+    }
 }
 
 impl<S: Store> Broker<S> {
@@ -60,6 +82,42 @@ impl<S: Store> Broker<S> {
             max,
             visible_end: self.log.visible(),
             tag_scan: query.by_tag.then(TagScan::default),
+            copy: None,
+            candidates: None,
+            loads: 0,
+        })
+    }
+
+    /// Handles `FIND_COPY`. The caller need not have permission to read the topic, so the response has no message.
+    pub(crate) fn find_copy(
+        &mut self,
+        call: Call,
+        (topic, lite): (&str, &str),
+        key: &str,
+        via: &str,
+        origin: &str,
+    ) -> HandlerResult<S::LogSlice> {
+        if self.is_slave() {
+            return Err(not_master());
+        }
+        let (parent, authorized) = topic.split_once('/').unwrap_or((topic, lite));
+        let is_origin = origin.len() == 16 && origin.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if lite != authorized || !is_origin || topic.len() + lite.len() + key.len() + via.len() > MAX_LOOKUP_BYTES {
+            let reason = "invalid lookup of a copy: origin must have 16 hex digits, lite must match the topic, and all fields must fit in 64 KiB";
+            return Err(Refusal::new(Code::INVALID_PARAMETER, reason));
+        }
+        self.charge_read_quota(call.conn, 1, 0);
+        self.run_query(Query {
+            call,
+            topic: parent.into(),
+            key: key.into(),
+            unique: true,
+            start: Unix(0),
+            end: Unix(i64::MAX),
+            max: 1,
+            visible_end: self.log.visible(),
+            tag_scan: None,
+            copy: Some(CopyFilter { lite: lite.into(), via: via.into(), origin: origin.into() }),
             candidates: None,
             loads: 0,
         })
@@ -109,6 +167,9 @@ impl<S: Store> Broker<S> {
                 }
                 _ => continue,
             };
+            if query.copy.is_some() {
+                return Ok(Some(Reply::Done));
+            }
             bytes += slice.as_ref().len();
             if bytes > MAX_RESULT_BYTES && !slices.is_empty() {
                 break;
@@ -122,6 +183,8 @@ impl<S: Store> Broker<S> {
             return Err(if candidates.indexed_end < query.visible_end {
                 let reason = "the key was not found, but the index is still being built; retry later";
                 Refusal::new(Code::SYSTEM_BUSY, reason)
+            } else if query.copy.is_some() {
+                Refusal::new(Code::QUERY_NOT_FOUND, "copy not found")
             } else if query.tag_scan.as_ref().is_some_and(|scan| scan.is_truncated) {
                 let reason = "the tag was not found in the newest messages of the time range, and the range has too many to search; narrow it";
                 Refusal::new(Code::QUERY_NOT_FOUND, reason)
@@ -136,7 +199,8 @@ impl<S: Store> Broker<S> {
         Ok(Some(Reply::Queried { last_indexed: candidates.last, slices }))
     }
 
-    /// Returns whether a record matches the query's topic, key and time range, and is still served.
+    /// Returns whether a record matches the query's topic, key and time range, and is still served. A bridge's copy
+    /// counts even if it is no longer served, because consumers may have received it.
     fn is_query_result(&self, query: &Query, record: &[u8]) -> bool {
         Record::parse(record).is_ok_and(|(record, _)| {
             let has_key = if query.tag_scan.is_some() {
@@ -144,6 +208,9 @@ impl<S: Store> Broker<S> {
             } else {
                 keys::matches(&record, &query.topic, &query.key, query.unique)
             };
+            if let Some(copy) = &query.copy {
+                return has_key && copy.matches(&record);
+            }
             has_key && (query.start..=query.end).contains(&record.stored_at) && !self.is_past_reserve_time(&record)
         })
     }

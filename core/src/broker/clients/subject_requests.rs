@@ -201,7 +201,7 @@ impl<S: Store> Broker<S> {
                 let refuse = |ms| quota_exceeded(Code::SYSTEM_BUSY, "subject send quota", QUOTA_SETTINGS, ms);
                 subjects.sends.check(now.mono, &subject.name).map_err(refuse)
             }
-            _ if is_read_request(request.code()) => {
+            _ if is_read_request(request.code()) || matches!(request, Request::Lane(Lane::Find { .. })) => {
                 let refuse = |ms| quota_exceeded(Code::FLOW_CONTROL, "subject read quota", QUOTA_SETTINGS, ms);
                 subjects.reads.check(now.mono, &subject.name).map_err(refuse)
             }
@@ -218,22 +218,21 @@ impl<S: Store> Broker<S> {
         let body = if let Reply::Generic(response) = &*reply { response.body.len() } else { 0 };
         let bytes = body + slices.iter().map(|slice| slice.as_ref().len()).sum::<usize>();
         let count = slices.len().max(1);
-        if bytes == 0 {
+        if bytes == 0 || self.subject_of(conn).is_none() {
             return;
         }
-        let Some(name) = self.subject_of(conn).map(|subject| Arc::clone(&subject.name)) else { return };
         if self.clients.subjects.revoked.contains(&conn) {
             *reply = Reply::Refused(revoked());
         } else {
-            let sends = self.config.subject_quota;
-            self.clients.subjects.reads.charge(
-                self.now.mono,
-                name,
-                Quota { messages: sends.messages * READ_FACTOR, bytes: sends.bytes * READ_FACTOR },
-                count as u64,
-                bytes as u64,
-            );
+            self.charge_read_quota(conn, count as u64, bytes as u64);
         }
+    }
+
+    pub(crate) fn charge_read_quota(&mut self, conn: ConnId, messages: u64, bytes: u64) {
+        let Some(name) = self.subject_of(conn).map(|subject| Arc::clone(&subject.name)) else { return };
+        let sends = self.config.subject_quota;
+        let quota = Quota { messages: sends.messages * READ_FACTOR, bytes: sends.bytes * READ_FACTOR };
+        self.clients.subjects.reads.charge(self.now.mono, name, quota, messages, bytes);
     }
 }
 

@@ -31,6 +31,11 @@ impl<S: Store> Broker<S> {
         let result = match request {
             Lane::Open { lane, writer, durable, .. } => self.open_lane(now, call, lane, writer, durable),
             Lane::Mark { lane, end, position, .. } => self.mark_lane(now, call, lane, end, position),
+            Lane::Find { topic, lite, key, via, origin } => {
+                let response = self.find_copy(call, (topic, lite), key, via, origin);
+                self.finish(call, response);
+                Ok(())
+            }
             Lane::Read { lane, from, max, .. } => {
                 let response = self.read_lane(call, lane, from, max);
                 self.finish(call, response);

@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::sorted::sort;
-use crate::wire::body::placement::LITE_SINCE;
+use crate::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, format_replaced, merge_replaced, parse_replaced};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
@@ -27,10 +27,11 @@ enum Values {
         unit: &'static str,
         max: i64,
     },
+    ReplacedBrokers,
 }
 
 /// The supported attributes. Java: `TopicAttributes`.
-const ATTRIBUTES: [(&str, Values); 6] = [
+const ATTRIBUTES: [(&str, Values); 7] = [
     (
         MESSAGE_TYPE,
         Values::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY", "MIXED"]),
@@ -40,6 +41,7 @@ const ATTRIBUTES: [(&str, Values); 6] = [
     (RESERVE_TIME, Values::Duration { unit: "hours", max: i64::MAX }),
     (LITE_EXPIRATION, Values::Duration { unit: "minutes", max: 30 * 24 * 60 }),
     (DEDUP, Values::OneOf(&["true", "false"])),
+    (REPLACED_BROKERS, Values::ReplacedBrokers),
 ];
 
 /// The kind of messages that a topic is for: its attribute `message.type`.
@@ -135,6 +137,7 @@ pub fn set_lite_since(attributes: &mut Vec<(String, String)>, since: i64) {
 
 /// Applies attribute changes to a topic's attributes. Attributes that are not named stay unchanged, and an empty value
 /// removes an attribute. [`LITE_SINCE`] is ignored, because a tool may have copied it from another broker.
+/// [`REPLACED_BROKERS`] is merged, so that a concurrent or outdated update loses no entry.
 pub fn apply_changes(
     current: &[(String, String)],
     changes: &[(String, String)],
@@ -145,8 +148,15 @@ pub fn apply_changes(
         if !keeps_or_removes {
             check_attribute(name, value).map_err(|error| Refusal::new(Code::SYSTEM_ERROR, error))?;
         }
+        let mut value = value.clone();
+        if name == REPLACED_BROKERS && !value.is_empty() {
+            let mut entries = Vec::new();
+            merge_replaced(&mut entries, updated.iter().find(|(key, _)| key == name).map_or("", |(_, old)| old));
+            merge_replaced(&mut entries, &value);
+            value = format_replaced(&entries);
+        }
         updated.retain(|(key, _)| key != name);
-        updated.extend((!value.is_empty()).then(|| (name.clone(), value.clone())));
+        updated.extend((!value.is_empty()).then(|| (name.clone(), value)));
     }
     sort(&mut updated);
     Ok(updated)
@@ -161,6 +171,8 @@ fn check_attribute(name: &str, value: &str) -> Result<(), String> {
         _ if value.is_empty() => return Ok(()),
         Values::OneOf(values) if values.contains(&value) => return Ok(()),
         Values::Duration { max, .. } if value.parse().is_ok_and(|count| (-1..=max).contains(&count)) => return Ok(()),
+        Values::ReplacedBrokers if value.split(';').all(|entry| parse_replaced(entry).is_some()) => return Ok(()),
+        Values::ReplacedBrokers => "NAME@UNIX_MS entries, separated by semicolons".into(),
         Values::OneOf(values) => values.join(", "),
         Values::Duration { unit, max: i64::MAX } => format!("a whole number of {unit}, or -1 for no limit"),
         Values::Duration { unit, max } => format!("1 to {max} {unit}, or -1 for no limit"),
@@ -193,6 +205,15 @@ mod tests {
             assert_eq!(TopicPolicy::of(&apply_changes(&[], &changes).expect("valid")), TopicPolicy::default());
         }
         assert_eq!(TopicPolicy::of(&attributes(&[(RESERVE_TIME, "9223372036854775807")])).reserve_ms, Some(i64::MAX));
+    }
+
+    #[test]
+    fn replaced_brokers_are_merged_and_bounded() {
+        let list = |value: &str| attributes(&[(REPLACED_BROKERS, value)]);
+        assert_eq!(apply_changes(&list("b@2;c@2"), &list("c@3;b@1;a@1")), Ok(list("a@1;b@2;c@3")));
+        assert!(apply_changes(&[], &list("a@1;b")).is_err());
+        let from = |first| list(&(first..200).map(|n| format!("b{n}@{n}")).collect::<Vec<_>>().join(";"));
+        assert_eq!(apply_changes(&[], &from(100)), Ok(from(200 - 64)));
     }
 
     #[test]

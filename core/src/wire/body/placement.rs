@@ -5,7 +5,10 @@
 //! topic has only absent brokers, their list ends the remark of `TOPIC_NOT_EXIST`, and starts with the home of the lite
 //! topics. [`TopicRoute`] is a public type that cannot gain a field, so a decoded route shows an absent broker as an
 //! empty entry of `queues` that `brokers` lacks, and the home as a bit of `sys_flag`.
+//!
+//! The member `replacedBrokers` merges the attribute [`REPLACED_BROKERS`] of the topic's brokers, in the same syntax.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -18,7 +21,16 @@ use crate::wire::json::{self, Reader};
 pub const LITE_SINCE: &str = "lite.since";
 /// The namespace of a NameServer's KV config that maps each parent topic to its home, as `SINCE:BROKER`.
 pub const HOMES: &str = "LITE_TOPIC_HOME";
+/// The topic attribute that lists `NAME@STAMP` entries, separated by semicolons. An entry tells bridges that the log that
+/// had the broker name is permanently gone, and that its messages must not be sent again. The stamp is in Unix ms, and
+/// exceeds every earlier stamp of that name.
+pub const REPLACED_BROKERS: &str = "replaced.brokers";
+/// Maximum number of replaced brokers per topic. The entry with the lowest stamp is evicted first.
+pub const MAX_REPLACED: usize = 64;
+/// Maximum length of a replaced broker's name, in bytes.
+pub const MAX_REPLACED_NAME: usize = 127;
 
+pub(super) const REPLACED_KEY: &str = "replacedBrokers";
 pub(super) const HOME_KEY: &str = "liteBroker";
 const HOME_FLAG: i32 = 1 << 30;
 pub(super) const ABSENT_KEY: &str = "absentBrokers";
@@ -96,4 +108,47 @@ pub fn extend_remark(remark: &mut String, absent: &[&str]) {
 
 fn read_absent(r: &mut Reader<'_>, route: &mut TopicRoute) -> Result<(), WireError> {
     r.list(|r| try_push(&mut route.queues, QueueData { broker: r.string()?, ..QueueData::default() }))
+}
+
+/// Returns the names and stamps of a route's replaced brokers, sorted by name.
+pub fn replaced_brokers(route_body: &[u8]) -> Vec<(String, u64)> {
+    let mut text = String::new();
+    _ = Reader::new(route_body).object(|r, key| match &*key {
+        REPLACED_KEY => r.string().map(|value| text = value),
+        _ => r.skip(),
+    });
+    let mut replaced = Vec::new();
+    merge_replaced(&mut replaced, &text);
+    replaced
+}
+
+/// Adds the valid entries of a [`REPLACED_BROKERS`] value to a list that is sorted by name. The highest stamp of a name
+/// wins.
+pub fn merge_replaced(replaced: &mut Vec<(String, u64)>, value: &str) {
+    for (name, stamp) in value.split(';').filter_map(parse_replaced) {
+        match replaced.binary_search_by(|(other, _)| other.as_str().cmp(name)) {
+            Ok(at) => replaced[at].1 = replaced[at].1.max(stamp),
+            Err(at) => replaced.insert(at, (name.into(), stamp)),
+        }
+        if replaced.len() > MAX_REPLACED {
+            replaced.remove((0..replaced.len()).min_by_key(|at| replaced[*at].1).unwrap_or(0));
+        }
+    }
+}
+
+/// Parses one entry of [`REPLACED_BROKERS`].
+pub fn parse_replaced(entry: &str) -> Option<(&str, u64)> {
+    let (name, stamp) = entry.rsplit_once('@')?;
+    let is_reserved = |byte: u8| byte.is_ascii_control() || b",;=".contains(&byte);
+    let is_valid = (1..=MAX_REPLACED_NAME).contains(&name.len()) && !name.bytes().any(is_reserved);
+    is_valid.then_some((name, stamp.parse().ok()?))
+}
+
+/// Formats a value of [`REPLACED_BROKERS`].
+pub fn format_replaced(replaced: &[(String, u64)]) -> String {
+    let mut value = String::new();
+    for (name, stamp) in replaced {
+        value.extend([if value.is_empty() { "" } else { ";" }, &format!("{name}@{stamp}")]);
+    }
+    value
 }

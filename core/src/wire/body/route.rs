@@ -135,10 +135,16 @@ impl TopicRoute {
     /// Encodes the route as JSON. With `standard`, broker ids are quoted. Otherwise they are unquoted, as older peers
     /// expect.
     pub fn encode(&self, standard: bool) -> Vec<u8> {
-        self.encode_with_placement(standard, &[], None)
+        self.encode_with_placement(standard, &[], None, "")
     }
 
-    pub(crate) fn encode_with_placement(&self, standard: bool, absent: &[&str], home: Option<&str>) -> Vec<u8> {
+    pub(crate) fn encode_with_placement(
+        &self,
+        standard: bool,
+        absent: &[&str],
+        home: Option<&str>,
+        replaced: &str,
+    ) -> Vec<u8> {
         encode_object(|o| {
             if !absent.is_empty() {
                 o.strings(super::placement::ABSENT_KEY, absent);
@@ -150,6 +156,9 @@ impl TopicRoute {
             }
             o.put("orderTopicConf", &self.order_conf);
             o.put("queueDatas", &self.queues);
+            if !replaced.is_empty() {
+                o.str(super::placement::REPLACED_KEY, replaced);
+            }
         })
     }
 

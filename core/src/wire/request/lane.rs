@@ -37,13 +37,27 @@ family! {
             /// 1 to [`MAX_POSITION`](crate::wire::lane::MAX_POSITION) bytes without control characters.
             position: &'a str = "position",
         },
+        /// Asks whether `topic` has a bridge's copy of a message, in any lane (code 190022). The response has no body,
+        /// and its code is `SUCCESS`, `QUERY_NOT_FOUND`, or `SYSTEM_BUSY` while the key index lags.
+        Find = FIND_COPY {
+            topic: &'a str = "topic",
+            /// The copy's lite topic, or empty if it has none. If `topic` names a lite topic, it must be the same.
+            lite: &'a str = "lite" or "",
+            /// The copy's `UNIQ_KEY`.
+            key: &'a str = "key" or "",
+            /// A name that the copy's `BRIDGE_VIA` lists.
+            via: &'a str = "via",
+            /// 16 hex digits that the copy's `BRIDGE_AT` contains.
+            origin: &'a str = "origin",
+        },
     }
 }
 
 impl<'a> Lane<'a> {
     /// Returns the topic on which the request needs `Pub`.
     pub const fn topic(&self) -> &'a str {
-        let (Self::Open { topic, .. } | Self::Read { topic, .. } | Self::Mark { topic, .. }) = self;
+        let (Self::Open { topic, .. } | Self::Read { topic, .. } | Self::Mark { topic, .. } | Self::Find { topic, .. }) =
+            self;
         topic
     }
 }

@@ -128,11 +128,12 @@ impl<'a> Field<'a> for bool {
 }
 
 /// Declares a request family. Each variant has the form `Variant = REQUEST_CODE { field: type = "headerName", ... }`. A
-/// field of type [`Body`] is the frame body.
+/// field of type [`Body`] is the frame body. A string that may be empty needs the suffix `or ""`, because a binary
+/// header omits empty values.
 macro_rules! family {
     ($(#[$doc:meta])* $family:ident<$a:lifetime> { $(
         $(#[$variant_doc:meta])* $variant:ident = $code:ident $({ $(
-            $(#[$field_doc:meta])* $field:ident: $type:ty = $key:literal
+            $(#[$field_doc:meta])* $field:ident: $type:ty = $key:literal $(or $default:literal)?
         ),* $(,)? })?
     ),* $(,)? }) => {
         $(#[$doc])*
@@ -148,7 +149,9 @@ macro_rules! family {
             ) -> Result<Option<Self>, crate::wire::reply::Refusal> {
                 Ok(Some(match frame.code() {
                     $(crate::wire::codes::request::$code => Self::$variant $({ $(
-                        $field: <$type as crate::wire::request::macros::Field<$a>>::read(frame, $key)?
+                        $field: $(if frame.opt_str($key)?.is_none() { $default } else)? {
+                            <$type as crate::wire::request::macros::Field<$a>>::read(frame, $key)?
+                        }
                     ),* })?,)*
                     _ => return Ok(None),
                 }))

@@ -1,5 +1,6 @@
 //! Tests of lanes. This file has the shared helpers.
 
+mod find;
 mod limits;
 mod retention;
 mod sends;

@@ -55,7 +55,7 @@ const GROUPS: [&str; 5] = ["shared", "sessions", READER_GROUP, "alice__app", "bo
 const PERMITTED: &str = "\
     ACK_DELIVERY ACK_MESSAGE AUTHENTICATE BATCH_ACK_MESSAGE CHANGE_DELIVERY CHANGE_MESSAGE_INVISIBLETIME \
     CHECK_CLIENT_CONFIG CHECK_TRANSACTION_STATE CONSUMER_SEND_MSG_BACK CONSUME_MESSAGE_DIRECTLY DEAD_LETTER_DELIVERY \
-    END_TRANSACTION GET_BROKER_CLUSTER_INFO GET_CONSUMER_CONNECTION_LIST GET_CONSUMER_LIST_BY_GROUP \
+    END_TRANSACTION FIND_COPY GET_BROKER_CLUSTER_INFO GET_CONSUMER_CONNECTION_LIST GET_CONSUMER_LIST_BY_GROUP \
     GET_CONSUMER_RUNNING_INFO GET_CONSUME_STATS GET_EARLIEST_MSG_STORETIME GET_LITE_CLIENT_INFO GET_LITE_GROUP_INFO \
     GET_LITE_TOPIC_INFO GET_MAX_OFFSET GET_MIN_OFFSET GET_PARENT_TOPIC_INFO GET_ROUTEINFO_BY_TOPIC \
     GET_SUBSCRIPTIONGROUP_CONFIG GET_TOPIC_CONFIG GET_TOPIC_STATS_INFO HEART_BEAT \
@@ -191,7 +191,9 @@ impl Scene {
             ("pollTime", self.poll_time),
             ("beginTimestamp delayLevel tranStateTableOffset brokerId index masterFlushOffset", "0"),
             ("username namespace value cluster clusterName brokerName brokerAddr statsKey statsName", "x"),
-            ("bornHost storeHost member lane writer position", "x"),
+            ("bornHost storeHost member lane writer position via", "x"),
+            ("lite", lite),
+            ("origin", "0123456789ABCDEF"),
             ("from end", "0"),
             ("max durable", if code == rc::OPEN_LANE { "true" } else { "32" }),
         ];

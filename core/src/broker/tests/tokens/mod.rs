@@ -414,3 +414,15 @@ fn lane_requests_need_pub_on_their_topic_which_need_not_exist() {
         }
     }
 }
+
+#[test]
+fn finding_a_copy_needs_pub_and_uses_the_read_quota() {
+    let mut config = BrokerConfig::default();
+    config.subject_quota.messages = 1;
+    let mut world = TokenWorld::new(config);
+    world.allow("Topic:inbox/${sub}", "Pub");
+    let find = Lane::Find { topic: "inbox/alice", lite: "alice", key: "K", via: "shop", origin: "0123456789ABCDEF" };
+    let mut code = |conn| world.request(conn, Request::Lane(find)).expect("a response").code();
+    assert_eq!([code(ALICE), code(BOB)], [Code::QUERY_NOT_FOUND, Code::NO_PERMISSION]);
+    assert!((0..1000).any(|_| code(ALICE) == Code::FLOW_CONTROL));
+}
