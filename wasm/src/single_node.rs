@@ -190,7 +190,11 @@ impl SingleNode {
         let now = driver::now();
         let namesrv = Driver::new(NameServer::new(NamesrvConfig::default(), now), NamesrvHost);
         let broker_addr = config.host;
-        let broker = Broker::new(config, backend, recovered, tables, options.seed, now);
+        let mut broker = Broker::new(config, backend, recovered, tables, options.seed, now);
+        if platform.is_some() {
+            // A Durable Object often runs for less than a minute.
+            broker.skip_retention_delay(now);
+        }
         let broker = Driver::new(broker, BrokerHost { broker_addr, namesrv: namesrv.clone(), platform, listener });
         if let Some(store) = &store {
             let with_broker = broker.weak_handle();

@@ -319,6 +319,11 @@ impl<S: Store> Broker<S> {
         self.log.measure_disk_usage();
     }
 
+    /// Runs retention within `cleanResourceInterval` instead of a minute after startup.
+    pub fn skip_retention_delay(&mut self, now: Now) {
+        self.log.keep_retention_active(now.mono, &self.config);
+    }
+
     /// Returns whether this broker is a slave or Raft follower, which appends only replicated data.
     pub(super) fn is_slave(&self) -> bool {
         HAS_REPLICATION && self.config.role == Role::Slave
