@@ -21,9 +21,11 @@ use crate::context::Context;
 use crate::event::BridgeEvent;
 use crate::lane::Lane;
 use crate::position::mix;
+use crate::received::Received;
 use crate::reports::Reports;
 use crate::routes::{ALL_BROKERS, TEMPLATE_TOPIC};
 use crate::saved::Saved;
+use crate::sources::Sources;
 use crate::topic::Topic;
 use crate::window::{Budget, Usage, Window};
 
@@ -70,11 +72,15 @@ impl Bridge {
             for mapping in mappings {
                 clusters[side as usize].routes.track(&mapping.source.topic);
                 clusters[side.other() as usize].routes.track(&mapping.destination.topic);
-                topics.push(Topic::new(side, mapping, &config, &mut saved));
+                topics.push(Topic::new(topics.len(), side, mapping, &config, &mut saved));
             }
         }
+        let label = |topic: &Topic| if topic.names.side == Side::Remote { &*config.remote_label } else { "" };
         let cx = Context {
             now,
+            started_at: now.wall,
+            sources: topics.iter().map(label).map(Sources::new).collect(),
+            received: topics.iter().map(|_| Received::default()).collect(),
             dead_letter_topic: ["%DLQ%", &group].concat(),
             group,
             writer: format!("{:016X}", mix(seed, 3)),
@@ -176,7 +182,8 @@ impl Bridge {
         let clusters = self.cx.clusters.iter().map(Cluster::deadline);
         let lanes = self.lanes.iter().map(|lane| lane.deadline(now.mono));
         let announce_at = Some(self.announce_at).filter(|at| now.mono < *at);
-        let others = self.topics.iter().map(Topic::deadline).chain([Some(self.reports.check_at), announce_at]);
+        let others =
+            self.topics.iter().map(|topic| topic.deadline(&self.cx)).chain([Some(self.reports.check_at), announce_at]);
         let pacers = self.cx.pacers.iter().map(|pacer| Some(pacer.next_at).filter(|at| now.mono < *at));
         self.deadline =
             clusters.chain(lanes).chain(pacers).chain(others).chain([self.cx.saved.deadline(now.mono)]).flatten().min();
@@ -198,11 +205,15 @@ impl Bridge {
                     Notice::Failed { ticket, owner: Owner::Saved, fault, retry_at } => {
                         self.cx.saved.on_failure(ticket, fault, retry_at);
                     }
+                    Notice::Failed { ticket, owner: Owner::Received(index), fault, retry_at } => {
+                        self.cx.received[index].on_failure(ticket, fault, retry_at);
+                    }
                     Notice::Failed { .. } => {}
                     Notice::Disconnected { address, fault, retry_at } => {
                         if side == Side::Local {
                             self.reports.forget(None, Some(&address));
                             self.cx.saved.on_disconnected(&address);
+                            self.cx.received.iter_mut().for_each(Received::reload);
                         } else if !self.cx.config.remote.namesrvs.iter().any(|namesrv| **namesrv == *address) {
                             self.cx.windows.iter_mut().for_each(Window::reset);
                         }
@@ -396,11 +407,12 @@ impl Machine for Bridge {
             Some((ticket, Owner::Topic(index))) => {
                 self.topics[index].on_response(&mut self.cx, &self.lanes, ticket, response);
             }
+            Some((ticket, Owner::Received(index))) => self.cx.received[index].on_response(now.mono, ticket, response),
             Some((ticket, Owner::Saved)) => {
                 if let Some((key, text)) = self.cx.saved.on_response(now.mono, ticket, response)
-                    && let Some(topic) = self.topics.iter_mut().find(|topic| topic.saved_key == Some(key))
+                    && let Some(topic) = self.topics.iter_mut().find(|topic| topic.names.sources_key == Some(key))
                 {
-                    topic.sources.restore(&text);
+                    self.cx.sources[topic.names.index].restore(&text);
                     topic.update_sources(&mut self.cx, &self.lanes);
                 }
             }

@@ -51,6 +51,8 @@ pub enum Owner {
     Lane(usize),
     /// The topic with this index, which checks for new and absent queues.
     Topic(usize),
+    /// The load of the messages that the topic with this index has received.
+    Received(usize),
     Reports,
     Saved,
     /// The lookup of this topic's route, and the number of NameServers that have failed it.

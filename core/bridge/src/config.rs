@@ -65,6 +65,16 @@ pub struct Endpoint {
 pub struct Mapping {
     pub source: TopicName,
     pub destination: TopicName,
+    pub start: Start,
+}
+
+/// Where a mapping starts in the queues that its source has when the mapping is new to the local cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    Earliest,
+    Latest,
+    /// This many ms before the bridge's start.
+    Before(i64),
 }
 
 /// A topic, or a lite topic within it. It is displayed as `topic` or `topic/lite`.
@@ -149,6 +159,14 @@ pub fn validate_name(name: &str) -> Result<(), ConfigError> {
     )))
 }
 
+/// Parses a number followed by `ms`, `s`, `m`, `h` or `d`, and returns the duration in ms.
+pub fn parse_duration(text: &str) -> Option<i64> {
+    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    let (_, unit) = units.into_iter().find(|(name, _)| *name == &text[digits.len()..])?;
+    digits.parse::<i64>().ok()?.checked_mul(unit).filter(|ms| *ms >= 0)
+}
+
 fn validate_mappings(mappings: &[Mapping]) -> Result<(), ConfigError> {
     if mappings.len() > MAX_MAPPINGS {
         return Err(ConfigError(format!(
@@ -206,10 +224,23 @@ impl Mapping {
         Ok(mappings)
     }
 
-    /// Parses `topic` or `source:destination`. Either name can be a lite topic, written as `parent/name`.
+    /// Parses `source[:destination][@start]`. Either name can be a lite topic, written as `parent/name`.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
+        let (text, start) = text.split_once('@').unwrap_or((text, "earliest"));
         let (source, destination) = text.split_once(':').unwrap_or((text, text));
-        Ok(Self { source: TopicName::parse(source)?, destination: TopicName::parse(destination)? })
+        let (source, destination) = (TopicName::parse(source)?, TopicName::parse(destination)?);
+        let start = match (start.trim(), parse_duration(start.trim())) {
+            ("earliest", _) => Start::Earliest,
+            ("latest", _) => Start::Latest,
+            (_, Some(ms)) => Start::Before(ms),
+            (other, None) => {
+                return Err(ConfigError(format!(
+                    "invalid start position '{}' for topic '{source}': end the mapping with @earliest, @latest or an age such as @30m, @12h or @7d",
+                    other.escape_debug()
+                )));
+            }
+        };
+        Ok(Self { source, destination, start })
     }
 
     /// Returns whether both mappings would store a copy of one message in the same place.
@@ -220,7 +251,9 @@ impl Mapping {
         };
         self.source.topic == other.source.topic
             && self.destination.topic == other.destination.topic
-            && (self == other || includes(self, other) || includes(other, self))
+            && ((&self.source, &self.destination) == (&other.source, &other.destination)
+                || includes(self, other)
+                || includes(other, self))
     }
 }
 
@@ -293,7 +326,14 @@ impl fmt::Display for TopicName {
 impl fmt::Display for Mapping {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.source)?;
-        if self.source == self.destination { Ok(()) } else { write!(f, ":{}", self.destination) }
+        if self.source != self.destination {
+            write!(f, ":{}", self.destination)?;
+        }
+        match self.start {
+            Start::Earliest => Ok(()),
+            Start::Latest => f.write_str("@latest"),
+            Start::Before(ms) => write!(f, "@{ms}ms"),
+        }
     }
 }
 

@@ -4,19 +4,22 @@ use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use skylark_core::time::Now;
+use skylark_core::time::{Now, Unix};
 
 use crate::cluster::Cluster;
 use crate::config::{BridgeConfig, Side};
 use crate::event::BridgeEvent;
 use crate::pacer::Pacer;
+use crate::received::Received;
 use crate::saved::Saved;
+use crate::sources::Sources;
 use crate::window::{Budget, Window};
 
 #[derive(Debug)]
 pub struct Context {
     /// The time of the current input.
     pub now: Now,
+    pub started_at: Unix,
     pub config: BridgeConfig,
     pub group: String,
     pub dead_letter_topic: String,
@@ -25,6 +28,9 @@ pub struct Context {
     /// The local and the remote cluster.
     pub clusters: [Cluster; 2],
     pub saved: Saved,
+    /// The source brokers and the received messages of each mapping.
+    pub sources: Vec<Sources>,
+    pub received: Vec<Received>,
     /// The windows of the lanes that read the local and the remote cluster.
     pub windows: [Window; 2],
     /// One pacer for each send quota that has recently caused a refusal.

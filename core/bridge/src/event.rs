@@ -30,6 +30,16 @@ pub enum BridgeEvent {
     },
     /// The source lost messages that were already copied. The lane continues at `offset`.
     SteppedBack { queue: SourceQueue, offset: u64 },
+    /// An outward lane has left the log of `broker`, and continues in another one at `offset`.
+    Moved {
+        queue: SourceQueue,
+        broker: String,
+        offset: u64,
+        /// Whether the lane could not ask the broker about unconfirmed sends.
+        may_repeat: bool,
+    },
+    /// An operator has retired or replaced a broker of a source topic.
+    SourceRetired { topic: String, broker: String },
     /// The bridge has stopped. This is the last event.
     Closed,
 }
@@ -70,7 +80,20 @@ impl fmt::Display for BridgeEvent {
             ),
             Self::SteppedBack { queue, offset } => write!(
                 f,
-                "{queue} no longer has the last message that the bridge copied, as after a power failure or a restore; continuing at offset {offset}"
+                "{queue} no longer has the last message that the bridge copied, as after a power failure, a restore or a migration; continuing at offset {offset}"
+            ),
+            Self::Moved { queue, broker, offset, may_repeat } => {
+                write!(
+                    f,
+                    "remote broker '{broker}' is read-only or replaced, so {queue} continues in another log at offset {offset}"
+                )?;
+                let note =
+                    "; messages that the broker stored without confirming them repeat, unless they were migrated";
+                f.write_str(if *may_repeat { note } else { "" })
+            }
+            Self::SourceRetired { topic, broker } => write!(
+                f,
+                "broker '{broker}' was retired; any of its messages in topic '{topic}' that were neither copied nor migrated are lost"
             ),
             Self::Closed => f.write_str("the bridge has stopped"),
         }

@@ -10,8 +10,9 @@
 //! cluster an address belongs to.
 //!
 //! Invariants:
-//! - The same seed and inputs produce the same outputs. Only the status depends on the wall clock.
-//! - A message is copied, skipped as a loop, dead-lettered or reported as lost. Any other failure pauses its lane.
+//! - The same seed and inputs produce the same outputs. Only the status and start positions depend on the wall clock.
+//! - A message is copied, skipped as a loop or a repeat, dead-lettered or reported as lost. Any other failure pauses
+//!   its lane.
 //! - The committed offset of a queue never passes a message that a destination has not acknowledged.
 //! - Memory use depends on the window and the number of lanes, and not on the backlog.
 
@@ -30,6 +31,7 @@ mod lane;
 mod pacer;
 mod path;
 mod position;
+mod received;
 mod record;
 mod removed;
 mod reports;
@@ -42,6 +44,6 @@ mod window;
 pub use bridge::Bridge;
 pub use config::{
     BridgeConfig, CONNECT_TIMEOUT_MS, ConfigError, DEFAULT_KEEPALIVE_MS, DEFAULT_WINDOW_BYTES, Endpoint,
-    KEEPALIVE_RANGE_MS, MIN_WINDOW_BYTES, Mapping, Side, TopicName, group_name, validate_name,
+    KEEPALIVE_RANGE_MS, MIN_WINDOW_BYTES, Mapping, Side, Start, TopicName, group_name, parse_duration, validate_name,
 };
 pub use event::{BridgeEvent, SourceQueue};

@@ -21,6 +21,8 @@ pub const BRIDGE_HOPS: &str = "BRIDGE_HOPS";
 pub struct Path<'a> {
     names: &'a str,
     stores: &'a str,
+    /// Whether the checksum proves that a bridge wrote the record.
+    pub is_verified: bool,
 }
 
 impl<'a> Path<'a> {
@@ -31,15 +33,20 @@ impl<'a> Path<'a> {
             return Self::default();
         };
         let Some((sum, stores)) = properties::get(text, BRIDGE_HOPS).and_then(|hops| hops.split_once(',')) else {
-            return Self { names, stores: "" };
+            return Self { names, ..Self::default() };
         };
-        let is_inherited =
-            names.split(',').count() == stores.split(',').count() && sum.as_bytes() != checksum(record, topic);
-        if is_inherited { Self::default() } else { Self { names, stores } }
+        let is_verified = names.split(',').count() == stores.split(',').count();
+        let is_inherited = is_verified && sum.as_bytes() != checksum(record, topic);
+        if is_inherited { Self::default() } else { Self { names, stores, is_verified } }
     }
 
     pub const fn is_empty(&self) -> bool {
         self.names.is_empty()
+    }
+
+    /// Returns whether the last bridge copied the message inward, as a migration does.
+    pub fn is_imported(&self) -> bool {
+        self.is_verified && self.hops().last().is_some_and(|(_, store)| store.is_empty())
     }
 
     /// Returns whether the path includes this bridge. If either store ID is unknown, the name decides.

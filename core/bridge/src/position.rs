@@ -2,6 +2,9 @@
 //!
 //! A position is the value of `BRIDGE_AT`, and the content of a lane's marker: `LANE:RUN:OFFSET:FINGERPRINT`. Positions
 //! and the hashes in them are stored in both clusters, so neither the format nor the hash function may change.
+//!
+//! The *origin* of a message is a hash of its first record and that record's place, which all its copies share. A copy
+//! has `LANE.ORIGIN` as its first field. In a marker, and in an older bridge's copy, the fingerprint stands in for it.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,7 +12,7 @@ use alloc::vec::Vec;
 use skylark_core::wire::json;
 
 /// Maximum length of an encoded position in bytes.
-pub const MAX_LEN: usize = 2 * 16 + 2 * 19 + 3;
+pub const MAX_LEN: usize = 3 * 16 + 2 * 19 + 4;
 
 /// Identifies one record of a lane's source queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,8 +27,12 @@ pub struct Position {
 
 impl Position {
     /// Appends the position in the lane with the id `lane`.
-    pub fn write(&self, lane: u64, out: &mut Vec<u8>) {
+    pub fn write(&self, lane: u64, origin: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(&hex(lane));
+        if origin != self.fingerprint {
+            out.push(b'.');
+            out.extend_from_slice(&hex(origin));
+        }
         for number in [self.run, self.offset] {
             out.push(b':');
             json::int(out, number as i64);
@@ -36,7 +43,7 @@ impl Position {
 
     pub fn encode(&self, lane: u64) -> String {
         let mut out = Vec::with_capacity(MAX_LEN);
-        self.write(lane, &mut out);
+        self.write(lane, self.fingerprint, &mut out);
         String::from_utf8(out).unwrap_or_default()
     }
 
@@ -47,6 +54,17 @@ impl Position {
         let (run, offset) = (number()?, number()?);
         Some(Self { run, offset, fingerprint: u64::from_str_radix(parts.next()?, 16).ok()? })
     }
+}
+
+/// Returns the lane's id and the position in an encoded position.
+pub fn parse_with_lane(text: &str) -> Option<(u64, Position)> {
+    u64::from_str_radix(text.get(..16)?, 16).ok().zip(Position::parse(text))
+}
+
+/// Returns the origin in an encoded position.
+pub fn origin(text: &str) -> Option<u64> {
+    let (_, digits) = text.split_once('.').or_else(|| text.rsplit_once(':'))?;
+    u64::from_str_radix(digits.get(..16)?, 16).ok()
 }
 
 /// Returns 16 uppercase hexadecimal digits.
@@ -79,6 +97,9 @@ mod tests {
     fn positions_and_hashes_match_their_golden_vectors() {
         let position = Position { run: 7, offset: 1_234, fingerprint: 0xAB };
         assert_eq!(position.encode(0x1F), "000000000000001F:7:1234:00000000000000AB");
+        let relayed = "000000000000001F.00000000000000CD:7:1234:00000000000000AB";
+        assert_eq!((parse_with_lane(relayed), origin(relayed)), (Some((0x1F, position)), Some(0xCD)));
+        assert_eq!(origin(&position.encode(0x1F)), Some(0xAB));
         assert_eq!(mix(0, 0), 0xE220_A839_7B1D_CDAF);
         assert_eq!(mix_text(1, "all-readings"), 0xFA48_44EB_CCFC_F6FB);
     }

@@ -88,6 +88,15 @@ impl<'a> SourceRecord<'a> {
         Path::of(&self.record, copier.topics.0).includes(copier.bridge, copier.store) && !planted(Bug::BridgeIgnoresVia)
     }
 
+    /// If the record is a copy in `topic`, returns the lane that wrote it and the position of its original.
+    pub fn original(&self, topic: &str) -> Option<(u64, Position)> {
+        position::parse_with_lane(self.copied_at(&Path::of(&self.record, topic))?)
+    }
+
+    fn copied_at(&self, path: &Path<'_>) -> Option<&'a str> {
+        path.is_verified.then(|| p::get(self.record.properties, BRIDGE_AT)).flatten()
+    }
+
     /// Returns the reason why no broker would store an intact copy, if there is one.
     pub fn defect(&self, copier: &Copier<'_>) -> Option<&'static str> {
         let record = &self.record;
@@ -126,12 +135,26 @@ impl<'a> SourceRecord<'a> {
 }
 
 impl Copier<'_> {
-    /// Returns whether the copy belongs to a lite topic.
-    pub fn has_lite_topic(&self, source: &SourceRecord<'_>) -> bool {
+    /// Returns the lite topic of the copy.
+    pub fn lite_topic<'a>(&'a self, source: &SourceRecord<'a>) -> Option<&'a str> {
         match self.lite {
-            LiteRule::Keep => p::get(source.record.properties, LITE_TOPIC).is_some(),
-            rule => *rule != LiteRule::Remove,
+            LiteRule::Keep => p::get(source.record.properties, LITE_TOPIC),
+            LiteRule::Remove => None,
+            LiteRule::Set(name) => Some(name),
         }
+    }
+
+    /// Returns the origin of the copy of a record with this fingerprint.
+    pub fn origin(&self, source: &SourceRecord<'_>, fingerprint: u64) -> u64 {
+        self.origin_on(&Path::of(&source.record, self.topics.0), source, fingerprint)
+    }
+
+    fn origin_on(&self, path: &Path<'_>, source: &SourceRecord<'_>, fingerprint: u64) -> u64 {
+        // A producer can send one message to several queues within a millisecond.
+        let own = mix(mix(fingerprint, source.record.queue_id as u64), source.record.queue_offset as u64);
+        let origin = source.copied_at(path).and_then(position::origin).unwrap_or(own);
+        // Copies of one message in two lite topics of one parent are not repeats.
+        if let LiteRule::Set(name) = self.lite { mix_text(origin, name) } else { origin }
     }
 
     /// Returns an upper limit for the size of the copy in a batch.
@@ -179,7 +202,8 @@ impl Copier<'_> {
             Some(key) => out.extend_from_slice(key.as_bytes()),
             None => out.extend_from_slice(self.derived_key(&position).as_flattened()),
         });
-        write_with(out, BRIDGE_AT, |out| position.write(self.lane, out));
+        let origin = self.origin_on(&path, source, position.fingerprint);
+        write_with(out, BRIDGE_AT, |out| position.write(self.lane, origin, out));
         write_with(out, BRIDGE_BORN, |out| match born {
             Some(born) => out.extend_from_slice(born.as_bytes()),
             None => json::int(out, source.record.born_at.0),
@@ -311,8 +335,8 @@ mod tests {
         let text = "UNIQ_KEY=K TAGS=t WAIT=false DELAY=3 TIMER_NAME=egg TRAN_MSG=true __SUBJECT=eve __CRC32#=1";
         assert_eq!(
             copied(&COPIER, text),
-            "TAGS=t TIMER_NAME=egg UNIQ_KEY=K BRIDGE_AT=000000000000000A:3:5:FA1635923A93453D BRIDGE_BORN=50 BRIDGE_VIA=shop \
-             BRIDGE_HOPS=DC31591752E90BC5,000000000000000B "
+            "TAGS=t TIMER_NAME=egg UNIQ_KEY=K BRIDGE_AT=000000000000000A.30707A9F5CD319D7:3:5:FA1635923A93453D \
+             BRIDGE_BORN=50 BRIDGE_VIA=shop BRIDGE_HOPS=DC31591752E90BC5,000000000000000B "
         );
     }
 

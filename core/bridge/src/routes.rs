@@ -6,6 +6,7 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use skylark_core::sorted::Map;
 use skylark_core::time::Instant;
@@ -37,6 +38,8 @@ pub struct Routes {
     side: Side,
     lookups: Map<Arc<str>, Lookup>,
     masters: Map<String, Arc<str>>,
+    /// The new name of each broker whose log a lane has found under another name.
+    renamed: Map<String, String>,
     seed: u64,
     /// When a route last changed, and when all routes were last due.
     changed_at: Instant,
@@ -51,6 +54,10 @@ pub struct Routes {
 struct Lookup {
     /// `None` until a NameServer has responded. The route of a topic that does not exist is empty.
     route: Option<TopicRoute>,
+    /// The brokers whose logs an operator has declared gone, each with the time of that declaration.
+    replaced: Vec<(String, u64)>,
+    /// The number of routes received.
+    count: u64,
     fault: Option<Fault>,
     /// When to send the next request, if one is needed.
     due_at: Option<Instant>,
@@ -64,6 +71,7 @@ impl Routes {
             side,
             lookups: Map::new(),
             masters: Map::new(),
+            renamed: Map::new(),
             seed,
             changed_at: now,
             refreshed_at: now,
@@ -75,7 +83,15 @@ impl Routes {
     /// Starts to track a topic's route.
     pub fn track(&mut self, topic: &str) {
         let backoff = Backoff::new(self.seed);
-        let lookup = Lookup { route: None, fault: None, due_at: Some(Instant(0)), is_in_flight: false, backoff };
+        let lookup = Lookup {
+            route: None,
+            replaced: Vec::new(),
+            count: 0,
+            fault: None,
+            due_at: Some(Instant(0)),
+            is_in_flight: false,
+            backoff,
+        };
         self.lookups.get_or_insert_entry(topic, || (topic.into(), lookup));
     }
 
@@ -97,6 +113,35 @@ impl Routes {
     /// Returns the last known master of each broker.
     pub const fn masters(&self) -> &Map<String, Arc<str>> {
         &self.masters
+    }
+
+    /// Returns when the log with this name was last retired or migrated, or 0.
+    pub fn replaced_at(&self, topic: &str, broker: &str) -> u64 {
+        self.replaced(topic).iter().find(|(name, _)| name == broker).map_or(0, |(_, at)| *at)
+    }
+
+    pub fn replaced(&self, topic: &str) -> &[(String, u64)] {
+        self.lookups.get(topic).map_or(&[], |lookup| &lookup.replaced)
+    }
+
+    pub fn new_name(&self, broker: &str) -> Option<&String> {
+        self.renamed.get(broker)
+    }
+
+    pub fn record_rename(&mut self, old: &str, new: &str) {
+        self.has_changed |= self.renamed.insert(old.into(), new.into()).is_none();
+    }
+
+    /// Returns the number of routes that have arrived for a topic.
+    pub fn count(&self, topic: &str) -> u64 {
+        self.lookups.get(topic).map_or(0, |lookup| lookup.count)
+    }
+
+    /// Looks a route up again at once.
+    pub fn refresh(&mut self, topic: &str) {
+        if let Some(lookup) = self.lookups.get_mut(topic).filter(|lookup| !lookup.is_in_flight) {
+            lookup.due_at = Some(Instant(0));
+        }
     }
 
     /// Looks a route up again, as soon as its backoff allows.
@@ -151,7 +196,7 @@ impl Routes {
             }
         };
         match decoded {
-            Ok(route) => self.store(now, topic, route),
+            Ok(route) => self.store(now, topic, route, placement::replaced_brokers(response.body)),
             Err(cause) => {
                 let message = format!("the {} NameServer sent an invalid route: {cause}; check its address", self.side);
                 self.on_failure(now, topic, Fault::new(BridgeState::Paused, message), Instant(0));
@@ -166,10 +211,11 @@ impl Routes {
         (lookup.due_at, lookup.is_in_flight, lookup.fault) = (Some(due_at), false, Some(fault));
     }
 
-    fn store(&mut self, now: Instant, topic: &str, mut route: TopicRoute) {
+    fn store(&mut self, now: Instant, topic: &str, mut route: TopicRoute, replaced: Vec<(String, u64)>) {
         skylark_core::sorted::sort_by(&mut route.brokers, |a, b| a.name.cmp(&b.name));
         skylark_core::sorted::sort_by(&mut route.queues, |a, b| a.broker.cmp(&b.broker));
         for broker in &route.brokers {
+            self.renamed.remove(&broker.name);
             let Some(address) = broker.master() else { continue };
             if self.master(&broker.name).is_none_or(|known| **known != *address) {
                 // Another broker may have had this address before.
@@ -181,10 +227,11 @@ impl Routes {
         let Some(lookup) = self.lookups.get_mut(topic) else { return };
         // The backoff also spaces the lookups that failing lanes ask for.
         lookup.backoff.fail(now, self.side.max_retry_ms());
-        if lookup.route.as_ref() != Some(&route) {
+        if lookup.route.as_ref() != Some(&route) || lookup.replaced != replaced {
             (self.has_changed, self.changed_at) = (true, now);
         }
         (lookup.route, lookup.is_in_flight, lookup.fault) = (Some(route), false, None);
+        (lookup.replaced, lookup.count) = (replaced, lookup.count + 1);
     }
 }
 

@@ -92,6 +92,12 @@ impl Saved {
         }
     }
 
+    /// Returns whether the value was ever set, or `None` until a master has reported it.
+    pub fn exists(&self, key: usize) -> Option<bool> {
+        let is_set = self.values[key].1.is_some();
+        self.slots(key).filter_map(|slot| slot.text.as_ref()).map(|text| is_set || !text.is_empty()).max()
+    }
+
     /// Returns whether a master has reported the value, and no first attempt to read or write it is in flight.
     pub fn is_settled(&self, key: usize) -> bool {
         self.slots(key).any(|slot| slot.text.is_some())

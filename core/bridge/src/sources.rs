@@ -1,17 +1,19 @@
 //! The brokers on which a bridge has seen a source topic. The list shows that queues are missing even if the
 //! NameServer does not report a broker that is down, because it is Apache's or has restarted.
 //!
-//! The saved form is `CLUSTER;ADDRESS,DAY,NAME;...`, with hashes of the cluster's and each master's address.
+//! The saved form is `CLUSTER;ADDRESS,DAY[/REPLACED],NAME;...`, with hashes of the cluster's and each master's address.
+//! The day is `x` for a *former* broker, which the list keeps because its lanes show what the mapping has received.
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use skylark_core::sorted::Map;
 use skylark_core::time::Unix;
-use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::lane::MAX_POSITION;
 
 use crate::position::mix_text;
+use crate::routes::Routes;
 
 const DAY_MS: u64 = 86_400_000;
 /// The absence after which a broker counts as retired. It exceeds the default retention.
@@ -30,6 +32,12 @@ struct Source {
     absent_since: Option<u64>,
     /// Whether the broker was known before the current run.
     is_restored: bool,
+    /// Whether the broker was renamed, retired or replaced.
+    is_former: bool,
+    /// Whether the broker was seen under another address of the cluster, which may be another cluster.
+    is_foreign: bool,
+    /// The route's [`Routes::replaced_at`] when it last listed the broker.
+    replaced_at: u64,
 }
 
 impl Sources {
@@ -37,54 +45,92 @@ impl Sources {
         Self { cluster: mix_text(0, cluster) as u32, brokers: Map::new() }
     }
 
-    /// Adds the brokers of a saved list, unless it describes another cluster. [`Self::update`] must follow.
+    /// Adds the brokers of a saved list. [`Self::update`] must follow.
     pub fn restore(&mut self, text: &str) {
         let (mut entries, hash) = (text.split(';'), |text| u32::from_str_radix(text, 16).ok());
-        if entries.next().and_then(hash) != Some(self.cluster) {
-            return;
-        }
+        let is_foreign = entries.next().and_then(hash) != Some(self.cluster);
         for entry in entries {
             let mut parts = entry.splitn(3, ',');
             if let (Some(address), Some(day), Some(name)) = (parts.next().and_then(hash), parts.next(), parts.next()) {
-                self.brokers.insert(name.into(), Source { address, absent_since: day.parse().ok(), is_restored: true });
+                let (day, replaced_at) =
+                    day.split_once('/').map_or((day, 0), |(day, at)| (day, at.parse().unwrap_or(0)));
+                let (absent_since, is_former) = (day.parse().ok(), day == "x");
+                let source =
+                    Source { address, absent_since, is_restored: !is_former, is_former, is_foreign, replaced_at };
+                self.brokers.insert(name.into(), source);
             }
         }
     }
 
-    /// Records which brokers a route lists. A new name at the address of an absent broker replaces that broker.
-    pub fn update(&mut self, route: &TopicRoute, now: Unix) {
+    /// Records which brokers a topic's route lists, and returns those that an operator has retired since the last call.
+    /// A new name at the address of an absent broker replaces that broker.
+    pub fn update(&mut self, routes: &Routes, topic: &str, now: Unix) -> Vec<String> {
+        let mut retired = Vec::new();
+        let Some(route) = routes.get(topic) else { return retired };
         for queues in &route.queues {
-            self.brokers.get_or_insert_with(queues.broker.clone(), Source::default);
+            self.brokers.get_or_insert_with(queues.broker.clone(), Source::default).is_foreign = false;
         }
-        for source in self.brokers.values_mut() {
+        for (name, source) in &mut self.brokers {
             source.absent_since.get_or_insert(day(now));
+            source.is_former |= source.is_foreign || routes.new_name(name).is_some();
+            let is_listed = route.queues.iter().any(|queues| queues.broker == *name);
+            if !source.is_former && !is_listed && routes.replaced_at(topic, name) > source.replaced_at {
+                source.is_former = true;
+                retired.push(name.clone());
+            }
         }
         for broker in &route.brokers {
             let address = mix_text(0, broker.master().unwrap_or(&broker.name)) as u32;
             let is_restored = self.brokers.get(&broker.name).is_some_and(|known| known.is_restored);
-            self.brokers.retain(|_, other| is_restored || other.address != address);
-            self.brokers.insert(broker.name.clone(), Source { address, absent_since: None, is_restored });
+            for other in self.brokers.values_mut().filter(|other| other.absent_since.is_some()) {
+                other.is_former |= !is_restored && other.address == address;
+            }
+            let replaced_at = routes.replaced_at(topic, &broker.name);
+            self.brokers.insert(broker.name.clone(), Source { address, is_restored, replaced_at, ..Source::default() });
         }
+        retired
     }
 
     pub fn remove(&mut self, broker: &str) {
         self.brokers.remove(broker);
     }
 
-    pub fn remove_retired(&mut self, now: Unix) {
-        self.brokers.retain(|_, it| it.absent_since.is_none_or(|since| day(now).saturating_sub(since) <= RETIRED_DAYS));
+    pub fn retire_long_absent(&mut self, now: Unix) {
+        for source in self.brokers.values_mut() {
+            source.is_former |= source.absent_since.is_some_and(|since| day(now).saturating_sub(since) > RETIRED_DAYS);
+        }
     }
 
+    /// Returns all brokers, including the former ones.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.brokers.keys()
+    }
+
+    /// Returns the brokers that the mapping waits for.
     pub fn absent(&self) -> impl Iterator<Item = &String> {
-        self.brokers.iter().filter(|(_, source)| source.absent_since.is_some()).map(|(name, _)| name)
+        self.names().filter(|name| self.is_gone(name) && !self.is_former(name))
     }
 
-    /// Encodes as many brokers as fit in a marker.
+    /// Returns whether a broker is absent or former.
+    pub fn is_gone(&self, broker: &str) -> bool {
+        self.brokers.get(broker).is_some_and(|source| source.absent_since.is_some())
+    }
+
+    pub fn is_former(&self, broker: &str) -> bool {
+        self.brokers.get(broker).is_some_and(|source| source.is_former)
+    }
+
+    /// Encodes as many brokers as fit in a marker, the former ones last.
     pub fn encode(&self) -> String {
         let mut text = format!("{:X}", self.cluster);
-        for (name, source) in &self.brokers {
+        let select = |is_former| self.brokers.iter().filter(move |(_, source)| source.is_former == is_former);
+        for (name, source) in select(false).chain(select(true)) {
             let day = source.absent_since.map(|day| format!("{day}")).unwrap_or_default();
-            let entry = format!(";{:X},{day},{name}", source.address);
+            let entry = match source.replaced_at {
+                _ if source.is_former => format!(";0,x,{name}"),
+                0 => format!(";{:X},{day},{name}", source.address),
+                at => format!(";{:X},{day}/{at},{name}", source.address),
+            };
             if text.len() + entry.len() <= MAX_POSITION && !name.contains(|c: char| c == ';' || c.is_control()) {
                 text += &entry;
             }

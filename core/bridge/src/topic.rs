@@ -14,15 +14,16 @@ use skylark_core::wire::request::{QueueRef, Request};
 use skylark_core::wire::response::Response;
 
 use crate::cluster::{Fault, Owner, Ticket};
-use crate::config::{BridgeConfig, Mapping, Side};
+use crate::config::{BridgeConfig, Mapping, Side, Start};
 use crate::context::Context;
+use crate::event::BridgeEvent;
 use crate::lane::{Lane, pull_request};
-use crate::position::mix_text;
+use crate::position::{mix, mix_text};
+use crate::received::Received;
 use crate::record::LiteRule;
 use crate::removed::Scan;
 use crate::routes::{ALL_BROKERS, READ};
 use crate::saved::Saved;
-use crate::sources::Sources;
 
 /// Maximum number of lanes of one bridge.
 const MAX_LANES: usize = 4_096;
@@ -31,9 +32,13 @@ const QUEUE_CHECK_MS: u64 = 1_800_000;
 /// The interval between checks whether an absent broker has returned without the topic, in ms.
 const ABSENCE_CHECK_MS: u64 = 10_000;
 
+pub const RETIRE_REMEDY: &str = "run `skylark retire` there if it is gone for good";
+
 /// The names that the lanes of one mapping use.
 #[derive(Debug)]
 pub struct Names {
+    /// The index of the mapping among all mappings of the bridge.
+    pub index: usize,
     /// The side of the source.
     pub side: Side,
     pub mapping: Mapping,
@@ -42,6 +47,10 @@ pub struct Names {
     /// The destination as `topic` or `parent/name`.
     pub destination: String,
     pub lite: LiteRule,
+    /// The key of the saved source brokers. An embedded bridge has one local broker, and needs no list for it.
+    pub sources_key: Option<usize>,
+    /// The key of a value that is saved once the start position has been applied. Later queues are copied whole.
+    pub start_key: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -49,9 +58,8 @@ pub struct Topic {
     pub names: Arc<Names>,
     /// The indexes of the topic's lanes.
     pub lanes: Vec<usize>,
-    pub sources: Sources,
-    /// The key under which `sources` is saved. An embedded bridge has one local broker, and needs no list for it.
-    pub saved_key: Option<usize>,
+    /// The source brokers that were absent or former at the last update.
+    gone: Vec<String>,
     /// Names the source brokers that are absent and have no lane to report that.
     absence: Option<Fault>,
     absence_check_at: Instant,
@@ -75,22 +83,35 @@ impl Names {
     pub fn light_queue(&self) -> Option<&str> {
         self.mapping.source.lite.as_ref().map(|_| &*self.source_queue)
     }
+
+    /// Returns the id and the first name of a lane. They are stored in both clusters, so the derivation must not change.
+    pub fn lane(&self, bridge: &str, queue_id: i32, origin: u64) -> (u64, String) {
+        let id = mix(self.hash(bridge, queue_id), origin);
+        (id, format!("{bridge}:{id:016X}"))
+    }
+
+    pub fn hash(&self, bridge: &str, queue_id: i32) -> u64 {
+        let source = self.mapping.source.to_string();
+        [bridge, self.side.name(), &source, &self.destination].into_iter().fold(queue_id as u64, mix_text)
+    }
 }
 
 impl Topic {
-    pub fn new(side: Side, mapping: &Mapping, config: &BridgeConfig, saved: &mut Saved) -> Self {
+    pub fn new(index: usize, side: Side, mapping: &Mapping, config: &BridgeConfig, saved: &mut Saved) -> Self {
         let lite = match (&mapping.source.lite, &mapping.destination.lite) {
             (_, Some(name)) => LiteRule::Set(name.clone()),
             (Some(_), None) => LiteRule::Remove,
             (None, None) => LiteRule::Keep,
         };
         let (source_queue, destination) = (mapping.source.queue_name(), mapping.destination.to_string());
-        let names = Arc::new(Names { side, mapping: mapping.clone(), source_queue, destination, lite });
-        let hash = [side.name(), &names.source_queue, &names.destination].into_iter().fold(0, mix_text);
-        let is_saved = side == Side::Remote || config.standalone;
+        let hash = [side.name(), &source_queue, &destination].into_iter().fold(0, mix_text);
+        let mut add = |value: &str| saved.add(format!("{}:{hash:016X}:{value}", config.name));
+        let sources_key = (side == Side::Remote || config.standalone).then(|| add("sources"));
+        let start_key = (mapping.start != Start::Earliest).then(|| add("start"));
+        let mapping = mapping.clone();
+        let names = Arc::new(Names { index, side, mapping, source_queue, destination, lite, sources_key, start_key });
         Self {
-            sources: Sources::new(if side == Side::Remote { &config.remote_label } else { "" }),
-            saved_key: is_saved.then(|| saved.add(format!("{}:{hash:016X}:sources", config.name))),
+            gone: Vec::new(),
             absence: None,
             absence_check_at: Instant(0),
             absence_checks: Map::new(),
@@ -147,29 +168,41 @@ impl Topic {
     /// Compares the known source brokers with the route, and saves them.
     pub fn update_sources(&mut self, cx: &mut Context, lanes: &[Lane]) {
         let (side, topic) = (self.names.side, &self.names.mapping.source.topic);
-        let routes = &cx.cluster(side).routes;
-        let (Some(key), Some(route)) = (self.saved_key, routes.get(topic)) else { return };
-        self.sources.update(route, cx.now.wall);
+        let (routes, sources) = (&cx.clusters[side as usize].routes, &mut cx.sources[self.names.index]);
+        let (Some(key), Some(_)) = (self.names.sources_key, routes.get(topic)) else { return };
+        let retired = sources.update(routes, topic, cx.now.wall).into_iter();
+        cx.events.extend(retired.map(|broker| BridgeEvent::SourceRetired { topic: topic.clone(), broker }));
         // A standalone bridge may be draining, which must not succeed merely because time has passed.
         if !cx.config.standalone {
-            self.sources.remove_retired(cx.now.wall);
+            sources.retire_long_absent(cx.now.wall);
         }
-        let names = self.absent_brokers(lanes).join("', '");
+        // Another broker may now have the log of a broker that is gone.
+        let gone: Vec<_> = sources.names().filter(|name| sources.is_gone(name)).cloned().collect();
+        if side == Side::Remote && gone != self.gone && gone.len() < sources.names().count() {
+            let received = &mut cx.received[self.names.index];
+            received.reload();
+            (received.is_needed, self.gone) = (true, gone);
+        }
+        let names = self.absent_brokers(cx, lanes).join("', '");
         self.absence = (!names.is_empty()).then(|| {
             let message = format!(
-                "cannot read topic '{topic}' on {side} broker '{names}': the broker is not registered; start it, or if it was retired, start an empty broker with its name once"
+                "cannot read topic '{topic}' on {side} broker '{names}': the broker is not registered; start it, or {RETIRE_REMEDY}"
             );
             Fault::new(BridgeState::Offline, message)
         });
         // A single local broker that saved its own name would seem absent after a restore under a new name.
         if side == Side::Remote || routes.masters().len() > 1 {
-            cx.saved.set(key, self.sources.encode());
+            cx.saved.set(key, cx.sources[self.names.index].encode());
         }
     }
 
-    fn absent_brokers(&self, lanes: &[Lane]) -> Vec<String> {
+    fn absent_brokers(&self, cx: &Context, lanes: &[Lane]) -> Vec<String> {
         let active = || self.lanes.iter().map(|index| &lanes[*index]).filter(|lane| !lane.is_retired());
-        self.sources.absent().filter(|name| active().all(|lane| lane.queue.broker != **name)).cloned().collect()
+        cx.sources[self.names.index]
+            .absent()
+            .filter(|name| active().all(|lane| lane.queue.broker != **name))
+            .cloned()
+            .collect()
     }
 
     /// Keeps looking for missing source queues. Remote routes are refreshed rarely, so the topic also asks each broker
@@ -177,6 +210,14 @@ impl Topic {
     pub fn advance(&mut self, index: usize, cx: &mut Context, lanes: &[Lane]) {
         if self.absence.is_some() && self.absence_check_at <= cx.now.mono {
             self.check_absent_brokers(index, cx, lanes);
+        }
+        Received::advance(cx, &self.names);
+        let is_complete = self.absence.is_none() && (self.is_missing || self.fault.is_none() && !self.lanes.is_empty());
+        if let Some(key) = self.names.start_key
+            && is_complete
+            && self.lanes.iter().all(|index| lanes[*index].has_started())
+        {
+            cx.saved.set(key, "started".into());
         }
         for scan in &mut self.scans {
             scan.advance(cx, &self.names, Owner::Topic(index));
@@ -206,11 +247,11 @@ impl Topic {
     /// Pulls from each absent broker whose address is known. Only the broker can confirm that it lacks the topic.
     fn check_absent_brokers(&mut self, index: usize, cx: &mut Context, lanes: &[Lane]) {
         self.update_sources(cx, lanes);
-        let (now, cluster) = (cx.now, cx.cluster_mut(self.names.side));
+        let (absent, now, cluster) = (self.absent_brokers(cx, lanes), cx.now, cx.cluster_mut(self.names.side));
         self.absence_check_at = now.mono.plus_ms(ABSENCE_CHECK_MS);
         cluster.routes.track(ALL_BROKERS);
         cluster.routes.invalidate(ALL_BROKERS);
-        for broker in self.absent_brokers(lanes) {
+        for broker in absent {
             let Some(address) = cluster.routes.master(&broker).cloned() else { continue };
             let request = pull_request(QueueRef { topic: &self.names.source_queue, queue_id: 0 }, 0, (1, 1), 0);
             self.absence_checks.insert(broker, cluster.send(now, &address, &request, Owner::Topic(index)));
@@ -223,7 +264,7 @@ impl Topic {
         }
         let absent = self.absence_checks.iter().find(|(_, check)| **check == ticket);
         if let Some((broker, _)) = absent.filter(|_| response.code == Code::TOPIC_NOT_EXIST) {
-            self.sources.remove(broker);
+            cx.sources[self.names.index].remove(broker);
             self.update_sources(cx, lanes);
         }
         let Some((_, broker)) = self.checks.iter().find(|(check, _)| *check == ticket) else { return };
@@ -233,8 +274,9 @@ impl Topic {
         }
     }
 
-    pub fn deadline(&self) -> Option<Instant> {
-        let scans = self.scans.iter().filter_map(|scan| scan.due_at);
+    pub fn deadline(&self, cx: &Context) -> Option<Instant> {
+        let load = Some(cx.received[self.names.index].retry_at).filter(|at| cx.now.mono < *at);
+        let scans = self.scans.iter().filter_map(|scan| scan.due_at).chain(load);
         scans.chain(self.queue_check_at()).chain(self.absence.as_ref().map(|_| self.absence_check_at)).min()
     }
 
@@ -259,10 +301,11 @@ impl Topic {
             .or(self.absence.as_ref())
             .or(fault)
             .or(self.scan_fault())
+            .or(cx.received[self.names.index].fault.as_ref())
         {
             Some(fault) => (fault.state, Some(&fault.message)),
             None if is_empty && destinations.get(&mapping.destination.topic).is_some() => (BridgeState::Synced, None),
-            None if self.lanes.is_empty() || self.saved_key.is_some_and(|key| !cx.saved.is_settled(key)) => {
+            None if self.lanes.is_empty() || self.names.sources_key.is_some_and(|key| !cx.saved.is_settled(key)) => {
                 (BridgeState::Connecting, None)
             }
             None if self.scans.iter().any(|scan| scan.due_at.is_some()) => (BridgeState::Copying, None),

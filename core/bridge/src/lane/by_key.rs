@@ -4,22 +4,27 @@
 //! search starts at the saved progress, and queries the destination by `UNIQ_KEY`. It gallops forward while it finds
 //! copies, or backward until it finds one, and then bisects. A key can occur twice, so a copy must have the expected
 //! `BRIDGE_AT`. If the index lags or a copy has expired, the lane repeats messages. It never skips one.
+//!
+//! A [`Handover`] uses the same search, but asks every broker of the destination for a copy with the record's origin.
 
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, BRIDGE_AT, UNIQ_KEY};
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{QueryMessage, QueueRef, Request};
+use skylark_core::wire::request::{Lane as LaneRequest, QueryMessage, QueueRef, Request};
 use skylark_core::wire::response::Response;
 
+use super::floor::Handover;
 use super::resume::Found;
 use super::{Lane, Phase};
 use crate::cluster::Fault;
 use crate::context::Context;
-use crate::position::Position;
+use crate::position::{Position, parse_with_lane};
 use crate::record::SourceRecord;
 
 /// The time for the destination to store and index the requests of the previous connection, in ms.
@@ -45,6 +50,9 @@ pub struct Search {
     stride: u64,
     /// Whether the destination has indexed any message.
     has_index: bool,
+    /// In a search by origin, the masters to ask, and the index of the one whose turn it is.
+    masters: Vec<(String, Arc<str>)>,
+    turn: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +78,9 @@ impl Search {
 
 impl Lane {
     pub(super) fn search_by_key(&mut self, cx: &mut Context) {
-        let hint = self.progress.last.map(|position| position.offset + 1);
+        let is_by_origin = self.has_lanes == Some(true);
+        // Unlike the committed offset, the last position may be ahead of a source that has lost its tail.
+        let hint = self.progress.last.filter(|_| !is_by_origin).map(|position| position.offset + 1);
         let awaits = if hint.is_some() { Awaits::SourceStart } else { Awaits::Commit };
         let hint = hint.unwrap_or(0);
         let search = Search {
@@ -83,6 +93,8 @@ impl Lane {
             probe: 0,
             stride: 1,
             has_index: false,
+            masters: if is_by_origin { self.destination_masters(cx) } else { Vec::new() },
+            turn: 0,
         };
         self.request(cx, search, awaits);
     }
@@ -90,7 +102,7 @@ impl Lane {
     /// Sends the request whose response the search needs next.
     fn request(&mut self, cx: &mut Context, mut search: Search, awaits: Awaits) {
         let (source, group) = (self.source_queue(), cx.group.clone());
-        let queue_id = self.placement.target.as_ref().map_or(0, |target| target.queue_id);
+        let queue_id = self.placement.choice.target.as_ref().map_or(0, |target| target.queue_id);
         let destination = QueueRef { topic: &self.names.mapping.destination.topic, queue_id };
         self.awaited = match awaits {
             Awaits::Commit => {
@@ -136,7 +148,8 @@ impl Lane {
         response: &Response<'_>,
     ) -> Result<(), Fault> {
         let offset = response.offset().ok().filter(|_| response.is_success()).map(|offset| offset.max(0) as u64);
-        let is_absent = matches!(response.code, Code::QUERY_NOT_FOUND | Code::TOPIC_NOT_EXIST);
+        let is_absent =
+            matches!(response.code, Code::QUERY_NOT_FOUND | Code::TOPIC_NOT_EXIST | Code::REQUEST_CODE_NOT_SUPPORTED);
         let next = match search.awaits {
             Awaits::Commit if offset.is_some() || is_absent || response.code == Code::SUBSCRIPTION_GROUP_NOT_EXIST => {
                 search.hint = offset.unwrap_or(0);
@@ -153,12 +166,18 @@ impl Lane {
                 if search.hint > search.high {
                     self.progress.forget_losses();
                 }
-                Awaits::Index(cx.now.mono.plus_ms(if self.progress.start < search.high { INDEX_DELAY_MS } else { 0 }))
+                let has_delay = self.progress.start < search.high && self.has_lanes != Some(true);
+                Awaits::Index(cx.now.mono.plus_ms(if has_delay { INDEX_DELAY_MS } else { 0 }))
             }
             Awaits::Records(from) => return self.on_probe_records(cx, search, from, response),
+            Awaits::Copy(_) if is_absent && search.turn + 1 < search.masters.len() => {
+                search.turn += 1;
+                Awaits::Records(search.probe)
+            }
             Awaits::Copy(position) if response.is_success() || is_absent => {
+                search.turn = 0;
                 search.has_index |= response.field("indexLastUpdateTimestamp").is_some_and(|time| time != "0");
-                if has_copy(response.body, &position.encode(self.placement.id)) {
+                if !is_absent && !search.masters.is_empty() || has_copy(response.body, (self.placement.id, position)) {
                     search.stride =
                         if search.low.is_none() && position.offset < search.hint { u64::MAX } else { search.stride };
                     search.low = Some(position.offset + 1);
@@ -173,14 +192,14 @@ impl Lane {
             // If no message has ever expired from the destination queue, the copies were lost.
             Awaits::DestinationStart if offset.is_some() => {
                 let is_lost = offset == Some(0) && search.has_index && self.placement.is_saved;
-                self.start_copying(if is_lost { 0 } else { search.hint }, 0);
+                self.resume(cx, if is_lost { 0 } else { search.hint }, 0);
                 return Ok(());
             }
             Awaits::Copy(_) | Awaits::DestinationStart => return Err(self.query_refused(response)),
             Awaits::DestinationEnd if offset.is_none() && !is_absent => return Err(self.query_refused(response)),
             Awaits::LastRecord(_) | Awaits::DestinationEnd | Awaits::Index(_) => {
                 self.progress.forget_losses();
-                self.start_copying(0, 0);
+                self.resume(cx, 0, 0);
                 return Ok(());
             }
         };
@@ -214,7 +233,14 @@ impl Lane {
             let key = key.map_or_else(|| String::from_utf8_lossy(derived.as_flattened()), Into::into);
             let (topic, start, end) = (&*names.mapping.destination.topic, Unix(0), Unix(i64::MAX));
             let query = QueryMessage { topic, key: &key, max: MAX_RESULTS, start, end, unique: true, by_tag: false };
-            self.awaited = self.send_to_destination(cx, &Request::QueryMessage(query));
+            self.awaited = if let Some((_, address)) = search.masters.get(search.turn) {
+                let (topic, lite) = (&*names.destination, copier.lite_topic(&source).unwrap_or_default());
+                let origin = &format!("{:016X}", copier.origin(&source, position.fingerprint));
+                let find = LaneRequest::Find { topic, lite, key: &key, via: &name, origin };
+                Some(self.send(cx, names.side.other(), address, &Request::Lane(find)))
+            } else {
+                self.send_to_destination(cx, &Request::QueryMessage(query))
+            };
             self.request(cx, search, Awaits::Copy(position));
             return Ok(());
         }
@@ -230,16 +256,21 @@ impl Lane {
     }
 
     fn continue_key_search(&mut self, cx: &mut Context, mut search: Search) {
+        // The operator has accounted for everything that a replaced log confirmed.
+        if self.placement.handover >= Some(Handover::Replaced) && search.hint <= search.end {
+            search.low = search.low.max(Some(search.hint.max(self.progress.start)));
+        }
         // The records between the last copy and this offset need no copy.
         let resume_at = search.first_missing.unwrap_or(search.end).min(search.hint);
         search.probe = match search.low {
-            Some(low) if low >= search.high => return self.start_copying(low.max(resume_at), 0),
+            Some(low) if low >= search.high => return self.resume(cx, low.max(resume_at), 0),
             Some(low) => low + (search.stride - 1).min((search.high - low) / 2),
             None if search.high > self.progress.start => {
                 search.high.saturating_sub(search.stride).max(self.progress.start)
             }
-            None if search.hint > search.end => return self.start_copying(0, 0),
-            None if resume_at == search.hint => return self.start_copying(resume_at, 0),
+            None if search.hint > search.end => return self.resume(cx, 0, 0),
+            None if resume_at == search.hint => return self.resume(cx, resume_at, 0),
+            None if self.has_lanes == Some(true) => return self.resume(cx, 0, 0),
             // Acknowledged messages have no copy. The copies have expired, or one of the two sides has lost its data.
             None => {
                 let next = self.progress.last.map_or(Awaits::DestinationEnd, Awaits::LastRecord);
@@ -259,9 +290,9 @@ impl Lane {
 }
 
 /// Returns whether one of the records has this position.
-fn has_copy(mut records: &[u8], position: &str) -> bool {
+fn has_copy(mut records: &[u8], position: (u64, Position)) -> bool {
     while let Ok((record, rest)) = Record::parse(records) {
-        if properties::get(record.properties, BRIDGE_AT) == Some(position) {
+        if properties::get(record.properties, BRIDGE_AT).and_then(parse_with_lane) == Some(position) {
             return true;
         }
         records = rest;

@@ -1,18 +1,23 @@
 //! A lane copies one source queue, in order, to one destination queue.
 //!
-//! A lane waits for its routes, chooses its destination (`place`), finds its position (`resume` or `by_key`), and then
-//! copies (`read`, `write` and `dead_letter`). Any failure and any lost connection sends it back to the start, but a
-//! quota only slows it down (`throttle`). In every phase, `progress` commits its offset and measures its lag.
+//! A lane waits for its routes, chooses its destination (`place` and `follow`), finds its position (`resume` or `by_key`,
+//! then `floor` and `relocate`), and then copies (`read`, `write` and `dead_letter`). Any failure and any lost
+//! connection sends it back to the start, but a quota only slows it down (`throttle`). In every phase, `progress`
+//! commits its offset and measures its lag.
 //!
 //! Invariant: a lane copies only over the two connections on which it found its position.
 
 mod by_key;
+mod choice;
 mod connection;
 mod count_limit;
 mod dead_letter;
+mod floor;
+mod follow;
 mod place;
 mod progress;
 mod read;
+mod relocate;
 mod resume;
 mod throttle;
 mod write;
@@ -89,6 +94,10 @@ enum Phase {
     Opening,
     Searching(resume::Search),
     SearchingByKey(by_key::Search),
+    Flooring(floor::Step),
+    /// Waits until the mapping has loaded its received messages.
+    Loading(floor::Resume),
+    Relocating(relocate::Search),
     /// The source ends before the lane's last entry. Waits for the next message, to learn whether it is a new one.
     Watching,
     Copying,
@@ -143,6 +152,9 @@ impl Lane {
         if self.repeat_at.take_if(|at| *at <= cx.now.mono && !cx.is_stopping).is_some() {
             self.repeat_request(cx);
         }
+        if let Phase::Loading(at) = self.phase {
+            self.relocate(cx, at);
+        }
         if self.is_copying() {
             self.copy(cx);
         }
@@ -170,6 +182,8 @@ impl Lane {
                 Phase::Opening => self.on_opened(cx, response),
                 Phase::Searching(search) => self.on_search_response(cx, search, response),
                 Phase::SearchingByKey(search) => self.on_key_search_response(cx, search, response),
+                Phase::Flooring(step) => self.on_floor_response(cx, step, response),
+                Phase::Relocating(search) => self.on_probed(cx, search, response),
                 Phase::Watching => {
                     self.on_watch_ended(cx, response);
                     Ok(())
@@ -206,6 +220,10 @@ impl Lane {
         self.writer.known_offset = None;
         if server.0 == self.queue.side {
             self.progress.distrust_source();
+            // A local source that has lost the floor's record has also lost the floor, and has an earlier one.
+            if server.0 == Side::Local && self.placement.is_saved && self.placement.choice.floor.is_some() {
+                self.placement = place::Placement::default();
+            }
         }
         if !matches!(self.phase, Phase::Waiting(_) | Phase::Retired) {
             self.fail(cx, Some(fault.clone()), retry_at);
@@ -219,7 +237,7 @@ impl Lane {
                 && cx.cluster(side).routes.master(broker).map(|it| &**it) != address.as_deref().map(server_of)
         };
         let source_moved = has_moved(self.queue.side, &self.queue.broker, &self.source);
-        let target = self.placement.target.as_ref();
+        let target = self.placement.choice.target.as_ref();
         let destination_moved =
             target.is_some_and(|to| has_moved(self.queue.side.other(), &to.broker, &self.destination));
         if source_moved {
@@ -234,7 +252,8 @@ impl Lane {
                 self.placement = place::Placement::default();
             }
         }
-        if source_moved || destination_moved {
+        let is_former = cx.sources[self.names.index].is_former(&self.queue.broker);
+        if source_moved || destination_moved || is_former || self.placement.handover.is_none() && self.must_leave(cx) {
             self.restart(Instant(0));
         } else if matches!(self.phase, Phase::Waiting(_) | Phase::Retired) && !self.has_conflict(cx.now.mono) {
             self.phase = Phase::Waiting(Instant(0));
@@ -276,7 +295,7 @@ impl Lane {
         }
         cx.cluster_mut(Side::Local).routes.invalidate(ALL_BROKERS);
         self.fault = fault.or(self.fault.take());
-        self.placement.retry_saving();
+        self.placement.on_failure();
         self.restart(retry_at);
     }
 
@@ -321,7 +340,7 @@ impl Lane {
     /// Describes a refusal by the destination's broker.
     fn destination_refused(&self, response: &Response<'_>) -> Fault {
         let (side, topic) = (self.queue.side.other(), &self.names.destination);
-        let broker = self.placement.target.as_ref().map_or("", |target| &target.broker);
+        let broker = self.placement.choice.target.as_ref().map_or("", |target| &target.broker);
         let request = format!("cannot write to topic '{topic}' on {side} broker '{broker}'");
         Fault::refused(&request, response, "the bridge needs Pub on the topic")
     }

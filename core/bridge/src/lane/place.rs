@@ -1,9 +1,8 @@
 //! Chooses a lane's name and destination, and saves the choice on the local cluster.
 //!
-//! The destination's broker stores the lane's position, so a lane that moved to another broker would start over. The
-//! choice is therefore the content of a marker, in a second durable lane. An outward lane saves it on its source's
-//! broker, and an inward lane on every local master. Without a saved choice, the lane first looks for its entries on
-//! the destination's brokers.
+//! The [`Choice`] is the content of a marker, in a second durable lane. An outward lane saves it on its source's broker,
+//! and an inward lane on every local master. Without a saved choice, the lane first looks for its entries on the
+//! destination's brokers.
 
 use alloc::format;
 use alloc::string::String;
@@ -14,19 +13,21 @@ use skylark_core::record::java_hash;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::lane::{LaneState, decode_entries};
-use skylark_core::wire::body::placement::{is_absent, lite_broker, recorded_home};
+use skylark_core::wire::body::placement::{is_absent, lite_broker};
 use skylark_core::wire::body::{QueueData, TopicRoute};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Lane as LaneRequest, Request};
 use skylark_core::wire::response::Response;
 
+use super::choice::{Choice, Target};
+use super::floor::{self, Handover};
 use super::{Lane, Phase};
 use crate::cluster::Fault;
 use crate::config::Side;
 use crate::context::Context;
-use crate::position::{mix, mix_text};
-use crate::record::LiteRule;
+use crate::position::mix_text;
 use crate::routes::{ALL_BROKERS, TEMPLATE_TOPIC, WRITE};
+use crate::topic::RETIRE_REMEDY;
 
 /// In a saved choice, the name of the broker that stores the choice. A restored backup can give a broker a new name.
 const THIS_BROKER: &str = ".";
@@ -34,17 +35,24 @@ const THIS_BROKER: &str = ".";
 /// A lane's identity and destination.
 #[derive(Debug, Default)]
 pub struct Placement {
-    /// The hash of the source broker's name when the lane was first used, or `None` until the saved choice is known.
-    origin: Option<u64>,
+    pub choice: Choice,
     /// The hash that identifies the lane in its positions.
     pub id: u64,
-    /// The lane's name at the destination.
+    /// The lane's name at the destination. It is empty until the saved choice is known.
     pub name: String,
-    pub target: Option<Target>,
+    /// Whether the lane has yet to apply its mapping's start position.
+    pub needs_start: bool,
+    /// Whether the lane may have sent messages above its floor.
+    pub may_have_sent: bool,
+    pub handover: Option<Handover>,
+    /// The number of the destination's routes that had arrived when the lane found its entries missing.
+    pub stale_routes: Option<u64>,
+    /// Whether the current attempt has looked for the target's log under other names.
+    pub has_located: bool,
     /// The target to use unless a survey finds the lane on another broker.
     candidate: Option<Target>,
-    /// Whether the origin or the target has yet to be saved.
-    is_dirty: bool,
+    /// Whether the choice has yet to be saved.
+    pub is_dirty: bool,
     /// Whether a broker had no space for the choice. The lane copies anyway, which frees space, and saves it later.
     is_deferred: bool,
     /// Whether a local broker has stored the choice. Apache's cannot.
@@ -53,12 +61,6 @@ pub struct Placement {
     pub queue_count: i32,
     /// Whether the destination's route lacks the broker, so that a send may have to create the topic.
     pub may_create_topic: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
-    pub broker: String,
-    pub queue_id: i32,
 }
 
 /// A request to the first of some brokers. The others follow.
@@ -74,32 +76,31 @@ enum Action {
     Recall,
     /// Checks whether a destination broker has entries of the lane.
     Survey,
+    /// Does the same for a target that the route omits.
+    Locate,
     /// Gets the end of the lane of the saved choice.
     PrepareSave,
     /// Saves the choice at this index.
     Save(u64),
 }
 
-/// A saved choice: `ORIGIN:REMOTE:QUEUE:BROKER`. The broker is empty until one is chosen.
-#[derive(Debug, PartialEq, Eq)]
-struct Choice<'a> {
-    origin: u64,
-    /// The hash of the remote cluster's address.
-    remote: u64,
-    queue_id: i32,
-    broker: &'a str,
-}
-
 /// The reason why a lane cannot start.
-enum Blocked {
+pub enum Blocked {
     /// A request for a route or the store ID has not succeeded yet. It is retried by itself.
     Pending(Option<Fault>),
     Fault(Fault),
 }
 
+impl Step {
+    pub const fn locate(brokers: Vec<(String, Arc<str>)>) -> Self {
+        Self { action: Action::Locate, brokers }
+    }
+}
+
 impl Placement {
-    /// Makes the next attempt save a choice that could not be saved before.
-    pub fn retry_saving(&mut self) {
+    /// Makes the next attempt save a choice that could not be saved before, and look for its log again.
+    pub fn on_failure(&mut self) {
+        (self.stale_routes, self.has_located) = (None, false);
         self.is_dirty |= core::mem::take(&mut self.is_deferred);
     }
 }
@@ -117,31 +118,72 @@ impl Lane {
         }
     }
 
-    fn try_start(&mut self, cx: &mut Context) -> Result<(), Blocked> {
-        let (side, mapping) = (self.queue.side, &self.names.mapping);
+    pub(super) fn try_start(&mut self, cx: &mut Context) -> Result<(), Blocked> {
+        let names = self.names.clone();
+        let (side, mapping) = (names.side, &names.mapping);
+        self.placement.handover = None;
         let listed = queues_on(route(cx, side, &mapping.source.topic)?, &self.queue.broker);
         // A broker loses its last known address only when another broker takes that address.
         let is_replaced = listed.is_none() && cx.cluster(side).routes.master(&self.queue.broker).is_none();
         if is_replaced
+            || cx.sources[names.index].is_former(&self.queue.broker)
             || listed.is_some_and(|queues| mapping.source.lite.is_none() && queues.read_queues <= self.queue.id)
         {
-            (self.phase, self.fault) = (Phase::Retired, None);
+            (self.phase, self.fault, self.source, self.reader.long_poll) = (Phase::Retired, None, None, None);
             return Ok(());
         }
         let source_queues = listed.map_or(1, |queues| queues.read_queues).max(1);
         self.source = Some(self.address(cx, side, master(cx, side, &self.queue.broker)?));
-        if self.placement.origin.is_none() || self.placement.is_dirty {
+        if self.placement.name.is_empty() || self.placement.is_dirty {
             let action = if self.placement.is_dirty { Action::PrepareSave } else { Action::Recall };
             let brokers = self.choice_brokers(cx)?;
             self.take_step(cx, Step { action, brokers });
             return Ok(());
         }
-        let Some(target) = self.placement.target.clone() else { return self.survey(cx, source_queues) };
-        let (side, topic) = (side.other(), &mapping.destination.topic);
+        if [names.sources_key, names.start_key].into_iter().flatten().any(|key| cx.saved.exists(key).is_none()) {
+            return Err(Blocked::Pending(self.store_id(cx).err().flatten().cloned()));
+        }
+        if self.placement.needs_start && names.start_key.and_then(|key| cx.saved.exists(key)) == Some(false) {
+            self.take_floor_step(cx, floor::Step::Start);
+            return Ok(());
+        }
+        // A backup that is taken before the first connection must have the origin too.
+        if core::mem::take(&mut self.placement.needs_start) && side == Side::Local {
+            self.placement.is_dirty = true;
+            return self.try_start(cx);
+        }
+        let Some(target) = self.placement.choice.target.clone() else { return self.survey(cx, source_queues) };
+        self.store = match self.store_id(cx) {
+            Ok(store) => store,
+            // An outward lane must not wait for space in the log, because only its progress frees any.
+            Err(Some(fault)) if side == Side::Local && fault.state == BridgeState::Paused => None,
+            Err(Some(fault)) if fault.state == BridgeState::Offline => return Err(Blocked::Fault(fault.clone())),
+            Err(_) if side == Side::Remote && cx.cluster(Side::Local).routes.master(&target.broker).is_none() => {
+                return Err(away(Side::Local, &target.broker));
+            }
+            Err(fault) => return Err(Blocked::Pending(fault.cloned())),
+        };
+        self.connect(cx, &target, source_queues)
+    }
+
+    /// Opens the lane on its target, or looks for the target's log.
+    fn connect(&mut self, cx: &mut Context, target: &Target, source_queues: i32) -> Result<(), Blocked> {
+        let names = self.names.clone();
+        let (side, topic) = (names.side.other(), &names.mapping.destination.topic);
+        if self.placement.stale_routes == Some(cx.cluster(side).routes.count(topic)) {
+            return Err(Blocked::Pending(cx.cluster(side).routes.fault(topic).cloned()));
+        }
         let queues = queues_on(route(cx, side, topic)?, &target.broker).cloned();
+        if queues.is_none() && side == Side::Remote && self.follow_log(cx, target)? {
+            return Ok(());
+        }
         self.placement.may_create_topic = queues.is_none();
         self.placement.queue_count = match queues {
             Some(queues) if is_writable(&queues) => queues.write_queues,
+            Some(_) if self.must_leave(cx) => {
+                self.placement.handover = Some(Handover::ReadOnly);
+                i32::MAX
+            }
             Some(_) => {
                 let problem = format!("is read-only on broker '{}'; give it write permission there", target.broker);
                 return Err(paused(side, topic, &problem));
@@ -155,23 +197,21 @@ impl Lane {
                     .max(1)
             }
         };
-        self.placement.target =
+        self.placement.choice.target =
             Some(Target { queue_id: target.queue_id % self.placement.queue_count, ..target.clone() });
         self.destination = Some(self.address(cx, side, master(cx, side, &target.broker)?));
-        self.store = match self.store_id(cx) {
-            Ok(store) => store,
-            // An outward lane must not wait for space in the log, because only its progress frees any.
-            Err(Some(fault)) if self.queue.side == Side::Local && fault.state == BridgeState::Paused => None,
-            Err(Some(fault)) if fault.state == BridgeState::Offline => return Err(Blocked::Fault(fault.clone())),
-            Err(fault) => return Err(Blocked::Pending(fault.cloned())),
-        };
         self.open(cx);
         Ok(())
     }
 
+    /// Returns whether the lane has applied and saved its start position, if it needed one.
+    pub fn has_started(&self) -> bool {
+        self.is_retired() || !self.placement.name.is_empty() && !self.placement.needs_start && !self.placement.is_dirty
+    }
+
     /// Returns the store ID on the lane's local broker.
     pub(super) fn store_id<'a>(&self, cx: &'a Context) -> Result<Option<u64>, Option<&'a Fault>> {
-        let target = self.placement.target.as_ref().filter(|_| self.queue.side == Side::Remote);
+        let target = self.placement.choice.target.as_ref().filter(|_| self.queue.side == Side::Remote);
         cx.saved.store_id(target.map_or(&self.queue.broker, |target| &target.broker))
     }
 
@@ -195,10 +235,9 @@ impl Lane {
         if let Some(broker) = existing.brokers.iter().find(|broker| broker.master().is_none()) {
             return Err(away(side, &broker.name));
         }
-        let source_brokers = route(cx, self.queue.side, &self.names.mapping.source.topic)?.queues.len();
+        let sources = route(cx, self.queue.side, &self.names.mapping.source.topic)?.queues.clone();
         let mut home = lite_broker(&existing);
-        let keeps_lite = matches!(self.names.lite, LiteRule::Keep) && !existing.brokers.is_empty();
-        let is_lite = destination.lite.is_some() || keeps_lite && recorded_home(&existing).is_some();
+        let is_lite = self.needs_home(&existing);
         if let Some(broker) = home.filter(|broker| is_lite && is_absent(&existing, broker)) {
             return Err(away(side, broker));
         }
@@ -215,11 +254,14 @@ impl Lane {
             }
         }
         candidates.retain(|queues| is_writable(queues) && (!is_lite || home == Some(&queues.broker)));
-        let spread = mix_text(self.placement.origin.unwrap_or(0), &cx.config.name) >> 1;
+        let spread = mix_text(self.placement.choice.origin, &cx.config.name) >> 1;
         // A migration keeps each queue's broker and ID, so that a key's new messages follow its backlog. Many edges with
         // one default name must not crowd the center's broker of that name.
-        let is_migration = cx.config.standalone && (side == Side::Local || source_brokers > 1);
-        let same = candidates.iter().find(|it| is_migration && it.broker == self.queue.broker);
+        let is_migration = cx.config.standalone && (side == Side::Local || sources.len() > 1);
+        let is_own = |queues: &QueueData| queues.broker == self.queue.broker;
+        // Producers sort brokers by name, so equally many brokers correspond in that order.
+        let rank = if sources.len() == candidates.len() { &sources } else { &candidates }.iter().position(is_own);
+        let same = rank.filter(|_| is_migration).map(|rank| &candidates[rank]);
         let Some(queues) =
             same.or(candidates.get(((spread + self.queue.id as u64) % candidates.len().max(1) as u64) as usize))
         else {
@@ -246,13 +288,17 @@ impl Lane {
         let Some((broker, address)) = step.brokers.first() else {
             match step.action {
                 Action::Recall => {
-                    self.set_origin(cx, mix_text(0, &self.queue.broker));
-                    // A backup that is taken before the first connection must have the origin too.
-                    self.placement.is_dirty = self.queue.side == Side::Local;
+                    (self.placement.choice.origin, self.placement.needs_start) =
+                        (mix_text(0, &self.queue.broker), true);
+                    self.name_lane(cx);
                 }
                 Action::Survey => {
-                    (self.placement.target, self.placement.is_dirty) = (self.placement.candidate.take(), true);
+                    let (target, choice) = (self.placement.candidate.take(), &mut self.placement.choice);
+                    (choice.target, choice.replaced_at, choice.peers) = (target, 0, Vec::new());
+                    self.placement.is_dirty = true;
+                    self.record_destination(cx);
                 }
+                Action::Locate => {}
                 Action::PrepareSave | Action::Save(_) => self.placement.is_dirty = false,
             }
             self.phase = Phase::Waiting(Instant(0));
@@ -260,9 +306,9 @@ impl Lane {
         };
         let (topic, lane, writer) = (cx.dead_letter_topic.clone(), self.choice_lane(cx), cx.writer.clone());
         let (topic, lane) = (&*topic, &*lane);
-        let position = self.choice(cx, broker).encode();
+        let position = self.choice_for(broker).encode();
         let (side, request) = match step.action {
-            Action::Survey => {
+            Action::Survey | Action::Locate => {
                 let (topic, lane) = (&*self.names.destination, &*self.placement.name);
                 (self.queue.side.other(), LaneRequest::Read { topic, lane, from: 0, max: 1 })
             }
@@ -282,24 +328,32 @@ impl Lane {
         let broker = step.brokers.first().map(|(name, _)| name.clone()).unwrap_or_default();
         let state = || LaneState::decode(response.body).map_err(|_| self.malformed("an invalid lane state"));
         match (response.code, step.action) {
+            // Without a saved floor, each restart would skip to a new start position.
+            (Code::REQUEST_CODE_NOT_SUPPORTED, Action::Recall) if self.names.start_key.is_some() => {
+                let message =
+                    format!("local broker '{broker}' cannot save a start position; remove it from the mapping");
+                return Err(Fault::new(BridgeState::Paused, message));
+            }
             // The limit on lanes applies only to a lane that does not exist.
             (Code::REQUEST_CODE_NOT_SUPPORTED, _) | (Code::LMQ_QUOTA_EXCEEDED, Action::Recall) => {}
             (Code::SUCCESS, Action::Recall) => {
-                if let Some(choice) = state()?.last.as_ref().and_then(|entry| Choice::parse(&entry.position)) {
-                    self.set_origin(cx, choice.origin);
-                    let is_current =
-                        self.queue.side == Side::Remote || choice.remote == mix_text(0, &cx.config.remote_label);
-                    let broker = if choice.broker == THIS_BROKER { broker } else { choice.broker.into() };
-                    self.placement.target =
-                        (is_current && !broker.is_empty()).then_some(Target { broker, queue_id: choice.queue_id });
+                if let Some(mut choice) = state()?.last.as_ref().and_then(|entry| Choice::parse(&entry.position)) {
+                    if let Some(target) = choice.target.as_mut().filter(|target| target.broker == THIS_BROKER) {
+                        target.broker = broker;
+                    }
+                    (self.placement.may_have_sent, self.placement.choice) = (choice.target.is_some(), choice);
+                    self.name_lane(cx);
                     (self.placement.is_saved, self.phase) = (true, Phase::Waiting(Instant(0)));
                     return Ok(());
                 }
             }
-            (Code::SUCCESS, Action::Survey) => {
+            (Code::SUCCESS, Action::Survey | Action::Locate) => {
                 let entries = decode_entries(response.body).map_err(|_| self.malformed("invalid lane entries"))?;
-                if let (Some(candidate), false) = (&mut self.placement.candidate, entries.is_empty()) {
-                    candidate.broker = broker;
+                if !entries.is_empty() {
+                    match &mut self.placement.candidate {
+                        Some(candidate) if step.action == Action::Survey => candidate.broker = broker,
+                        _ => self.rename_target(cx, &broker),
+                    }
                     step.brokers.truncate(1);
                 }
             }
@@ -309,10 +363,12 @@ impl Lane {
                 return Ok(());
             }
             (Code::SUCCESS, Action::Save(_)) => self.placement.is_saved = true,
-            (Code::SERVICE_NOT_AVAILABLE, Action::Save(_)) | (Code::LMQ_QUOTA_EXCEEDED, Action::PrepareSave) => {
+            (Code::SERVICE_NOT_AVAILABLE, Action::Save(_)) | (Code::LMQ_QUOTA_EXCEEDED, Action::PrepareSave)
+                if self.names.start_key.is_none_or(|key| cx.saved.exists(key) == Some(true)) =>
+            {
                 self.placement.is_deferred = true;
             }
-            (_, Action::Survey) => {
+            (_, Action::Survey | Action::Locate) => {
                 let request = format!("cannot look for the lane on {} broker '{broker}'", self.queue.side.other());
                 return Err(Fault::refused(&request, response, "the bridge needs Pub on the destination topic"));
             }
@@ -329,50 +385,32 @@ impl Lane {
         Ok(())
     }
 
-    /// Derives the lane's id and name. They are stored in both clusters, so the derivation must not change.
-    fn set_origin(&mut self, cx: &Context, origin: u64) {
-        let id = mix(self.mapping_hash(cx), origin);
-        (self.placement.origin, self.placement.id) = (Some(origin), id);
-        self.placement.name = format!("{}:{id:016X}", cx.config.name);
+    pub(super) fn name_lane(&mut self, cx: &Context) {
+        let Choice { origin, generation, .. } = self.placement.choice;
+        let (id, name) = self.names.lane(&cx.config.name, self.queue.id, origin);
+        (self.placement.id, self.placement.name) =
+            (id, if generation > 0 { format!("{name}:{generation}") } else { name });
     }
 
     /// Returns the name of the lane that stores the choice. It does not depend on a local broker's name.
     fn choice_lane(&self, cx: &Context) -> String {
         let broker = if self.queue.side == Side::Remote { &*self.queue.broker } else { "" };
-        format!("{}:{:016X}:choice", cx.config.name, mix_text(self.mapping_hash(cx), broker))
-    }
-
-    fn mapping_hash(&self, cx: &Context) -> u64 {
-        let texts = [&*cx.config.name, self.queue.side.name(), &self.queue.topic, &self.names.destination];
-        texts.into_iter().fold(self.queue.id as u64, mix_text)
+        format!("{}:{:016X}:choice", cx.config.name, mix_text(self.names.hash(&cx.config.name, self.queue.id), broker))
     }
 
     /// Returns the choice as it is saved on the local broker `saved_on`.
-    fn choice(&self, cx: &Context, saved_on: &str) -> Choice<'_> {
-        let (broker, queue_id) = self.placement.target.as_ref().map_or(("", 0), |to| (&*to.broker, to.queue_id));
-        Choice {
-            origin: self.placement.origin.unwrap_or(0),
-            remote: mix_text(0, &cx.config.remote_label),
-            queue_id,
-            broker: if self.queue.side == Side::Remote && broker == saved_on { THIS_BROKER } else { broker },
+    fn choice_for(&self, saved_on: &str) -> Choice {
+        let mut choice = self.placement.choice.clone();
+        if let Some(target) =
+            choice.target.as_mut().filter(|to| self.queue.side == Side::Remote && to.broker == saved_on)
+        {
+            target.broker = THIS_BROKER.into();
         }
+        choice
     }
 }
 
-impl<'a> Choice<'a> {
-    fn encode(&self) -> String {
-        format!("{:016X}:{:016X}:{}:{}", self.origin, self.remote, self.queue_id, self.broker)
-    }
-
-    fn parse(text: &'a str) -> Option<Self> {
-        let mut parts = text.splitn(4, ':');
-        let mut hash = || u64::from_str_radix(parts.next()?, 16).ok();
-        let (origin, remote) = (hash()?, hash()?);
-        Some(Self { origin, remote, queue_id: parts.next()?.parse::<u16>().ok()?.into(), broker: parts.next()? })
-    }
-}
-
-fn route<'a>(cx: &'a Context, side: Side, topic: &str) -> Result<&'a TopicRoute, Blocked> {
+pub fn route<'a>(cx: &'a Context, side: Side, topic: &str) -> Result<&'a TopicRoute, Blocked> {
     let routes = &cx.cluster(side).routes;
     routes.get(topic).ok_or_else(|| Blocked::Pending(routes.fault(topic).cloned()))
 }
@@ -381,38 +419,25 @@ fn master(cx: &Context, side: Side, broker: &str) -> Result<Arc<str>, Blocked> {
     cx.cluster(side).routes.master(broker).cloned().ok_or_else(|| away(side, broker))
 }
 
-fn masters(route: &TopicRoute) -> Vec<(String, Arc<str>)> {
+pub fn masters(route: &TopicRoute) -> Vec<(String, Arc<str>)> {
     route.brokers.iter().filter_map(|broker| Some((broker.name.clone(), broker.master()?.into()))).collect()
 }
 
-fn queues_on<'a>(route: &'a TopicRoute, broker: &str) -> Option<&'a QueueData> {
+pub fn queues_on<'a>(route: &'a TopicRoute, broker: &str) -> Option<&'a QueueData> {
     route.queues.iter().find(|queues| queues.broker == broker && !is_absent(route, broker))
 }
 
-fn is_writable(queues: &QueueData) -> bool {
+pub fn is_writable(queues: &QueueData) -> bool {
     queues.perm & WRITE != 0 && queues.write_queues > 0
 }
 
 fn away(side: Side, broker: &str) -> Blocked {
-    let message = format!(
-        "{side} broker '{broker}' has no master for the topic; its lanes wait until you start it, or rename the bridge if the broker was retired"
-    );
+    let remedy = if side == Side::Remote { RETIRE_REMEDY } else { "rename the bridge if the broker was retired" };
+    let message =
+        format!("{side} broker '{broker}' has no master for the topic; its lanes wait until you start it, or {remedy}");
     Blocked::Fault(Fault::new(BridgeState::Offline, message))
 }
 
 fn paused(side: Side, topic: &str, problem: &str) -> Blocked {
     Blocked::Fault(Fault::new(BridgeState::Paused, format!("the {side} topic '{topic}' {problem}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_choice_matches_its_golden_vector() {
-        let (choice, text) =
-            (Choice { origin: 10, remote: 11, queue_id: 3, broker: "a:b" }, "000000000000000A:000000000000000B:3:a:b");
-        assert_eq!((&*choice.encode(), Choice::parse(text).as_ref()), (text, Some(&choice)));
-        assert_eq!(["", "A:B:-1:a", "A:B:3"].map(Choice::parse), [None, None, None]);
-    }
 }

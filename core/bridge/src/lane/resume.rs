@@ -16,6 +16,7 @@ use skylark_core::wire::response::Response;
 
 use super::{Lane, Phase};
 use crate::cluster::Fault;
+use crate::config::Side;
 use crate::context::Context;
 use crate::event::BridgeEvent;
 use crate::position::Position;
@@ -60,7 +61,7 @@ pub enum Found {
 impl Lane {
     pub(super) fn open(&mut self, cx: &mut Context) {
         if let Some(offset) = self.writer.known_offset.take() {
-            return self.start_copying(offset, 0);
+            return self.resume(cx, offset, 0);
         }
         let (topic, lane, writer) = (&*self.names.destination, &*self.placement.name, cx.writer.clone());
         let request = Request::Lane(LaneRequest::Open { topic, lane, writer: &writer, durable: true });
@@ -70,7 +71,11 @@ impl Lane {
     pub(super) fn on_opened(&mut self, cx: &mut Context, response: &Response<'_>) -> Result<(), Fault> {
         if response.code == Code::REQUEST_CODE_NOT_SUPPORTED {
             self.has_lanes = Some(false);
-            self.search_by_key(cx);
+            if self.record_destination(cx) {
+                self.restart(Instant(0))
+            } else {
+                self.search_by_key(cx)
+            }
             return Ok(());
         }
         if !response.is_success() {
@@ -81,15 +86,29 @@ impl Lane {
         if state.displaced.is_some() && self.has_opened {
             self.record_conflict(cx);
         }
+        // The response follows all earlier writes of the mapping's lanes, which an earlier load may have missed.
+        if !self.has_opened {
+            cx.received[self.names.index].reload();
+        }
         (self.has_lanes, self.has_opened, self.writer.lane_end) = (Some(true), true, state.end);
-        let Some(last) = state.last.filter(|last| last.index < state.end) else {
+        let last = state.last.filter(|last| last.index < state.end);
+        if last.is_none() && self.placement.may_have_sent && self.queue.side == Side::Local {
+            self.on_entries_missing(cx);
+            return Ok(());
+        }
+        self.placement.may_have_sent = last.is_some();
+        if self.record_destination(cx) {
+            self.restart(Instant(0));
+            return Ok(());
+        }
+        let Some(last) = last else {
             self.progress.forget_losses();
-            self.start_copying(0, state.end);
+            self.resume(cx, 0, state.end);
             return Ok(());
         };
         let last_queue =
             last.queue_id.and_then(|id| i32::try_from(id).ok()).filter(|id| *id < self.placement.queue_count);
-        if let (Some(target), Some(id)) = (&mut self.placement.target, last_queue) {
+        if let (Some(target), Some(id)) = (&mut self.placement.choice.target, last_queue) {
             target.queue_id = id;
         }
         if planted(Bug::BridgeResumesFromCommit) {
@@ -191,11 +210,18 @@ impl Lane {
 
     fn finish_search(&mut self, cx: &mut Context, search: &Search) {
         let offset = search.best.map_or(0, |(_, position)| position.offset + 1);
-        if let Some((_, position)) = search.best.filter(|(index, _)| index + 1 == self.writer.lane_end) {
-            // A deleted record was not compared, and a restore can bring back a different one. A run must not have a
-            // mismatch before a match.
-            let run = if position.offset < self.progress.start { self.writer.lane_end } else { position.run };
-            return self.start_copying(offset, run);
+        let last = search.best.filter(|(index, _)| index + 1 == self.writer.lane_end).map(|(_, position)| position);
+        // A deleted record was not compared, and a restore can bring back a different one. A run must not have a
+        // mismatch before a match.
+        let run = last.filter(|last| last.offset >= self.progress.start).map_or(self.writer.lane_end, |last| last.run);
+        // The source may yet get the messages of an earlier run again, from an edge that resends them.
+        let received = &mut cx.received[self.names.index];
+        received.is_needed |= self.queue.side == Side::Remote && run > search.start;
+        if last.is_none() || run == self.writer.lane_end && self.progress.start < self.progress.end {
+            received.reload();
+        }
+        if last.is_some() {
+            return self.resume(cx, offset, run);
         }
         self.progress.forget_losses();
         if search.has_bounds && offset.max(self.progress.start) >= self.progress.end {
@@ -209,7 +235,7 @@ impl Lane {
         if !self.has_conflict(cx.now.mono) {
             cx.events.push_back(BridgeEvent::SteppedBack { queue: self.queue.clone(), offset });
         }
-        self.start_copying(offset, self.writer.lane_end);
+        self.resume(cx, offset, run);
     }
 
     pub(super) fn on_watch_ended(&mut self, cx: &Context, response: &Response<'_>) {

@@ -32,7 +32,9 @@ impl Lane {
                 (self.awaited, self.phase) = (self.long_poll(cx, self.progress.end, (1, 1)), Phase::Watching);
             }
             Phase::Copying => self.repeat_dead_letter(cx),
-            Phase::Opening | Phase::Waiting(_) | Phase::Retired => self.restart(Instant(0)),
+            Phase::Flooring(step) => self.take_floor_step(cx, step),
+            Phase::Relocating(search) => self.probe(cx, search),
+            Phase::Opening | Phase::Loading(_) | Phase::Waiting(_) | Phase::Retired => self.restart(Instant(0)),
         }
     }
 

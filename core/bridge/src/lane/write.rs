@@ -21,7 +21,9 @@ use crate::cluster::{Fault, Owner, Ticket, describe, quota_delay_ms};
 use crate::config::Side;
 use crate::context::Context;
 use crate::pacer::Load;
+use crate::path::Path;
 use crate::position::Position;
+use crate::received::Received;
 use crate::record::{Copier, SourceRecord, write_text, write_with};
 use crate::routes::TEMPLATE_TOPIC;
 use crate::topic::Names;
@@ -127,7 +129,7 @@ impl Writer {
         self.unmarked.map(|unmarked| unmarked.mark_at)
     }
 
-    /// Passes over a record. `skipped` is 1 for a loop and 0 for a dead letter.
+    /// Passes over a record. `skipped` is 1 for a loop or a repeat, and 0 otherwise.
     pub fn pass_over(&mut self, position: Position, stored_at: Unix, skipped: u64, mark_at: Instant) {
         let unmarked = self.unmarked.get_or_insert(Unmarked { position, skipped: 0, stored_at, mark_at });
         (unmarked.position, unmarked.mark_at) = (position, unmarked.mark_at.min(mark_at));
@@ -147,7 +149,14 @@ impl Lane {
                 return Err(self.malformed("a record without an offset"));
             };
             let (position, stored_at) = (first.position(self.writer.run), first.record.stored_at);
-            if first.has_passed(&self.copier(&cx.config.name, &self.names)) {
+            let received = &mut cx.received[self.names.index];
+            if self.queue.side == Side::Remote
+                && !received.is_needed
+                && Path::of(&first.record, &self.names.mapping.source.topic).is_imported()
+            {
+                received.is_needed = true;
+                break;
+            } else if is_skipped(&first, &self.copier(&cx.config.name, &self.names), received) {
                 self.writer.pass_over(position, stored_at, 1, cx.now.mono.plus_ms(MARKER_DELAY_MS));
             } else if self.dead_letters.was_stored(position) {
                 self.writer.pass_over(position, stored_at, 0, cx.now.mono);
@@ -182,7 +191,8 @@ impl Lane {
             (self.has_lanes == Some(true) || planted(Bug::BridgePipelinesByKey)) && !self.writer.is_probing();
         // Only the remote link needs protection from many large sends at once.
         let fits = self.queue.side == Side::Remote || self.writer.bytes < cx.budget.sending;
-        let is_due = self.pacers(cx).all(|pacer| pacer.next_at <= cx.now.mono);
+        let is_due =
+            self.pacers(cx).all(|pacer| pacer.next_at <= cx.now.mono) && cx.received[self.names.index].is_ready();
         (is_pipelined || self.writer.is_idle()) && fits && is_due && self.awaited.is_none() && !cx.is_stopping
     }
 
@@ -194,14 +204,14 @@ impl Lane {
         let (len, bytes) = (first.record.size(), copier.max_entry_len(&first));
         let mut batch = Batch { first, last: first, len, count: 1, skipped: 0, bytes };
         // Apache's broker is not known to enter the messages of a batch in their lite topics.
-        let is_single = |source: &SourceRecord<'_>| self.has_lanes != Some(true) && copier.has_lite_topic(source);
+        let is_single = |source: &SourceRecord<'_>| self.has_lanes != Some(true) && copier.lite_topic(source).is_some();
         if is_single(&first) {
             return batch;
         }
         let (mut at, mut skipped) = (len, 0);
         while let Some(next) = SourceRecord::first(&records[at..], self.names.light_queue()) {
             at += next.record.size();
-            if next.has_passed(&copier) {
+            if is_skipped(&next, &copier, &cx.received[self.names.index]) {
                 skipped += 1;
                 continue;
             }
@@ -220,7 +230,7 @@ impl Lane {
     /// Sends a batch, whose records these are. A single message is not sent as a batch, so that it can have the
     /// maximum size.
     fn send_batch(&mut self, cx: &mut Context, batch: &Batch<'_>, records: &[u8]) {
-        let (Some(address), Some(target)) = (&self.destination, &self.placement.target) else { return };
+        let (Some(address), Some(target)) = (&self.destination, &self.placement.choice.target) else { return };
         let (copier, first, header) = (self.copier(&cx.config.name, &self.names), &batch.first, &mut cx.scratch);
         header.clear();
         if batch.count == 1 {
@@ -255,7 +265,7 @@ impl Lane {
             let mut rest = records;
             while let Some(source) = SourceRecord::first(rest, self.names.light_queue()) {
                 rest = &rest[source.record.size()..];
-                if batch.skipped == 0 || !source.has_passed(&copier) {
+                if batch.skipped == 0 || !is_skipped(&source, &copier, &cx.received[self.names.index]) {
                     copier.write_entry(&source, first.record.born_at, out);
                 }
             }
@@ -276,6 +286,7 @@ impl Lane {
         });
         self.writer.bytes += batch.bytes;
         self.writer.lane_end += batch.count;
+        self.placement.may_have_sent = true;
         for pacer in cx.pacers.iter_mut().filter(|pacer| self.is_paced_by(pacer)) {
             pacer.on_send(cx.now.mono, Load { count: batch.count, bytes: batch.bytes as u64 });
         }
@@ -425,4 +436,8 @@ impl Lane {
         let topics = (&*mapping.source.topic, &*mapping.destination.topic);
         Copier { bridge, store: self.store, is_outward, topics, lane: self.placement.id, run, lite: &names.lite }
     }
+}
+
+fn is_skipped(source: &SourceRecord<'_>, copier: &Copier<'_>, received: &Received) -> bool {
+    source.has_passed(copier) || received.contains(source, copier)
 }

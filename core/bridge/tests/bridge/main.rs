@@ -2,6 +2,7 @@
 
 mod apache;
 mod by_key;
+mod center;
 mod harness;
 mod links;
 mod loops;

@@ -43,17 +43,7 @@ pub(crate) fn parse_past_time(text: &str) -> Result<Unix, String> {
 
 /// Parses a number followed by `ms`, `s`, `m`, `h` or `d`, and returns the duration in milliseconds.
 pub(crate) fn parse_duration(text: &str) -> Result<i64, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = match &text[digits.len()..] {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => 0,
-    };
-    let ms = digits.parse::<i64>().ok().and_then(|n| n.checked_mul(unit)).filter(|ms| unit > 0 && *ms >= 0);
-    ms.ok_or_else(|| {
+    skylark_bridge::parse_duration(text).ok_or_else(|| {
         format!("invalid duration {text:?}; expected a number followed by ms, s, m, h or d, for example 10s")
     })
 }

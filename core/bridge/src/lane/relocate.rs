@@ -1,0 +1,121 @@
+//! Finds the position of an inward lane in a source queue that was renamed, or migrated from another cluster.
+//!
+//! [`Received`](crate::received::Received) alone would download the queue again, and would repeat the messages whose
+//! copies the local retention has deleted. So the lane first looks for an *anchor*: a record that a lane of its mapping
+//! has passed, along with all earlier records of that queue. A renamed queue has the anchor at the same offset. A
+//! migrated queue has a copy of it, at the same distance from the first copy unless other messages lie between them.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use skylark_core::wire::response::Response;
+
+use super::floor::Resume;
+use super::{Lane, Phase};
+use crate::cluster::Fault;
+use crate::context::Context;
+use crate::position::Position;
+use crate::record::SourceRecord;
+
+#[derive(Debug)]
+pub struct Search {
+    at: Resume,
+    /// The anchors with this queue ID, each with its source broker.
+    anchors: Vec<(String, Position)>,
+    /// The offset to read next.
+    offset: u64,
+    /// The lane and the run that wrote the source's first record, if that record is a copy.
+    writer: Option<(u64, u64)>,
+    /// The offsets that may have an anchor, in ascending order, each with the anchor and its broker. The list is empty
+    /// while the search reads from the start of the queue.
+    probes: Vec<(u64, Position, String)>,
+}
+
+impl Lane {
+    /// Starts to copy at `at`, or after a later anchor.
+    pub(super) fn relocate(&mut self, cx: &mut Context, at: Resume) {
+        let received = &cx.received[self.names.index];
+        let has_new_run = at.run == self.writer.lane_end;
+        let anchors = received.anchors(self.queue.id);
+        if !received.is_ready() {
+            self.phase = Phase::Loading(at);
+        } else if anchors.iter().any(|(broker, _)| has_new_run || cx.sources[self.names.index].is_gone(broker)) {
+            let offset = if has_new_run { 0 } else { at.offset };
+            self.probe(cx, Search { at, anchors, offset, writer: None, probes: Vec::new() });
+        } else {
+            self.start_copying(at.offset, at.run);
+        }
+    }
+
+    pub(super) fn probe(&mut self, cx: &mut Context, search: Search) {
+        let count = if search.writer.is_some() && search.probes.is_empty() { 256 } else { 1 };
+        (self.awaited, self.phase) = (self.peek(cx, search.offset, count), Phase::Relocating(search));
+    }
+
+    pub(super) fn on_probed(
+        &mut self,
+        cx: &mut Context,
+        mut search: Search,
+        response: &Response<'_>,
+    ) -> Result<(), Fault> {
+        let (pulled, names) = (self.read_bounds(response)?, self.names.clone());
+        let records = if response.is_success() { response.body } else { &[] };
+        let (topic, first) = (&*names.mapping.source.topic, SourceRecord::first(records, names.light_queue()));
+        let original = first.and_then(|first| first.original(topic));
+        let mut next = None;
+        if let Some((_, anchor, broker)) = search.probes.pop() {
+            let is_renamed = first.is_some_and(|first| first.position(anchor.run) == anchor);
+            let is_migrated = original.is_some_and(|(lane, position)| {
+                search.writer == Some((lane, position.run)) && Position { run: anchor.run, ..position } == anchor
+            });
+            if let Some(first) = first.filter(|_| is_renamed || is_migrated) {
+                self.skip_to(cx, &mut search, &first);
+                search.probes.clear();
+                if is_renamed && cx.sources[names.index].is_gone(&broker) {
+                    cx.cluster_mut(names.side).routes.record_rename(&broker, &self.queue.broker);
+                }
+            }
+        } else {
+            search.writer = search.writer.or(original.map(|(lane, position)| (lane, position.run)));
+            // A copy names its original's offset in the parent topic, so a lite topic must be read to find the anchor.
+            let is_open = first.is_none() || names.light_queue().is_some() && self.scan(cx, &mut search, records);
+            next = Some(pulled.next).filter(|next| is_open && (search.offset + 1..pulled.end).contains(next));
+            for (broker, anchor) in search.anchors.iter().filter(|_| next.is_none()) {
+                let renamed = cx.sources[names.index].is_gone(broker).then_some(anchor.offset);
+                let distance = original.and_then(|(_, position)| anchor.offset.checked_sub(position.offset));
+                let migrated = first.zip(distance).map(|(first, distance)| first.offset + distance);
+                let offsets = renamed.into_iter().chain(migrated.filter(|_| names.light_queue().is_none()));
+                let ahead = offsets.filter(|at| (pulled.start..pulled.end).contains(at) && at + 1 >= search.at.offset);
+                search.probes.extend(ahead.map(|offset| (offset, *anchor, broker.clone())));
+            }
+            skylark_core::sorted::sort_by(&mut search.probes, |a, b| a.0.cmp(&b.0));
+        }
+        match next.or(search.probes.last().map(|probe| probe.0)) {
+            Some(offset) => self.probe(cx, Search { offset, ..search }),
+            None => self.start_copying(search.at.offset, search.at.run),
+        }
+        Ok(())
+    }
+
+    /// Looks for copies of anchors in `records`. Returns whether the search's writer has written all of them.
+    fn scan(&mut self, cx: &Context, search: &mut Search, mut records: &[u8]) -> bool {
+        while let Some(source) = SourceRecord::first(records, self.names.light_queue()) {
+            let original = source.original(&self.names.mapping.source.topic);
+            let Some((_, position)) = original.filter(|(lane, it)| search.writer == Some((*lane, it.run))) else {
+                return false;
+            };
+            if search.anchors.iter().any(|(_, anchor)| anchor.fingerprint == position.fingerprint) {
+                self.skip_to(cx, search, &source);
+            }
+            records = &records[source.record.size()..];
+        }
+        search.at.run == self.writer.lane_end
+    }
+
+    fn skip_to(&mut self, cx: &Context, search: &mut Search, anchor: &SourceRecord<'_>) {
+        if search.at.offset <= anchor.offset {
+            search.at.offset = anchor.offset + 1;
+            self.writer.pass_over(anchor.position(search.at.run), anchor.record.stored_at, 0, cx.now.mono);
+        }
+    }
+}

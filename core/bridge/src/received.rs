@@ -1,0 +1,155 @@
+//! The messages that an inbound mapping has received, read from the entries of its lanes on the local brokers.
+//!
+//! A position is enough while the source only grows. After a restore, a rename or a migration, the source can have a
+//! received message at another position. The mapping then loads its entries, and skips the records that they name.
+
+use alloc::collections::VecDeque;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use skylark_core::time::Instant;
+use skylark_core::wire::body::lane::decode_entries;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::lane::MAX_READ;
+use skylark_core::wire::request::{Lane as LaneRequest, Request};
+use skylark_core::wire::response::Response;
+
+use crate::cluster::{Fault, Owner, Ticket};
+use crate::config::Side;
+use crate::context::Context;
+use crate::position::{self, Position, mix_text};
+use crate::record::{Copier, SourceRecord};
+use crate::routes::ALL_BROKERS;
+use crate::topic::Names;
+
+/// The number of each lane's newest entries that are kept. Each takes 8 bytes.
+const MAX_ENTRIES: usize = 500_000;
+/// Maximum number of anchors of one lane.
+const MAX_ANCHORS: usize = 8;
+/// The number of a former broker's queues is unknown, so the load stops after this many consecutive empty lanes.
+const MAX_EMPTY_LANES: i32 = 64;
+const RETRY_MS: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub struct Received {
+    /// Whether the source may have a received message at a new position.
+    pub is_needed: bool,
+    /// The origins of the received messages. Sorted once they are loaded.
+    origins: Vec<u64>,
+    /// The first and the last entry of each run, with their source broker and queue.
+    anchors: Vec<(String, i32, Position)>,
+    /// The pairs of a local master and a source broker whose lanes are left to read, or `None` before the load.
+    remaining: Option<Vec<(Arc<str>, String)>>,
+    cursor: Cursor,
+    request: Option<Ticket>,
+    pub retry_at: Instant,
+    pub fault: Option<Fault>,
+}
+
+/// The progress in the lanes of one pair.
+#[derive(Debug, Default)]
+struct Cursor {
+    queue_id: i32,
+    last_used_queue: i32,
+    index: u64,
+    /// The positions in the current lane, and the origins of its messages.
+    entries: VecDeque<(Position, Option<u64>)>,
+}
+
+impl Received {
+    /// Returns whether the mapping may copy.
+    pub fn is_ready(&self) -> bool {
+        !self.is_needed || self.remaining.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    /// Discards the entries, because the lanes may now have others that matter.
+    pub fn reload(&mut self) {
+        *self =
+            Self { is_needed: self.is_needed, retry_at: self.retry_at, fault: self.fault.take(), ..Self::default() };
+    }
+
+    /// Returns whether the mapping has received the record's origin. An older bridge's entry has only the fingerprint
+    /// of the record, or of the original that a migration copied.
+    pub fn contains(&self, source: &SourceRecord<'_>, copier: &Copier<'_>) -> bool {
+        if self.origins.is_empty() {
+            return false;
+        }
+        let own = source.position(0).fingerprint;
+        let original = source.original(copier.topics.0).map_or(own, |(_, position)| position.fingerprint);
+        let origin = copier.origin(source, own);
+        [own, original, origin].iter().any(|hash| self.origins.binary_search(hash).is_ok())
+    }
+
+    pub fn anchors(&self, queue_id: i32) -> Vec<(String, Position)> {
+        self.anchors
+            .iter()
+            .filter(|it| it.1 == queue_id)
+            .map(|(broker, _, position)| (broker.clone(), *position))
+            .collect()
+    }
+
+    /// Sends the next read of a mapping's load, if one is due.
+    pub fn advance(cx: &mut Context, names: &Names) {
+        let (this, local) = (&mut cx.received[names.index], &mut cx.clusters[Side::Local as usize]);
+        if this.is_ready() || this.request.is_some() || cx.now.mono < this.retry_at {
+            return;
+        }
+        if this.remaining.is_none() {
+            let brokers = local.routes.get(ALL_BROKERS).into_iter().flat_map(|route| &route.brokers);
+            let pairs = |master: Arc<str>| cx.sources[names.index].names().map(move |it| (master.clone(), it.clone()));
+            let all: Vec<_> = brokers.filter_map(|broker| broker.master().map(Arc::from)).flat_map(pairs).collect();
+            this.remaining = Some(all).filter(|all| !all.is_empty());
+        }
+        let Some((address, broker)) = this.remaining.as_ref().and_then(|pairs| pairs.last()) else { return };
+        let (_, lane) = &names.lane(&cx.config.name, this.cursor.queue_id, mix_text(0, broker));
+        let read = LaneRequest::Read { topic: &names.destination, lane, from: this.cursor.index, max: MAX_READ };
+        this.request = Some(local.send(cx.now, address, &Request::Lane(read), Owner::Received(names.index)));
+    }
+
+    pub fn on_response(&mut self, now: Instant, ticket: Ticket, response: &Response<'_>) {
+        let entries = match (response.code, decode_entries(response.body)) {
+            _ if self.request != Some(ticket) => return,
+            (Code::SUCCESS, Ok(entries)) => entries,
+            (Code::REQUEST_CODE_NOT_SUPPORTED, _) => Vec::new(),
+            _ => {
+                let request = "cannot list the received messages on a local broker";
+                let fault = Fault::refused(request, response, "the bridge needs Pub on the destination topic");
+                return self.on_failure(ticket, fault, now.plus_ms(RETRY_MS));
+            }
+        };
+        (self.request, self.fault) = (None, None);
+        let Some(last) = entries.last() else { return self.finish_lane() };
+        let cursor = &mut self.cursor;
+        (cursor.index, cursor.last_used_queue) = (last.index + 1, cursor.queue_id);
+        for entry in &entries {
+            let origin = position::origin(&entry.position).filter(|_| !entry.key.is_empty());
+            cursor.entries.extend(Position::parse(&entry.position).map(|position| (position, origin)));
+        }
+        cursor.entries.drain(..cursor.entries.len().saturating_sub(MAX_ENTRIES));
+    }
+
+    fn finish_lane(&mut self) {
+        let (Some(remaining), cursor) = (&mut self.remaining, &mut self.cursor) else { return };
+        let Some((_, broker)) = remaining.last() else { return };
+        let runs = cursor.entries.make_contiguous().chunk_by(|a, b| a.0.run == b.0.run);
+        let ends = runs.rev().flat_map(|run| [run[run.len() - 1].0, run[0].0]).take(MAX_ANCHORS);
+        self.anchors.extend(ends.map(|position| (broker.clone(), cursor.queue_id, position)));
+        self.origins.extend(cursor.entries.drain(..).filter_map(|(_, origin)| origin));
+        (cursor.queue_id, cursor.index) = (cursor.queue_id + 1, 0);
+        if cursor.queue_id > cursor.last_used_queue + MAX_EMPTY_LANES {
+            *cursor = Cursor::default();
+            remaining.pop();
+        }
+        if remaining.is_empty() {
+            skylark_core::sorted::sort(&mut self.origins);
+        }
+    }
+
+    pub fn on_failure(&mut self, ticket: Ticket, fault: Fault, retry_at: Instant) {
+        if self.request == Some(ticket) {
+            (self.fault, self.retry_at) = (Some(fault), retry_at);
+            self.reload();
+        }
+    }
+}
