@@ -65,7 +65,7 @@ impl FanOut {
             let departed = departed.iter().filter(|broker| cluster.is_none_or(|cluster| broker["cluster"] == cluster));
             for name in departed.filter_map(|broker| broker["name"].as_str()) {
                 if known.insert(name.into()) {
-                    let reason = "it is down; start it, or retire it with `skylark status --forget`";
+                    let reason = "it is down; start it, or retire it with `skylark retire`";
                     fan_out.miss(name.into(), CommandError::Failed(reason.into()));
                 }
             }

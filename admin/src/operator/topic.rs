@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skylark_core::wire::body::placement::{LITE_SINCE, lite_broker};
+use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, lite_broker};
 use skylark_core::wire::body::{
     BrokerData, QueueStats, TopicConfigTable, TopicRoute, TopicStats, topic_configs, topic_groups,
 };
@@ -70,9 +70,9 @@ fn is_lite(config: &TopicConfig) -> bool {
     config.attributes.iter().any(|(name, value)| name == "message.type" && value == "LITE")
 }
 
-/// Removes the attribute that the broker maintains, which is not a setting.
+/// Removes the attributes that record state, which are not settings.
 fn settings_of(mut config: TopicConfig) -> TopicConfig {
-    config.attributes.retain(|(name, _)| name != LITE_SINCE);
+    config.attributes.retain(|(name, _)| name != LITE_SINCE && name != REPLACED_BROKERS);
     config
 }
 

@@ -87,6 +87,8 @@ enum Command {
     Cluster(commands::cluster::LocalCluster),
     /// Show the health of a whole cluster.
     Status(commands::status::Status),
+    /// Declare that a stopped broker will not return, so that clients and bridges stop waiting for it.
+    Retire(commands::retire::Retire),
     /// Send messages to a topic.
     Produce(commands::produce::Produce),
     /// Consume messages from a topic and print them.
@@ -327,6 +329,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Gateway(gateway) => gateway.run().await,
             Command::Bridge(bridge) => bridge.run().await,
             Command::Cluster(cluster) => cluster.run().await,
+            Command::Retire(retire) => retire.run().await,
             Command::Status(status) => status.run().await,
             Command::Produce(produce) => produce.run().await,
             Command::Consume(consume) => consume.run().await,

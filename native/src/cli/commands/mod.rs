@@ -14,6 +14,7 @@ pub(crate) mod group;
 pub(crate) mod namesrv;
 pub(crate) mod produce;
 pub(crate) mod query;
+pub(crate) mod retire;
 mod scope;
 pub(crate) mod status;
 pub(crate) mod store;

@@ -165,7 +165,7 @@ fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec
             "broker-missing",
             name,
             format!("no broker named {name} is registered"),
-            format!("{REMEDY}; if it is retired, run: skylark status --forget {name}"),
+            format!("{REMEDY}; if it will not return, run: skylark retire {name}"),
         ));
     }
     let mut clusters: BTreeMap<&str, bool> = BTreeMap::new();

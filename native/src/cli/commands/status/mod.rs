@@ -49,7 +49,8 @@ pub(crate) struct Status {
     /// Acknowledge the lost messages that this run reports, so that later runs omit them.
     #[arg(long)]
     acknowledge: bool,
-    /// Make the NameServers forget a retired broker before the check. Its lite topics start again on another broker.
+    /// Make the NameServers forget a stopped broker before the check. Its lite topics start again on another broker.
+    /// Unlike `skylark retire`, this leaves bridges waiting for the broker.
     #[arg(long, value_name = "NAME")]
     forget: Option<String>,
     /// Print the result as one line of JSON.

@@ -1,0 +1,90 @@
+//! `skylark retire`: declares that a stopped broker will not return.
+
+use clap::Args;
+use serde_json::json;
+use skylark_admin::operator::Retirement;
+use skylark_core::time::Unix;
+use skylark_core::wire::body::placement::{MAX_REPLACED_NAME, parse_replaced};
+
+use super::scope::{Scope, check_plan, print_sentence};
+use crate::cli::args::time::now_ms;
+use crate::cli::confirm::Confirmation;
+use crate::cli::{CommandError, pluralize};
+
+/// The number of topics between two progress lines.
+const PROGRESS_STEP: usize = 100;
+
+/// Options for `skylark retire`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    skylark retire broker-b --dry-run\n  \
+    skylark retire broker-b -n '10.0.0.1:9876;10.0.0.2:9876'\n\n\
+    First make the broker's topics read-only, let consumers and edges finish its messages, and stop\n\
+    all its replicas. List every NameServer. See docs/operate/change-the-center.md.")]
+pub(crate) struct Retire {
+    /// Broker name.
+    #[arg(value_parser = parse_name)]
+    broker: String,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+fn parse_name(name: &str) -> Result<String, String> {
+    if name.contains(':') || parse_replaced(&format!("{name}@0")).is_none() {
+        return Err(format!("expected a broker name of 1 to {MAX_REPLACED_NAME} bytes, such as broker-b"));
+    }
+    Ok(name.into())
+}
+
+impl Retire {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
+        let (broker, dry_run) = (&self.broker, self.confirmation.dry_run);
+        let cluster = self.scope.discover(&[], None).await?;
+        let plan = cluster.plan_retirement(broker).await?;
+        check_plan(&cluster, false)?;
+        self.confirmation.ask(&format!("This retires {}", describe(&plan)), broker)?;
+        // The broker may have started while the prompt was open.
+        let plan = if self.confirmation.yes || dry_run { plan } else { cluster.plan_retirement(broker).await? };
+        if !dry_run {
+            let show_progress = |done: usize| {
+                if done.is_multiple_of(PROGRESS_STEP) {
+                    eprint_line!("Updated {done} of {} topics", plan.topics.len());
+                }
+            };
+            cluster.retire(&plan, Unix(now_ms()), show_progress).await;
+        }
+        let json = json!({
+            "broker": broker,
+            "dryRun": dry_run,
+            "known": plan.is_known,
+            "topics": plan.topics,
+            "liteParents": plan.lite_parents,
+        });
+        self.scope.report(&cluster, json, || {
+            if cluster.failures().is_empty() {
+                print_sentence(&format!("{} {}", if dry_run { "Would retire" } else { "Retired" }, describe(&plan)));
+            } else {
+                print_sentence(&format!("{broker} is not fully retired. Resolve the error, then repeat the command."));
+            }
+        })
+    }
+}
+
+fn describe(plan: &Retirement) -> String {
+    let mut sentences = vec![format!(
+        "broker {} for {}. Bridges stop waiting for it, and its unread messages are never delivered.",
+        plan.broker,
+        pluralize(plan.topics.len(), "topic")
+    )];
+    if !plan.is_known {
+        sentences.push("No NameServer remembers this broker, so check the name.".into());
+    }
+    if !plan.lite_parents.is_empty() {
+        let parents = plan.lite_parents.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        sentences.push(format!("The lite topics of {parents} start empty on another broker."));
+    }
+    sentences.push("If a bridged topic was only on this broker, create it afterward and repeat the command.".into());
+    sentences.join(" ")
+}
