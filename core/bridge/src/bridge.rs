@@ -140,6 +140,13 @@ impl Bridge {
         self.advance(now);
     }
 
+    /// Returns the brokers of a remote topic, and the replaced brokers that its route lists.
+    pub fn remote_brokers(&self, topic: &str) -> (impl Iterator<Item = &str>, &[(alloc::string::String, u64)]) {
+        let routes = &self.cx.clusters[Side::Remote as usize].routes;
+        let brokers = routes.get(topic).into_iter().flat_map(|route| &route.brokers);
+        (brokers.map(|broker| &*broker.name), routes.replaced(topic))
+    }
+
     /// Retries everything now. Call this when the network may have returned.
     pub fn wake(&mut self, now: Now) {
         for cluster in &mut self.cx.clusters {

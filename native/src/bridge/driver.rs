@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use skylark_admin::operator::stamp_brokers;
 use skylark_bridge::{Bridge, BridgeConfig, BridgeEvent, ConfigError, Side};
 use skylark_client::internal::seed;
 use skylark_client::internal::stream::{deliver, read_all, write_all};
@@ -120,6 +121,17 @@ impl RunningBridge {
         while !self.0.lock().machine.is_caught_up() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns each local topic that receives a whole remote topic, with the brokers that it replaces after a drain.
+    pub(crate) fn brokers_to_replace(&self) -> Vec<(String, Vec<(String, u64)>)> {
+        let (state, now) = (self.0.lock(), self.0.clock.now().wall);
+        let mappings = state.machine.config().inbound.iter().filter(|mapping| mapping.source.lite.is_none());
+        let topics = mappings.map(|mapping| {
+            let (brokers, replaced) = state.machine.remote_brokers(&mapping.source.topic);
+            (mapping.destination.topic.clone(), stamp_brokers(replaced.to_vec(), brokers, now))
+        });
+        topics.collect()
     }
 
     /// Commits the bridge's progress and closes its connections. The state machine limits the time that this takes.

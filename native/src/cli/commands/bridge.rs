@@ -9,7 +9,7 @@ use skylark_bridge::{Endpoint, group_name};
 use skylark_core::wire::body::bridge::{BridgeStatus, BridgedTopic};
 
 use super::group;
-use super::scope::Scope;
+use super::scope::{Scope, check_complete};
 use crate::bridge::{Access, Dialer, RunningBridge};
 use crate::cli::confirm::Confirmation;
 use crate::cli::serve::{self, ShutdownSignal, connect_address};
@@ -94,7 +94,15 @@ impl Bridge {
         };
         let status = bridge.status();
         bridge.stop().await;
-        self.report(&status, is_drained)
+        let result = self.report(&status, is_drained);
+        let scope = Scope { cluster: None, json: false, connection: self.local };
+        if is_drained && let Err(error) = record_replaced(&scope, &bridge).await {
+            eprint_line!(
+                "warning: cannot record the remote brokers in replaced.brokers: {error}. If edges will move to this \
+                 cluster, resolve the error and drain again"
+            );
+        }
+        result
     }
 
     async fn bind_metrics(&self) -> Result<Option<Listener>, CommandError> {
@@ -134,6 +142,16 @@ impl Bridge {
         };
         Err(CommandError::Failed(problem))
     }
+}
+
+/// Records that the local topics have taken over the remote brokers' messages, for edges that move between the clusters.
+async fn record_replaced(scope: &Scope, bridge: &RunningBridge) -> Result<(), CommandError> {
+    for (topic, entries) in bridge.brokers_to_replace() {
+        let cluster = scope.discover(&[], Some(&topic)).await?;
+        cluster.record_replaced(&topic, &entries).await;
+        check_complete(&cluster)?;
+    }
+    Ok(())
 }
 
 impl Monitored for RunningBridge {
