@@ -264,3 +264,24 @@ tests:
           - exp_labels: {severity: warning, bridge: shop, direction: out, source: orders}
             exp_annotations:
               summary: "Bridge shop is over 15 minutes behind on orders. Run `skylark status` for its last error."
+
+  - interval: 1m
+    input_series:
+      - {series: 'skylark_edge_health{cluster="c",node_id="a",edge="shop"}', values: 4x30}
+      - {series: 'skylark_edge_health{cluster="c",node_id="b",edge="shop"}', values: 0x9 4x20}
+      - {series: 'skylark_edge_lost_messages_total{cluster="c",node_id="b",edge="shop"}', values: 0x5 3x24}
+    alert_rule_test:
+      - {alertname: SkylarkEdgeUnhealthy, eval_time: 19m, exp_alerts: []}
+      - alertname: SkylarkEdgeUnhealthy
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, edge: shop}
+            exp_annotations:
+              summary: "Edge shop is offline, failing or behind. Run `skylark edge describe shop`."
+      - alertname: SkylarkEdgeLostMessages
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, edge: shop}
+            exp_annotations:
+              summary: "Messages were deleted before edge shop copied them. Run `skylark edge describe shop`."
+      - {alertname: SkylarkEdgeLostMessages, eval_time: 25m, exp_alerts: []}

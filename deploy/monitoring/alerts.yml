@@ -140,3 +140,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Bridge {{ $labels.bridge }} is over 15 minutes behind on {{ $labels.source }}. Run `skylark status` for its last error."
+
+      # An edge reports to each broker that it uses, and the best result counts. Exclude edges that are often offline.
+      - alert: SkylarkEdgeUnhealthy
+        expr: min by (cluster, edge, owner) (skylark_edge_health) >= 2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Edge {{ $labels.edge }} is offline, failing or behind. Run `skylark edge describe {{ $labels.edge }}`."
+
+      - alert: SkylarkEdgeLostMessages
+        expr: max by (cluster, edge, owner) (increase(skylark_edge_lost_messages_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages were deleted before edge {{ $labels.edge }} copied them. Run `skylark edge describe {{ $labels.edge }}`."

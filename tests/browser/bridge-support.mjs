@@ -23,7 +23,7 @@ after(async () => {
   files.close();
 });
 const { openCommands } = await import("../../target/npm/skylark-mq/commands.js");
-const { operator } = await openCommands(center.url, center.admin);
+export const { operator } = await openCommands(center.url, center.admin);
 await operator.grant("web-user", ["Topic:orders-*"], ["Pub"]);
 await operator.grant("web-user", ["Topic:prices-*"], ["Sub"]);
 

@@ -2,7 +2,16 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { assertOnceInOrder, center, downloads, office, sendOrders, setUp, waitForTopic } from "./bridge-support.mjs";
+import {
+  assertOnceInOrder,
+  center,
+  downloads,
+  office,
+  operator,
+  sendOrders,
+  setUp,
+  waitForTopic,
+} from "./bridge-support.mjs";
 import { waitFor } from "./support.mjs";
 
 const BRIDGE_FILES = ["/bridge-worker.js", "/bridge.js", "/wasm/bridge.js", "/wasm/bridge.wasm"];
@@ -36,6 +45,21 @@ test("messages taken offline reach the center exactly once although the tab is c
   await sendOrders(page, 1000, 1007);
   assertOnceInOrder(await delivered(page, 1007), 1007);
   assert.equal((await waitForTopic(page, "out", () => true)).exactlyOnce, true);
+});
+
+test("the center lists a tab as an edge until an operator forgets it", async (t) => {
+  const { network, openTab } = await setUp(t, "listed");
+  network.isUp = true;
+  const page = await openTab();
+  const list = async () => (await operator.listEdges({ name: "listed" })).edges;
+  await waitFor("the edge's report", async () => (await list())[0]?.health === "healthy");
+  await page.close();
+  await waitFor("an offline edge", async () => (await list())[0].health === "offline", 60_000);
+  const [edge] = await list();
+  assert.deepEqual([edge.user, edge.subject, edge.topics.length], ["web-user", "listed", 2]);
+  assert.ok(edge.lastContactAt instanceof Date);
+  assert.deepEqual(await operator.forgetEdge(edge), { servers: edge.brokers, failures: [] });
+  assert.deepEqual(await list(), []);
 });
 
 test("only the owner runs the bridge, every tab has its status, and the next owner takes over", async (t) => {

@@ -147,6 +147,10 @@ export function testCommonOperations(label, cluster) {
     assert.deepEqual(seen, bodies.toReversed());
   });
 
+  test(`${label}: a cluster without bridges has no edges`, async () => {
+    assert.deepEqual(await operator.listEdges(), { edges: [], failures: [] });
+  });
+
   test(`${label}: a producer is listed once, with a readable version`, async () => {
     await createTopic(cluster, "produced", 1);
     await client.producer({ group: "sellers" }).transaction({ topic: "produced", body: "x" }, () => undefined);

@@ -4,6 +4,7 @@ mod access;
 mod apache;
 mod command_line;
 mod faults;
+mod fleet;
 mod link;
 mod load;
 pub mod transports;

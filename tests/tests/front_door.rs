@@ -191,6 +191,7 @@ fn bridge_copies_to_and_from_two_brokers_without_a_timeout() {
         (count(cluster.node(0), "out") + count(cluster.node(1), "out") == 4 && count(&edge, "in") == 4).then_some(())
     });
     assert!(!edge.stderr().contains("timed out") && !edge.stderr().contains("no response"), "{}", edge.stderr());
+    wait_for("the edge's report", TIMEOUT, || admin(door, "edge list").contains("healthy").then_some(()));
 }
 
 #[test]

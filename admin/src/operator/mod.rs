@@ -7,6 +7,7 @@
 //! Invariant: every server that is missing from a result is listed in [`Cluster::failures`].
 
 mod dead_letters;
+mod edges;
 mod group;
 mod group_settings;
 mod lite;
@@ -21,6 +22,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 pub use dead_letters::{DeadLetter, DeadLetterQueue, RESEND_LOG, Selection, original_topic};
+pub use edges::EdgeState;
 use futures::future::{FutureExt as _, LocalBoxFuture};
 pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
 pub use group_settings::GroupUpdate;

@@ -12,9 +12,11 @@ use skylark_core::output::Output;
 use skylark_core::session::{Incoming, Session};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
+use skylark_core::wire::body::edge::EdgeReport;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
 
+use crate::center_reports::CenterReports;
 use crate::cluster::{Cluster, Notice, Owner};
 use crate::config::{BridgeConfig, ConfigError, Side, group_name};
 use crate::context::Context;
@@ -45,6 +47,7 @@ pub struct Bridge {
     /// The index of the lane that gets the next free part of the window.
     next_lane: usize,
     reports: Reports,
+    center_reports: CenterReports,
     /// The state and the error of each topic at the last [`BridgeEvent::StatusChanged`].
     announced: Vec<(BridgeState, Option<Arc<str>>)>,
     /// The end of the interval that started with that event.
@@ -102,6 +105,7 @@ impl Bridge {
             announce_at: Instant(0),
             next_lane: 0,
             reports: Reports::default(),
+            center_reports: CenterReports::default(),
             seed,
             deadline: None,
             stop_at: None,
@@ -153,6 +157,7 @@ impl Bridge {
             cluster.wake(now);
         }
         self.lanes.iter_mut().for_each(Lane::wake);
+        self.center_reports.wake(now.mono);
         self.advance(now);
     }
 
@@ -209,6 +214,9 @@ impl Bridge {
                         self.lanes[index].on_failure(&mut self.cx, ticket, fault, retry_at);
                     }
                     Notice::Failed { ticket, owner: Owner::Reports, .. } => self.reports.forget(Some(ticket), None),
+                    Notice::Failed { ticket, owner: Owner::CenterReports, retry_at, .. } => {
+                        self.center_reports.on_failure(&mut self.cx, ticket, retry_at);
+                    }
                     Notice::Failed { ticket, owner: Owner::Saved, fault, retry_at } => {
                         self.cx.saved.on_failure(ticket, fault, retry_at);
                     }
@@ -217,6 +225,9 @@ impl Bridge {
                     }
                     Notice::Failed { .. } => {}
                     Notice::Disconnected { address, fault, retry_at } => {
+                        if side == Side::Remote {
+                            self.center_reports.on_disconnected(&address, retry_at);
+                        }
                         if side == Side::Local {
                             self.reports.forget(None, Some(&address));
                             self.cx.saved.on_disconnected(&address);
@@ -310,6 +321,12 @@ impl Bridge {
         for (index, topic) in self.topics.iter_mut().enumerate() {
             topic.advance(index, &mut self.cx, &self.lanes);
         }
+        let needs_keepalive = self.cx.cluster(Side::Remote).idle_address(now.mono).is_some();
+        // A draining bridge exits when it is done, which must not look like an outage.
+        if (self.reports.check_at <= now.mono || needs_keepalive) && !self.cx.config.drain {
+            let report = EdgeReport::new(self.status(now));
+            self.center_reports.report(&mut self.cx, &self.lanes, &report);
+        }
         if self.reports.check_at <= now.mono {
             let status = self.status(now).encode();
             self.reports.report(&mut self.cx, status);
@@ -318,8 +335,11 @@ impl Bridge {
             let cluster = self.cx.cluster_mut(side);
             cluster.look_up_routes(now);
             while let Some(address) = cluster.idle_address(now.mono) {
-                if self.lanes.iter().any(|lane| lane.uses((side, &address))) || cluster.is_awaited(&address) {
-                    cluster.send_keepalive(now, &address);
+                if self.lanes.iter().any(|lane| lane.uses((side, &address)))
+                    || cluster.is_awaited(&address)
+                    || side == Side::Remote && self.center_reports.uses(&address)
+                {
+                    cluster.send_keepalive(now, &address, Owner::Ignored);
                 } else {
                     cluster.close_unused(now, &address);
                     self.reports.forget(None, Some(&*address).filter(|_| side == Side::Local));
@@ -424,6 +444,9 @@ impl Machine for Bridge {
                 }
             }
             Some((ticket, Owner::Reports)) => self.reports.on_response(&mut self.cx, ticket, response),
+            Some((ticket, Owner::CenterReports)) => {
+                self.center_reports.on_response(&mut self.cx, ticket, response.code)
+            }
             _ => {}
         }
         self.advance(now);

@@ -54,6 +54,7 @@ pub enum Owner {
     /// The load of the messages that the topic with this index has received.
     Received(usize),
     Reports,
+    CenterReports,
     Saved,
     /// The lookup of this topic's route, and the number of NameServers that have failed it.
     Route(Arc<str>, usize),
@@ -275,9 +276,9 @@ impl Cluster {
     }
 
     /// Sends the smallest request that any server answers without a permission.
-    pub fn send_keepalive(&mut self, now: Now, address: &Arc<str>) {
+    pub fn send_keepalive(&mut self, now: Now, address: &Arc<str>, owner: Owner) -> Ticket {
         let request = Request::UnregisterClient { client_id: "k", producer_group: None, consumer_group: None };
-        self.send(now, address, &request, Owner::Ignored);
+        self.send(now, address, &request, owner)
     }
 
     /// Returns whether a request whose result matters is in flight to this address.

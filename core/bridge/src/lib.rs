@@ -23,6 +23,7 @@ extern crate alloc;
 
 mod backoff;
 mod bridge;
+mod center_reports;
 mod cluster;
 mod config;
 mod context;

@@ -174,7 +174,13 @@ pub(super) fn check_request(
         Request::Lite(request) => check_lite(request, cluster, require),
         #[cfg(feature = "grpc")]
         Request::Delivery(request) => check_delivery(request, cluster, require),
-        Request::Bridge(BridgeRequest::Report { group: name, .. }) => require(group(name), SUB),
+        Request::Bridge(request) => match request {
+            BridgeRequest::Report { group: name, .. } => require(group(name), SUB),
+            // An edge belongs to its sender, and must be able to report that it lacks a permission.
+            BridgeRequest::ReportEdge { .. } | BridgeRequest::UnregisterEdge => Ok(()),
+            BridgeRequest::ListEdges { .. } => require(Resource(ResourceKind::Cluster, cluster), GET),
+            BridgeRequest::ForgetEdge { .. } => require(Resource(ResourceKind::Cluster, cluster), UPDATE),
+        },
         // A lane belongs to its sender, so the topic only shows that the sender may publish at all.
         Request::Lane(request) => match request.topic().split_once('/') {
             Some((parent, name)) => topic(&LiteTopic { parent, name }.queue(), PUB),

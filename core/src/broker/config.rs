@@ -199,6 +199,12 @@ pub struct BrokerConfig {
     pub max_subject_lanes: usize,
     /// Days without a client's write after which a durable lane is no longer kept past retention. Default: 400.
     pub lane_expiration_days: u32,
+    /// Maximum number of edges that the broker lists. Default: 10,000.
+    pub max_edges: usize,
+    /// Maximum number of edges of one token subject. Default: 16.
+    pub max_subject_edges: usize,
+    /// Age of its oldest unsent message from which an edge is behind, in ms. Default: 60,000.
+    pub edge_behind_ms: u64,
     /// Time for which the broker recognizes a repeated idempotent send, in ms. Default: 120,000.
     pub dedup_window_ms: u64,
     /// Apache RocketMQ setting: `enableLmq`. Together with `multi_dispatch`, lets producers name light queues in the
@@ -360,6 +366,9 @@ impl Default for BrokerConfig {
             max_user_lanes: 25_000,
             max_subject_lanes: 1024,
             lane_expiration_days: 400,
+            max_edges: 10_000,
+            max_subject_edges: 16,
+            edge_behind_ms: 60_000,
             dedup_window_ms: 120_000,
             lmq: false,
             multi_dispatch: false,

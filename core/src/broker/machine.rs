@@ -25,6 +25,7 @@ use super::deferred::Deferred;
 use super::deferred::progress::DeliveryProgress;
 use super::deferred::timer::TimerWheel;
 use super::deferred::transaction::Transactions;
+use super::edges::contacts::Contacts;
 use super::expiry::Expiry;
 use super::history::samples::History;
 use super::lanes::Lanes;
@@ -43,6 +44,7 @@ use super::replication::ha::slaves::Slaves;
 use super::replication::raft::{connections::restore_empty_queues, node::RaftNode};
 use super::retention::RetentionState;
 use super::tables::deleted::DeletedTopics;
+use super::tables::edges::Edges;
 use super::tables::offsets::ConsumerOffsets;
 use super::tables::recent_topics::RecentTopics;
 use super::tables::request_modes::RequestModes;
@@ -135,6 +137,7 @@ pub struct Broker<S: Store> {
     pub(super) statistics: Statistics,
     pub(super) history: History,
     pub(super) bridges: BridgeReports,
+    pub(super) edges: Contacts,
     scan_at: Instant,
     pub(super) stopping: bool,
     pub(super) out: VecDeque<Output<S::LogSlice>>,
@@ -241,6 +244,7 @@ impl<S: Store> Broker<S> {
                 groups: SubscriptionGroups::restore(saved.groups),
                 offsets,
                 modes: RequestModes::restore(saved.modes),
+                edges: Edges::restore(saved.edges),
                 deleted,
                 access: Arc::new(access),
             },
@@ -261,6 +265,7 @@ impl<S: Store> Broker<S> {
             parked: ParkedRequests::default(),
             statistics: Statistics::new(now),
             bridges: BridgeReports::default(),
+            edges: Contacts::default(),
             scan_at: now.mono.plus_ms(SCAN_MS),
             stopping: false,
             out: VecDeque::new(),
@@ -285,6 +290,7 @@ impl<S: Store> Broker<S> {
         broker.record_synced_offsets();
         broker.sync_table_versions();
         broker.init_raft();
+        broker.reset_edge_contacts();
         #[cfg(feature = "raft")]
         if saved.is_outdated {
             broker.distrust_tables();
@@ -488,6 +494,7 @@ impl<S: Store> Machine for Broker<S> {
         self.cancel_pops(conn, None);
         self.clients.claims.on_closed(conn);
         self.on_bridge_closed(conn);
+        self.edges.on_closed(now.mono, conn);
         self.lanes.on_closed(conn);
         let changed = self.clients.groups.on_closed(conn);
         self.notify_group_changes(changed);
@@ -502,6 +509,7 @@ impl<S: Store> Machine for Broker<S> {
     fn handle_request(&mut self, now: Now, mut call: Call, request: Request<'_>) -> Admission {
         self.set_time(now);
         call.received_at = now.mono;
+        self.edges.on_request(now.mono, call.conn);
         if let Some(subject) = self.subject_of(call.conn).cloned() {
             return self.handle_subject_request(now, call, request, &subject);
         }
@@ -622,6 +630,7 @@ impl<S: Store> Machine for Broker<S> {
             self.start_lane_scan(now);
         }
         self.sweep(now);
+        self.sweep_edges();
         self.finish_topic_waiters(now);
         self.expire_and_ping_slaves(now);
         self.drive_slave(now);
@@ -632,6 +641,7 @@ impl<S: Store> Machine for Broker<S> {
 
     fn handle_stop(&mut self, now: Now) {
         self.set_time(now);
+        self.flush_edges(true);
         // Transfer leadership first, so that the Raft group does not wait for an election timeout.
         if !self.transfer_leadership(now) {
             self.stop(now);
@@ -668,6 +678,7 @@ impl<S: Store> Machine for Broker<S> {
             self.parked.pops.next_deadline(),
             self.lite.next_deadline(),
             self.lanes.deadline(),
+            self.edges.sweep_at,
             #[cfg(feature = "grpc")]
             self.deliveries.next_deadline(),
             self.log.deadline(),
@@ -727,6 +738,11 @@ impl<S: Store> Broker<S> {
             Request::EarliestStoreTime(queue) => self.earliest_time(call, queue),
             Request::ViewMessage { position } => self.view_message(call, position),
             Request::Heartbeat(heartbeat) => self.heartbeat(now, call, &heartbeat),
+            Request::UnregisterClient { producer_group: None, consumer_group: None, .. }
+                if self.edges.conns.contains_key(&call.conn) =>
+            {
+                self.confirm_edge(call.conn)
+            }
             Request::UnregisterClient { producer_group, consumer_group, .. } => {
                 self.unregister_client(call.conn, producer_group, consumer_group)
             }
@@ -748,7 +764,7 @@ impl<S: Store> Broker<S> {
             Request::Lite(request) => self.handle_lite_request(now, call, request),
             #[cfg(feature = "grpc")]
             Request::Delivery(request) => self.handle_delivery_request(now, call, request),
-            Request::Bridge(request) => self.report_bridge(call.conn, request),
+            Request::Bridge(request) => self.handle_bridge_request(call, request),
             Request::Auth(request) => self.handle_auth_request(call, &request),
             #[cfg(feature = "raft")]
             Request::RemoveMember { member } => self.remove_member(call, member),

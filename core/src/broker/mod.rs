@@ -32,6 +32,7 @@ pub mod config;
 mod consume;
 mod deferred;
 mod dispatch;
+mod edges;
 mod expiry;
 mod history;
 pub mod host_pattern;

@@ -94,6 +94,9 @@ settings_with_tls! {
     "maxUserLanes" "" live max_user_lanes = number(0..=10_000_000), "Maximum number of lanes of one ACL user, applied separately to durable and transient lanes.";
     "maxSubjectLanes" "" live max_subject_lanes = number(0..=10_000_000), "Maximum number of lanes of one token subject, applied separately to durable and transient lanes.";
     "laneExpirationDays" "" live lane_expiration_days = number(1..=36_500), "Days without a write after which the broker stops keeping a durable lane past retention. A bridge that returns later may repeat messages.";
+    "maxEdges" "" live max_edges = number(0..=10_000), "Maximum number of edges that the broker lists. One user or token role can have half of them. Further edges still copy messages.";
+    "maxSubjectEdges" "" live max_subject_edges = number(0..=10_000), "Maximum number of listed edges of one token subject. Set 0 if no bridge uses a token.";
+    "edgeBehindMs" "" live edge_behind_ms = number(5_000..=2_000_000_000), "Age of its oldest unsent message from which an edge counts as behind.";
     "dedupWindowMs" "" live dedup_window_ms = number(0..=86_400_000), "Time for which a repeated idempotent send returns the first result and stores nothing. 0 turns deduplication off.";
     "autoCreateSubscriptionGroup" "" live auto_create_group = boolean(), "Create a consumer group automatically on first use.";
     "enablePropertyFilter" "" live property_filter = boolean(), "Allow consumers to filter messages with SQL92 expressions on their properties.";

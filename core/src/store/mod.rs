@@ -179,6 +179,8 @@ pub enum Table {
     QueueLocks,
     /// `config/losses.json` (Skylark only): the lost messages that no operator has acknowledged.
     Losses,
+    /// `config/edges.json` (Skylark only): the last report of each edge.
+    Edges,
     /// `checkpoint`: 4096 bytes that start with Apache RocketMQ's five 64-bit fields. Records the log position up to
     /// which the ConsumeQueue files are valid.
     Checkpoint,
@@ -188,7 +190,7 @@ pub enum Table {
 
 impl Table {
     /// All variants, in declaration order.
-    pub const VARIANTS: [Self; 14] = [
+    pub const VARIANTS: [Self; 15] = [
         Self::DeletedTopics,
         Self::Topics,
         Self::RecentTopics,
@@ -201,6 +203,7 @@ impl Table {
         Self::Replica,
         Self::QueueLocks,
         Self::Losses,
+        Self::Edges,
         Self::Checkpoint,
         Self::KvConfig,
     ];
@@ -212,7 +215,13 @@ impl Table {
     pub const fn is_archived(self) -> bool {
         !matches!(
             self,
-            Self::Checkpoint | Self::Users | Self::Replica | Self::QueueLocks | Self::Losses | Self::RecentTopics
+            Self::Checkpoint
+                | Self::Users
+                | Self::Replica
+                | Self::QueueLocks
+                | Self::Losses
+                | Self::Edges
+                | Self::RecentTopics
         )
     }
 
@@ -237,6 +246,7 @@ impl Table {
             Self::Replica => "config/replica.json",
             Self::QueueLocks => "config/queueLocks.json",
             Self::Losses => "config/losses.json",
+            Self::Edges => "config/edges.json",
             Self::Checkpoint => "checkpoint",
             Self::KvConfig => "config/kvConfig.json",
         }

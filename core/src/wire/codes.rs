@@ -215,6 +215,10 @@ requests! {
     ACKNOWLEDGE_LOSSES = 190_015, "Skylark", "", Supported, "remove entries from a broker's list of lost messages";
     FORGET_BROKER = 190_016, "Skylark", "", Supported, "remove a retired broker from a NameServer's absent brokers";
     DISCONNECT_SUBJECT = 190_017, "Skylark", "", Supported, "close the connections of a token subject, and refuse its earlier tokens";
+    REPORT_EDGE = 190_018, "Skylark", "", Supported, "report the state of a bridge to a broker of its center";
+    UNREGISTER_EDGE = 190_019, "Skylark", "", Supported, "remove the sender's edge from a broker that it no longer uses";
+    LIST_EDGES = 190_020, "Skylark", "", Supported, "get the health and the last report of each edge";
+    FORGET_EDGE = 190_021, "Skylark", "", Supported, "remove a retired edge from a broker's list";
     FIND_COPY = 190_022, "Skylark", "", Supported, "ask whether a topic has a bridge's copy of a message";
     POP_MESSAGE = 200_050, "client", "5.0", Supported, "receive (pop) messages and hide them from other consumers until a timeout";
     ACK_MESSAGE = 200_051, "client", "5.0", Supported, "acknowledge a popped message";

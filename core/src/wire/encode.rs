@@ -487,13 +487,14 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
         #[cfg(feature = "grpc")]
         Request::Delivery(family) => body = family.write(&mut w),
         Request::Lane(family) => body = family.write(&mut w),
+        #[cfg(feature = "all-requests")]
         Request::Bridge(family) => body = family.write(&mut w),
         #[cfg(feature = "all-requests")]
         Request::Auth(family) => body = family.write(&mut w),
         #[cfg(not(feature = "all-requests"))]
         Request::Group(Group::Lock { queues } | Group::Unlock { queues }) => body = queues.0,
         #[cfg(not(feature = "all-requests"))]
-        Request::Namesrv(_) | Request::Admin(_) | Request::Group(_) | Request::Auth(_) => {}
+        Request::Namesrv(_) | Request::Admin(_) | Request::Group(_) | Request::Auth(_) | Request::Bridge(_) => {}
         Request::TopicConfigs
         | Request::BrokerInfo
         | Request::DeleteExpired

@@ -78,6 +78,8 @@ pub(crate) fn read_bodies(bytes: &[u8]) {
     sink(DelayTable::decode(bytes));
     sink(RaftMeta::decode(bytes));
     sink(skylark_core::wire::body::bridge::BridgeStatus::decode(bytes));
+    sink(skylark_core::wire::body::edge::EdgeReport::decode(bytes));
+    sink(skylark_core::wire::body::edge::EdgeList::decode(bytes));
     sink(lane::LaneState::decode(bytes));
     sink(lane::decode_entries(bytes));
     sink(lite::subscription_changes(bytes));

@@ -101,6 +101,8 @@ enum Command {
     Group(commands::group::Group),
     /// List and resend dead letters.
     Dlq(commands::dlq::Dlq),
+    /// Show the edges whose bridges connect to this cluster.
+    Edge(commands::edge::Edge),
     /// Manage users and their permissions.
     User(commands::user::User),
     /// Issue a token (JWT) for an application user, for trials.
@@ -337,6 +339,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Topic(topic) => topic.run().await,
             Command::Group(group) => group.run().await,
             Command::Dlq(dlq) => dlq.run().await,
+            Command::Edge(edge) => edge.run().await,
             Command::User(user) => user.run().await,
             Command::Token(token) => token.run(),
             Command::Admin(admin) => admin.run().await,

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 
 use skylark_tests::{Options, Server, TempDir, wait_for, write_certificates};
 
+use super::fleet::wait_for_edges;
 use super::link::Link;
 use super::{send, skylark, stdout, timeout, up, wait_for_bodies, wait_for_log, write_file};
 
@@ -58,6 +59,10 @@ fn missing_permission_pauses_a_topic_until_it_is_granted() {
     admin(&center, "produce prices apple");
     assert_received(&edge, &format!("prices {tls}"), &["apple"]);
     wait_for_log(&edge, "permission");
+    let listed = wait_for_edges(&format!("-n {namesrv} --access-key admin --secret-key 12345678"), &["shop failing"]);
+    assert!(listed[0]["user"] == "shop" && listed[0]["error"].to_string().contains("permission"), "{listed:?}");
+    let denied = super::run(&format!("edge list -n {namesrv} --access-key shop --secret-key shop-secret"));
+    assert!(!denied.status.success() && denied.stdout.is_empty(), "{denied:?}");
 
     admin(&center, "user grant shop --topic orders --actions pub");
     assert_received(&center, "orders", &["first"]);
@@ -101,6 +106,9 @@ fn token_file_is_read_again_after_the_token_expires() {
     admin(&center, "produce prices apple --lite shop-17");
     assert_eq!(wait_for_bodies(&edge.broker, "prices", 1), [b"apple"]);
     assert!([short, long].iter().all(|token| !edge.stderr().contains(token.trim())));
+    let flags =
+        format!("-n {} --access-key admin --secret-key 12345678 --user shops --subject shop-17", center.namesrv);
+    wait_for_edges(&flags, &["shop-17 healthy"]);
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use skylark_tests::{Random, Server, TempDir, write_certificates};
+use skylark_tests::{Random, Server, TempDir, wait_for, write_certificates};
 
 use super::link::{CENTER, Link};
-use super::{send, skylark, up, wait_for_bodies, wait_for_log};
+use super::{run, send, skylark, timeout, up, wait_for_bodies, wait_for_log};
 
 /// The header for the user `shop` with the password `p@ss-secret`.
 const AUTHORIZATION: &str = "Basic c2hvcDpwQHNzLXNlY3JldA==";
@@ -103,6 +103,8 @@ pub fn check_every_transport(len: usize, rate: Option<usize>) {
                         command.env("SSL_CERT_FILE", &center.ca);
                     }
                 });
+                let describe = format!("edge describe {name} -n {}", center.server.namesrv);
+                wait_for("the edge's report", timeout(), || run(&describe).status.success().then_some(()));
                 let log = center.exchange(edge, len);
                 assert!(!log.contains("token="), "{log}");
                 println!("{name}: {len} bytes arrived each way; {} connections through the link", link.targets().len());

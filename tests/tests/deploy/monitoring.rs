@@ -64,7 +64,8 @@ impl Prometheus {
             let selectors = selectors(&expression);
             assert!(!selectors.is_empty(), "{name} selects no series");
             // The deployment has no bridge.
-            queries.extend(selectors.into_iter().filter(|selector| !selector.starts_with("skylark_bridge_")));
+            let needs_bridge = |name: &str| name.starts_with("skylark_bridge_") || name.starts_with("skylark_edge_");
+            queries.extend(selectors.into_iter().filter(|selector| !needs_bridge(selector)));
         }
         assert!(queries.len() > 30, "{queries:?}");
         for query in queries {

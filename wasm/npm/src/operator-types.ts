@@ -1,9 +1,10 @@
 // The public types of `Commands.operator`.
 
+import type { BridgedTopic } from "./bridge-types.js";
 import type { Message, QueueRef } from "./types.js";
 
 /**
- * The typed operations behind `skylark topic`, `group`, `dlq` and `user`.
+ * The typed operations behind `skylark topic`, `group`, `dlq`, `edge` and `user`.
  *
  * An operation continues if a broker fails, and lists that broker in the `failures` of its result. It rejects if its
  * arguments are invalid, if no NameServer responds, or if every broker fails. An aborted operation rejects with the
@@ -52,6 +53,11 @@ export interface Operator {
   listLiteLag(group: string, topic: string, options?: OperatorOptions): Promise<LiteLagList>;
   /** Lists the connected producers, sorted by group and client ID. A producer is listed after its first heartbeat. */
   listProducers(options?: OperatorOptions): Promise<ProducerList>;
+
+  /** Lists the edges whose bridges connect to this cluster. Apache's brokers know no edges. */
+  listEdges(options?: EdgeListOptions): Promise<EdgeList>;
+  /** Removes an edge from the list. Its messages and progress stay, and its next report lists it again. */
+  forgetEdge(edge: Pick<Edge, "name" | "user" | "subject">): Promise<ChangeResult>;
 
   /** Counts the dead letters of each group that has any, without reading them. */
   countDeadLetters(options?: OperatorOptions): Promise<DeadLetterCounts>;
@@ -513,6 +519,53 @@ export interface MessageOutcome {
   readonly retries: readonly Date[];
   /** The latest time at which it became a dead letter, or null. */
   readonly deadLetteredAt: Date | null;
+}
+
+/** The options of `listEdges`. */
+export interface EdgeListOptions extends OperatorOptions {
+  /** Lists only the edges with this name. */
+  readonly name?: string | undefined;
+}
+
+/** The result of `listEdges`. */
+export interface EdgeList extends PartialResult {
+  /** The edges of all brokers, sorted by name. Each edge is listed once. */
+  readonly edges: readonly Edge[];
+}
+
+/**
+ * - `healthy`: the edge is connected and keeps up.
+ * - `unknown`: the broker has just restarted or failed over, and the edge has not reconnected yet.
+ * - `behind`: the oldest unsent message is older than the broker's `edgeBehindMs`.
+ * - `failing`: the edge is connected, but cannot copy one of its mappings.
+ * - `offline`: the edge has disconnected or stopped reporting.
+ */
+export type EdgeHealth = "healthy" | "unknown" | "behind" | "failing" | "offline";
+
+/**
+ * An edge's last report, with the totals, the oldest message and the worst state of its mappings. The name, the user and
+ * the subject together identify an edge. Treat its strings as untrusted text.
+ */
+export interface Edge
+  extends Pick<BridgedTopic, "state" | "lag" | "ageMs" | "error" | "copied" | "deadLettered" | "lost"> {
+  /** The name of the edge's bridge. */
+  readonly name: string;
+  /** The bridge's user or token role. Empty without authentication. */
+  readonly user: string;
+  /** The subject of the bridge's token. Empty without a token. */
+  readonly subject: string;
+  /** The broker's assessment. */
+  readonly health: EdgeHealth;
+  /** The time of the last report, on the broker's clock. */
+  readonly lastContactAt: Date;
+  /** The names of the brokers that know the edge. */
+  readonly brokers: readonly string[];
+  /** The bridge's Skylark version. */
+  readonly version: string;
+  /** The number of mappings. */
+  readonly topicCount: number;
+  /** The mappings that fit in the report, worst first. The direction `out` is from the edge to this cluster. */
+  readonly topics: readonly BridgedTopic[];
 }
 
 /** An action that a permission allows or denies. `All` stands for all others. */

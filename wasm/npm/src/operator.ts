@@ -117,6 +117,19 @@ export function createOperator(backend: Backend): Operator {
       return messageOutcomes(backend, message, options?.signal);
     },
 
+    async listEdges(options = {}) {
+      warnUnknown("operator.listEdges", options, ["signal", "name"]);
+      return read("listEdges", { name: maybe(args.name, options.name, "name") }, options);
+    },
+    async forgetEdge(edge) {
+      const name = args.name(edge?.name, "edge.name");
+      return read("forgetEdge", {
+        name,
+        user: text(edge.user, "edge.user"),
+        subject: text(edge.subject, "edge.subject"),
+      });
+    },
+
     async listUsers(options) {
       return read("listUsers", {}, options);
     },

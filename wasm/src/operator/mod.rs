@@ -12,7 +12,7 @@ mod users;
 
 use js_sys::{Array, Function};
 use serde_json::Value;
-use skylark_admin::operator::{Broker, Cluster, Failure};
+use skylark_admin::operator::{Broker, Cluster, EdgeState, Failure};
 use skylark_admin::{CommandError, Invocation};
 use wasm_bindgen::prelude::*;
 
@@ -79,6 +79,15 @@ async fn run(
         "query" => messages::query(cluster, args, bodies).await?,
         "hasRoute" => object([("exists", cluster.has_route(args.text("topic")).await.into())]),
         "listUsers" => users::list(cluster).await,
+        "listEdges" => {
+            object([("edges", cluster.edges(args.0["name"].as_str()).await.iter().map(EdgeState::to_json).collect())])
+        }
+        "forgetEdge" => {
+            cluster
+                .forget_edge(&(args.text("user").into(), args.text("subject").into(), args.text("name").into()))
+                .await;
+            changed(cluster)
+        }
         _ => return Err(CommandError::Usage(format!("unknown operation {operation}"))),
     };
     // A change that fails halfway must still report the part that it completed.

@@ -9,6 +9,7 @@ use alloc::sync::Arc;
 use skylark_core::time::Instant;
 
 use super::Lane;
+use crate::cluster::server_of;
 use crate::config::Side;
 use crate::context::Context;
 use crate::event::SourceQueue;
@@ -52,6 +53,11 @@ impl Lane {
         let group = if is_limited { self.connection.rank / LANES_PER_CONNECTION } else { 0 };
         let number = 2 * group + usize::from(self.connection.is_bulk);
         if side == Side::Local || number == 0 { server } else { format!("{server}#{number}").into() }
+    }
+
+    /// Returns the address of the remote broker that the lane reads or writes.
+    pub fn remote_server(&self) -> Option<&str> {
+        (if self.queue.side == Side::Remote { &self.source } else { &self.destination }).as_deref().map(server_of)
     }
 
     pub(super) fn move_to_bulk(&mut self) {

@@ -3,6 +3,7 @@
 mod apache;
 mod by_key;
 mod center;
+mod fleet;
 mod harness;
 mod links;
 mod loops;

@@ -50,6 +50,9 @@ impl<S: Store> Broker<S> {
         if bridges > 0 {
             add("bridges", bridges.to_string());
         }
+        if !self.tables.edges.rows.is_empty() && !self.is_slave() {
+            add("edges", self.tables.edges.rows.len().to_string());
+        }
         if let lost @ 1.. = self.losses.messages() {
             add("lostMessages", lost.to_string());
         }

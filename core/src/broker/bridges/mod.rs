@@ -17,13 +17,11 @@ use crate::wire::body::losses::{Loss, LossCause};
 use crate::wire::codes::Code;
 use crate::wire::names::BRIDGE_GROUP_PREFIX;
 use crate::wire::reply::{Refusal, Reply};
-use crate::wire::request::BridgeRequest;
 
 impl<S: Store> Broker<S> {
-    pub(super) fn report_bridge(&mut self, conn: ConnId, request: BridgeRequest<'_>) -> HandlerResult<S::LogSlice> {
-        let BridgeRequest::Report { group, status } = request;
+    pub(super) fn report_bridge(&mut self, conn: ConnId, group: &str, status: &[u8]) -> HandlerResult<S::LogSlice> {
         let invalid = |reason: &str| Refusal::new(Code::INVALID_PARAMETER, format!("invalid bridge report: {reason}"));
-        let status = BridgeStatus::decode(status.0).map_err(|error| invalid(&format!("{error}")))?;
+        let status = BridgeStatus::decode(status).map_err(|error| invalid(&format!("{error}")))?;
         if !is_valid_name(&status.name) || group.strip_prefix(BRIDGE_GROUP_PREFIX) != Some(&status.name) {
             return Err(invalid(&format!("the group must be {BRIDGE_GROUP_PREFIX} followed by the bridge's name")));
         }

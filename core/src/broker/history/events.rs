@@ -1,12 +1,12 @@
-//! The latest events of a broker. They take at most 150 KB.
+//! The latest events of a broker. They take at most 250 KB.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::time::Unix;
 
-/// Maximum number of retained events about topics and consumer groups. The same limit applies separately to the other
-/// events, so that creating many topics does not evict a failover.
+/// Maximum number of retained events about topics and consumer groups. The same limit applies separately to the events
+/// about edges and to all others, so that many topics or edges do not evict a failover.
 pub const MAX_EVENTS: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +24,11 @@ pub enum EventKind {
     MessagesLost,
     BridgeUp,
     BridgeDown,
+    EdgeHealthy,
+    EdgeBehind,
+    EdgeFailing,
+    EdgeOffline,
+    EdgeForgotten,
     // The remaining kinds are about topics and consumer groups.
     OffsetReset,
     TopicCreated,
@@ -49,6 +54,11 @@ impl EventKind {
             Self::MessagesLost => "messagesLost",
             Self::BridgeUp => "bridgeUp",
             Self::BridgeDown => "bridgeDown",
+            Self::EdgeHealthy => "edgeHealthy",
+            Self::EdgeBehind => "edgeBehind",
+            Self::EdgeFailing => "edgeFailing",
+            Self::EdgeOffline => "edgeOffline",
+            Self::EdgeForgotten => "edgeForgotten",
             Self::OffsetReset => "offsetReset",
             Self::TopicCreated => "topicCreated",
             Self::TopicUpdated => "topicUpdated",
@@ -57,8 +67,9 @@ impl EventKind {
         }
     }
 
-    fn is_table_change(self) -> bool {
-        self >= Self::OffsetReset
+    /// Identifies the kinds that share a limit.
+    fn category(self) -> u8 {
+        u8::from(self >= Self::EdgeHealthy) + u8::from(self >= Self::OffsetReset)
     }
 }
 
@@ -84,7 +95,7 @@ impl Events {
         if self.0.last() == Some(&event) {
             return;
         }
-        let is_alike = |other: &Event| other.kind.is_table_change() == kind.is_table_change();
+        let is_alike = |other: &Event| other.kind.category() == kind.category();
         if self.0.iter().filter(|other| is_alike(other)).count() == MAX_EVENTS
             && let Some(oldest) = self.0.iter().position(is_alike)
         {

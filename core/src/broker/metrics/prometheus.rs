@@ -19,6 +19,7 @@ use crate::store::Store;
 use crate::store::light::lanes::LaneKind;
 use crate::store::retention::DiskSpace;
 use crate::time::Now;
+use crate::wire::body::edge::EdgeId;
 use crate::wire::body::losses::LossCause;
 use crate::wire::codes::REQUESTS;
 use crate::wire::exposition::{MetricDesc, Samples, counter, gauge, histogram, label};
@@ -127,6 +128,7 @@ enum CollectCursor {
     Broker,
     Topics(Option<String>),
     Groups(Option<String>),
+    Edges(Option<EdgeId>),
 }
 
 /// The samples collected so far.
@@ -214,8 +216,12 @@ impl<S: Store> Broker<S> {
                 metrics.cursor = if last.is_some() { CollectCursor::Topics(last) } else { CollectCursor::Groups(None) };
             }
             CollectCursor::Groups(after) => {
-                let Some(last) = self.collect_group_metrics(now, after, metrics) else { return false };
-                metrics.cursor = CollectCursor::Groups(Some(last));
+                let last = self.collect_group_metrics(now, after, metrics);
+                metrics.cursor = if last.is_some() { CollectCursor::Groups(last) } else { CollectCursor::Edges(None) };
+            }
+            CollectCursor::Edges(after) => {
+                let Some(last) = self.collect_edge_metrics(after, &mut metrics.samples) else { return false };
+                metrics.cursor = CollectCursor::Edges(Some(last));
             }
         }
         true

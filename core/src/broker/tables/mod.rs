@@ -1,10 +1,11 @@
-//! The broker's metadata tables: topics, consumer groups, consumer offsets, request modes, deleted topics and users.
-//! Each table is persisted as a whole file.
+//! The broker's metadata tables: topics, consumer groups, consumer offsets, request modes, deleted topics, users
+//! and edges. Each table is persisted as a whole file.
 //!
 //! The tables are independent of each other. `persist` decides when to write them.
 
 pub mod change_set;
 pub mod deleted;
+pub mod edges;
 pub mod group_attributes;
 pub mod offsets;
 pub mod persist;
@@ -17,6 +18,7 @@ pub mod topics;
 use alloc::sync::Arc;
 
 use deleted::DeletedTopics;
+use edges::Edges;
 use offsets::ConsumerOffsets;
 use request_modes::RequestModes;
 use subscription_groups::SubscriptionGroups;
@@ -28,6 +30,7 @@ use crate::store::timer::TimerCheckpoint;
 use crate::wire::WireError;
 #[cfg(feature = "raft")]
 use crate::wire::body::RaftMeta;
+use crate::wire::body::edge::EdgeList;
 use crate::wire::body::locks::LockTable;
 use crate::wire::body::losses::LossTable;
 use crate::wire::body::pop::ModeTable;
@@ -43,6 +46,7 @@ pub struct Tables {
     /// The pull or pop mode per consumer group and topic, where an operator has set one.
     pub modes: RequestModes,
     pub deleted: DeletedTopics,
+    pub edges: Edges,
     /// Users and their ACL policies.
     pub access: Arc<AccessControl>,
 }
@@ -62,6 +66,7 @@ pub struct SavedTables {
     pub(super) replica: Option<RaftMeta>,
     pub(super) locks: LockTable,
     pub(super) losses: LossTable,
+    pub(super) edges: EdgeList,
     /// Users and their ACL policies.
     pub users: Users,
     /// Whether a table file was corrupt, so that its content is outdated or missing.
@@ -96,6 +101,7 @@ impl SavedTables {
             Table::Replica => {}
             Table::QueueLocks => self.locks = LockTable::decode(bytes)?,
             Table::Losses => self.losses = LossTable::decode(bytes)?,
+            Table::Edges => self.edges = EdgeList::decode(bytes)?,
             Table::Checkpoint | Table::KvConfig => {}
         }
         Ok(())

@@ -18,8 +18,11 @@ use crate::wire::codes::request;
 use crate::wire::json;
 use crate::wire::reply::Reply;
 
+/// Minimum interval between two saves of the edges, in ms.
+const EDGES_INTERVAL_MS: u64 = 30_000;
+
 /// The tables that a Raft node derives from its log.
-pub const REPLICATED_TABLES: [Table; 8] = [
+pub const REPLICATED_TABLES: [Table; 9] = [
     Table::DeletedTopics,
     Table::Topics,
     Table::ConsumerOffsets,
@@ -27,6 +30,7 @@ pub const REPLICATED_TABLES: [Table; 8] = [
     Table::DelayOffsets,
     Table::RequestModes,
     Table::Users,
+    Table::Edges,
     Table::Replica,
 ];
 
@@ -124,6 +128,7 @@ impl<S: Store> Broker<S> {
             Table::RequestModes => config(json::pretty(&tables.modes.encode())),
             Table::QueueLocks => immediate(self.lock_table().to_file()),
             Table::Losses => immediate(self.losses.table.encode()),
+            Table::Edges => (tables.edges.encode(None), LogPos(0), EDGES_INTERVAL_MS),
             Table::Users => immediate(tables.access.users().to_file()),
             Table::ConsumerOffsets => {
                 (tables.offsets.table(self.now, version as i64).to_file(), tables.offsets.required_flush_pos, interval)

@@ -144,11 +144,11 @@ impl Value for BridgeState {
     }
 }
 
-fn write_count(o: &mut Object<'_>, key: &str, count: &(impl Copy + Into<Option<u64>>)) {
+pub(super) fn write_count(o: &mut Object<'_>, key: &str, count: &(impl Copy + Into<Option<u64>>)) {
     o.put(key, &(*count).into().map(|count| i64::try_from(count).unwrap_or(i64::MAX)));
 }
 
-fn read_topics(r: &mut Reader<'_>) -> Result<Vec<BridgedTopic>, WireError> {
+pub(super) fn read_topics(r: &mut Reader<'_>) -> Result<Vec<BridgedTopic>, WireError> {
     let mut topics = Vec::new();
     r.list(|r| {
         if topics.len() == MAX_TOPICS {
@@ -159,7 +159,7 @@ fn read_topics(r: &mut Reader<'_>) -> Result<Vec<BridgedTopic>, WireError> {
     Ok(topics)
 }
 
-fn read_error(r: &mut Reader<'_>) -> Result<Option<String>, WireError> {
+pub(super) fn read_error(r: &mut Reader<'_>) -> Result<Option<String>, WireError> {
     read_text(r).map(Some)
 }
 

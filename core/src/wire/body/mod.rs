@@ -13,6 +13,7 @@ pub mod broker_stats;
 pub mod connections;
 pub mod consume_stats;
 pub mod consumers;
+pub mod edge;
 pub mod heartbeat;
 pub mod kv;
 pub mod lane;

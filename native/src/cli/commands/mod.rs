@@ -9,6 +9,7 @@ pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod consume;
 pub(crate) mod dlq;
+pub(crate) mod edge;
 pub(crate) mod gateway;
 pub(crate) mod group;
 pub(crate) mod namesrv;

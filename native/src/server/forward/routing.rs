@@ -149,6 +149,7 @@ async fn infer_brokers(
             | rc::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST
             | rc::DELETE_SUBSCRIPTIONGROUP
             | rc::SET_MESSAGE_REQUEST_MODE
+            | rc::FORGET_EDGE
             | rc::GET_CONSUME_STATS,
             _,
         ) => return Ok((all, Quorum::All)),

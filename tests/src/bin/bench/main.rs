@@ -16,6 +16,7 @@ mod dedup;
 mod delivery;
 mod dledger;
 mod fan_out;
+mod fleet;
 mod front_door;
 mod grpc;
 mod inboxes;
@@ -51,7 +52,7 @@ use skylark_tests::{Options, Server, TempDir};
 #[derive(Debug, Parser)]
 #[command(after_help = "Example:\n  cargo xtask bench\n  cargo xtask bench --seconds 1 --rounds 1 send")]
 struct Args {
-    /// Duration of each measurement, in seconds. The inboxes benchmark measures ten times as long, and NATS gets 15
+    /// Duration of each measurement, in seconds. The inboxes and fleet benchmarks take ten times as long, and NATS gets 15
     /// times as long for each phase of the lite benchmark and for connecting its subscribers. The grpc benchmark warms
     /// up Apache RocketMQ for 20 times as long.
     #[arg(long, default_value_t = 2.0)]
@@ -90,8 +91,8 @@ struct Args {
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
-    /// lite, inboxes, bridge, grpc, dedup, front-door, delivery, fan-out, bystander, steady, and copies, which measures the cost of
-    /// replication (default: all).
+    /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, and copies, which
+    /// measures the cost of replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
@@ -158,9 +159,10 @@ const TARGETS: &[Target] = &[
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
-const COMPARISONS: [(&str, Contenders); 4] = [
+const COMPARISONS: [(&str, Contenders); 5] = [
     ("delivery", delivery::delivery),
     ("fan-out", fan_out::contenders),
+    ("fleet", fleet::contenders),
     ("bystander", bystander::contenders),
     ("steady", delivery::steady),
 ];

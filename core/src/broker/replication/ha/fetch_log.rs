@@ -25,7 +25,7 @@ use crate::time::{Instant, Now};
 use crate::wire::codes::Code;
 use crate::wire::ha::{HAS_REPLICATION, encode_slave_offset};
 use crate::wire::reply::Refusal;
-use crate::wire::request::{Admin, Group, Lite, Pop, Request};
+use crate::wire::request::{Admin, BridgeRequest, Group, Lite, Pop, Request};
 use crate::wire::response::Response;
 
 /// The error for a refused replication connection. The protocol does not carry the master's reason.
@@ -148,6 +148,10 @@ impl<S: Store> Broker<S> {
                 Table::ConsumerOffsets => Request::Admin(Admin::AllOffsets),
                 Table::DelayOffsets => Request::Admin(Admin::DelayOffsets),
                 Table::RequestModes => Request::Pop(Pop::Modes),
+                Table::Edges => Request::Bridge(BridgeRequest::ListEdges {
+                    name: None,
+                    known_version: Some(self.tables.edges.version),
+                }),
                 Table::TimerCheck => Request::Admin(Admin::TimerCheckPoint),
                 _ => Request::TopicConfigs,
             },
@@ -178,7 +182,10 @@ impl<S: Store> Broker<S> {
         else {
             return true;
         };
-        if response.code == Code::NO_PERMISSION && matches!(query, MasterQuery::Table(_)) {
+        // Only a Skylark master has edges, so any refusal of that request is harmless.
+        if response.code == Code::NO_PERMISSION
+            && matches!(query, MasterQuery::Table(at) if SYNCED_TABLES[at] != Table::Edges)
+        {
             // Applying nothing would count as a successful synchronization, so abandon this round instead.
             master.tables.clear();
             master.next_sync_at = now.mono.plus_ms(ERROR_BACKOFF_MS);

@@ -41,13 +41,14 @@ const IDLE_TIMEOUT_MS: u64 = 20_000;
 pub const EMPTY_LOG_REPORT: LogPos = LogPos(1);
 
 /// The tables that a slave copies from its master.
-pub const SYNCED_TABLES: [Table; 6] = [
+pub const SYNCED_TABLES: [Table; 7] = [
     Table::Topics,
     Table::SubscriptionGroups,
     Table::ConsumerOffsets,
     Table::DelayOffsets,
     Table::RequestModes,
     Table::TimerCheck,
+    Table::Edges,
 ];
 
 /// The purpose of a request to the master.

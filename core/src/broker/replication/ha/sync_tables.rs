@@ -16,6 +16,7 @@ use core::ops::Range;
 use super::master_link::SYNC_INTERVAL_MS;
 use crate::broker::Broker;
 use crate::broker::deferred::progress::DeliveryProgress;
+use crate::broker::tables::edges::Edges;
 use crate::broker::tables::request_modes::RequestModes;
 use crate::broker::tables::subscription_groups::SubscriptionGroups;
 use crate::broker::tables::topics::{READ, WRITE, plain_config};
@@ -26,6 +27,7 @@ use crate::store::timer::TimerCheckpoint;
 use crate::store::{Store, StoreRequest, Table};
 use crate::time::Now;
 use crate::wire::WireError;
+use crate::wire::body::edge::EdgeList;
 use crate::wire::body::pop::ModeTable;
 use crate::wire::body::{DelayTable, GroupTable, KeyValues, OffsetTable, TopicConfigTable};
 use crate::wire::response::Response;
@@ -70,6 +72,10 @@ impl<S: Store> Broker<S> {
                     self.tables.modes = modes;
                     self.writer.mark_changed(Table::RequestModes);
                 }
+            }
+            Table::Edges => {
+                self.tables.edges = Edges::restore(EdgeList::decode(bytes)?);
+                self.writer.mark_changed(table);
             }
             Table::DelayOffsets => {
                 let mut progress = DeliveryProgress::restore(&DelayTable::decode(bytes)?);

@@ -46,6 +46,7 @@ impl<S: Store> Broker<S> {
                 self.writer.mark_changed(Table::DeletedTopics);
             }
             Change::Mode(..) => self.writer.mark_changed(Table::RequestModes),
+            Change::Edge(..) => self.writer.mark_changed(Table::Edges),
             Change::User(..) => self.writer.mark_changed(Table::Users),
             _ => {}
         }
@@ -117,6 +118,9 @@ impl<S: Store> Broker<S> {
         for table in [Table::SubscriptionGroups, Table::ConsumerOffsets, Table::RequestModes, Table::DeletedTopics] {
             self.writer.mark_changed(table);
         }
+        if old.edges.rows != self.tables.edges.rows {
+            self.writer.mark_changed(Table::Edges);
+        }
         if old.access != self.tables.access {
             self.writer.mark_changed(Table::Users);
             self.enforce_access_control(None);
@@ -146,6 +150,8 @@ fn apply_to(tables: &mut Tables, now: Now, change: &Change, intern: impl FnOnce(
         Change::LightOffset((group, queue), None) => tables.offsets.remove_light(group, queue),
         Change::InFlight(queue, update) => tables.offsets.apply_in_flight(now, queue, update),
         Change::User(name, source) => AccessControl::copy_user(&mut tables.access, name, source),
+        Change::Edge(id, Some(edge)) => _ = tables.edges.rows.insert(id.clone(), (**edge).clone()),
+        Change::Edge(id, None) => _ = tables.edges.rows.remove(id),
         _ => {}
     }
 }

@@ -8,6 +8,7 @@
 //! Invariant: a change states the new value of a row, never an operation on the old value. Applying the entries after a
 //! checkpoint to tables that already include some of them therefore gives the right result.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -18,6 +19,7 @@ use crate::broker::tables::offsets::in_flight::GroupQueue;
 use crate::broker::tables::offsets::replicate::InFlightUpdate;
 use crate::ids::QueueOffset;
 use crate::time::Unix;
+use crate::wire::body::edge::{Edge, EdgeId};
 use crate::wire::body::pop::ConsumeMode;
 use crate::wire::body::tables::InFlightRange;
 use crate::wire::body::{GroupConfig, LogKey, OffsetTable, TopicConfigTable};
@@ -28,6 +30,9 @@ use crate::wire::types::{DataVersion, TopicConfig};
 const MAGIC: u8 = 0xFF;
 /// The kind of [`Change::User`].
 const USER: u8 = 13;
+/// Marks a change of kind 7 as a [`Change::Edge`]. A node that knows no edges reads it as the removal of a group with this
+/// invalid name, which has no effect, so the change needs no new protocol version.
+const EDGE_MARKER: &str = "\0edge";
 
 /// Returns the highest kind that a node of protocol `version` can read. A new kind needs a new version: one release
 /// learns to read it, and a later one raises [`MIN_VERSION`] and writes it.
@@ -78,6 +83,8 @@ pub enum Change {
     /// The next offset to deliver in one queue of the schedule topic.
     DelayLevel(u8, QueueOffset),
     TimerMark(TimerMark),
+    /// An edge's last report. `None` removes the edge.
+    Edge(EdgeId, Option<Box<Edge>>),
 }
 
 impl Change {
@@ -98,6 +105,10 @@ impl Change {
             }
             Self::Group(config) => (6, w.bytes(config.encode())),
             Self::GroupRemoved(group) => (7, w.bytes(group)),
+            Self::Edge((user, subject, name), edge) => {
+                w.bytes(EDGE_MARKER).bytes(user).bytes(subject).bytes(name);
+                (7, w.list(edge.as_slice(), |w, edge| w.bytes(edge.encode())))
+            }
             Self::GroupOffsetsRemoved(group) => (8, w.bytes(group)),
             Self::Forbidden((group, topic), mask) => (9, w.bytes(group).bytes(topic).int((*mask).into())),
             Self::Mode((topic, group), mode) => {
@@ -158,7 +169,13 @@ impl Change {
             4 => Self::TopicRemoved(r.text()?),
             5 => Self::Deleted(r.text()?, r.list(|r| Some((r.int()?, r.int()?)))?),
             6 => Self::Group(GroupConfig::decode(r.bytes()?).ok()?),
-            7 => Self::GroupRemoved(r.text()?),
+            7 => match r.text()? {
+                marker if marker == EDGE_MARKER && !r.0.is_empty() => {
+                    let id = (r.text()?, r.text()?, r.text()?);
+                    Self::Edge(id, r.list(|r| Edge::decode(r.bytes()?).ok())?.pop().map(Box::new))
+                }
+                group => Self::GroupRemoved(group),
+            },
             8 => Self::GroupOffsetsRemoved(r.text()?),
             9 => Self::Forbidden((r.text()?, r.text()?), r.int()?),
             10 => Self::Mode((r.text()?, r.text()?), ConsumeMode { pop: r.flag()?, share: r.int()? }),
@@ -294,6 +311,9 @@ mod tests {
             Change::Deleted("T".into(), vec![(-1, 900), (0, 7)]),
             Change::Group(GroupConfig { retry_max: 3, ..GroupConfig::new("G") }),
             Change::GroupRemoved("G".into()),
+            Change::GroupRemoved(EDGE_MARKER.into()),
+            Change::Edge(EdgeId::default(), Some(Box::default())),
+            Change::Edge(("u".into(), "s".into(), "n".into()), None),
             Change::GroupOffsetsRemoved("G".into()),
             Change::Forbidden(Clone::clone(&pair), 4),
             Change::Mode(pair, ConsumeMode { pop: true, share: -1 }),

@@ -61,6 +61,7 @@ impl<S: Store> Broker<S> {
         // Deleted topics are not recreated, because their queues are empty.
         self.create_system_topics(now);
         self.reload_lite_groups();
+        self.reset_edge_contacts();
         self.resume_delay_levels();
         self.deferred.transactions = Transactions::new(self.log.queues(), &self.tables.offsets.table(now, 0));
         self.deferred.timer.drop_finished_slots(now, &self.deferred.progress);
@@ -81,6 +82,7 @@ impl<S: Store> Broker<S> {
         self.out.push_back(Output::Event(ServerEvent::BecameFollower { term: node.meta.term }));
         self.restart = None;
         self.lanes.on_leadership_lost();
+        self.reset_edge_contacts();
         self.deferred.timer.roll_back();
         self.deferred.request_rescan();
         self.expire_commit_waiters(Instant(u64::MAX));

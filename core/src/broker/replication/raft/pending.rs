@@ -15,6 +15,7 @@ use crate::broker::tables::offsets::in_flight::GroupQueue;
 use crate::ids::LogPos;
 use crate::time::{Instant, Now};
 use crate::wire::body::LogKey;
+use crate::wire::body::edge::EdgeId;
 
 /// Maximum number of queues in one [`Change::Deleted`].
 const MAX_DELETED_QUEUES: usize = 512;
@@ -43,6 +44,7 @@ pub enum Row {
     /// Number 0 is the timer wheel's latest mark. A snapshot uses the following numbers for the committed marks,
     /// and retention uses the last number.
     TimerMark(usize),
+    Edge(EdgeId),
     SnapshotEnd,
 }
 
@@ -140,6 +142,7 @@ impl LeaderState {
             .chain(groups.groups.into_iter().map(|group| Row::Group(group.name)))
             .chain(groups.forbidden.into_iter().map(|(group, topic, _)| Row::Forbidden((group, topic))))
             .chain(tables.modes.keys().cloned().map(Row::Mode))
+            .chain(tables.edges.rows.keys().cloned().map(Row::Edge))
             .chain(tables.access.users().names().map(|name| Row::User(name.into())));
         rows.for_each(|row| self.mark(row));
         self.mark_in_flight(tables.offsets.in_flight_offsets());
@@ -210,6 +213,10 @@ impl LeaderState {
             Row::Mode(pair) => {
                 let mode = tables.modes.get(&pair.0, &pair.1);
                 Change::Mode(pair, mode)
+            }
+            Row::Edge(id) => {
+                let edge = tables.edges.rows.get(&id).cloned();
+                Change::Edge(id, edge.map(Into::into))
             }
             Row::User(name) => {
                 let user = tables.access.users().only(&name).unwrap_or_default();

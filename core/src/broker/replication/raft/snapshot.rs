@@ -14,6 +14,7 @@ use crate::auth::{AccessControl, Users};
 use crate::broker::Broker;
 use crate::broker::tables::Tables;
 use crate::broker::tables::deleted::DeletedTopics;
+use crate::broker::tables::edges::Edges;
 use crate::broker::tables::offsets::ConsumerOffsets;
 use crate::broker::tables::persist::REPLICATED_TABLES;
 use crate::broker::tables::request_modes::RequestModes;
@@ -114,6 +115,7 @@ impl<S: Store> Broker<S> {
                 offsets: ConsumerOffsets::default(),
                 modes: RequestModes::default(),
                 deleted: DeletedTopics::default(),
+                edges: Edges::default(),
                 access: Arc::new(AccessControl::new(self.config.auth.clone(), &self.config.cluster, Users::default())),
             };
             node.table_sync = TableSync::Receiving(term, Box::new(tables));

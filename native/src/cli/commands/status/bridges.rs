@@ -73,7 +73,7 @@ pub(super) fn cap_problems(details: &Details) -> Vec<(&'static str, String, &'st
     problems
 }
 
-pub(super) fn table(bridges: &[&BridgeStatus]) -> Table {
+pub(in crate::cli) fn table(bridges: &[&BridgeStatus]) -> Table {
     let mut table =
         Table::new(&["BRIDGE", "DIRECTION", "TOPIC", "STATE", "LAG", "AGE", "COPIED", "DEAD LETTERS", "LOST"]);
     let fault_count = |count: u64| Cell::from(count).tone(if count > 0 { Tone::Warning } else { Tone::Plain });
@@ -97,7 +97,7 @@ pub(super) fn table(bridges: &[&BridgeStatus]) -> Table {
 }
 
 /// Formats a duration in the largest unit of which it has at least two.
-fn format_age(ms: u64) -> String {
+pub(in crate::cli) fn format_age(ms: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m")];
     let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= 2 * unit_ms).unwrap_or((1000, "s"));
     format!("{}{unit}", ms / unit_ms)

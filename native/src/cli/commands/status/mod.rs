@@ -6,7 +6,7 @@
 //! Invariant: without `--acknowledge` or `--forget`, the command changes nothing. In particular, it never asks for one
 //! consumer group's settings, because a broker creates a missing group for that request.
 
-mod bridges;
+pub(super) mod bridges;
 mod diagnosis;
 mod output;
 mod probe;

@@ -8,6 +8,7 @@ use super::probe::Failure;
 use super::replication::{Member, RaftGroup, lag_bytes, member_id};
 use super::summary::{GroupTotals, Summary};
 use super::survey::{Broker, Details, ReplicaSet, Survey, do_namesrvs_agree};
+use crate::cli::commands::edge::{health_counts, health_summary};
 use crate::cli::table::{Cell, Table, Tone};
 use crate::cli::{escape, pluralize, print_line};
 
@@ -29,7 +30,7 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
         print_section(&bridges::table(&bridges));
     }
     if summary.omitted.len() < survey.sets.len() {
-        print_section(&summary_table(summary));
+        print_section(&summary_table(survey, summary));
     }
     // A broker that could not be checked at all is already in the list of problems.
     let is_checked = |name: &str| survey.sets.iter().any(|set| set.name == name && set.responding().next().is_some());
@@ -126,7 +127,7 @@ fn raft_table(groups: &[RaftGroup]) -> Table {
     table
 }
 
-fn summary_table(summary: &Summary) -> Table {
+fn summary_table(survey: &Survey, summary: &Summary) -> Table {
     let mut table = Table::default();
     let label = |text| Cell::from(text).tone(Tone::Heading);
     let omitted: Vec<&str> = summary.omitted.iter().map(|(name, _)| &**name).collect();
@@ -141,6 +142,13 @@ fn summary_table(summary: &Summary) -> Table {
     };
     ranked_row("Consumer lag", |group| group.lag);
     ranked_row("Stored dead letters", |group| group.dead_letters);
+    let edges = survey.edges();
+    if !edges.is_empty() {
+        let is_unhealthy = edges.iter().any(|state| state.edge.health.is_unhealthy());
+        let (hint, tone) =
+            if is_unhealthy { ("; see `skylark edge list --unhealthy`", Tone::Warning) } else { ("", Tone::Plain) };
+        table.row([label("Edges"), edges.len().into(), Cell::from(health_summary(&edges) + hint).tone(tone)]);
+    }
     table
 }
 
@@ -199,6 +207,7 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
         "brokers": brokers.collect::<Value>(),
         "raftGroups": raft_groups.collect::<Value>(),
         "bridges": bridges::collect(survey).into_iter().map(bridges::to_json).collect::<Value>(),
+        "edges": health_counts(&survey.edges()).into_iter().collect::<Value>(),
         "summary": {
             "topics": summary.topics.len(),
             "groups": summary.groups.len(),

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::Value;
+use skylark_admin::operator::EdgeState;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
+use skylark_core::wire::body::edge::{Edge, EdgeList};
 use skylark_core::wire::body::losses::{Loss, LossTable};
 use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute, placement};
-use skylark_core::wire::request::{Admin, Namesrv as NamesrvRequest, Request};
+use skylark_core::wire::request::{Admin, BridgeRequest, Namesrv as NamesrvRequest, Request};
 
 use super::probe::{Failure, Prober};
 
@@ -72,6 +74,7 @@ pub(super) struct Details {
     pub replication: Value,
     pub unready_reason: Option<String>,
     pub bridges: Vec<BridgeStatus>,
+    pub edges: Vec<Edge>,
     pub losses: Vec<Loss>,
 }
 
@@ -170,6 +173,13 @@ async fn ask_broker(prober: &Prober, address: &str) -> Result<Details, Failure> 
         details.bridges = BridgeStatus::decode_history(&history.body).map_err(Failure::malformed)?;
         details.losses = LossTable::decode(&history.body).map_err(Failure::malformed)?.losses;
     }
+    if details.runtime.contains_key("edges") {
+        // Edges do not affect the cluster's health, so neither does a failure to list them.
+        let list = prober
+            .request(address, Request::Bridge(BridgeRequest::ListEdges { name: None, known_version: None }))
+            .await;
+        details.edges = list.ok().and_then(|list| EdgeList::decode(&list.body).ok()).unwrap_or_default().edges;
+    }
     Ok(details)
 }
 
@@ -198,6 +208,12 @@ pub(super) fn all_brokers(namesrvs: &[Namesrv]) -> BTreeSet<&Registration> {
 
 pub(super) fn all_topics(namesrvs: &[Namesrv]) -> BTreeSet<&String> {
     namesrvs.iter().flat_map(|namesrv| namesrv.topics.iter().flatten()).collect()
+}
+
+impl Survey {
+    pub(super) fn edges(&self) -> Vec<EdgeState> {
+        EdgeState::merge(self.sets.iter().filter_map(|set| Some((&*set.name, set.master()?.1.edges.clone()))))
+    }
 }
 
 impl ReplicaSet {
