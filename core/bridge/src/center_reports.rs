@@ -57,7 +57,7 @@ impl CenterReports {
         for address in &targets {
             let master = self.masters.get_or_insert_with(address.clone(), Master::default);
             is_listed |= master.sent.is_some() && master.ticket.is_none();
-            if master.is_due(now.mono, report, keepalive_ms) {
+            if master.is_due(now.mono, report, keepalive_ms, cluster.needs_keepalive(now.mono, address)) {
                 let mut report = report.clone();
                 // If this report arrives, the outage that it describes is probably over. The next one settles that.
                 if master.sent.is_none() && report.state == BridgeState::Offline {
@@ -146,11 +146,17 @@ impl CenterReports {
 }
 
 impl Master {
-    fn is_due(&self, now: Instant, report: &EdgeReport, keepalive_ms: u64) -> bool {
+    fn is_due(&self, now: Instant, report: &EdgeReport, keepalive_ms: u64, needs_keepalive: bool) -> bool {
         let Some(sent) = &self.sent else { return self.retry_at <= now };
         let has_backlog = |report: &EdgeReport| report.state.is_up() && report.age_ms >= Some(BACKLOG_MS);
         let is_urgent = report.has_major_change(sent) || has_backlog(report) || has_backlog(sent);
-        self.ticket.is_none() && now.ms_since(self.sent_at) >= if is_urgent { CHANGE_MS } else { keepalive_ms }
+        let interval_ms = match () {
+            () if is_urgent => CHANGE_MS,
+            () if report != sent => keepalive_ms,
+            // Other requests postpone the keepalive, but the time of the last contact must still advance.
+            () => 2 * keepalive_ms,
+        };
+        self.ticket.is_none() && (needs_keepalive || now.ms_since(self.sent_at) >= interval_ms)
     }
 }
 

@@ -275,6 +275,10 @@ impl Cluster {
             .map(|(address, _)| address.clone())
     }
 
+    pub fn needs_keepalive(&self, now: Instant, address: &str) -> bool {
+        self.servers.get(address).is_some_and(|server| server.conn.is_some() && server.keepalive_at <= now)
+    }
+
     /// Sends the smallest request that any server answers without a permission.
     pub fn send_keepalive(&mut self, now: Now, address: &Arc<str>, owner: Owner) -> Ticket {
         let request = Request::UnregisterClient { client_id: "k", producer_group: None, consumer_group: None };

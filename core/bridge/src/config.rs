@@ -18,7 +18,7 @@ pub const MIN_WINDOW_BYTES: usize = 64 << 10;
 /// The time after which the bridge gives up a dial, in ms. It allows for a proxy, TLS and WebSocket on a slow link.
 pub const CONNECT_TIMEOUT_MS: u64 = 30_000;
 /// The default for [`BridgeConfig::keepalive_ms`]. Proxies commonly close idle connections after 50 or 60 s.
-pub const DEFAULT_KEEPALIVE_MS: u64 = 45_000;
+pub const DEFAULT_KEEPALIVE_MS: u64 = 48_000;
 /// The valid values of [`BridgeConfig::keepalive_ms`]. Servers close idle connections after 120 s.
 pub const KEEPALIVE_RANGE_MS: RangeInclusive<u64> = 1_000..=110_000;
 const MAX_TOPIC: usize = 127;

@@ -26,7 +26,7 @@ export interface BridgeOptions
   whenFull?: "refuse" | "dropOldest" | undefined;
   /**
    * The time after which the bridge sends a request on an idle connection, in ms (1,000 to 110,000). Keep it below the
-   * idle timeout of any proxy. Default: 45,000.
+   * idle timeout of any proxy. Default: 48,000.
    */
   keepaliveInterval?: number | undefined;
 }

@@ -31,7 +31,7 @@ fn measure(is_behind: bool, duration: Duration) -> Figures {
     for (conn, report) in &mut edges {
         call(conn, REPORT_EDGE, report);
     }
-    let spacing = Duration::from_secs(if is_behind { 5 } else { 45 }) / EDGES;
+    let spacing = Duration::from_secs(if is_behind { 5 } else { 48 }) / EDGES;
     let (started, cpu_before) = (Instant::now(), cpu_seconds(center.pid()));
     for turn in (0..u32::MAX).take_while(|turn| spacing * *turn < duration) {
         std::thread::sleep((spacing * turn).saturating_sub(started.elapsed()));
