@@ -2,6 +2,7 @@
 
 mod access;
 mod apache;
+mod center;
 mod command_line;
 mod faults;
 mod fleet;

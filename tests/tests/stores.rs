@@ -127,7 +127,18 @@ fn import_preserves_the_age_of_segments() {
 
 #[test]
 fn old_edge_resumes_copying_to_old_center() {
+    resume_old_edge("broker-a");
+}
+
+#[test]
+fn old_edge_resumes_copying_to_renamed_center() {
+    resume_old_edge("renamed");
+}
+
+fn resume_old_edge(center_name: &'static str) {
     let mut center = stopped_center();
+    center.name = center_name;
+    center.settings += "dLegerGroup=broker-a\n";
     unpack("edge-and-center-1e6fb9d.tgz", &center.dir);
     center.start_all();
     assert_center_data(&center, 1000);

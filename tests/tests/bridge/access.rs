@@ -8,15 +8,15 @@ use super::fleet::wait_for_edges;
 use super::link::Link;
 use super::{send, skylark, stdout, timeout, up, wait_for_bodies, wait_for_log, write_file};
 
-const USERS: &str = r#"authenticationEnabled=true
+pub(super) const USERS: &str = r#"authenticationEnabled=true
 authorizationEnabled=true
 initAuthenticationUser={"username":"admin","password":"12345678"}
 "#;
-const TOKENS: &str = "tokenRole=shops\ntokenSecret=a-secret-of-at-least-thirty-two-bytes\n";
+pub(super) const TOKENS: &str = "tokenRole=shops\ntokenSecret=a-secret-of-at-least-thirty-two-bytes\n";
 
 /// Runs a client command as the super user.
 #[track_caller]
-fn admin(server: &Server, line: &str) -> String {
+pub(super) fn admin(server: &Server, line: &str) -> String {
     stdout(&format!("{line} -n {} --access-key admin --secret-key 12345678", server.namesrv))
 }
 
@@ -30,7 +30,7 @@ fn start_with_users(dir: &TempDir) -> (Server, String) {
 }
 
 #[track_caller]
-fn assert_received(server: &Server, source: &str, bodies: &[&str]) {
+pub(super) fn assert_received(server: &Server, source: &str, bodies: &[&str]) {
     let output = admin(server, &format!("consume {source} --from first --idle 2m --count {}", bodies.len()));
     assert_eq!(output.lines().filter_map(|line| line.split(' ').next_back()).collect::<Vec<_>>(), bodies);
 }
