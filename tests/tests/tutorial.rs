@@ -15,12 +15,12 @@ const PAGE: &str = include_str!("../../docs/start/getting-started.md");
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-enum Step {
+pub enum Step {
     Run { command: &'static str, expected: String },
     Interrupt,
 }
 
-fn parse_steps(page: &'static str) -> Vec<Step> {
+pub fn parse_steps(page: &'static str) -> Vec<Step> {
     let mut steps = Vec::new();
     let blocks = page.split("```console\n").skip(1).map(|rest| rest.split_once("```").expect("a closing fence").0);
     for line in blocks.flat_map(str::lines) {
@@ -125,30 +125,31 @@ impl Server {
         Self { process, namesrv: namesrv.to_owned() }
     }
 
-    fn run_client(&self, dir: &TempDir, command: &str, expected: &str) {
-        // The broker registers a new consumer group with the NameServer in the background. This test runs commands
-        // faster than a user can type, so a command that shows the group may run too early and fail. These commands
-        // are read-only, so it is safe to retry them.
-        let can_retry = command.starts_with("skylark group describe ") || command == "skylark group list";
-        let deadline = Instant::now() + TIMEOUT / 2;
-        wait_for(command, TIMEOUT, || {
-            let mut client = Process::spawn(dir, "client", command, Some(&self.namesrv));
-            let passed = client.wait(command) && output_matches(expected, &client.stdout());
-            assert!(
-                passed || (can_retry && Instant::now() < deadline),
-                "`{command}` printed:\n{}\nand on stderr:\n{}\nbut the page shows:\n{expected}",
-                client.stdout(),
-                client.stderr()
-            );
-            passed.then_some(())
-        });
-    }
-
     fn interrupt(mut self) {
         let signaled = Command::new("kill").args(["-INT", &self.process.child.id().to_string()]).status();
         assert!(signaled.is_ok_and(|status| status.success()), "cannot signal the server");
         assert!(self.process.wait("the server to exit after Ctrl-C"), "{}", self.process.stderr());
     }
+}
+
+/// Runs a client command, which must succeed and print `expected`. `dir` must contain the binary.
+pub fn run_command(dir: &TempDir, command: &str, namesrv: Option<&str>, expected: &str) {
+    // The broker registers a new consumer group with the NameServer in the background. This test runs commands
+    // faster than a user can type, so a command that shows the group may run too early and fail. These commands
+    // are read-only, so it is safe to retry them.
+    let can_retry = command.starts_with("skylark group describe ") || command == "skylark group list";
+    let deadline = Instant::now() + TIMEOUT / 2;
+    wait_for(command, TIMEOUT, || {
+        let mut client = Process::spawn(dir, "client", command, namesrv);
+        let passed = client.wait(command) && output_matches(expected, &client.stdout());
+        assert!(
+            passed || (can_retry && Instant::now() < deadline),
+            "`{command}` printed:\n{}\nand on stderr:\n{}\nbut the page shows:\n{expected}",
+            client.stdout(),
+            client.stderr()
+        );
+        passed.then_some(())
+    });
 }
 
 #[test]
@@ -167,7 +168,7 @@ fn tutorial_commands_print_what_the_page_shows() {
                 server = Some(Server::start(&dir, command, &expected));
             }
             Step::Run { command, expected } => {
-                server.as_ref().expect("a running server").run_client(&dir, command, &expected);
+                run_command(&dir, command, Some(&server.as_ref().expect("a running server").namesrv), &expected);
             }
             Step::Interrupt => server.take().expect("a running server").interrupt(),
         }

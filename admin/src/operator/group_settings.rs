@@ -48,12 +48,8 @@ impl<L: Transport> Cluster<L> {
         updates
     }
 
-    pub(super) async fn put_group(
-        &self,
-        broker: &Broker,
-        before: Option<&GroupConfig>,
-        after: &GroupConfig,
-    ) -> Result<()> {
+    /// Creates or replaces a group on one broker.
+    pub async fn put_group(&self, broker: &Broker, before: Option<&GroupConfig>, after: &GroupConfig) -> Result<()> {
         // A request carries only the attributes that change.
         let changed = changed_attributes(before.map_or(&[], |old| &old.attributes), &after.attributes);
         let config = GroupConfig { attributes: signed_attributes(changed), ..after.clone() }.encode();

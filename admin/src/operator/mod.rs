@@ -162,12 +162,21 @@ impl<L: Transport> Cluster<L> {
         results.filter_map(|(broker, result)| Some((broker, self.record(&broker.name, result)?))).collect()
     }
 
-    async fn request(&self, broker: &Broker, request: &Request<'_>) -> Result<AdminResponse> {
+    /// Returns the brokers that have left the cluster and are not retired. Apache's NameServer reports none.
+    pub async fn departed_brokers(&self) -> Vec<String> {
+        let response = self.cmd.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await;
+        let departed = response.and_then(|response| response.json()).unwrap_or_default();
+        let names = departed.as_array().into_iter().flatten().filter_map(|broker| broker["name"].as_str());
+        names.filter(|name| self.brokers.iter().all(|broker| broker.name != *name)).map(String::from).collect()
+    }
+
+    /// Sends one request. An error is returned, and not recorded as a failure.
+    pub async fn request(&self, broker: &Broker, request: &Request<'_>) -> Result<AdminResponse> {
         self.cmd.request(&broker.address, request).await
     }
 
     /// Like [`Self::request`], but returns `None` if the response has one of the codes in `absent`.
-    async fn find(&self, broker: &Broker, request: &Request<'_>, absent: &[Code]) -> Result<Option<AdminResponse>> {
+    pub async fn find(&self, broker: &Broker, request: &Request<'_>, absent: &[Code]) -> Result<Option<AdminResponse>> {
         let response = self.cmd.request_raw(&broker.address, request).await?;
         if absent.contains(&response.code) { Ok(None) } else { response.into_result().map(Some) }
     }

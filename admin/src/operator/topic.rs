@@ -225,7 +225,7 @@ impl<L: Transport> Cluster<L> {
     }
 
     /// Returns a topic's queues by ID, or none if the broker does not have the topic.
-    pub(super) async fn topic_queues(&self, broker: &Broker, topic: &str) -> Result<Vec<(i32, QueueStats)>> {
+    pub async fn topic_queues(&self, broker: &Broker, topic: &str) -> Result<Vec<(i32, QueueStats)>> {
         let Some(response) = self.find(broker, &Request::TopicStats { topic }, &[Code::TOPIC_NOT_EXIST]).await? else {
             return Ok(Vec::new());
         };

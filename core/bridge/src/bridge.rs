@@ -22,6 +22,7 @@ use crate::config::{BridgeConfig, ConfigError, Side, group_name};
 use crate::context::Context;
 use crate::event::BridgeEvent;
 use crate::lane::Lane;
+use crate::lane::summary::LaneSummary;
 use crate::position::mix;
 use crate::received::Received;
 use crate::reports::Reports;
@@ -131,6 +132,10 @@ impl Bridge {
         });
         let config = &self.cx.config;
         BridgeStatus { name: config.name.clone(), remote: config.remote_label.clone(), topics: topics.collect() }
+    }
+
+    pub fn lanes(&self) -> Vec<LaneSummary> {
+        self.lanes.iter().map(Lane::summary).collect()
     }
 
     /// Returns whether every source queue has been read to its end, and the destinations have all of its messages.

@@ -26,7 +26,7 @@ use crate::routes::{ALL_BROKERS, READ};
 use crate::saved::Saved;
 
 /// Maximum number of lanes of one bridge.
-const MAX_LANES: usize = 4_096;
+pub const MAX_LANES: usize = 4_096;
 /// The interval between checks for a new queue of a remote topic, in ms.
 const QUEUE_CHECK_MS: u64 = 1_800_000;
 /// The interval between checks whether an absent broker has returned without the topic, in ms.

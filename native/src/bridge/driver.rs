@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use skylark_admin::operator::stamp_brokers;
-use skylark_bridge::{Bridge, BridgeConfig, BridgeEvent, ConfigError, Side};
+use skylark_bridge::{Bridge, BridgeConfig, BridgeEvent, ConfigError, LaneSummary, Side};
 use skylark_client::internal::seed;
 use skylark_client::internal::stream::{deliver, read_all, write_all};
 use skylark_client::internal::token::fetch_token;
@@ -109,6 +109,10 @@ impl RunningBridge {
 
     pub(crate) fn status(&self) -> BridgeStatus {
         self.0.status()
+    }
+
+    pub(crate) fn lanes(&self) -> Vec<LaneSummary> {
+        self.0.lock().machine.lanes()
     }
 
     /// Returns the number of open connections to both clusters.

@@ -83,6 +83,8 @@ enum Command {
     Gateway(commands::gateway::Gateway),
     /// Copy topics between a local and a remote cluster, which can each run Skylark or Apache RocketMQ.
     Bridge(commands::bridge::Bridge),
+    /// Move topics, consumer groups and offsets from an Apache RocketMQ or Skylark cluster.
+    Migrate(commands::migrate::Migrate),
     /// Run a local test cluster, with each server in its own process.
     Cluster(commands::cluster::LocalCluster),
     /// Show the health of a whole cluster.
@@ -330,6 +332,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Broker(_) => Ok(()),
             Command::Gateway(gateway) => gateway.run().await,
             Command::Bridge(bridge) => bridge.run().await,
+            Command::Migrate(migrate) => Box::pin(migrate.run()).await,
             Command::Cluster(cluster) => cluster.run().await,
             Command::Retire(retire) => retire.run().await,
             Command::Status(status) => status.run().await,

@@ -19,6 +19,7 @@ mod progress;
 mod read;
 mod relocate;
 mod resume;
+pub mod summary;
 mod throttle;
 mod write;
 

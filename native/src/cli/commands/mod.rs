@@ -12,6 +12,7 @@ pub(crate) mod dlq;
 pub(crate) mod edge;
 pub(crate) mod gateway;
 pub(crate) mod group;
+pub(crate) mod migrate;
 pub(crate) mod namesrv;
 pub(crate) mod produce;
 pub(crate) mod query;

@@ -23,17 +23,22 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// for example during a confirmation prompt.
 const MAX_IDLE: Duration = Duration::from_secs(1);
 
-/// The TLS connector for all admin requests of this process. Unset means plaintext.
-static TLS: OnceLock<Connector> = OnceLock::new();
+/// The path to the cluster that the connection options name.
+static DEFAULT_PATH: NetworkPath = NetworkPath { tls: OnceLock::new(), front_doors: Mutex::new(Vec::new()) };
 
-/// The NameServer addresses that have turned out to be front doors, the latest one last.
-static FRONT_DOORS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+/// The means to reach the servers of one cluster.
+struct NetworkPath {
+    /// Unset means plaintext.
+    tls: OnceLock<Connector>,
+    /// The NameServer addresses that have turned out to be front doors, the latest one last.
+    front_doors: Mutex<Vec<String>>,
+}
 
 /// Connects to a server, through the front door if the cluster is behind one.
-async fn dial(address: &str) -> io::Result<Socket> {
-    let doors = FRONT_DOORS.lock().unwrap_or_else(PoisonError::into_inner).clone();
+async fn dial(path: &NetworkPath, address: &str) -> io::Result<Socket> {
+    let doors = path.front_doors.lock().unwrap_or_else(PoisonError::into_inner).clone();
     if let Some(door) = doors.last().filter(|_| doors.iter().all(|door| door != address)) {
-        let (mut socket, _) = tls::dial(door, TLS.get()).await?;
+        let (mut socket, _) = tls::dial(door, path.tls.get()).await?;
         let response = handshake::exchange(&mut socket, &tunnel_request(address)).await?;
         match Code(response.frame().code()) {
             Code::SUCCESS => return Ok(socket),
@@ -42,18 +47,18 @@ async fn dial(address: &str) -> io::Result<Socket> {
             _ => return Err(io::Error::other(response.frame().remark())),
         }
     }
-    Ok(tls::dial(address, TLS.get()).await?.0)
+    Ok(tls::dial(address, path.tls.get()).await?.0)
 }
 
 /// Returns whether brokers are reached through a front door.
 pub(in crate::cli) fn is_tunneled() -> bool {
-    !FRONT_DOORS.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    !DEFAULT_PATH.front_doors.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
 }
 
 /// Enables TLS for all later requests if `tls` is `Some`.
 pub(in crate::cli) fn set_tls(tls: Option<Connector>) {
     if let Some(tls) = tls {
-        let _ = TLS.set(tls);
+        let _ = DEFAULT_PATH.tls.set(tls);
     }
 }
 
@@ -71,9 +76,17 @@ impl Transport for Tcp {
 pub(crate) struct KeepAlive {
     /// Each idle connection, with its address and the time of its last response.
     idle: RefCell<Vec<(String, Instant, Socket)>>,
+    /// Replaces [`DEFAULT_PATH`].
+    path: Option<NetworkPath>,
 }
 
 impl KeepAlive {
+    /// Returns a transport with its own TLS settings and front doors, for a command that uses several clusters.
+    pub(in crate::cli) fn with_tls(tls: Option<Connector>) -> Self {
+        let path = NetworkPath { tls: tls.map(OnceLock::from).unwrap_or_default(), front_doors: Mutex::default() };
+        Self { path: Some(path), ..Self::default() }
+    }
+
     fn take_idle(&self, address: &str) -> Option<Socket> {
         let mut idle = self.idle.borrow_mut();
         idle.retain(|(_, since, _)| since.elapsed() < MAX_IDLE);
@@ -84,6 +97,7 @@ impl KeepAlive {
 
 impl Transport for KeepAlive {
     async fn exchange(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
+        let path = self.path.as_ref().unwrap_or(&DEFAULT_PATH);
         let idle = self.take_idle(address);
         let hint = if idle.is_none() { " (if it requires TLS, pass --tls)" } else { "" };
         let describe = |error: io::Error| match error.kind() {
@@ -92,11 +106,11 @@ impl Transport for KeepAlive {
         };
         let mut socket = match idle {
             Some(socket) => socket,
-            None => timed(Box::pin(dial(address))).await.map_err(describe)?,
+            None => timed(Box::pin(dial(path, address))).await.map_err(describe)?,
         };
         let response = exchange(&mut socket, &frame).await.map_err(describe)?;
         if Parsed::new(&response).is_ok_and(|parsed| parsed.frame().field(TUNNELED).is_some()) {
-            let mut doors = FRONT_DOORS.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut doors = path.front_doors.lock().unwrap_or_else(PoisonError::into_inner);
             doors.retain(|door| door != address);
             doors.push(address.into());
         }

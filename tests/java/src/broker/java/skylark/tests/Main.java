@@ -38,7 +38,7 @@ public final class Main {
     private static final String HELP =
         "--dir D --manifest FILE [--count N] [--seed S] [--segment BYTES] [--queue-file BYTES] [--later true] [--hold true] [--await TOPIC=N]"
             + " [--check MS] [--log POSITION] [--topic T] | --dir D --serve true [--count N] [--flush SYNC_FLUSH] [--settings LINES];"
-            + " of a slave: --namesrv A --id N";
+            + " of a slave: --namesrv A --id N; a second master: --second NAME | --ordered-load NAMESRV";
     private static final long PATIENCE_MS = 60_000;
     private static final String BROKER = "broker-a";
 
@@ -76,6 +76,10 @@ public final class Main {
             }
             options.put(args[i].substring(2), args[i + 1]);
         }
+        if (options.containsKey("ordered-load")) {
+            new OrderedLoad().run(need("ordered-load"));
+            return;
+        }
         if (options.containsKey("serve")) {
             // A NameServer reads what unversioned brokers register in an old form.
             System.setProperty(RemotingCommand.REMOTING_VERSION_KEY, Integer.toString(MQVersion.CURRENT_VERSION));
@@ -91,15 +95,10 @@ public final class Main {
             }
             namesrv.start();
             String address = "127.0.0.1:" + port.getListenPort();
-            BrokerController broker = open(address);
-            // On a busy machine the registration that a broker sends at its start can fail, and the next is half a minute away.
-            until(() -> {
-                if (namesrv.getRouteInfoManager().getAllClusterInfo().getBrokerAddrTable().containsKey(BROKER)) {
-                    return true;
-                }
-                broker.registerBrokerAll(true, false, true);
-                return false;
-            }, "the NameServer to know the broker");
+            BrokerController broker = serve(namesrv, address, BROKER, need("dir"));
+            if (options.containsKey("second")) {
+                serve(namesrv, address, need("second"), need("dir") + "-second");
+            }
             int half = Integer.parseInt(options.getOrDefault("count", "0")) / 2;
             Mixed mixed = half > 0 ? mixed(broker) : null;
             int early = half > 0 ? mixed.put(half, true) : 0;
@@ -114,7 +113,7 @@ public final class Main {
             }
             Thread.sleep(Long.MAX_VALUE);
         }
-        BrokerController broker = open(options.get("namesrv"));
+        BrokerController broker = open(options.get("namesrv"), BROKER, need("dir"));
         report("opened", "abnormal", String.valueOf(wasAbnormal));
         DefaultMessageStore store = (DefaultMessageStore) broker.getMessageStore();
         int count = Integer.parseInt(options.getOrDefault("count", "0"));
@@ -157,6 +156,19 @@ public final class Main {
         report("closed", "messages", String.valueOf(messages));
     }
 
+    private BrokerController serve(NamesrvController namesrv, String address, String name, String dir) throws Exception {
+        BrokerController broker = open(address, name, dir);
+        // On a busy machine the registration that a broker sends at its start can fail, and the next is half a minute away.
+        until(() -> {
+            if (namesrv.getRouteInfoManager().getAllClusterInfo().getBrokerAddrTable().containsKey(name)) {
+                return true;
+            }
+            broker.registerBrokerAll(true, false, true);
+            return false;
+        }, "the NameServer to know the broker");
+        return broker;
+    }
+
     private Mixed mixed(BrokerController broker) throws Exception {
         for (TopicConfig topic : Mixed.topics()) {
             broker.getTopicConfigManager().updateTopicConfig(topic);
@@ -166,10 +178,10 @@ public final class Main {
 
     private boolean wasAbnormal;
 
-    private BrokerController open(String namesrv) throws Exception {
+    private BrokerController open(String namesrv, String name, String dir) throws Exception {
         MessageStoreConfig files = new MessageStoreConfig();
-        files.setStorePathRootDir(need("dir"));
-        files.setStorePathCommitLog(need("dir") + "/commitlog");
+        files.setStorePathRootDir(dir);
+        files.setStorePathCommitLog(dir + "/commitlog");
         files.setMappedFileSizeCommitLog(Integer.parseInt(options.getOrDefault("segment", "1073741824")));
         files.setMappedFileSizeConsumeQueue(Integer.parseInt(options.getOrDefault("queue-file", "6000000")));
         files.setFlushDiskType(FlushDiskType.valueOf(options.getOrDefault("flush", "ASYNC_FLUSH")));
@@ -184,14 +196,14 @@ public final class Main {
         System.setProperty("rocketmq.broker.diskSpaceCleanForciblyRatio", "0.98");
         files.setFileReservedTime(24 * 365 * 100);
         BrokerConfig config = new BrokerConfig();
-        config.setBrokerName(BROKER);
+        config.setBrokerName(name);
         config.setBrokerIP1("127.0.0.1");
         config.setBrokerIP2("127.0.0.1");
         config.setListenPort(0);
         // It would refuse sends that waited 200 ms, as they do on a busy machine.
         config.setBrokerFastFailureEnable(false);
         config.setNamesrvAddr(namesrv);
-        config.setRocketmqHome(need("dir"));
+        config.setRocketmqHome(dir);
         if (options.containsKey("id")) {
             config.setBrokerId(Long.parseLong(options.get("id")));
             files.setBrokerRole(BrokerRole.SLAVE);
@@ -204,7 +216,7 @@ public final class Main {
         NettyServerConfig port = new NettyServerConfig();
         port.setBindAddress("127.0.0.1");
         port.setListenPort(0);
-        wasAbnormal = Path.of(need("dir"), "abort").toFile().exists();
+        wasAbnormal = Path.of(dir, "abort").toFile().exists();
         BrokerController broker = new BrokerController(config, port, new NettyClientConfig(), files);
         if (!broker.initialize()) {
             throw new IllegalStateException("Apache's broker cannot open the store; see its log");
@@ -284,11 +296,11 @@ public final class Main {
         return sum;
     }
 
-    private interface Condition {
+    interface Condition {
         boolean holds() throws Exception;
     }
 
-    private static void until(Condition condition, String what) throws Exception {
+    static void until(Condition condition, String what) throws Exception {
         long end = System.currentTimeMillis() + PATIENCE_MS;
         while (!condition.holds()) {
             if (System.currentTimeMillis() > end) {
@@ -306,7 +318,7 @@ public final class Main {
         return value;
     }
 
-    private static void report(String kind, String name, String value) {
+    static void report(String kind, String name, String value) {
         OUT.println("{\"kind\":\"" + kind + "\",\"" + name + "\":\"" + value.replace("\\", "\\\\").replace("\"", "\\\"").replace("\n", " ") + "\"}");
     }
 }

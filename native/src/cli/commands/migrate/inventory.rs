@@ -1,0 +1,215 @@
+//! Reads a cluster's brokers, with their settings, topics, consumer groups and offsets.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use skylark_admin::Invocation;
+use skylark_admin::operator::{Broker, parse_records};
+use skylark_bridge::Endpoint;
+use skylark_core::record::Record;
+use skylark_core::wire::body::pop::ModeTable;
+use skylark_core::wire::body::{GroupConfig, GroupTable, KeyValues, OffsetTable, TopicConfigTable};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::json::Reader;
+use skylark_core::wire::request::{Admin, Group, Pop, QueueRef, Request};
+use skylark_core::wire::types::TopicConfig;
+
+use super::{Result, concurrently};
+use crate::cli::CommandError;
+use crate::cli::commands::admin::transport::KeepAlive;
+use crate::cli::commands::scope::{Cluster, check_plan};
+use crate::tls::Connector;
+
+/// A broker name and a queue ID.
+pub(super) type QueueId = (String, i32);
+/// The retained offsets of each queue of a topic.
+pub(super) type Queues = BTreeMap<QueueId, Range<i64>>;
+/// One group's committed offsets in one topic.
+pub(super) type Offsets = BTreeMap<QueueId, i64>;
+
+pub(super) struct Connection {
+    pub endpoint: Endpoint,
+    pub tls: Option<Connector>,
+}
+
+pub(super) struct Inventory {
+    pub connection: Connection,
+    pub cluster: Cluster,
+    /// The masters, by broker name.
+    pub masters: BTreeMap<String, Master>,
+    /// The committed offsets, by topic or light queue and then by group.
+    pub offsets: BTreeMap<String, BTreeMap<String, Offsets>>,
+}
+
+pub(super) struct Master {
+    pub broker: Broker,
+    /// The settings and the runtime info.
+    properties: BTreeMap<String, String>,
+    pub topics: BTreeMap<String, TopicConfig>,
+    pub groups: BTreeMap<String, GroupConfig>,
+    /// Each group and topic that an operator has blocked.
+    pub forbidden: Vec<(String, String)>,
+    pub modes: ModeTable,
+}
+
+impl Inventory {
+    /// Fails if a broker is known to be down.
+    pub(super) async fn read(connection: Connection) -> Result<Self> {
+        let Endpoint { namesrvs, credentials, .. } = connection.endpoint.clone();
+        let invocation = Invocation::new(KeepAlive::with_tls(connection.tls.clone()), namesrvs, credentials);
+        let cluster = Cluster::discover(invocation, &[], None).await?;
+        check_plan(&cluster, false)?;
+        if let Some(name) = cluster.departed_brokers().await.first() {
+            let message = format!("broker {name} is down; start it, or retire it with `skylark status --forget`");
+            return Err(CommandError::Failed(message));
+        }
+        let masters = concurrently(cluster.brokers().into_iter().map(|broker| Master::read(&cluster, broker))).await?;
+        let masters = masters.into_iter().map(|master| (master.broker.name.clone(), master)).collect();
+        let mut inventory = Self { connection, cluster, masters, offsets: BTreeMap::new() };
+        inventory.read_offsets().await?;
+        Ok(inventory)
+    }
+
+    async fn read_offsets(&mut self) -> Result<()> {
+        for (name, master) in &self.masters {
+            let body = self.cluster.request(&master.broker, &Request::Admin(Admin::AllOffsets)).await?.body;
+            let mut add = |topic: &str, group: &str, queue: i32, offset: i64| {
+                let groups = self.offsets.entry(topic.into()).or_default();
+                groups.entry(group.into()).or_default().insert((name.clone(), queue), offset);
+            };
+            let table = OffsetTable::decode(&body)?;
+            for entry in table.entries {
+                for (queue, offset) in entry.queues {
+                    add(&entry.topic, &entry.group, queue, offset);
+                }
+            }
+            for entry in table.light {
+                for (suffix, offset) in entry.offsets {
+                    add(&format!("{}{suffix}", entry.prefix), &entry.group, 0, offset);
+                }
+            }
+            // Apache's broker lists the offsets of light queues under its own key.
+            Reader::new(&body).object(|reader, key| match &*key {
+                "lmqOffsetTable" => reader.object(|reader, key| {
+                    let (queue, group) = key.split_once('@').unwrap_or_default();
+                    reader.i64().map(|offset| add(queue, group, 0, offset))
+                }),
+                _ => reader.skip(),
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn broker(&self, name: &str) -> Result<&Broker> {
+        let joined = || CommandError::Failed(format!("broker {name} has joined during the run; repeat the command"));
+        self.masters.get(name).map(|master| &master.broker).ok_or_else(joined)
+    }
+
+    /// Returns a topic's configuration on each broker that has it.
+    pub(super) fn layout(&self, topic: &str) -> BTreeMap<String, TopicConfig> {
+        self.masters
+            .iter()
+            .filter_map(|(name, master)| Some((name.clone(), master.topics.get(topic)?.clone())))
+            .collect()
+    }
+
+    pub(super) fn committed(&self, topic: &str, group: &str, queue: &QueueId) -> Option<i64> {
+        self.offsets.get(topic)?.get(group)?.get(queue).copied()
+    }
+
+    /// Reads the current offsets of all read queues in a layout.
+    pub(super) async fn queues(&self, layout: &BTreeMap<String, TopicConfig>) -> Result<Queues> {
+        let mut queues = Queues::new();
+        for (name, config) in layout {
+            let stats = self.cluster.topic_queues(self.broker(name)?, &config.name).await?;
+            let listed = stats.len() as i32;
+            queues.extend(stats.into_iter().map(|(id, stats)| ((name.clone(), id), stats.min..stats.max)));
+            // Apache's broker lists only the write queues.
+            for id in listed..config.read_queues {
+                let queue = (name.clone(), id);
+                queues.insert(queue.clone(), self.bounds(&config.name, &queue).await?);
+            }
+        }
+        Ok(queues)
+    }
+
+    pub(super) async fn bounds(&self, topic: &str, (broker, queue_id): &QueueId) -> Result<Range<i64>> {
+        let (broker, queue) = (self.broker(broker)?, QueueRef { topic, queue_id: *queue_id });
+        let start = self.cluster.request(broker, &Request::MinOffset(queue)).await?.number()?;
+        Ok(start.max(0)..self.cluster.request(broker, &Request::MaxOffset(queue)).await?.number()?)
+    }
+
+    /// Calls `visit` for each retained message in `offsets`.
+    pub(super) async fn scan(
+        &self,
+        topic: &str,
+        (broker, queue_id): &QueueId,
+        mut offsets: Range<i64>,
+        mut visit: impl FnMut(&Record<'_>),
+    ) -> Result<()> {
+        let queue = QueueRef { topic, queue_id: *queue_id };
+        while !offsets.is_empty() {
+            let (bytes, next) = self.cluster.pull(self.broker(broker)?, queue, offsets.clone()).await?;
+            if next <= offsets.start {
+                return Err(CommandError::Failed(format!(
+                    "cannot read {topic} on {broker} from offset {}: the queue has changed; repeat the command",
+                    offsets.start
+                )));
+            }
+            parse_records(&bytes)?.iter().for_each(&mut visit);
+            offsets.start = next;
+        }
+        Ok(())
+    }
+
+    /// Returns the topics that a group's connected consumers subscribe to.
+    pub(super) async fn subscriptions(&self, group: &str) -> Result<Vec<String>> {
+        let (request, mut topics) = (Request::Admin(Admin::ConsumerConnections { group }), Vec::new());
+        for master in self.masters.values() {
+            if let Some(response) = self.cluster.find(&master.broker, &request, &[Code::CONSUMER_NOT_ONLINE]).await? {
+                let info = response.json()?;
+                let table = info["subscriptionTable"].as_object().filter(|_| info["connectionSet"][0].is_object());
+                topics.extend(table.into_iter().flat_map(|table| table.keys().cloned()));
+            }
+        }
+        Ok(topics)
+    }
+}
+
+impl Master {
+    async fn read(cluster: &Cluster, broker: &Broker) -> Result<Self> {
+        let settings = cluster.request(broker, &Request::Admin(Admin::Config)).await?.text();
+        let settings = settings.lines().filter_map(|line| line.split_once('='));
+        let info = KeyValues::decode(&cluster.request(broker, &Request::BrokerInfo).await?.body)?;
+        let topics = TopicConfigTable::decode(&cluster.request(broker, &Request::TopicConfigs).await?.body)?.topics;
+        let groups = GroupTable::decode(&cluster.request(broker, &Request::Group(Group::Configs)).await?.body)?;
+        let modes = cluster.find(broker, &Request::Pop(Pop::Modes), &[Code::REQUEST_CODE_NOT_SUPPORTED]).await?;
+        let forbidden = groups.forbidden.into_iter().filter(|(.., bits)| *bits != 0);
+        Ok(Self {
+            broker: broker.clone(),
+            properties: settings.map(|(key, value)| (key.into(), value.into())).chain(info.entries).collect(),
+            topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
+            groups: groups.groups.into_iter().map(|group| (group.name.clone(), group)).collect(),
+            forbidden: forbidden.map(|(group, topic, _)| (group, topic)).collect(),
+            modes: modes.map(|response| ModeTable::decode(&response.body)).transpose()?.unwrap_or_default(),
+        })
+    }
+
+    /// Returns a setting or a runtime value, or an empty text if the broker does not report it.
+    pub(super) fn property(&self, key: &str) -> &str {
+        self.properties.get(key).map_or("", String::as_str)
+    }
+
+    pub(super) fn number(&self, key: &str) -> Option<u64> {
+        self.property(key).parse().ok()
+    }
+
+    pub(super) fn is_skylark(&self) -> bool {
+        self.property("brokerVersionDesc").starts_with("Skylark")
+    }
+}
+
+/// Returns the number of offsets in a range.
+pub(super) fn count(offsets: &Range<i64>) -> u64 {
+    (offsets.end - offsets.start).max(0) as u64
+}
