@@ -147,9 +147,12 @@ impl Cluster {
         }
         Some(match request {
             Request::Route { topic, .. } => match self.route(topic) {
-                Some(route) => {
-                    Reply::Body(route.encode_with_placement(true, &[], self.brokers.first().map(|(name, _)| &**name)))
-                }
+                Some(route) => Reply::Body(route.encode_with_placement(
+                    true,
+                    &[],
+                    self.brokers.first().map(|(name, _)| &**name),
+                    "",
+                )),
                 None => Self::refuse(Code::TOPIC_NOT_EXIST, "no route"),
             },
             Request::Authenticate { token } if self.accepts_tokens => self.authenticate(now, call.conn, token),
