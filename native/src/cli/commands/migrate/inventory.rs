@@ -43,7 +43,7 @@ pub(super) struct Inventory {
 
 pub(super) struct Master {
     pub broker: Broker,
-    /// The settings and the runtime info.
+    /// The settings and a Skylark broker's runtime info.
     properties: BTreeMap<String, String>,
     pub topics: BTreeMap<String, TopicConfig>,
     pub groups: BTreeMap<String, GroupConfig>,
@@ -180,14 +180,19 @@ impl Master {
     async fn read(cluster: &Cluster, broker: &Broker) -> Result<Self> {
         let settings = cluster.request(broker, &Request::Admin(Admin::Config)).await?.text();
         let settings = settings.lines().filter_map(|line| line.split_once('='));
-        let info = KeyValues::decode(&cluster.request(broker, &Request::BrokerInfo).await?.body)?;
+        let mut properties: BTreeMap<String, String> =
+            settings.map(|(key, value)| (key.into(), value.into())).collect();
+        // Only Skylark has `haSlaves`. A busy Apache broker can take many seconds to compute its runtime info.
+        if properties.contains_key("haSlaves") {
+            properties.extend(KeyValues::decode(&cluster.request(broker, &Request::BrokerInfo).await?.body)?.entries);
+        }
         let topics = TopicConfigTable::decode(&cluster.request(broker, &Request::TopicConfigs).await?.body)?.topics;
         let groups = GroupTable::decode(&cluster.request(broker, &Request::Group(Group::Configs)).await?.body)?;
         let modes = cluster.find(broker, &Request::Pop(Pop::Modes), &[Code::REQUEST_CODE_NOT_SUPPORTED]).await?;
         let forbidden = groups.forbidden.into_iter().filter(|(.., bits)| *bits != 0);
         Ok(Self {
             broker: broker.clone(),
-            properties: settings.map(|(key, value)| (key.into(), value.into())).chain(info.entries).collect(),
+            properties,
             topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
             groups: groups.groups.into_iter().map(|group| (group.name.clone(), group)).collect(),
             forbidden: forbidden.map(|(group, topic, _)| (group, topic)).collect(),

@@ -70,7 +70,7 @@ final class OrderedLoad {
         consumer.setNamesrvAddr(namesrv);
         consumer.setMqClientApiTimeout(60_000);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
-        consumer.setSuspendCurrentQueueTimeMillis(50);
+        consumer.setSuspendCurrentQueueTimeMillis(250);
         consumer.setAwaitTerminationMillisWhenShutdown(60_000);
         consumer.subscribe(TOPIC, "*");
         consumer.registerMessageListener(
