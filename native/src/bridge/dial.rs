@@ -1,11 +1,12 @@
 //! Opens the connections to one cluster: TCP, then an optional proxy tunnel, optional TLS and an optional WebSocket.
 
 use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use skylark_core::ids::ConnAddrs;
-use skylark_core::settings::is_address;
+use skylark_core::settings::{TlsClient, is_address};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -14,7 +15,7 @@ use super::http::{self, ResponseHead};
 use super::proxy::Proxy;
 use crate::server::http::ws::{self, WebSocket};
 use crate::server::listen::configure_stream;
-use crate::tls::{Connector, Socket};
+use crate::tls::{Connector, Socket, system_connector};
 
 /// Timeout for all handshakes of a connection together. It ends before the state machine abandons the dial.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(skylark_bridge::CONNECT_TIMEOUT_MS - 1_000);
@@ -31,8 +32,12 @@ pub(super) struct Dialed {
 /// Dials the servers of one cluster.
 #[derive(Default)]
 pub(crate) struct Dialer {
-    tls: Option<Connector>,
+    /// Unset until the files in `tls_settings` have been loaded. Contains `None` for plaintext.
+    tls: OnceLock<Option<Connector>>,
+    tls_settings: TlsClient,
     proxy: Option<Proxy>,
+    /// The reason why the environment's proxy is unusable. Every dial then fails, so that none bypasses the proxy.
+    proxy_error: Option<String>,
     /// `HOST:PORT` and URL of each NameServer or gateway, or nothing if the transport is not WebSocket.
     urls: Vec<(String, WebSocketUrl)>,
     /// The index in `urls` of the entry that provides the URLs of brokers.
@@ -44,16 +49,42 @@ pub(crate) struct Dialer {
 impl Dialer {
     /// Creates a dialer for the local cluster, which never uses a proxy.
     pub(crate) fn local(tls: Option<Connector>, alias: Option<(String, String)>) -> Self {
-        Self { tls, alias, ..Self::default() }
+        Self { tls: OnceLock::from(tls), alias, ..Self::default() }
     }
 
-    pub(crate) fn remote(cluster: &ClusterAddress, tls: Option<Connector>, proxy: Option<Proxy>) -> Self {
+    pub(crate) fn remote(
+        cluster: &ClusterAddress,
+        tls_settings: TlsClient,
+        proxy: Result<Option<Proxy>, String>,
+    ) -> Self {
         let urls = cluster.namesrvs.iter().cloned().zip(cluster.urls.iter().cloned()).collect();
-        Self { tls, proxy, urls, ..Self::default() }
+        let proxy_error = proxy.as_ref().err().cloned();
+        Self { tls_settings, proxy: proxy.unwrap_or_default(), proxy_error, urls, ..Self::default() }
+    }
+
+    /// Fails if the proxy or the TLS files are unusable.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        self.proxy_error.clone().map_or_else(|| self.connector().map(drop), Err)
+    }
+
+    /// Returns the TLS connector, and loads its files if no earlier call could.
+    fn connector(&self) -> Result<Option<&Connector>, String> {
+        if let Some(loaded) = self.tls.get() {
+            return Ok(loaded.as_ref());
+        }
+        let settings = &self.tls_settings;
+        let loaded = if settings.enable && settings.trust.is_empty() {
+            system_connector(settings).map(Some)
+        } else {
+            Connector::new(settings)
+        };
+        let loaded = loaded.map_err(|error| format!("cannot set up TLS for the bridge: {error}"))?;
+        Ok(self.tls.get_or_init(|| loaded).as_ref())
     }
 
     /// Connects to the NameServer or broker at `address` (`HOST:PORT`). The error is a phrase without secrets.
     pub(super) async fn dial(&self, address: &str) -> Result<Dialed, String> {
+        self.check()?;
         // A broker's address comes from the NameServer, and becomes part of HTTP requests.
         if !is_address(address) {
             return Err("the address is not HOST:PORT; check the broker's --advertise (brokerIP1)".into());
@@ -96,7 +127,7 @@ impl Dialer {
         if let Some(proxy) = proxy {
             proxy.open_tunnel(&mut stream, server).await?;
         }
-        let socket = match &self.tls {
+        let socket = match self.connector()? {
             Some(tls) => tls.connect(server, stream).await.map_err(|error| format!("TLS handshake failed: {error}"))?,
             None => Socket::Plain(stream),
         };
@@ -110,7 +141,7 @@ impl Dialer {
         authorization: Option<&str>,
     ) -> Result<Dialed, String> {
         let Dialed { mut socket, addrs, .. } = self.connect(server).await?;
-        let host = server.strip_suffix(if self.tls.is_some() { ":443" } else { ":80" }).unwrap_or(server);
+        let host = server.strip_suffix(if self.connector()?.is_some() { ":443" } else { ":80" }).unwrap_or(server);
         let key = tungstenite::handshake::client::generate_key();
         let headers = [
             ("Host", Some(host)),

@@ -159,6 +159,30 @@ fn bridge_presents_its_client_certificate() {
 }
 
 #[test]
+fn edge_starts_without_its_certificate_and_connects_once_the_file_exists() {
+    let center = Center::start_with(|ca| format!("--tls-server-need-client-auth require --tls-client-ca {ca}"));
+    let certificate = center.dir.join("late.pem");
+    let edge = center.start_edge("late", &format!("tls://{}", center.server.namesrv), |command| {
+        command.args(["--bridge-tls-ca", &center.ca, "--bridge-tls-cert"]).arg(&certificate);
+        command.arg("--bridge-tls-key").arg(center.dir.join("server.key"));
+    });
+    wait_for_log(&edge.server, "cannot set up TLS for the bridge: cannot read");
+    std::fs::copy(center.dir.join("server.pem"), certificate).expect("copy the certificate");
+    center.exchange(edge, 10);
+}
+
+#[test]
+fn edge_starts_with_an_unusable_proxy_variable() {
+    let dir = TempDir::new();
+    let mut command = up(&dir, "--bridge-name shop --bridge-to tcp://center.invalid --bridge-out orders");
+    let edge = Server::run(&dir, command.env("HTTP_PROXY", "socks5://shop:secret@127.0.0.1:1"));
+    edge.create_topic("orders", 1);
+    send(&edge, "orders", b"accepted");
+    wait_for_log(&edge, "cannot use the proxy in HTTP_PROXY");
+    assert!(!edge.stderr().contains("secret"));
+}
+
+#[test]
 fn unusable_servers_are_reported_or_passed_over() {
     let center = Center::start();
     let namesrv = &center.server.namesrv;

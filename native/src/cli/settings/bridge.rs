@@ -14,7 +14,6 @@ use crate::bridge::{Access, ClusterAddress, Dialer, Proxy, RunningBridge};
 use crate::cli::CommandError;
 use crate::cli::args::credentials::file_tokens;
 use crate::client::TokenProvider;
-use crate::tls::{Connector, system_connector};
 
 /// The remedy for a bridge setting that is given to another command. A bridge copies the topics of a whole cluster, so
 /// it cannot belong to one of several brokers or replicas.
@@ -90,12 +89,13 @@ pub(crate) struct PreparedBridge {
 impl BridgeSettings {
     /// Returns the errors that would keep the bridge from starting, if one is configured.
     pub(crate) fn check(&self) -> Result<(), String> {
-        self.prepare_if_set().map(drop)
+        self.prepare_if_set()?.map_or(Ok(()), |bridge| bridge.remote.dialer.check())
     }
 
-    /// Like [`Self::prepare`], but returns `None` if no bridge setting is given.
+    /// Prepares the bridge of a broker, or returns `None` if no bridge setting is given. Unusable TLS files and proxy
+    /// variables fail only the bridge's dials, so that the broker still serves its local clients.
     pub(crate) fn prepare_if_set(&self) -> Result<Option<PreparedBridge>, String> {
-        (*self != Self::default()).then(|| self.prepare()).transpose()
+        (*self != Self::default()).then(|| self.resolve()).transpose()
     }
 
     pub(crate) fn name(&self) -> Result<&str, String> {
@@ -103,8 +103,14 @@ impl BridgeSettings {
         if self.name.is_empty() { Err(missing.into()) } else { Ok(&self.name) }
     }
 
-    /// Checks the settings against each other, and loads the certificates.
+    /// Prepares a standalone bridge. Fails if its TLS files or proxy variables are unusable.
     pub(crate) fn prepare(&self) -> Result<PreparedBridge, String> {
+        let bridge = self.resolve()?;
+        bridge.remote.dialer.check().map(|()| bridge)
+    }
+
+    /// Checks the settings against each other.
+    fn resolve(&self) -> Result<PreparedBridge, String> {
         let name = self.name()?;
         let missing = "bridge.to is not set; name the remote cluster, as in --bridge-to tls://mq.example.org:9876";
         let to = self.to.as_ref().ok_or(missing)?;
@@ -113,9 +119,9 @@ impl BridgeSettings {
         }
         let (credentials, tokens) = self.credentials()?;
         let proxy = match &self.proxy {
-            ProxyChoice::FromEnvironment => Proxy::from_env(to.is_tls, &to.namesrvs, |name| std::env::var(name).ok())?,
-            ProxyChoice::None => None,
-            ProxyChoice::Use(proxy) => Some(proxy.clone()),
+            ProxyChoice::FromEnvironment => Proxy::from_env(to.is_tls, &to.namesrvs, |name| std::env::var(name).ok()),
+            ProxyChoice::None => Ok(None),
+            ProxyChoice::Use(proxy) => Ok(Some(proxy.clone())),
         };
         let remote = Endpoint { namesrvs: to.namesrvs.clone(), credentials, uses_token: tokens.is_some() };
         let config = BridgeConfig {
@@ -126,7 +132,7 @@ impl BridgeSettings {
             keepalive_ms: self.keepalive_ms.unwrap_or(DEFAULT_KEEPALIVE_MS),
             ..BridgeConfig::new(name, Endpoint::default(), remote)
         };
-        let dialer = Dialer::remote(to, self.connector(to)?, proxy);
+        let dialer = Dialer::remote(to, self.tls_settings(to)?, proxy);
         Ok(PreparedBridge { config, remote: Access { dialer, tokens }, when_full: self.when_full })
     }
 
@@ -146,7 +152,7 @@ impl BridgeSettings {
         }
     }
 
-    fn connector(&self, to: &ClusterAddress) -> Result<Option<Connector>, String> {
+    fn tls_settings(&self, to: &ClusterAddress) -> Result<TlsClient, String> {
         if !to.is_tls && self.tls != TlsClient::default() {
             return Err(format!(
                 "the bridge has TLS files, but {to} is not encrypted; use tls:// or wss:// in bridge.to"
@@ -155,12 +161,7 @@ impl BridgeSettings {
         if self.tls.cert.is_empty() != self.tls.key.is_empty() {
             return Err("bridge.tlsCert and bridge.tlsKey must be set together".into());
         }
-        let connector = if to.is_tls && self.tls.trust.is_empty() {
-            system_connector(&self.tls).map(Some)
-        } else {
-            Connector::new(&TlsClient { enable: to.is_tls, ..self.tls.clone() })
-        };
-        connector.map_err(|error| format!("cannot set up TLS for the bridge: {error}"))
+        Ok(TlsClient { enable: to.is_tls, ..self.tls.clone() })
     }
 }
 
