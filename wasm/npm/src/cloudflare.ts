@@ -104,6 +104,11 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
     });
   }
 
+  /** Calls `use` with an archive of the store. `use` must read the stream before its result settles. */
+  protected withArchive<T>(use: (archive: ReadableStream<Uint8Array>) => T | Promise<T>): Promise<T> {
+    return this.#use(async (running) => use(running.export()));
+  }
+
   get #storage(): ObjectStorage {
     return (this.ctx as { storage: ObjectStorage }).storage;
   }
@@ -185,4 +190,11 @@ function bridgeRetryMs(outbound: readonly BridgedTopic[]): number {
 }
 
 export type { BridgedTopic, BridgeOptions, BridgeStatus } from "./bridge-types.js";
-export type { BrokerEvent, BrokerOptions, LocalConnectOptions, TokenOptions, TokenPolicy } from "./server-types.js";
+export type {
+  ArchiveSource,
+  BrokerEvent,
+  BrokerOptions,
+  LocalConnectOptions,
+  TokenOptions,
+  TokenPolicy,
+} from "./server-types.js";

@@ -9,6 +9,7 @@ import { SkylarkError, tell, UsageError } from "./errors.js";
 import { bytes, start } from "./load.js";
 import { OwnClients } from "./own-clients.js";
 import { openChannel, type PortLike } from "./server-channel.js";
+import { importInitialArchive } from "./server-import.js";
 import { refuse, type SocketLimits, Sockets } from "./server-socket.js";
 import { TokenVerifier } from "./server-tokens.js";
 import type { Broker, BrokerEvent, BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
@@ -34,6 +35,7 @@ export const BROKER_OPTIONS = namesOf<BrokerOptions>({
   maxLogBytes: true,
   residentBytes: true,
   settings: true,
+  initialArchive: true,
   on: true,
 });
 const CONNECT_OPTIONS = namesOf<LocalConnectOptions>({
@@ -86,7 +88,7 @@ export class EmbeddedBroker implements Broker {
     const settings = nodeOptions({ ...options, bridge }, sockets, platform);
     const broker = new EmbeddedBroker(platform, await platform.openStorage(), sockets, on);
     try {
-      await broker.#start(settings, bridge);
+      await broker.#start(options, settings, bridge);
       return broker;
     } catch (error) {
       await broker.close();
@@ -109,7 +111,7 @@ export class EmbeddedBroker implements Broker {
     this.accept = this.accept.bind(this);
   }
 
-  async #start(settings: glue.HubOptions, bridge: BridgeOptions | undefined): Promise<void> {
+  async #start(options: BrokerOptions, settings: glue.HubOptions, bridge: BridgeOptions | undefined): Promise<void> {
     const { modules, windowBytes } = this.#platform;
     loading ??= EmbeddedBroker.#loadModule(modules?.broker).catch((error: unknown) => {
       loading = undefined;
@@ -117,6 +119,7 @@ export class EmbeddedBroker implements Broker {
     });
     await loading;
     if (panic !== undefined) throw panic;
+    if (this.#storage !== undefined) await importInitialArchive(this.#storage, options);
     const platform = this.#storage && { storage: this.#storage, openChannel };
     this.#node = await glue.SingleNode.open(settings, (event) => this.#onStoreEvent(event), platform);
     running.add(this);

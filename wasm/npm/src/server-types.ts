@@ -12,16 +12,24 @@ export interface BrokerOptions {
   bridge?: BridgeOptions | undefined;
   /**
    * The maximum size of the log in bytes, at least 9 MiB, or 0 for no limit. At the limit, the broker deletes the oldest
-   * messages that the bridge no longer needs. Default: 0 in a server, and 1 GiB in a Durable Object.
+   * messages that the bridge no longer needs. Default: 0 in a server, and 512 MiB in a Durable Object.
    */
   maxLogBytes?: number | undefined;
   /** The number of log bytes to cache in memory. Default: 64 MiB in a server, and 4 MiB in a Durable Object. */
   residentBytes?: number | undefined;
   /** Broker settings by their keys, such as `{ subjectBytesPerSecond: 8388608 }`. Each must be changeable at runtime. */
   settings?: Readonly<Record<string, string | number | boolean>> | undefined;
+  /**
+   * Returns an archive from which to create the store, such as `() => createReadStream("backup.skylark")`. It is called
+   * only if the store does not exist yet. If the import fails, the broker does not start, and the next start tries again.
+   */
+  initialArchive?: (() => ArchiveSource | Promise<ArchiveSource>) | undefined;
   /** Receives the broker's events. By default, `lost`, `damaged` and `failed` events are printed. */
   on?: ((event: BrokerEvent) => void) | undefined;
 }
+
+/** The bytes of an archive from `export` or `skylark store export`. */
+export type ArchiveSource = Uint8Array | ReadableStream<Uint8Array> | AsyncIterable<Uint8Array>;
 
 /** The keys and the role for tokens (JWTs). Set `secret`, `jwks` or both. */
 export interface TokenOptions {
@@ -106,7 +114,7 @@ export interface Broker extends AsyncDisposable {
   accept(socket: ServerSocket, request: string | { readonly url?: string | undefined }): SocketHandler;
   /** Connects a client in this process. It needs no token and has all permissions. */
   connect(options?: LocalConnectOptions): Promise<Client>;
-  /** Returns an archive of the store as it is now, for `skylark store import`. The broker keeps running. */
+  /** Returns an archive of the store as it is now, for `initialArchive` or `skylark store import`. */
   export(): ReadableStream<Uint8Array>;
   /** Closes the clients from `connect`, the bridge and all sockets, saves the broker's state and releases the storage. */
   close(): Promise<void>;

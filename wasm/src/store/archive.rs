@@ -16,12 +16,16 @@ use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 
 use crate::convert::error_message;
+use crate::store::sqlite::SqliteStorage;
 use crate::store::storage::{Connection, LOG, Location, StorageError, TABLES, chunk_key};
 use crate::store::write_batch::{HEADER_KEY, write_units};
 use crate::store::{PersistentStore, light};
 
 /// Number of bytes that an import writes per transaction.
 const BATCH_BYTES: usize = 4 << 20;
+/// The start of an exported topic table. The rest of the broker's name follows: the low 16 bits of the store's
+/// incarnation, as four hex digits. Readers of the table ignore unknown members, so this needs no new archive version.
+const NAME_PREFIX: &str = r#"{"brokerName":"broker-"#;
 
 /// Passes the archive to `push` in chunks, and waits for each promise that `push` returns.
 /// Messages stored after the export has started are not included.
@@ -40,7 +44,11 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
     for table in Table::BROKER_TABLES.iter().copied().filter(|table| table.is_archived()) {
         if let Some(bytes) = store.table(table).await? {
             let merged = (table == Table::Topics).then(|| TopicConfigTable::merge_files(&bytes, &recent));
-            let bytes = merged.flatten().unwrap_or(bytes);
+            let mut bytes = merged.flatten().unwrap_or(bytes);
+            if table == Table::Topics && bytes.starts_with(b"{") {
+                let name = format!("{NAME_PREFIX}{:04x}\",", store_header.incarnation as u16);
+                bytes = [name.as_bytes(), &bytes[1..]].concat();
+            }
             push(&writer.section(&Section::Table(table, bytes))).await?;
         }
     }
@@ -82,9 +90,14 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
 
 /// An import in progress. Without a target store, it only validates the archive.
 #[wasm_bindgen]
+#[derive(Default)]
 pub struct Import {
     reader: Reader,
     conn: Option<Connection>,
+    /// The `maxLogBytes` of the broker that will open the store, or 0.
+    max_log_bytes: u64,
+    /// The bits of the incarnation that determined the exporting broker's name.
+    name_bits: Option<u16>,
     log: Vec<(LogPos, Vec<u8>)>,
     buffered_bytes: usize,
     units: Vec<UnitRun>,
@@ -108,16 +121,22 @@ impl Import {
                 Some(conn)
             }
         };
-        let reader = Reader::new();
-        Ok(Self {
-            reader,
-            conn,
-            log: Vec::new(),
-            buffered_bytes: 0,
-            units: Vec::new(),
-            light: Vec::new(),
-            tables: Vec::new(),
-        })
+        Ok(Self { conn, ..Self::default() })
+    }
+
+    /// Starts an import into a SQLite database. Returns `None` if the database already has a store.
+    #[wasm_bindgen(js_name = beginIfEmpty)]
+    pub async fn begin_if_empty(storage: SqliteStorage, max_log_bytes: f64) -> Result<Option<Self>, JsValue> {
+        let conn = Connection::Sqlite(storage.clone());
+        let failed = |error| Location::Sqlite(storage.clone()).open_error(error);
+        if storage.get(TABLES, &HEADER_KEY.into()).map_err(failed)?.is_some() {
+            return Ok(None);
+        }
+        // Remove anything left by an incomplete import.
+        let tx = conn.begin_write(false).map_err(failed)?;
+        tx.clear().map_err(failed)?;
+        tx.complete().await.map_err(failed)?;
+        Ok(Some(Self { conn: Some(conn), max_log_bytes: max_log_bytes as u64, ..Self::default() }))
     }
 
     /// Processes the next bytes of the archive.
@@ -127,8 +146,12 @@ impl Import {
             if self.conn.is_none() {
                 continue;
             }
+            self.check_log_size()?;
             match section {
-                Section::Table(table, bytes) => self.tables.push((table, bytes)),
+                Section::Table(table, mut bytes) => {
+                    self.name_bits = take_name(&mut bytes).or(self.name_bits);
+                    self.tables.push((table, bytes));
+                }
                 Section::Log(at, bytes) => {
                     self.buffered_bytes += bytes.len();
                     self.log.push((at, bytes));
@@ -144,7 +167,7 @@ impl Import {
                 Section::End => {}
             }
             if self.buffered_bytes >= BATCH_BYTES {
-                self.save(None).await.map_err(import_error)?;
+                self.save(None).await.map_err(|error| self.error(error))?;
             }
         }
         Ok(())
@@ -154,15 +177,41 @@ impl Import {
     pub async fn finish(mut self) -> Result<(), JsValue> {
         self.reader.finish().map_err(archive_error)?;
         let Some(header) = self.reader.header().filter(|_| self.conn.is_some()) else { return Ok(()) };
+        let random = (Math::random() * 2_f64.powi(48)) as u64 + 1;
+        // A server keeps its name for the bridges that know it. A tab's import replaces a store under running clients,
+        // which must not reuse their offsets (STO-8).
+        let name_bits = self.name_bits.filter(|_| self.is_sqlite());
         let store_header = StoreHeader {
-            incarnation: (Math::random() * 2_f64.powi(48)) as u64 + 1,
+            incarnation: name_bits.map_or(random, |bits| (random & !0xffff) | u64::from(bits)),
             epoch: 1,
             segment: header.segment,
             start: header.first,
             end: header.end,
             light: header.light,
         };
-        self.save(Some(store_header)).await.map_err(import_error)
+        self.save(Some(store_header)).await.map_err(|error| self.error(error))
+    }
+
+    fn is_sqlite(&self) -> bool {
+        matches!(self.conn, Some(Connection::Sqlite(_)))
+    }
+
+    /// Fails if the broker would delete imported messages at once, or could not open the store.
+    fn check_log_size(&self) -> Result<(), String> {
+        let (Some(header), cap @ 1..) = (self.reader.header(), self.max_log_bytes) else { return Ok(()) };
+        let needed = (header.end.0 - header.first.0).max(header.segment.saturating_mul(2));
+        if needed <= cap {
+            return Ok(());
+        }
+        Err(format!("import failed: the archive's log needs {needed} bytes, but maxLogBytes is {cap}; raise it"))
+    }
+
+    fn error(&self, error: StorageError) -> JsValue {
+        match error {
+            StorageError::Full if self.is_sqlite() => "import failed: the disk is full; free disk space".into(),
+            StorageError::Failed(reason) if self.is_sqlite() => format!("import failed: {reason}").into(),
+            error => import_error(error),
+        }
     }
 
     async fn save(&mut self, store_header: Option<StoreHeader>) -> Result<(), StorageError> {
@@ -185,6 +234,14 @@ impl Import {
         self.buffered_bytes = 0;
         tx.complete().await
     }
+}
+
+/// Removes the broker's name from an exported table, and returns its number.
+fn take_name(table: &mut Vec<u8>) -> Option<u16> {
+    let (digits, rest) = table.strip_prefix(NAME_PREFIX.as_bytes())?.split_at_checked(4)?;
+    let bits = u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?;
+    *table = [b"{".as_slice(), rest.strip_prefix(b"\",")?].concat();
+    Some(bits)
 }
 
 fn import_error(error: StorageError) -> JsValue {

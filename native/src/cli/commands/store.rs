@@ -176,8 +176,8 @@ fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path) -> Result<(), Comm
         _ => CommandError::Failed(format!("cannot read {}: {error}", path.display())),
     })?;
     let levels = delay.message_delay_level.unwrap_or_default();
-    let Imported { messages, log, warnings } =
-        import(dir, &mut file, levels, progress_reporter()).map_err(|error| match error {
+    let Imported { messages, log, warnings, broker_name } = import(dir, &mut file, levels, progress_reporter())
+        .map_err(|error| match error {
             TransferError::Archive(error) => CommandError::Failed(format!("{} {error}", path.display())),
             other => other.into(),
         })?;
@@ -189,6 +189,11 @@ fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path) -> Result<(), Comm
         pluralize(messages, "message"),
         dir.display()
     ));
+    let advice = match broker_name {
+        Some(name) => format!("start the broker with --name {name}, the name that its clients and bridges know"),
+        None => "start the broker with the name that it had before (--name), which its clients and bridges know".into(),
+    };
+    eprint_line!("{}", escape::line(&advice));
     Ok(())
 }
 

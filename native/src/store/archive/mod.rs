@@ -290,6 +290,8 @@ pub struct Imported {
     pub log: u64,
     /// Warnings about corruption that the source store had.
     pub warnings: Vec<String>,
+    /// The generated name of the JavaScript broker that wrote the archive.
+    pub broker_name: Option<String>,
 }
 
 /// Flushes the parent directory of `path`, so that its creation or renaming is durable.
@@ -339,14 +341,18 @@ fn build(
     let mut reader = Reader::new();
     let mut buffer = vec![0; 256 << 10];
     let mut importer: Option<Importer> = None;
+    let mut broker_name = None;
     let mut read = |reader: &mut Reader| -> Result<bool, TransferError> {
         let count = input.read(&mut buffer).map_err(TransferError::File)?;
         reader.push(&buffer[..count]);
         Ok(count > 0)
     };
     while read(&mut reader)? {
-        while let Some(section) = reader.next_section()? {
+        while let Some(mut section) = reader.next_section()? {
             let Some(header) = reader.header() else { continue };
+            if let Section::Table(Table::Topics, bytes) = &mut section {
+                broker_name = take_broker_name(bytes);
+            }
             let importer = match &mut importer {
                 Some(importer) => importer,
                 importer => importer.insert(Importer::new(dir, header)?),
@@ -381,7 +387,15 @@ fn build(
             ));
         }
     }
-    Ok(Imported { messages: recovered.report.messages, log, warnings })
+    Ok(Imported { messages: recovered.report.messages, log, warnings, broker_name })
+}
+
+/// Removes and returns the name that a JavaScript broker exports as the first member of its topic table.
+fn take_broker_name(topics: &mut Vec<u8>) -> Option<String> {
+    let (name, rest) = str::from_utf8(topics).ok()?.strip_prefix(r#"{"brokerName":""#)?.split_once("\",")?;
+    let name = skylark_core::settings::name(name).ok()?;
+    *topics = ["{", rest].concat().into_bytes();
+    Some(name)
 }
 
 /// Sets the modification time of each segment, from which retention calculates its age.

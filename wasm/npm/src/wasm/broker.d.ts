@@ -82,6 +82,8 @@ export class Import {
   private constructor();
   /** Into a store that nobody has open, and that is emptied; without one the file is only looked through. */
   static begin(store: string | undefined): Promise<Import>;
+  /** Starts an import into a `SqliteStorage`. Resolves with `undefined` if it already has a store. */
+  static beginIfEmpty(storage: object, maxLogBytes: number): Promise<Import | undefined>;
   push(bytes: Uint8Array): Promise<void>;
   /** Only then it counts. The import is gone with it. */
   finish(): Promise<void>;
