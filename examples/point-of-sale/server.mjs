@@ -21,6 +21,7 @@ const TYPES = new Map([
   [".html", "text/html; charset=utf-8"],
   [".css", "text/css"],
   [".js", "text/javascript"],
+  [".mjs", "text/javascript"],
   [".json", "application/json"],
   [".wasm", "application/wasm"],
 ]);
@@ -84,7 +85,7 @@ function loadFiles() {
       files.set(name === "index.html" ? path : path + name, readFileSync(new URL(name, directory)));
     }
   };
-  add("/", new URL("public/", import.meta.url), /\.(html|css|js)$/);
+  add("/", new URL("public/", import.meta.url), /\.(html|css|m?js)$/);
   add("/skylark-mq/", PACKAGE, /\.js$/);
   add("/skylark-mq/wasm/", new URL("wasm/", PACKAGE), MODULES);
 

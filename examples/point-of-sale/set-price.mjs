@@ -1,7 +1,7 @@
 // Publishes a price update at the center. Usage: node set-price.mjs espresso 3.20
 
 import { connect } from "skylark-mq";
-import { PRODUCTS } from "./public/catalog.js";
+import { PRODUCTS } from "./public/catalog.mjs";
 import { OFFICE, readProperties } from "./setup.mjs";
 
 const [product = "", price = ""] = process.argv.slice(2);

@@ -1,6 +1,6 @@
 // The page: the menu, the current order, today's orders and the state of the bridge.
 
-import { PRODUCTS } from "./catalog.js";
+import { PRODUCTS } from "./catalog.mjs";
 import { openRegister, REGISTER, totalOf } from "./register.js";
 
 const MAX_ORDERS = 5;
