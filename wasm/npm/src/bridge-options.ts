@@ -34,6 +34,8 @@ const OPTION_NAMES = namesOf<BridgeOptions>({
   WebSocket: true,
 });
 const TOPIC = /^[\w%|-]{1,127}(\/[\w-]{1,64})?$/;
+/** The optional start position at the end of a mapping. */
+const START = /@(earliest|latest|\d+(ms|[smhd]))$/;
 
 /** Returns a copy of the `bridge` option without unknown properties. Throws a `UsageError` if the option is invalid. */
 export function checkBridgeOptions(given: unknown): BridgeOptions {
@@ -81,7 +83,7 @@ export function storeLimitsOf(options: {
 
 /** Splits an entry of `out` or `in` into its two topics. */
 export function splitMapping(mapping: string): { source: string; destination: string } {
-  const [source = "", destination = source] = mapping.split(":");
+  const [source = "", destination = source] = mapping.replace(START, "").split(":");
   return { source, destination };
 }
 
@@ -92,9 +94,10 @@ function checkMappings(given: unknown, option: string): string[] {
   }
   const seen = new Set<string>();
   for (const mapping of given as string[]) {
-    const topics = mapping.split(":");
+    const topics = mapping.replace(START, "").split(":");
     if (topics.length > 2 || !topics.every((topic) => TOPIC.test(topic))) {
-      throw invalid(option, `"topic", "source:destination" or "topic/lite", got ${JSON.stringify(mapping)}`);
+      const forms = '"topic", "source:destination" or "topic/lite", optionally with "@latest" or an age such as "@24h"';
+      throw invalid(option, `${forms}, got ${JSON.stringify(mapping)}`);
     }
     const { source, destination } = splitMapping(mapping);
     if (seen.has(`${source}:${destination}`)) throw invalid(option, `each entry once, got "${mapping}" twice`);

@@ -10,7 +10,10 @@ export interface BridgeOptions
   name: string;
   /** The URL of the remote cluster's NameServer or gateway, or a list of them, as for `connect`. */
   to: string | readonly string[];
-  /** The topics to copy to the remote cluster. `"a:b"` copies `a` to `b`, and `"a/b"` is the lite topic `b` of `a`. */
+  /**
+   * The topics to copy to the remote cluster. `"a:b"` copies `a` to `b`, and `"a/b"` is the lite topic `b` of `a`. A new
+   * entry starts at the oldest message, unless it ends with `@latest` or with an age such as `@24h`.
+   */
   out?: readonly string[] | undefined;
   /** The topics to copy from the remote cluster, in the same notation as `out`. */
   in?: readonly string[] | undefined;

@@ -15,6 +15,8 @@ test("an invalid option is refused before anything starts, and the error names i
     [{ bridge: { ...bridge, out: "orders" } }, /bridge\.out: expected an array/],
     [{ bridge: { ...bridge, in: ["a,b"] } }, /bridge\.in: .* got "a,b"/],
     [{ bridge: { ...bridge, out: ["a", "a:a"] } }, /bridge\.out: .* got "a:a" twice/],
+    [{ bridge: { ...bridge, in: ["a@latest", "a:a@24h"] } }, /got "a:a@24h" twice/],
+    [{ bridge: { ...bridge, in: ["a@soon"] } }, /"@latest" .* got "a@soon"/],
     [{ bridge: { ...bridge, out: [] } }, /at least one topic/],
     [{ bridge: { ...bridge, whenFull: "drop" } }, /bridge\.whenFull: expected "refuse" or "dropOldest"/],
     [{ bridge: { ...bridge, keepaliveInterval: 30 } }, /bridge\.keepaliveInterval: expected milliseconds/],

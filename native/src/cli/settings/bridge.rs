@@ -64,7 +64,7 @@ macro_rules! setting {
 pub(crate) const SETTINGS: &[Setting<BridgeSettings>] = &[
     setting!("bridge.name" plain name = parse_name, format_text(), "Name of the bridge, which identifies its progress on both clusters. Every bridge needs its own."),
     setting!("bridge.to" url to = parse_address, format_address(as_ref), "Remote cluster: `tcp://HOST:PORT`, `tls://HOST:PORT`, `ws://HOST:PORT/ws` or `wss://HOST/ws`, with `?gateway` for a gateway. Separate several NameServers or gateways with `;`."),
-    setting!("bridge.out" plain outbound = parse_mappings, format_mappings(), "Topics to copy to the remote cluster, separated by `,`. `a:b` renames a topic, and `a/b` is a lite topic."),
+    setting!("bridge.out" plain outbound = parse_mappings, format_mappings(), "Topics to copy to the remote cluster, separated by `,`. `a:b` renames a topic, and `a/b` is a lite topic. A new entry starts at the oldest message, unless it ends with `@latest` or with an age such as `@24h`."),
     setting!("bridge.in" plain inbound = parse_mappings, format_mappings(), "Topics to copy from the remote cluster, in the form of bridge.out."),
     setting!("bridge.whenFull" plain when_full = parse_when_full, format_when_full(as_ref), "What `skylark up` does when unsent messages fill its log: `refuse` new messages, or `dropOldest`. Overrides whenLogFull."),
     setting!("bridge.windowBytes" plain window_bytes = parse_window, format_window(as_ref), "Maximum size of the messages in flight, which limits the bridge's memory."),
