@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
-import { cpSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
@@ -220,3 +220,13 @@ function show(message: Message): string {
 export const isOurs = (error: unknown): error is SkylarkError => error instanceof SkylarkError && error.retryable;
 export const tab = async (): Promise<void> => (await startTabCluster()).close();
 `;
+
+test("the links of the README and the manual lead to files in the package", () => {
+  const installed = join(home.path, "node_modules/skylark-mq");
+  const pages = new Set([join(installed, "README.md")]);
+  for (const page of pages) {
+    assert.ok(page.startsWith(installed) && existsSync(page), `${page} is not in the package`);
+    for (const [, link] of readFileSync(page, "utf8").matchAll(/\]\(([\w./-]+\.md)[#)]/g)) pages.add(join(dirname(page), link));
+  }
+  assert.ok(pages.size > 1);
+});

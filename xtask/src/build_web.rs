@@ -8,7 +8,7 @@
 use crate::node::Node;
 use crate::project::{Project, copy_dir, copy_file, hash_files, hash_text, make_dir, remove_dir, stdout_of};
 use crate::toolchain::{TARGET, WasmToolchain};
-use crate::{play, wasm};
+use crate::{manual, play, wasm};
 use anyhow::{Context, Result, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
@@ -164,6 +164,7 @@ pub(crate) fn write_tarball(project: &Project, dir: &Path) -> Result<PathBuf> {
     let (package, tarball) =
         (package_dir(project), dir.join(concat!("skylark-mq-", env!("CARGO_PKG_VERSION"), ".tgz")));
     make_dir(dir)?;
+    manual::add_to_package(project, &package)?;
     let mut npm = project.command("npm");
     npm.current_dir(&package).args(["pack", "--ignore-scripts", "--silent", "--pack-destination"]).arg(dir);
     Project::output(&mut npm)?;
@@ -284,7 +285,7 @@ fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<
         })
     })?;
     copy_dir(&project.root.join("node_modules/ws"), &package.join("up/ws"))?;
-    for (from, name) in [(&source, "package.json"), (&source, "README.md"), (&project.root, "LICENSE")] {
+    for (from, name) in [(&source, "package.json"), (&project.root, "LICENSE")] {
         copy_file(&from.join(name), &package.join(name))?;
     }
     Ok(())

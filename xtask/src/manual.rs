@@ -35,21 +35,36 @@ pub(crate) fn build(project: &Project, site: &Path) -> Result<()> {
     tools::ensure(project, &[Tool::Mdbook])?;
     let book = project.target.join("manual-source");
     remove_dir(&book)?;
+    let paths = copy_pages(project, &book.join("src"), is_in_site)?;
+    let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+    fs::write(book.join("src/SUMMARY.md"), summary(&fs::read_to_string(project.root.join(INDEX))?, &paths)?)?;
+    fs::write(book.join("book.toml"), CONFIG)?;
+    project.run(project.command("mdbook").env("MDBOOK_LOG", "warn").arg("build").arg(&book).arg("--dest-dir").arg(site))
+}
+
+/// Writes the npm package's README into `package`, with the Markdown pages under docs that its links lead to.
+pub(crate) fn add_to_package(project: &Project, package: &Path) -> Result<()> {
+    remove_dir(&package.join("docs"))?;
+    copy_pages(project, package, |path| path.starts_with("docs/") && has_extension(path, "md"))?;
+    let readme = fs::read_to_string(project.root.join("wasm/npm/README.md"))?;
+    Ok(fs::write(package.join("README.md"), readme.replace("](../../", "]("))?)
+}
+
+/// Copies the selected files into `dir`, without their links to other files. Returns their paths.
+fn copy_pages(project: &Project, dir: &Path, is_selected: fn(&str) -> bool) -> Result<Vec<String>> {
     let files = sources(&project.root)?;
     let paths = files.iter().filter_map(|file| file.strip_prefix(&project.root).ok()?.to_str());
-    let paths: Vec<&str> = paths.filter(|path| is_in_site(path)).collect();
+    let paths: Vec<&str> = paths.filter(|path| is_selected(path)).collect();
     for path in &paths {
-        let (source, copy) = (project.root.join(path), book.join("src").join(path));
-        make_dir(copy.parent().unwrap_or(&book))?;
+        let (source, copy) = (project.root.join(path), dir.join(path));
+        make_dir(copy.parent().unwrap_or(dir))?;
         if has_extension(path, "md") {
             fs::write(copy, links::keep_links(path, &fs::read_to_string(source)?, |target| paths.contains(&target)))?;
         } else {
             copy_file(&source, &copy)?;
         }
     }
-    fs::write(book.join("src/SUMMARY.md"), summary(&fs::read_to_string(project.root.join(INDEX))?, &paths)?)?;
-    fs::write(book.join("book.toml"), CONFIG)?;
-    project.run(project.command("mdbook").env("MDBOOK_LOG", "warn").arg("build").arg(&book).arg("--dest-dir").arg(site))
+    Ok(paths.into_iter().map(String::from).collect())
 }
 
 fn is_in_site(path: &str) -> bool {
