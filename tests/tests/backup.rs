@@ -1,4 +1,4 @@
-//! Tests the backup of a running Raft group, and the bootstrap of a new group from a store with Raft entries.
+//! Tests the backup guide, the backup of a running Raft group, and the bootstrap of a new group from a store with Raft entries.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use skylark_tests::{Cluster, Connection, Server, binary, wait_for};
+use skylark_tests::{Cluster, Connection, Options, Server, TempDir, binary, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -59,6 +59,33 @@ fn assert_survives_failure(group: &mut Cluster, count: i64) {
     send(&mut group.node(group.leader()).connect(), count);
     assert_eq!(wait_for_messages(group, count + 1), count + 1);
     wait_for_voters(group, 3);
+}
+
+#[test]
+fn commands_of_the_guide_restore_messages_and_users() {
+    let dir = TempDir::new();
+    let start = |store: &str, settings: &str| {
+        fs::write(dir.join("broker.conf"), format!("authenticationEnabled=true\n{settings}")).expect("write the file");
+        let mut command = Server::command(&dir.join(store), &Options::default());
+        Server::run(&dir, command.arg("--config").arg(dir.join("broker.conf")))
+    };
+    let run = |server: &Server, line: &str| {
+        let line = format!("{line} -n {} --access-key admin --secret-key 12345678", server.namesrv);
+        skylark(&line.split(' ').collect::<Vec<_>>(), &[])
+    };
+    let original = start("store", r#"initAuthenticationUser={"username":"admin","password":"12345678"}"#);
+    run(&original, "produce orders apple");
+    run(&original, "user create app --password app-secret");
+
+    let blocks = include_str!("../../docs/operate/backup.md").split("```sh\n").skip(1);
+    let script: String = blocks.filter_map(|block| block.split("```").next()).take(2).collect();
+    let script = format!("skylark() {{ \"$0\" \"$@\"; }}\n{}", script.replace("/var/lib/skylark", "store"));
+    let output = Command::new("sh").args(["-ec", &script]).arg(binary()).current_dir(dir.join(".")).output();
+    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+
+    let restored = start("restored", "");
+    assert!(run(&restored, "consume orders --from earliest --count 1").contains("apple"));
+    assert!(run(&restored, "user list").contains("app"));
 }
 
 #[test]

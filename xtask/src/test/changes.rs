@@ -80,6 +80,7 @@ const RULES: &[(&str, &str)] = &[
     ("docs/reference/cli.md", "unit:cli::reference"),
     ("docs/reference/configuration.md", "unit:cli::reference"),
     ("docs/internals/releasing.md", "unit:xtask"),
+    ("docs/operate/backup.md", "mod:backup"),
     ("docs/start/web-apps.md", "web:web-apps"),
     ("docs/operate/migrate-from-apache.md", "tidy mod:migrate_interop"),
     ("docs/", "tidy"),
