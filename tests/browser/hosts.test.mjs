@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { hash, randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { promisify } from "node:util";
@@ -102,6 +102,68 @@ describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
     assert.ok(deliverAt <= storedAt && storedAt < stoppedAt, `delivered at ${storedAt.toISOString()}`);
   });
 
+  test("a Durable Object keeps its alarm through more failed starts than the platform retries", async (t) => {
+    const test = { maxAlarmMs: 100, failedStarts: 8 };
+    const host = await start(t, "workerd", { ...OPEN_ACCESS, idleTimeout: 100, test });
+    const client = await connect(t, host);
+    await client.admin.createTopic("later");
+    await client.producer().send({ topic: "later", body: "pending", delay: 3_600_000 });
+    await client.close();
+    await waitFor("a start after the failures", async () => (await host.get("/state")).starts > 1 + test.failedStarts);
+  });
+
+  test("a Durable Object stops although its watchdog alarm fires within idleTimeout", async (t) => {
+    const host = await start(t, "workerd", { ...OPEN_ACCESS, idleTimeout: 1500, test: { maxAlarmMs: 100 } });
+    await (await connect(t, host)).close();
+    await waitFor("the broker to stop", async () => (await host.get("/state")).alarm === null);
+  });
+
+  test("a Durable Object's defaults fit the Free plan unless it is already larger", async (t) => {
+    const limits = async (options, home) => {
+      const host = await start(
+        t,
+        "workerd",
+        { ...OPEN_ACCESS, settings: { cleanResourceInterval: 100 }, ...options },
+        home,
+      );
+      const client = await connect(t, host);
+      await client.admin.createTopic("orders");
+      const [{ queue }] = await client.admin.topicStats("orders");
+      const info = await waitFor("a measurement of the disk", async () => {
+        const info = await client.admin.brokerInfo(queue.broker);
+        return info.commitLogDirCapacity && info;
+      });
+      await client.close();
+      await host.kill();
+      return [Number(info.maxLogBytes ?? 0), /Total : (.*?),/.exec(info.commitLogDirCapacity)[1]];
+    };
+    const [home, large] = [newHome("worker.mjs"), { test: { extraBytes: 600 * MIB } }];
+    assert.deepEqual(await limits(large, home), [1024 * MIB, "9.3 GiB"]);
+    assert.deepEqual(await limits({}, home), [512 * MIB, "953.6 MiB"]);
+    assert.deepEqual(await limits(large, home), [512 * MIB, "953.6 MiB"], "later growth does not raise the limits");
+    assert.deepEqual(await limits({ maxLogBytes: 0 }, home), [0, "9.3 GiB"]);
+  });
+
+  test("a Durable Object deletes its oldest messages to stay within storageBytes", async (t) => {
+    const host = await start(t, "workerd", { ...OPEN_ACCESS, storageBytes: 32 * MIB });
+    const client = await connect(t, host);
+    await client.admin.createTopic("big");
+    const [producer, body] = [client.producer({ compress: false }), randomBytes(MIB / 2)];
+    for (let sent = 0; sent < 80; sent++) await producer.send({ topic: "big", body });
+    const { databaseSize } = await host.get("/state");
+    assert.ok(databaseSize < 32 * MIB, `${databaseSize} bytes`);
+  });
+
+  test("a new Durable Object starts from the archive of another, under the same broker name", async (t) => {
+    const source = await start(t, "workerd", OPEN_ACCESS);
+    const client = await connect(t, source);
+    await client.admin.createTopic("orders");
+    const { queue } = await client.producer().send({ topic: "orders", body: "restored" });
+    const archiveUrl = `http://${new URL(source.url).host}/archive`;
+    const restored = await connect(t, await start(t, "workerd", { ...OPEN_ACCESS, test: { archiveUrl } }));
+    assert.deepEqual(await read(restored, "orders", (order) => [order.text(), order.queue]), [["restored", queue]]);
+  });
+
   for (const runtime of /** @type {const} */ (["node", "workerd"])) {
     test(`the bridge in ${runtime} copies both ways, and sends its backlog without a client`, async (t) => {
       const directory = folder();
@@ -183,6 +245,13 @@ describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
     const host = await startHost(t, "workerd", home, { TOKEN_SECRET: SECRET });
     await run(process.execPath, ["send.mjs", host.url, tokenFor("alice")], { cwd: home });
     assert.equal(await host.get("/count"), 1);
+  });
+
+  test("the point-of-sale example's script loads in a CommonJS project", async () => {
+    const cwd = mkdtempSync(join(project.path, "example-"));
+    cpSync(join(root, "examples/point-of-sale"), cwd, { recursive: true });
+    writeFileSync(join(cwd, "package.json"), '{"type": "commonjs"}');
+    await assert.rejects(run(process.execPath, ["set-price.mjs"], { cwd }), /usage: .* products: espresso/);
   });
 
   test("the tests in hosts/in-process.mjs pass in Node 22", async () => {

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { randomBytes, randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, statfsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
@@ -63,6 +63,29 @@ describe("a full disk", { concurrency: true, timeout: 120_000 }, () => {
     await assert.rejects(second.send(), FULL);
     rmSync(join(disk, "filler"));
     await waitFor(() => second.send().then(Boolean, () => false));
+  });
+
+  test("a broker that has just started deletes its oldest messages above 85% disk usage", async (t) => {
+    const disk = mountDisk(256);
+    // This limit only makes the segments small.
+    const options = { storage: join(disk, "broker.db"), maxLogBytes: 32 * MIB };
+    const first = await openBroker(options);
+    const { send, sent } = sender(await first.connect({ timeout: 30_000 }));
+    while (sent.length < 24) await send();
+    await first.close();
+    const { bavail, bsize } = statfsSync(disk);
+    execFileSync("fallocate", ["-l", String(bavail * bsize - 32 * MIB), join(disk, "filler")]);
+
+    // A Durable Object also runs only briefly each time.
+    await waitFor(async () => {
+      const broker = await openBroker({ storage: options.storage, settings: { cleanResourceInterval: 100 } });
+      t.after(() => broker.close());
+      const { admin } = await broker.connect({ timeout: 30_000 });
+      const hasDeleted = async () => (await admin.topicStats("orders")).some(({ min }) => min > 0);
+      const stopAt = Date.now() + 5000;
+      await waitFor(async () => Date.now() > stopAt || (await hasDeleted()));
+      return hasDeleted().finally(() => broker.close());
+    });
   });
 
   test("an outbox that has filled the disk drains after a restart, and accepts messages again", async (t) => {

@@ -1,10 +1,10 @@
 // Tests of `skylark-mq/server` that need the broker in their own process. hosts.test.mjs runs them in Node 22.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { randomBytes, randomUUID } from "node:crypto";
 import { on, once } from "node:events";
-import { readFileSync, statSync, writeFileSync } from "node:fs";
+import { createReadStream, readFileSync, statSync, writeFileSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
@@ -164,14 +164,44 @@ test("maxLogBytes bounds the file, and a cache smaller than a message serves eve
 test("the native broker imports an export, and closing the broker cancels one", async (t) => {
   const broker = await closing(t, openBroker({ storage: newPath() }));
   const client = await broker.connect();
-  await client.producer().send({ topic: "orders", body: "exported" });
+  const { queue } = await client.producer().send({ topic: "orders", body: "exported" });
   const unread = broker.export();
   await broker.connect();
   await writeFile("store.skylark", broker.export());
-  execFileSync(process.env.SKYLARK_BIN, ["store", "import", "store.skylark", "--dir", "imported"]);
+  const { stderr } = spawnSync(process.env.SKYLARK_BIN, ["store", "import", "store.skylark", "--dir", "imported"]);
+  assert.match(String(stderr), new RegExp(`--name ${queue.broker},`));
   assert.ok(readFileSync("imported/commitlog/00000000000000000000").includes("exported"));
   await broker.close();
   await assert.rejects(Array.fromAsync(unread), /export failed: the broker is closed/);
+});
+
+test("initialArchive creates a store with the broker's name, and never replaces one", async (t) => {
+  const source = await closing(t, openBroker({ storage: newPath() }));
+  const producer = (await source.connect({ timeout: 30_000 })).producer({ compress: false });
+  // The import of these messages takes more than one transaction.
+  const message = { topic: "orders", body: randomBytes(3 * MIB) };
+  const { queue } = await producer.send(message);
+  await producer.send(message);
+  const [file, storage] = [`${randomUUID()}.skylark`, newPath()];
+  await writeFile(file, source.export());
+
+  const open = (initialArchive, maxLogBytes) => openBroker({ storage, initialArchive, maxLogBytes });
+  for (const [archive, error, maxLogBytes] of [
+    [file, /initialArchive: expected a function/],
+    [() => file, /initialArchive: expected a function/],
+    [() => createReadStream("missing"), /ENOENT/],
+    [() => readFileSync(file), /needs 33554432 bytes, but maxLogBytes is 10485760/, 10 * MIB],
+    [() => readFileSync(file).subarray(0, -1), /is truncated/],
+  ]) {
+    await assert.rejects(open(archive, maxLogBytes), error);
+  }
+  for (const archive of [() => createReadStream(file), () => assert.fail("the store exists")]) {
+    const restored = await closing(t, open(archive));
+    const brokerOf = (order) => message.body.equals(order.body) && order.queue.broker;
+    const client = await restored.connect({ timeout: 30_000 });
+    assert.deepEqual(await read(client, "orders", brokerOf), [queue.broker, queue.broker]);
+    await restored.close();
+  }
 });
 
 test("a SQLite store of the first release opens intact (STO-9)", async (t) => {

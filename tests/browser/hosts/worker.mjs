@@ -1,4 +1,10 @@
 // A Durable Object whose options the test chooses. `/state` reports on it without starting the broker.
+//
+// The option `test` configures this file:
+// - `maxAlarmMs` makes every alarm fire within that time.
+// - `failedStarts` is the number of starts that fail after the first one.
+// - `extraBytes` is added to the size of the database.
+// - `archiveUrl` is the address of the initial archive.
 
 import { BrokerObject } from "skylark-mq/cloudflare";
 
@@ -18,18 +24,28 @@ export class Shop extends BrokerObject {
 
   constructor(ctx, env) {
     super(ctx, env);
+    const { maxAlarmMs = Infinity, extraBytes = 0 } = JSON.parse(env.OPTIONS).test ?? {};
+    const { sql } = ctx.storage;
+    const size = () => Reflect.get(Object.getPrototypeOf(sql), "databaseSize", sql) + extraBytes;
+    Object.defineProperty(sql, "databaseSize", { get: size });
     for (const name of ["setAlarm", "deleteAlarm"]) {
       const original = ctx.storage[name].bind(ctx.storage);
-      ctx.storage[name] = (...args) => {
+      ctx.storage[name] = (at) => {
         this.#hasAlarm = name === "setAlarm";
-        return original(...args);
+        return this.#hasAlarm ? original(Math.min(at, Date.now() + maxAlarmMs)) : original();
       };
     }
   }
 
   options() {
     starts++;
-    return JSON.parse(this.env.OPTIONS);
+    const { test: { failedStarts = 0, archiveUrl } = {}, ...options } = JSON.parse(this.env.OPTIONS);
+    if (starts > 1 && starts <= 1 + failedStarts) throw new Error("the test fails this start");
+    return { ...options, initialArchive: archiveUrl && (async () => (await fetch(archiveUrl)).body) };
+  }
+
+  archive() {
+    return this.withArchive((archive) => new Response(archive).arrayBuffer());
   }
 
   async state() {
@@ -37,13 +53,16 @@ export class Shop extends BrokerObject {
     const { storage } = this.ctx;
     const rowBytes = storage.sql.exec("SELECT max(length(value)) AS bytes FROM skylark").one().bytes;
     const alarm = await storage.getAlarm();
-    return { starts, alarm: alarm ?? (this.#hasAlarm ? Date.now() : null), wasmBytes, rowBytes };
+    const { databaseSize } = storage.sql;
+    return { starts, alarm: alarm ?? (this.#hasAlarm ? Date.now() : null), wasmBytes, rowBytes, databaseSize };
   }
 }
 
 export default {
   async fetch(request, env) {
     const shop = env.SHOP.getByName("test");
-    return new URL(request.url).pathname === "/state" ? Response.json(await shop.state()) : shop.fetch(request);
+    const { pathname } = new URL(request.url);
+    if (pathname === "/archive") return new Response(await shop.archive());
+    return pathname === "/state" ? Response.json(await shop.state()) : shop.fetch(request);
   },
 };

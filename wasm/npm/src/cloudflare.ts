@@ -8,6 +8,7 @@
 
 import { DurableObject } from "cloudflare:workers";
 import type { BridgedTopic } from "./bridge-types.js";
+import { resolveStorageLimits } from "./cloudflare-limits.js";
 import { UsageError } from "./errors.js";
 import { BROKER_OPTIONS, EmbeddedBroker } from "./server-broker.js";
 import type { BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
@@ -33,8 +34,6 @@ const SETTINGS = {
 };
 const RESIDENT_BYTES = 4 << 20;
 const WINDOW_BYTES = 4 << 20;
-/** The broker keeps an index entry in memory for every 16 KiB of the log. */
-const MAX_LOG_BYTES = 1 << 30;
 
 /** The interval of the alarm that restarts a crashed broker. It also keeps the platform from evicting a busy one. */
 const WATCHDOG_MS = 30_000;
@@ -48,6 +47,11 @@ const [MIN_RETRY_MS, MAX_RETRY_MS] = [2000, 600_000];
 export interface BrokerObjectOptions extends BrokerOptions {
   /** The time without clients and without work after which the broker stops, in ms. Default: 10,000. */
   idleTimeout?: number | undefined;
+  /**
+   * The plan's limit on the object's storage in bytes, which the broker treats as the size of its disk. Default: 1 GB as
+   * on the Free plan, or 10 GB if `maxLogBytes` is 0 or above 512 MiB.
+   */
+  storageBytes?: number | undefined;
 }
 
 interface ObjectStorage extends DurableObjectSql {
@@ -70,6 +74,7 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
   /** The number of calls that are using the broker. */
   #users = 0;
   #lastUsedAt = 0;
+  #isStopping = false;
 
   /** Returns the broker's options. It is called each time the broker starts. */
   protected abstract options(): BrokerObjectOptions | Promise<BrokerObjectOptions>;
@@ -89,7 +94,14 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
 
   /** Starts the broker if it is not running. The broker owns the object's alarm, so a subclass must not set one. */
   async alarm(): Promise<void> {
-    await this.#use(() => this.#storage.setAlarm(Date.now() + WATCHDOG_MS));
+    const isStopping = this.#isStopping;
+    // The platform drops an alarm whose handler keeps failing, so set the next one first and do not throw.
+    await this.#storage.setAlarm(Date.now() + WATCHDOG_MS);
+    // A broker that is stopping sets the alarm that it needs.
+    if (isStopping) return;
+    await this.#enqueue(() => this.#start()).catch((error: unknown) => {
+      console.error(`skylark-mq: the broker did not start, and retries in ${WATCHDOG_MS / 1000} s:`, error);
+    });
   }
 
   /** Calls `use` with a client that has all permissions, and closes the client when the result has settled. */
@@ -134,21 +146,23 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
     // A broker that has failed may still be closing.
     await this.#broker?.close().catch(() => undefined);
     const options = await this.options();
-    warnUnknown("BrokerObject", options, ["idleTimeout", ...BROKER_OPTIONS]);
-    const { idleTimeout = IDLE_TIMEOUT_MS, maxLogBytes = MAX_LOG_BYTES, residentBytes = RESIDENT_BYTES } = options;
+    warnUnknown("BrokerObject", options, ["idleTimeout", "storageBytes", ...BROKER_OPTIONS]);
+    const { idleTimeout = IDLE_TIMEOUT_MS, residentBytes = RESIDENT_BYTES } = options;
     if (typeof idleTimeout !== "number" || !(idleTimeout >= 100)) {
       throw new UsageError("invalid option idleTimeout: expected milliseconds (100 or more)");
     }
+    const { maxLogBytes, storageBytes } = await resolveStorageLimits(this.#storage, options);
     const running = await EmbeddedBroker.open(
       { ...options, maxLogBytes, residentBytes, settings: { ...SETTINGS, ...options.settings } },
       {
-        openStorage: () => openDurableObjectSql(this.#storage),
+        openStorage: () => openDurableObjectSql(this.#storage, storageBytes),
         sockets: SOCKET_LIMITS,
         windowBytes: WINDOW_BYTES,
         modules: { broker, bridge, client },
       },
     );
     this.#broker = running;
+    this.#lastUsedAt = Date.now();
     this.#stopWhenIdle(running, idleTimeout);
     await this.#storage.setAlarm(Date.now() + WATCHDOG_MS);
     return running;
@@ -174,8 +188,11 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
       if (now - this.#lastUsedAt < idleTimeout) return;
       clearInterval(timer);
       const wakeAt = now + Math.min(delivery, hasUnsentMessages ? bridgeRetryMs(outbound) : Number.POSITIVE_INFINITY);
+      this.#isStopping = true;
       this.#enqueue(async () => {
-        await running.close();
+        await running.close().finally(() => {
+          this.#isStopping = false;
+        });
         await (Number.isFinite(wakeAt) ? this.#storage.setAlarm(wakeAt) : this.#storage.deleteAlarm());
       }).catch((error: unknown) => console.error("skylark-mq: the broker did not stop cleanly:", error));
     };

@@ -6,8 +6,6 @@ import { builtin } from "./node-link.js";
 import { SqliteStorage, storageError } from "./sqlite.js";
 import { type Driver, FileDatabase, type FileSystem } from "./sqlite-file.js";
 
-/** Cloudflare's limit on the storage of one Durable Object, in bytes. */
-const DURABLE_OBJECT_BYTES = 10e9;
 /** The size to which SQLite truncates its write-ahead log or its journal after use, in bytes. */
 const WAL_BYTES = 16 << 20;
 
@@ -47,8 +45,11 @@ export async function openSqliteFile(path: string): Promise<SqliteStorage> {
   return SqliteStorage.open(new FileDatabase(resolve(path), driver, fs));
 }
 
-/** Opens the database of a Durable Object. The platform runs at most one instance of the object. */
-export function openDurableObjectSql(storage: DurableObjectSql): Promise<SqliteStorage> {
+/**
+ * Opens the database of a Durable Object. The platform runs at most one instance of the object, and does not report its
+ * quota, which is `total` bytes.
+ */
+export function openDurableObjectSql(storage: DurableObjectSql, total: number): Promise<SqliteStorage> {
   let sql: DurableObjectSql["sql"];
   try {
     sql = storage.sql;
@@ -62,7 +63,7 @@ export function openDurableObjectSql(storage: DurableObjectSql): Promise<SqliteS
     query: (statement, ...values) => sql.exec(statement, ...values).toArray(),
     // Every commit is durable: the platform's output gate holds back all outgoing messages until the data is stored.
     transact: async (statements) => storage.transactionSync(statements),
-    diskSpace: () => ({ total: DURABLE_OBJECT_BYTES, free: Math.max(0, DURABLE_OBJECT_BYTES - sql.databaseSize) }),
+    diskSpace: () => ({ total, free: Math.max(0, total - sql.databaseSize) }),
     close: () => undefined,
   });
 }

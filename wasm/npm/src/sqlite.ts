@@ -11,8 +11,8 @@ import { SkylarkError } from "./errors.js";
 const FORMAT = 1;
 /** Maximum size of a row's value in bytes. A Durable Object refuses rows above 2 MB. */
 const PART_BYTES = 1_000_000;
-/** The space of the row that holds `FORMAT`. */
-const META = "meta";
+/** The space for facts about the database itself, such as `FORMAT`. */
+export const META = "meta";
 /** Number of digits of `Number.MAX_SAFE_INTEGER`. */
 const DIGITS = 16;
 
