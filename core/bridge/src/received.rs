@@ -39,6 +39,8 @@ pub struct Received {
     origins: Vec<u64>,
     /// The first and the last entry of each run, with their source broker and queue.
     anchors: Vec<(String, i32, Position)>,
+    /// The local master and queue of the last copy, by source broker and queue.
+    destinations: Vec<(String, i32, Arc<str>, i32)>,
     /// The pairs of a local master and a source broker whose lanes are left to read, or `None` before the load.
     remaining: Option<Vec<(Arc<str>, String)>>,
     cursor: Cursor,
@@ -53,6 +55,8 @@ struct Cursor {
     queue_id: i32,
     last_used_queue: i32,
     index: u64,
+    /// The local queue of the current lane's last message.
+    destination: Option<i32>,
     /// The positions in the current lane, and the origins of its messages.
     entries: VecDeque<(Position, Option<u64>)>,
 }
@@ -89,6 +93,11 @@ impl Received {
             .collect()
     }
 
+    /// Returns the local master and queue that have the copies of a source queue.
+    pub fn destination(&self, broker: &str, queue_id: i32) -> Option<(&Arc<str>, i32)> {
+        self.destinations.iter().find(|it| it.0 == broker && it.1 == queue_id).map(|it| (&it.2, it.3))
+    }
+
     /// Sends the next read of a mapping's load, if one is due.
     pub fn advance(cx: &mut Context, names: &Names) {
         let (this, local) = (&mut cx.received[names.index], &mut cx.clusters[Side::Local as usize]);
@@ -97,8 +106,14 @@ impl Received {
         }
         if this.remaining.is_none() {
             let brokers = local.routes.get(ALL_BROKERS).into_iter().flat_map(|route| &route.brokers);
+            let mut masters: Vec<_> = brokers.filter_map(|broker| broker.master().map(Arc::<str>::from)).collect();
+            // A broker of the topic that is down has entries too.
+            for queues in local.routes.get(&names.mapping.destination.topic).into_iter().flat_map(|it| &it.queues) {
+                let master = local.routes.master(&queues.broker).filter(|master| !masters.contains(master));
+                masters.extend(master.cloned());
+            }
             let pairs = |master: Arc<str>| cx.sources[names.index].names().map(move |it| (master.clone(), it.clone()));
-            let all: Vec<_> = brokers.filter_map(|broker| broker.master().map(Arc::from)).flat_map(pairs).collect();
+            let all: Vec<_> = masters.into_iter().flat_map(pairs).collect();
             this.remaining = Some(all).filter(|all| !all.is_empty());
         }
         let Some((address, broker)) = this.remaining.as_ref().and_then(|pairs| pairs.last()) else { return };
@@ -123,6 +138,7 @@ impl Received {
         let cursor = &mut self.cursor;
         (cursor.index, cursor.last_used_queue) = (last.index + 1, cursor.queue_id);
         for entry in &entries {
+            cursor.destination = entry.queue_id.and_then(|id| i32::try_from(id).ok()).or(cursor.destination);
             let origin = position::origin(&entry.position).filter(|_| !entry.key.is_empty());
             cursor.entries.extend(Position::parse(&entry.position).map(|position| (position, origin)));
         }
@@ -131,7 +147,9 @@ impl Received {
 
     fn finish_lane(&mut self) {
         let (Some(remaining), cursor) = (&mut self.remaining, &mut self.cursor) else { return };
-        let Some((_, broker)) = remaining.last() else { return };
+        let Some((master, broker)) = remaining.last() else { return };
+        self.destinations
+            .extend(cursor.destination.take().map(|id| (broker.clone(), cursor.queue_id, master.clone(), id)));
         let runs = cursor.entries.make_contiguous().chunk_by(|a, b| a.0.run == b.0.run);
         let ends = runs.rev().flat_map(|run| [run[run.len() - 1].0, run[0].0]).take(MAX_ANCHORS);
         self.anchors.extend(ends.map(|position| (broker.clone(), cursor.queue_id, position)));

@@ -38,6 +38,8 @@ struct Source {
     is_foreign: bool,
     /// The route's [`Routes::replaced_at`] when it last listed the broker.
     replaced_at: u64,
+    /// Higher for a broker that a route first listed later, and 0 for a restored one.
+    rank: usize,
 }
 
 impl Sources {
@@ -55,20 +57,31 @@ impl Sources {
                 let (day, replaced_at) =
                     day.split_once('/').map_or((day, 0), |(day, at)| (day, at.parse().unwrap_or(0)));
                 let (absent_since, is_former) = (day.parse().ok(), day == "x");
-                let source =
-                    Source { address, absent_since, is_restored: !is_former, is_former, is_foreign, replaced_at };
+                let source = Source {
+                    address,
+                    absent_since,
+                    is_restored: !is_former,
+                    is_former,
+                    is_foreign,
+                    replaced_at,
+                    rank: 0,
+                };
                 self.brokers.insert(name.into(), source);
             }
         }
     }
 
     /// Records which brokers a topic's route lists, and returns those that an operator has retired since the last call.
-    /// A new name at the address of an absent broker replaces that broker.
-    pub fn update(&mut self, routes: &Routes, topic: &str, now: Unix) -> Vec<String> {
+    /// A new name at the address of an absent broker replaces that broker. In a drain, it must also have the topic.
+    pub fn update(&mut self, routes: &Routes, topic: &str, is_drain: bool, now: Unix) -> Vec<String> {
         let mut retired = Vec::new();
         let Some(route) = routes.get(topic) else { return retired };
+        let (rank, mut newest) = (self.names().count() + 1, 0);
         for queues in &route.queues {
-            self.brokers.get_or_insert_with(queues.broker.clone(), Source::default).is_foreign = false;
+            let source =
+                self.brokers.get_or_insert_with(queues.broker.clone(), || Source { rank, ..Source::default() });
+            (source.is_foreign, newest) = (false, newest.max(source.rank));
+            source.is_former &= !is_drain;
         }
         for (name, source) in &mut self.brokers {
             source.absent_since.get_or_insert(day(now));
@@ -78,21 +91,31 @@ impl Sources {
                 source.is_former = true;
                 retired.push(name.clone());
             }
+            // A broker that was only seen absent has no known address. The NameServer drops it when a new name takes that.
+            source.is_former |= source.address == 0 && !is_listed && source.rank < newest;
+        }
+        for (name, address) in routes.masters().iter().filter(|_| !is_drain) {
+            if self.brokers.get(name).is_none() {
+                self.brokers.values_mut().for_each(|it| it.is_former |= it.address == mix_text(0, address) as u32);
+            }
         }
         for broker in &route.brokers {
             let address = mix_text(0, broker.master().unwrap_or(&broker.name)) as u32;
-            let is_restored = self.brokers.get(&broker.name).is_some_and(|known| known.is_restored);
+            let Source { is_restored, rank, .. } = self.brokers.get(&broker.name).copied().unwrap_or_default();
             for other in self.brokers.values_mut().filter(|other| other.absent_since.is_some()) {
                 other.is_former |= !is_restored && other.address == address;
             }
             let replaced_at = routes.replaced_at(topic, &broker.name);
-            self.brokers.insert(broker.name.clone(), Source { address, is_restored, replaced_at, ..Source::default() });
+            self.brokers
+                .insert(broker.name.clone(), Source { address, is_restored, replaced_at, rank, ..Source::default() });
         }
         retired
     }
 
-    pub fn remove(&mut self, broker: &str) {
-        self.brokers.remove(broker);
+    pub fn retire(&mut self, broker: &str) {
+        if let Some(source) = self.brokers.get_mut(broker) {
+            source.is_former = true;
+        }
     }
 
     pub fn retire_long_absent(&mut self, now: Unix) {

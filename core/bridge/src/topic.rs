@@ -170,7 +170,7 @@ impl Topic {
         let (side, topic) = (self.names.side, &self.names.mapping.source.topic);
         let (routes, sources) = (&cx.clusters[side as usize].routes, &mut cx.sources[self.names.index]);
         let (Some(key), Some(_)) = (self.names.sources_key, routes.get(topic)) else { return };
-        let retired = sources.update(routes, topic, cx.now.wall).into_iter();
+        let retired = sources.update(routes, topic, cx.config.drain, cx.now.wall).into_iter();
         cx.events.extend(retired.map(|broker| BridgeEvent::SourceRetired { topic: topic.clone(), broker }));
         // A standalone bridge may be draining, which must not succeed merely because time has passed.
         if !cx.config.standalone {
@@ -264,7 +264,7 @@ impl Topic {
         }
         let absent = self.absence_checks.iter().find(|(_, check)| **check == ticket);
         if let Some((broker, _)) = absent.filter(|_| response.code == Code::TOPIC_NOT_EXIST) {
-            cx.sources[self.names.index].remove(broker);
+            cx.sources[self.names.index].retire(broker);
             self.update_sources(cx, lanes);
         }
         let Some((_, broker)) = self.checks.iter().find(|(check, _)| *check == ticket) else { return };

@@ -8,9 +8,12 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::time::Instant;
 use skylark_core::wire::response::Response;
 
+use super::choice::Target;
 use super::floor::Resume;
+use super::place::{is_writable, queues_on};
 use super::{Lane, Phase};
 use crate::cluster::Fault;
 use crate::context::Context;
@@ -69,6 +72,10 @@ impl Lane {
                 search.writer == Some((lane, position.run)) && Position { run: anchor.run, ..position } == anchor
             });
             if let Some(first) = first.filter(|_| is_renamed || is_migrated) {
+                if self.inherit_target(cx, &broker) {
+                    self.restart(Instant(0));
+                    return Ok(());
+                }
                 self.skip_to(cx, &mut search, &first);
                 search.probes.clear();
                 if is_renamed && cx.sources[names.index].is_gone(&broker) {
@@ -95,6 +102,25 @@ impl Lane {
             None => self.start_copying(search.at.offset, search.at.run),
         }
         Ok(())
+    }
+
+    /// Gives an empty lane the destination that its queue had on `broker`, so that new messages follow the earlier ones.
+    /// Returns whether the destination has changed.
+    fn inherit_target(&mut self, cx: &Context, broker: &str) -> bool {
+        let earlier = cx.received[self.names.index].destination(broker, self.queue.id);
+        let Some((master, queue_id)) = earlier.filter(|_| self.writer.lane_end == 0) else { return false };
+        let route = cx.cluster(self.queue.side.other()).routes.get(&self.names.mapping.destination.topic);
+        let masters = cx.cluster(self.queue.side.other()).routes.masters();
+        let Some((name, _)) = masters.iter().find(|(_, address)| *address == master) else { return false };
+        let queues = route.and_then(|route| queues_on(route, name));
+        let target = Some(Target { broker: name.clone(), queue_id });
+        if target == self.placement.choice.target
+            || !queues.is_some_and(|it| is_writable(it) && queue_id < it.write_queues)
+        {
+            return false;
+        }
+        (self.placement.choice.target, self.placement.is_dirty) = (target, true);
+        true
     }
 
     /// Looks for copies of anchors in `records`. Returns whether the search's writer has written all of them.
