@@ -24,6 +24,7 @@ use super::resume::Found;
 use super::{Lane, Phase};
 use crate::cluster::Fault;
 use crate::context::Context;
+use crate::path::Path;
 use crate::position::{Position, parse_with_lane};
 use crate::record::SourceRecord;
 
@@ -31,6 +32,9 @@ use crate::record::SourceRecord;
 const INDEX_DELAY_MS: u64 = 2_000;
 /// Maximum number of messages per query, which is also Apache's limit for a query by `UNIQ_KEY`.
 const MAX_RESULTS: i32 = 32;
+/// The number of consecutive records without a copy that a search looks past after a log was replaced. A migration
+/// lacks the messages that were dead-lettered or had expired.
+const MAX_MISSING: u64 = 64;
 
 #[derive(Debug)]
 pub struct Search {
@@ -122,7 +126,7 @@ impl Lane {
 
     pub(super) fn repeat_key_search_request(&mut self, cx: &mut Context, search: Search) {
         // A query needs the key of the probed record.
-        let awaits = if let Awaits::Copy(_) = search.awaits { Awaits::Records(search.probe) } else { search.awaits };
+        let awaits = if let Awaits::Copy(at) = search.awaits { Awaits::Records(at.offset) } else { search.awaits };
         self.request(cx, search, awaits);
     }
 
@@ -170,9 +174,18 @@ impl Lane {
                 Awaits::Index(cx.now.mono.plus_ms(if has_delay { INDEX_DELAY_MS } else { 0 }))
             }
             Awaits::Records(from) => return self.on_probe_records(cx, search, from, response),
-            Awaits::Copy(_) if is_absent && search.turn + 1 < search.masters.len() => {
+            Awaits::Copy(at) if is_absent && search.turn + 1 < search.masters.len() => {
                 search.turn += 1;
-                Awaits::Records(search.probe)
+                Awaits::Records(at.offset)
+            }
+            Awaits::Copy(at)
+                if is_absent
+                    && self.has_replaced_logs(cx)
+                    && at.offset + 1 < search.high.min(search.probe + MAX_MISSING) =>
+            {
+                (search.turn, search.first_missing) =
+                    (0, Some(search.first_missing.unwrap_or(u64::MAX).min(at.offset)));
+                Awaits::Records(at.offset + 1)
             }
             Awaits::Copy(position) if response.is_success() || is_absent => {
                 search.turn = 0;
@@ -182,7 +195,8 @@ impl Lane {
                         if search.low.is_none() && position.offset < search.hint { u64::MAX } else { search.stride };
                     search.low = Some(position.offset + 1);
                 } else {
-                    (search.high, search.first_missing) = (search.probe, Some(position.offset));
+                    let first = search.first_missing.unwrap_or(u64::MAX).min(position.offset);
+                    (search.high, search.first_missing) = (search.probe, Some(first));
                 }
                 self.continue_key_search(cx, search);
                 return Ok(());
@@ -228,6 +242,20 @@ impl Lane {
                 records = &records[source.record.size()..];
                 continue;
             }
+            // A source can receive a message twice, so a copy of a forwarded one proves nothing about earlier records.
+            let is_forwarded = !Path::of(&source.record, &names.mapping.source.topic).is_empty();
+            let unproven = search.low.unwrap_or(0).max(search.hint).max(self.progress.start);
+            if is_forwarded && !search.masters.is_empty() && unproven < search.probe {
+                (search.probe, search.stride) = (unproven, 1);
+                self.request(cx, search, Awaits::Records(unproven));
+                return Ok(());
+            }
+            let missing = search.first_missing.filter(|it| (search.probe..source.offset).contains(it));
+            if is_forwarded && !search.masters.is_empty() && (missing.is_some() || !self.has_replaced_logs(cx)) {
+                (search.high, search.first_missing) = (search.probe, missing.or(Some(source.offset)));
+                self.continue_key_search(cx, search);
+                return Ok(());
+            }
             let derived = copier.derived_key(&position);
             let key = properties::get(source.record.properties, UNIQ_KEY);
             let key = key.map_or_else(|| String::from_utf8_lossy(derived.as_flattened()), Into::into);
@@ -235,7 +263,12 @@ impl Lane {
             let query = QueryMessage { topic, key: &key, max: MAX_RESULTS, start, end, unique: true, by_tag: false };
             self.awaited = if let Some((_, address)) = search.masters.get(search.turn) {
                 let (topic, lite) = (&*names.destination, copier.lite_topic(&source).unwrap_or_default());
-                let origin = &format!("{:016X}", copier.origin(&source, position.fingerprint));
+                // The destination can get a two-way topic back from elsewhere. Only a direct copy has the fingerprint.
+                let has_other_path = cx.config.inbound.iter().any(|it| it.source == names.mapping.destination);
+                let own = position.fingerprint;
+                let origin =
+                    if has_other_path && !self.has_replaced_logs(cx) { own } else { copier.origin(&source, own) };
+                let origin = &format!("{origin:016X}");
                 let find = LaneRequest::Find { topic, lite, key: &key, via: &name, origin };
                 Some(self.send(cx, names.side.other(), address, &Request::Lane(find)))
             } else {
@@ -280,6 +313,10 @@ impl Lane {
         search.stride = search.stride.saturating_mul(4);
         let records = Awaits::Records(search.probe);
         self.request(cx, search, records);
+    }
+
+    fn has_replaced_logs(&self, cx: &Context) -> bool {
+        !cx.cluster(self.queue.side.other()).routes.replaced(&self.names.mapping.destination.topic).is_empty()
     }
 
     fn query_refused(&self, response: &Response<'_>) -> Fault {

@@ -8,13 +8,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use skylark_core::time::Instant;
-use skylark_core::wire::body::placement::{lite_broker, recorded_home};
+use skylark_core::wire::body::placement::{is_absent, lite_broker, recorded_home};
 use skylark_core::wire::body::{QueueData, TopicRoute};
 
 use super::Lane;
 use super::choice::Target;
 use super::floor::Handover;
-use super::place::{Blocked, Step, is_writable, masters, queues_on, route};
+use super::place::{Blocked, Step, away, is_writable, masters, queues_on, route};
 use crate::config::Side;
 use crate::context::Context;
 use crate::position::mix_text;
@@ -28,11 +28,14 @@ impl Lane {
     /// Acts on a remote target that the route omits. Returns `false` if the lane should keep trying its last address.
     pub(super) fn follow_log(&mut self, cx: &mut Context, target: &Target) -> Result<bool, Blocked> {
         cx.cluster_mut(Side::Remote).routes.track(TEMPLATE_TOPIC);
-        route(cx, Side::Remote, TEMPLATE_TOPIC)?;
+        let mut others = masters(route(cx, Side::Remote, TEMPLATE_TOPIC)?);
         let (mut brokers, choice) = (self.destination_masters(cx), &self.placement.choice);
         if brokers.is_empty() || brokers.iter().any(|(name, _)| *name == target.broker) {
             return Ok(false);
         }
+        // A restored log may lack the topic.
+        others.retain(|other| other.0 != target.broker && !brokers.contains(other));
+        brokers.append(&mut others);
         brokers.retain(|(name, _)| !choice.peers.contains(&short_hash(name)));
         if !core::mem::replace(&mut self.placement.has_located, true) {
             self.take_step(cx, Step::locate(brokers));
@@ -43,6 +46,7 @@ impl Lane {
         let listed = &route(cx, Side::Remote, &self.names.mapping.destination.topic)?.queues;
         let is_down = listed.iter().any(|queues| queues.broker == target.broker);
         if self.is_replaced(cx) && !is_down {
+            self.require_all_brokers(cx)?;
             (self.placement.handover, self.has_lanes, self.destination) = (Some(Handover::Retired), Some(true), None);
             self.search_by_key(cx);
             return Ok(true);
@@ -74,9 +78,19 @@ impl Lane {
             self.placement.stale_routes = Some(routes.count(topic));
             return self.restart(Instant(0));
         }
+        if let Err(Blocked::Fault(fault)) = self.require_all_brokers(cx) {
+            return self.pause(cx, fault);
+        }
         let handover = if self.is_replaced(cx) { Handover::Replaced } else { Handover::Unknown };
         self.placement.handover = self.placement.handover.max(Some(handover));
         if self.destination_masters(cx).is_empty() { self.resume(cx, 0, 0) } else { self.search_by_key(cx) }
+    }
+
+    /// Fails if the target was replaced and a broker is down that may have the migrated copies.
+    fn require_all_brokers(&self, cx: &Context) -> Result<(), Blocked> {
+        let route = route(cx, Side::Remote, &self.names.mapping.destination.topic)?;
+        let absent = route.queues.iter().find(|queues| is_absent(route, &queues.broker) && self.is_replaced(cx));
+        absent.map_or(Ok(()), |queues| Err(away(Side::Remote, &queues.broker)))
     }
 
     /// Returns whether an operator has retired or migrated the remote target since the lane last used it.

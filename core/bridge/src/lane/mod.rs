@@ -222,7 +222,8 @@ impl Lane {
         if server.0 == self.queue.side {
             self.progress.distrust_source();
             // A local source that has lost the floor's record has also lost the floor, and has an earlier one.
-            if server.0 == Side::Local && self.placement.is_saved && self.placement.choice.floor.is_some() {
+            let choice = &self.placement.choice;
+            if server.0 == Side::Local && self.placement.is_saved && (choice.floor.is_some() || choice.generation > 0) {
                 self.placement = place::Placement::default();
             }
         }

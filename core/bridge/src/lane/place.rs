@@ -276,6 +276,8 @@ impl Lane {
             None => (spread >> 16) + self.queue.id as u64,
         };
         let target = Target { broker: queues.broker.clone(), queue_id: (slot % queues.write_queues as u64) as i32 };
+        // The template's route may still list a broker that has been renamed.
+        master(cx, side, &target.broker)?;
         let mut brokers = masters(&existing);
         brokers.retain(|(name, _)| *name != target.broker);
         self.placement.candidate = Some(target);
@@ -293,8 +295,12 @@ impl Lane {
                     self.name_lane(cx);
                 }
                 Action::Survey => {
-                    let (target, choice) = (self.placement.candidate.take(), &mut self.placement.choice);
+                    let (routes, choice) = (&cx.cluster(self.queue.side.other()).routes, &mut self.placement.choice);
+                    let target = self.placement.candidate.take().filter(|it| routes.master(&it.broker).is_some());
                     (choice.target, choice.replaced_at, choice.peers) = (target, 0, Vec::new());
+                    // A restored edge may have lost the choice under which it sent to a replaced log.
+                    let replaced = cx.cluster(Side::Remote).routes.replaced(&self.names.mapping.destination.topic);
+                    self.placement.may_have_sent |= choice.generation == 0 && !replaced.is_empty();
                     self.placement.is_dirty = true;
                     self.record_destination(cx);
                 }
@@ -431,7 +437,7 @@ pub fn is_writable(queues: &QueueData) -> bool {
     queues.perm & WRITE != 0 && queues.write_queues > 0
 }
 
-fn away(side: Side, broker: &str) -> Blocked {
+pub fn away(side: Side, broker: &str) -> Blocked {
     let remedy = if side == Side::Remote { RETIRE_REMEDY } else { "rename the bridge if the broker was retired" };
     let message =
         format!("{side} broker '{broker}' has no master for the topic; its lanes wait until you start it, or {remedy}");
