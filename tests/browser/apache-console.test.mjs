@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { findInPage, listSummary, messageRow, openConsole, submitDialog } from "./console-support.mjs";
 import { disableGroup, expectText, explainLag, resendOne } from "./groups-support.mjs";
+import { exploreTopic } from "./map-support.mjs";
 import { createTopic, numbered, openCommands, sendAll, testCommonOperations } from "./operator-support.mjs";
 import { apacheBroker, connectHere, folder, launch, serve, startGateway, waitFor } from "./support.mjs";
 
@@ -60,6 +61,7 @@ for (const [name, task] of [
   ["one click shows why a group lags and since when", explainLag],
   ["three clicks resend one dead letter, to its own group only", resendOne],
   ["disabling a group keeps its other settings", disableGroup],
+  ["the map shows a topic's queues with their owners, and creates nothing", exploreTopic],
 ]) {
   test(`on Apache, ${name}`, async () => {
     const { page, faults, close } = await openConsole(browser, gateway);

@@ -120,7 +120,7 @@ test("sends are counted as failed while a Raft group has no quorum", async (t) =
   await act(5, "kill");
   await act(6, "cut");
   assert.equal(await page.getByTestId("lab-quorum").innerText(), "No quorum: 1 of 3");
-  assert.ok((await page.locator(".lab-cut-mark").count()) >= 2);
+  assert.ok((await page.locator(".diagram-cut-mark").count()) >= 2);
   await waitForMore("failed", 20);
   const acked = await count("acked");
   await waitForMore("failed", 20);
@@ -152,7 +152,7 @@ test("on a phone, a node, its popover and the counters are on the first screen",
 
 test("traffic moves along the links, and stands still with reduced motion", async (t) => {
   const { page } = await openPreset(t, "raft", 1);
-  const dots = page.locator('.lab-traffic [data-move="copy"]');
+  const dots = page.locator('.diagram-traffic [data-move="copy"]');
   /** Returns the number of positions that the newest replication dot passes through, or 0 if there is none. */
   const positions = () =>
     dots.evaluateAll(
@@ -336,7 +336,8 @@ test("consumers divide the queues evenly, and surplus consumers get none", async
     await page.keyboard.press("Escape");
   }
   await customize({ brokers: 1, queues: 4, consumers: 8 });
-  const notes = async () => (await page.locator('[data-kind="consumer"] .lab-node-note').allInnerTexts()).sort().join();
+  const notes = async () =>
+    (await page.locator('[data-kind="consumer"] .diagram-node-note').allInnerTexts()).sort().join();
   await waitFor(
     "four idle consumers",
     async () => (await notes()) === [...Array(4).fill("1 queue"), ...Array(4).fill("no queues")].join(),

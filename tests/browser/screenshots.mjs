@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { test } from "node:test";
 import { goTo, openConsole } from "./console-support.mjs";
-import { launch, root, startCluster, waitFor } from "./support.mjs";
+import { connectHere, launch, root, startCluster, startServer, waitFor } from "./support.mjs";
 
 const VIEWPORT = { width: 1400, height: 1010 };
 
@@ -12,6 +12,36 @@ async function save(page, name) {
   await page.mouse.move(0, 0);
   await page.screenshot({ path: join(root, "docs/images", name) });
 }
+
+/** Starts an edge that sells two items per second until the test ends. */
+async function startShop(t, cluster, name) {
+  const edge = await startServer(
+    "--bridge-name",
+    name,
+    "--bridge-to",
+    `tcp://${cluster.namesrv}`,
+    "--bridge-out",
+    "sales",
+  );
+  const client = await connectHere(edge);
+  const producer = client.producer();
+  const timer = setInterval(() => producer.send({ topic: "sales", body: "one apple" }).catch(() => undefined), 500);
+  t.after(async () => {
+    clearInterval(timer);
+    await client.close();
+    await edge.stop();
+  });
+}
+
+test("the map of a Raft group with two edges", async (t) => {
+  const [cluster, browser] = await Promise.all([startCluster("raft"), launch()]);
+  t.after(() => browser.close().then(() => cluster.stop()));
+  const { page } = await openConsole(browser, cluster, { place: "map" }, { viewport: { width: 1400, height: 760 } });
+  await page.getByRole("button", { name: "Load sample traffic" }).click();
+  for (const name of ["shop-berlin", "shop-lyon"]) await startShop(t, cluster, name);
+  await page.locator('[data-card="edge"][title*="/s"]').nth(1).waitFor({ timeout: 120_000 });
+  await save(page, "map.png");
+});
 
 test("the Overview and the Lab after a failover", async (t) => {
   const [cluster, browser] = await Promise.all([startCluster("raft"), launch()]);

@@ -226,20 +226,26 @@ export async function sendRaw(server, { topic, body, sysFlag = 0, bornAt = Date.
     producerGroup: "raw", topic, defaultTopic: "TBW102", defaultTopicQueueNums: "1", queueId: "0", sysFlag: `${sysFlag}`,
     bornTimestamp: `${bornAt}`, flag: "0", properties, reconsumeTimes: "0", unitMode: "false", batch: "false",
   };
-  const header = Buffer.from(JSON.stringify({ code: 10, language: "OTHER", version: 409, opaque: 1, flag: 0, extFields }));
+  (await requestRaw(server.broker, 10, extFields, body)).destroy();
+}
+
+/** Sends one request on a new connection, asserts that it succeeds, and returns the open socket. */
+export async function requestRaw(address, code, extFields, body) {
+  const header = Buffer.from(JSON.stringify({ code, language: "OTHER", version: 409, opaque: 1, flag: 0, extFields }));
   const lengths = Buffer.alloc(8);
   lengths.writeUInt32BE(4 + header.length + body.length);
   lengths.writeUInt32BE(header.length, 4);
-  const at = server.broker.lastIndexOf(":");
-  const socket = dial(Number(server.broker.slice(at + 1)), server.broker.slice(0, at));
+  const at = address.lastIndexOf(":");
+  const socket = dial(Number(address.slice(at + 1)), address.slice(0, at));
   socket.write(Buffer.concat([lengths, header, body]));
   let answer = Buffer.alloc(0);
-  for await (const bytes of socket) {
+  for await (const bytes of socket.iterator({ destroyOnReturn: false })) {
     answer = Buffer.concat([answer, bytes]);
     if (answer.length >= 4 && answer.length >= 4 + answer.readUInt32BE()) break;
   }
   const said = answer.subarray(8, 8 + (answer.readUInt32BE(4) & 0xffffff)).toString();
   assert.equal(JSON.parse(said).code, 0, said);
+  return socket;
 }
 
 /** Declares a test that needs Playwright's full API or the DevTools protocol. Other engines do not have the test. */

@@ -95,9 +95,9 @@ test("killing the leader repeatedly elects a new one each time and loses nothing
   await page.getByTestId("lab-quorum").getByText("Quorum: 3 of 3").waitFor();
 });
 
-test("exploring the console opens the Overview of a cluster in the tab", async (t) => {
+test("exploring the console opens the map of a cluster in the tab", async (t) => {
   const { page } = await openSite(t);
   await page.getByTestId("welcome-explore").click();
-  await page.getByRole("heading", { name: "Overview", level: 1 }).waitFor();
-  await page.getByRole("link", { name: "demo-orders" }).first().waitFor();
+  await page.getByRole("heading", { name: "Live map", level: 1 }).waitFor();
+  await page.getByTestId("map").getByRole("link", { name: "demo-shipping" }).waitFor();
 });

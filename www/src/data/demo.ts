@@ -10,7 +10,7 @@ export interface Demo {
   readonly error: Accessor<string>;
   start(): void;
   stop(): void;
-  /** Switches to the cluster in the browser, starts the sample traffic there, and opens the Overview. */
+  /** Switches to the cluster in the browser, starts the sample traffic there, and opens the map. */
   explore(): void;
 }
 
@@ -48,7 +48,7 @@ export function createDemo(session: Session): Demo {
     explore() {
       session.choose("tab");
       aim("tab");
-      navigate({ place: "overview" });
+      navigate({ place: "map" });
     },
   };
 }

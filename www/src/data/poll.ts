@@ -9,8 +9,11 @@ const DEFAULT_INTERVAL_MS = 2_000;
 const PAUSE_FACTOR = 3;
 const MAX_PAUSE_MS = 15_000;
 
+/** The minimum pause between two runs, in ms. A function lets it grow with the cluster. */
+type Interval = number | (() => number);
+
 /** Runs a task repeatedly, one run at a time, until `signal` aborts. Returns a function that requests a run at once. */
-export function repeat(task: () => Promise<void>, intervalMs: number, signal: AbortSignal): () => void {
+export function repeat(task: () => Promise<void>, interval: Interval, signal: AbortSignal): () => void {
   let isRequested = true;
   let wake = (): void => undefined;
   const request = (): void => {
@@ -27,6 +30,7 @@ export function repeat(task: () => Promise<void>, intervalMs: number, signal: Ab
         await task().catch(reportError);
       }
       if (isRequested || signal.aborted) continue;
+      const intervalMs = typeof interval === "number" ? interval : interval();
       const pause = Math.max(intervalMs, Math.min(MAX_PAUSE_MS, PAUSE_FACTOR * (performance.now() - started)));
       await new Promise<void>((resolve) => {
         wake = resolve;
@@ -51,7 +55,7 @@ export function poll<K, T>(
   session: Session,
   key: Accessor<K | null>,
   request: (commands: Commands, key: K, signal: AbortSignal) => Promise<T>,
-  intervalMs: number = DEFAULT_INTERVAL_MS,
+  interval: Interval = DEFAULT_INTERVAL_MS,
 ): Polled<T> {
   const [value, setValue] = createSignal<T | null>(null);
   const [error, setError] = createSignal("");
@@ -80,7 +84,7 @@ export function poll<K, T>(
         if (!stop.signal.aborted) setError(describe(failure));
       }
     };
-    refresh = untrack(() => repeat(task, intervalMs, stop.signal));
+    refresh = untrack(() => repeat(task, interval, stop.signal));
   });
   return { value, error, refresh: () => refresh() };
 }

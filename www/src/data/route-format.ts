@@ -2,10 +2,12 @@
 
 const PLACES = [
   "overview",
+  "map",
   "topics",
   "groups",
   "messages",
   "cluster",
+  "edges",
   "access",
   "commands",
   "storage",
@@ -21,7 +23,7 @@ export type Place = (typeof PLACES)[number] | "home";
 export interface Route {
   readonly place: Place;
   readonly topic?: string | undefined;
-  /** The open consumer group, broker or user. */
+  /** The open consumer group, broker, edge or user. */
   readonly item?: string | undefined;
   readonly tab?: string | undefined;
   /** The text of a list's filter or of a search. */
@@ -49,3 +51,7 @@ export function formatRoute({ place, ...parameters }: Route): string {
   for (const [name, value] of Object.entries(parameters)) if (value) fragment.set(name, value);
   return `#${fragment}`;
 }
+
+export const topicRoute = (topic: string, tab?: string): Route => ({ place: "topics", topic, tab });
+export const groupRoute = (group: string, tab?: string): Route => ({ place: "groups", item: group, tab });
+export const brokerRoute = (address: string, tab?: string): Route => ({ place: "cluster", item: address, tab });

@@ -3,7 +3,7 @@
 import { createSignal } from "solid-js";
 import { formatRoute, parseRoute, type Route } from "./route-format.ts";
 
-export type { Place, Route } from "./route-format.ts";
+export { brokerRoute, groupRoute, type Place, type Route, topicRoute } from "./route-format.ts";
 
 const [current, setCurrent] = createSignal(parseRoute(location.hash));
 const urlRoute = (): string => formatRoute(parseRoute(location.hash));
@@ -42,7 +42,3 @@ export function updateRoute(changes: Readonly<Record<string, string | undefined>
   seen = urlRoute();
   setCurrent(parseRoute(formatRoute(next)));
 }
-
-export const topicRoute = (topic: string, tab?: string): Route => ({ place: "topics", topic, tab });
-export const groupRoute = (group: string, tab?: string): Route => ({ place: "groups", item: group, tab });
-export const brokerRoute = (address: string, tab?: string): Route => ({ place: "cluster", item: address, tab });

@@ -1,7 +1,7 @@
 // The connection to the chosen cluster: its state, and reconnection with backoff.
 
 import { type Client, ConnectionError, connect } from "skylark-mq";
-import type { Commands } from "skylark-mq/admin";
+import type { Commands, PartialResult } from "skylark-mq/admin";
 import type { Persist } from "skylark-mq/tab";
 import { type Accessor, batch, createMemo, createSignal } from "solid-js";
 import { assumedServer, type Host, probeHost, rememberedHost, rememberHost, STATIC_HOST } from "./connection/host.ts";
@@ -327,6 +327,10 @@ export function createSession(): Session {
 export function describe(error: unknown): string {
   if (error === null || error === undefined) return "";
   return error instanceof Error ? error.message : String(error);
+}
+
+export function describeFailures({ failures }: PartialResult): string {
+  return failures.map(({ server, message }) => `${server}: ${message}`).join("; ");
 }
 
 function sleep(ms: number): Promise<void> {

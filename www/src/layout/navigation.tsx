@@ -1,5 +1,6 @@
 // The links to all views. They appear in the sidebar, and in a drawer on narrow screens.
 
+import ArrowLeftRight from "lucide-solid/icons/arrow-left-right";
 import Database from "lucide-solid/icons/database";
 import FlaskConical from "lucide-solid/icons/flask-conical";
 import GraduationCap from "lucide-solid/icons/graduation-cap";
@@ -8,6 +9,7 @@ import KeyRound from "lucide-solid/icons/key-round";
 import Layers from "lucide-solid/icons/layers";
 import LayoutDashboard from "lucide-solid/icons/layout-dashboard";
 import Mail from "lucide-solid/icons/mail";
+import Network from "lucide-solid/icons/network";
 import Server from "lucide-solid/icons/server";
 import Terminal from "lucide-solid/icons/terminal";
 import Users from "lucide-solid/icons/users";
@@ -22,10 +24,12 @@ export type View = Exclude<Place, "home">;
 
 export const ICONS: Readonly<Record<View, typeof Info>> = {
   overview: LayoutDashboard,
+  map: Network,
   topics: Layers,
   groups: Users,
   messages: Mail,
   cluster: Server,
+  edges: ArrowLeftRight,
   access: KeyRound,
   learn: GraduationCap,
   lab: FlaskConical,
@@ -35,7 +39,7 @@ export const ICONS: Readonly<Record<View, typeof Info>> = {
 };
 
 const SECTIONS = [
-  ["operate", ["overview", "topics", "groups", "messages", "cluster", "access"]],
+  ["operate", ["overview", "map", "topics", "groups", "messages", "cluster", "edges", "access"]],
   ["learn", ["learn", "lab"]],
   ["advanced", ["commands", "storage"]],
 ] as const;

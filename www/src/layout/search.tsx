@@ -4,11 +4,13 @@ import Plus from "lucide-solid/icons/plus";
 import { createEffect, createMemo, createSignal, Index, type JSX } from "solid-js";
 import { Dynamic } from "solid-js/web";
 import { useCluster } from "../data/context.ts";
+import { edgeRoute } from "../data/monitor/edges.ts";
 import { poll } from "../data/poll.ts";
 import { brokerRoute, groupRoute, navigate, type Route, topicRoute } from "../data/route.ts";
 import { f } from "../i18n/index.ts";
 import { defineStrings } from "../i18n/strings.ts";
 import { Dialog } from "../ui/dialog.tsx";
+import { escapeControls } from "../ui/display.tsx";
 import { common } from "../ui/strings.ts";
 import { ICONS, type View } from "./navigation.tsx";
 import { s as layout } from "./strings.ts";
@@ -20,6 +22,7 @@ const s = defineStrings({
     view: "View",
     action: "Action",
     user: "User",
+    edge: "Edge",
     clients: "Producers and consumers",
     createTopic: "Create topic",
     createGroup: "Create consumer group",
@@ -32,6 +35,7 @@ const s = defineStrings({
     view: "页面",
     action: "操作",
     user: "用户",
+    edge: "边缘节点",
     clients: "Producer 与 Consumer",
     createTopic: "创建 Topic",
     createGroup: "创建消费者组",
@@ -47,10 +51,12 @@ const LAG = "lag backlog behind 堆积 积压";
 const DEAD_LETTERS = "dlq dead letters resend 死信 重发";
 const KEYWORDS: Readonly<Record<View, string>> = {
   overview: "overview dashboard health throughput events 概览 监控",
+  map: "live map topology diagram architecture nameserver 拓扑 架构",
   topics: "topics queues send produce 主题 队列 发送",
   groups: `consumer groups offsets reset retry 消费者组 位点 重置 重试 ${LAG} ${DEAD_LETTERS}`,
   messages: "messages query key id trace browse 消息 查询 轨迹",
   cluster: "brokers cluster raft leader master slave replication disk settings 集群 主从 磁盘 配置",
+  edges: "edges fleet bridges offline 边缘 桥接 离线",
   access: "access users acl permissions password 访问控制 用户 权限",
   learn: "lessons learn tutorial 教程 学习",
   lab: "lab simulator faults election 实验室 故障 选举",
@@ -121,6 +127,7 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
       ...monitor
         .nodes()
         .map(({ name, address }) => object(`${name} ${address}`, common().broker, brokerRoute(address))),
+      ...(monitor.edges() ?? []).map((edge) => object(escapeControls(edge.name), s().edge, edgeRoute(edge))),
       ...(users.value()?.users ?? []).map(({ user }) => object(user, s().user, { place: "access", item: user })),
     ];
   });

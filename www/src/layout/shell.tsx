@@ -16,10 +16,12 @@ import { Brand, Topbar } from "./topbar.tsx";
 
 const VIEWS: Readonly<Record<View, Component>> = {
   overview: lazy(() => import("../views/overview/index.tsx")),
+  map: lazy(() => import("../views/map/index.tsx")),
   topics: lazy(() => import("../views/topics/index.tsx")),
   groups: lazy(() => import("../views/groups/index.tsx")),
   messages: lazy(() => import("../views/messages/index.tsx")),
   cluster: lazy(() => import("../views/brokers/index.tsx")),
+  edges: lazy(() => import("../views/edges/index.tsx")),
   access: lazy(() => import("../views/access/index.tsx")),
   commands: lazy(() => import("../views/commands/index.tsx")),
   storage: lazy(() => import("../views/storage/index.tsx")),

@@ -2,6 +2,7 @@
 
 import type { PartialResult } from "skylark-mq/admin";
 import { type JSX, Show } from "solid-js";
+import { describeFailures } from "../data/session.ts";
 import { defineStrings } from "../i18n/strings.ts";
 import { Notice, UserText } from "./display.tsx";
 
@@ -17,10 +18,6 @@ const s = defineStrings({
     incomplete: (failures) => `变更未同步到所有服务器，请重新提交。${failures}`,
   },
 });
-
-export function describeFailures({ failures }: PartialResult): string {
-  return failures.map(({ server, message }) => `${server}: ${message}`).join("; ");
-}
 
 /** Throws if a change missed a server, which keeps its dialog open for another attempt. */
 export function requireComplete(result: PartialResult): void {

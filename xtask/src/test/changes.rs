@@ -57,6 +57,8 @@ const RULES: &[(&str, &str)] = &[
     ("wasm/npm/README.md", "wasm:docs"),
     ("wasm/", "wasm variants api-docs npm web:tab web:kept web:outbox"),
     ("www/src/views/access/", "page web:user-access web:users"),
+    ("www/src/views/edges/", "page web:map"),
+    ("www/src/ui/diagram/", "page web:lab web:map"),
     ("www/src/views/lessons/", "page web:learn"),
     ("www/src/views/storage/", "page web:stores"),
     ("www/src/views/", "page web:*"),

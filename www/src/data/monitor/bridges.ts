@@ -18,6 +18,11 @@ export function mergeBridges(reports: readonly Bridge[]): readonly Bridge[] {
   return [...bridges.values()].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
 }
 
+/** Returns the names of the consumer groups of bridges or edges. */
+export function bridgeGroups(bridges: readonly { readonly name: string }[]): ReadonlySet<string> {
+  return new Set(bridges.map(({ name }) => BRIDGE_GROUP_PREFIX + name));
+}
+
 /** Returns the topic with the most severe fault, if any topic has one. */
 export function worstTopic({ topics }: Bridge): BridgedTopic | undefined {
   return FAULTS.flatMap((fault) => topics.filter(({ state }) => state === fault))[0];
@@ -35,4 +40,9 @@ export function isUp({ state }: BridgedTopic): boolean {
 /** Returns the topic on this cluster, or the parent of a lite topic. */
 export function localTopic({ direction, source, destination }: BridgedTopic): string {
   return (direction === "out" ? source : destination).replace(/\/.*/, "");
+}
+
+/** Like `localTopic`, for a topic that an edge reports to this cluster. */
+export function centerTopic(topic: BridgedTopic): string {
+  return localTopic({ ...topic, direction: topic.direction === "out" ? "in" : "out" });
 }

@@ -1,8 +1,8 @@
 // Reads a cluster's state. One collector serves one cluster, across reconnections. Collecting changes nothing in it.
 
-import type { Client } from "skylark-mq";
+import type { BrokerRef, Client } from "skylark-mq";
 import type { Commands, ConsumerGroup, DeadLetterCounts } from "skylark-mq/admin";
-import { describe } from "../session.ts";
+import { describe, describeFailures } from "../session.ts";
 import { isSystemTopic } from "../system-topics.ts";
 import { infoNumber, type Reading } from "./brokers.ts";
 import { type ClusterEvent, mergeEvents } from "./events.ts";
@@ -36,6 +36,12 @@ export interface GroupState {
 const isUnsupported = (error: unknown): boolean =>
   (error as { codeName?: string }).codeName === "REQUEST_CODE_NOT_SUPPORTED";
 
+const registrationsOf = (brokers: readonly BrokerRef[]): string =>
+  brokers
+    .flatMap(({ addresses }) => addresses.map(({ id, address }) => `${id} ${address}`))
+    .sort()
+    .join();
+
 export class Collector {
   readonly history = new History();
   events: readonly ClusterEvent[] = [];
@@ -45,6 +51,9 @@ export class Collector {
   readonly #reportedAt = new Map<string, number | null>();
   /** The brokers that the page saw leave, by address. Apache's NameServer does not report them. */
   readonly #left = new Map<string, DepartedBroker>();
+  /** The functions that end the current round's wait for a broker, by address. */
+  readonly #waits = new Map<string, () => void>();
+  #registrations = "";
   #namesrvReports = true;
   #readings: readonly Reading[] = [];
   #nextTopic = 0;
@@ -53,6 +62,11 @@ export class Collector {
   /** Returns the time on the brokers' clock, which samples and events use. */
   now(): number {
     return Date.now() + this.#clockOffset;
+  }
+
+  /** Returns whether every broker has refused Skylark's own requests, as Apache's brokers do. */
+  isApache(): boolean {
+    return this.#readings.length > 0 && this.#readings.every(({ address }) => this.#reportedAt.get(address) === null);
   }
 
   size(topic: string): TopicSize | null {
@@ -65,6 +79,17 @@ export class Collector {
     this.events = mergeEvents(this.events, [event]);
   }
 
+  /**
+   * Returns whether the registered brokers have changed since the last round began. That round stops waiting for those
+   * that left, because a frozen leader would hide its successor until the request timed out.
+   */
+  async checkRegistrations(client: Client): Promise<boolean> {
+    const { brokers } = await client.admin.clusters();
+    const registered = new Set(brokers.flatMap(({ addresses }) => addresses.map(({ address }) => address)));
+    for (const [address, endWait] of this.#waits) if (!registered.has(address)) endWait();
+    return registrationsOf(brokers) !== this.#registrations;
+  }
+
   /** Reads the brokers and topics. Rejects only if the NameServer fails. */
   async collectBrokers(client: Client, commands: Promise<Commands>): Promise<BrokerState> {
     // Without the admin module, the page still shows what the client alone can read.
@@ -74,6 +99,8 @@ export class Collector {
       client.admin.topics(),
       loaded.then((commands) => commands && this.#departed(commands)),
     ]);
+    this.#registrations = registrationsOf(brokers);
+    this.#waits.clear();
     const reserved = new Set(brokers.flatMap(({ name, cluster }) => [name, cluster]));
     for (const { name } of [...this.#readings, ...this.#left.values(), ...(reported ?? [])]) reserved.add(name);
     const topics = names.map((name) => ({ name, isSystem: isSystemTopic(name, reserved) }));
@@ -128,8 +155,7 @@ export class Collector {
       }
       this.history.setLag(broker, now, lags);
     }
-    const error = failures.map(({ server, message }) => `${server}: ${message}`).join("; ");
-    return { groups, deadLetters: deadLetters.groups, error };
+    return { groups, deadLetters: deadLetters.groups, error: describeFailures({ failures }) };
   }
 
   async #departed(commands: Commands): Promise<readonly DepartedBroker[] | null> {
@@ -148,9 +174,12 @@ export class Collector {
     broker: Pick<Reading, "cluster" | "name" | "id" | "address">,
   ): Promise<{ reading: Reading; report: BrokerHistory | null }> {
     const { name, address } = broker;
+    const unregistered = new Promise<never>((_, reject) =>
+      this.#waits.set(address, () => reject(new Error(`${address} unregistered from the NameServer`))),
+    );
     let info: Reading["info"];
     try {
-      info = await client.admin.brokerInfo(address);
+      info = await Promise.race([client.admin.brokerInfo(address), unregistered]);
     } catch (error) {
       return { reading: { ...broker, info: null, error: describe(error), replication: null }, report: null };
     }
@@ -159,7 +188,8 @@ export class Collector {
     if (commands !== null && reportedAt !== null) {
       try {
         const flags = { brokerAddr: address, timestamp: reportedAt ? reportedAt - HISTORY_OVERLAP_MS : 0 };
-        report = (await commands.run("brokerHistory", flags, { note: () => undefined })) as BrokerHistory;
+        const history = commands.run("brokerHistory", flags, { note: () => undefined });
+        report = (await Promise.race([history, unregistered])) as BrokerHistory;
         this.#reportedAt.set(address, report.now);
         const events = report.events.map((event) => ({
           ...event,

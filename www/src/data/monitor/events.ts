@@ -8,10 +8,13 @@ export interface ClusterEvent extends Omit<ReportedEvent, "kind"> {
   readonly broker: string;
 }
 
+/** Events of edges have this limit separately, so that a large fleet cannot displace a failover. */
 const MAX_EVENTS = 200;
 /** Servers record the same event at slightly different times. */
 const DUPLICATE_MS = 10_000;
-const CLUSTER_WIDE = /^(topic|group|offsetReset|bridge)/;
+const CLUSTER_WIDE = /^(topic|group|offsetReset|bridge|edge)/;
+
+export const isEdgeEvent = ({ kind }: ClusterEvent): boolean => kind.startsWith("edge");
 
 function isDuplicate(a: ClusterEvent, b: ClusterEvent): boolean {
   if (a.kind !== b.kind || a.subject !== b.subject || a.detail !== b.detail) return false;
@@ -29,7 +32,9 @@ export function mergeEvents(known: readonly ClusterEvent[], added: readonly Clus
     if (index < 0) all.push(event);
     else if (event.at < (all[index]?.at ?? 0)) all[index] = event;
   }
-  return all.every((event, index) => event === known[index])
-    ? known
-    : all.sort((a, b) => b.at - a.at).slice(0, MAX_EVENTS);
+  if (all.every((event, index) => event === known[index])) return known;
+  const counts = { edge: 0, other: 0 };
+  return all
+    .sort((a, b) => b.at - a.at)
+    .filter((event) => ++counts[isEdgeEvent(event) ? "edge" : "other"] <= MAX_EVENTS);
 }

@@ -5,11 +5,12 @@ import type { ConsumerGroup } from "skylark-mq/admin";
 import { type Accessor, createEffect, createMemo, createSignal, on, onCleanup } from "solid-js";
 import { isAuthenticationError } from "../connection/server.ts";
 import { repeat } from "../poll.ts";
-import { describe, type Session } from "../session.ts";
+import { describe, describeFailures, type Session } from "../session.ts";
 import { mergeBridges } from "./bridges.ts";
 import { type BrokerNode, type ReplicaSet, replicaSets } from "./brokers.ts";
 import { type BrokerState, Collector, type GroupState } from "./collector.ts";
 import { type Diagnosis, diagnose } from "./diagnosis.ts";
+import { addRates, type EdgeSummary } from "./edges.ts";
 import type { ClusterEvent } from "./events.ts";
 import { type History, INTERVAL_MS, mean, type SeriesKey, sum } from "./history.ts";
 import { findIssues, type Issue } from "./issues.ts";
@@ -45,6 +46,10 @@ export interface Monitor {
   readonly replicaSets: Accessor<readonly ReplicaSet[]>;
   readonly nodes: Accessor<readonly BrokerNode[]>;
   readonly bridges: Accessor<readonly Bridge[]>;
+  /** The edges that report to this cluster, sorted by name. Null until they have been read. */
+  readonly edges: Accessor<readonly EdgeSummary[] | null>;
+  /** Why some or all edges are missing, or "". */
+  readonly edgesError: Accessor<string>;
   /** All topics, system topics included, sorted by name. */
   readonly topics: Accessor<readonly TopicSummary[]>;
   /** The consumer groups, sorted by name. Null until they have been read. */
@@ -64,6 +69,8 @@ export interface Monitor {
   now(): number;
   /** Polls now. Call it after a change. */
   refresh(): void;
+  /** Sends one request to the NameServer, and polls the brokers now if one has joined, left or changed its role. */
+  checkRegistrations(): Promise<void>;
   /** Restarts a group's rate and trend. Call it after resetting the group's offsets. */
   noteReset(group: string, topic: string): void;
   /** Stops listing a broker that is down, in this browser, until it registers again. */
@@ -71,6 +78,9 @@ export interface Monitor {
 }
 
 const POLL_MS = 2_000;
+const EDGES_POLL_MS = 5_000;
+/** Each broker sends about 600 bytes per edge, so this pause per report limits the traffic to about 150 kB/s. */
+const PAUSE_PER_REPORT_MS = 4;
 /** The number of failed polls in a row after which the session reconnects. */
 const MAX_FAILURES = 3;
 const OVERDUE_MS = 10_000;
@@ -85,16 +95,20 @@ export function createMonitor(session: Session): Monitor {
   const [brokerState, setBrokerState] = createSignal<BrokerState | null>(null);
   const [groupState, setGroupState] = createSignal<GroupState | null>(null);
   const [groupsError, setGroupsError] = createSignal("");
+  const [edges, setEdges] = createSignal<readonly EdgeSummary[] | null>(null);
+  const [edgesError, setEdgesError] = createSignal("");
   const [dismissed, setDismissed] = createSignal(localStorage.getItem(DISMISSED_KEY)?.split(" ") ?? []);
   const [refusal, setRefusal] = createSignal("");
   const [overdue, setOverdue] = createSignal<readonly { readonly at: number }[]>([]);
-  let triggers: readonly (() => void)[] = [];
+  let triggers: Partial<Record<"brokers" | "groups" | "edges", () => void>> = {};
 
   createEffect(
     on(collector, () => {
       setBrokerState(null);
       setGroupState(null);
       setGroupsError("");
+      setEdges(null);
+      setEdgesError("");
       setRefusal("");
     }),
   );
@@ -129,6 +143,19 @@ export function createMonitor(session: Session): Monitor {
           if (!signal.aborted) setGroupsError(describe(error));
         }
       };
+      const pollEdges = async (): Promise<void> => {
+        try {
+          const { operator } = await session.commands("monitor");
+          const list = current.isApache() ? { edges: [], failures: [] } : await operator.listEdges({ signal });
+          if (signal.aborted) return;
+          setEdges((previous) => addRates(list.edges, previous ?? []));
+          setEdgesError(describeFailures(list));
+        } catch (error) {
+          if (!signal.aborted) setEdgesError(describe(error));
+        }
+      };
+      const edgesInterval = (): number =>
+        Math.max(EDGES_POLL_MS, PAUSE_PER_REPORT_MS * (edges() ?? []).flatMap(({ brokers }) => brokers).length);
       const watched = (task: () => Promise<void>) => async (): Promise<void> => {
         const run = { at: current.now() };
         const timer = setTimeout(() => signal.aborted || setOverdue((all) => [...all, run]), OVERDUE_MS);
@@ -136,7 +163,11 @@ export function createMonitor(session: Session): Monitor {
         clearTimeout(timer);
         setOverdue((all) => (all.includes(run) ? all.filter((other) => other !== run) : all));
       };
-      triggers = [pollBrokers, pollGroups].map((task) => repeat(watched(task), POLL_MS, signal));
+      triggers = {
+        brokers: repeat(watched(pollBrokers), POLL_MS, signal),
+        groups: repeat(watched(pollGroups), POLL_MS, signal),
+        edges: repeat(pollEdges, edgesInterval, signal),
+      };
     }),
   );
 
@@ -202,7 +233,7 @@ export function createMonitor(session: Session): Monitor {
   });
 
   const refresh = (): void => {
-    for (const trigger of triggers) trigger();
+    for (const trigger of Object.values(triggers)) trigger();
   };
   return {
     ready: createMemo(() => brokerState() !== null),
@@ -210,6 +241,8 @@ export function createMonitor(session: Session): Monitor {
     staleSince: () => overdue()[0]?.at ?? null,
     replicaSets: sets,
     bridges,
+    edges,
+    edgesError,
     nodes: createMemo(() => sets().flatMap(({ nodes }) => nodes)),
     topics,
     groups,
@@ -217,7 +250,7 @@ export function createMonitor(session: Session): Monitor {
     issues: createMemo(() =>
       brokerState() === null
         ? []
-        : findIssues(sets(), groups() ?? [], groupsError(), bridges(), brokerState()?.readings),
+        : findIssues(sets(), groups() ?? [], groupsError(), bridges(), brokerState()?.readings, edges() ?? []),
     ),
     events,
     history,
@@ -225,6 +258,10 @@ export function createMonitor(session: Session): Monitor {
     rate,
     now: () => polled().now(),
     refresh,
+    async checkRegistrations() {
+      const client = session.client();
+      if (client !== null && (await collector().checkRegistrations(client))) triggers.brokers?.();
+    },
     noteReset(group, topic) {
       collector().history.restartCounters(`group:${group} `);
       collector().addEvent({ at: collector().now(), kind: "offsetReset", broker: "", subject: group, detail: topic });

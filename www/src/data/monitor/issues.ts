@@ -1,7 +1,9 @@
 // Decides what needs an operator's attention.
 
-import { BRIDGE_GROUP_PREFIX, worstTopic } from "./bridges.ts";
+import type { Edge } from "skylark-mq/admin";
+import { bridgeGroups, worstTopic } from "./bridges.ts";
 import { type BrokerNode, quorum, type Reading, type ReplicaSet } from "./brokers.ts";
+import { EDGE_TONES } from "./edges.ts";
 import type { GroupSummary } from "./index.ts";
 import type { Bridge, BridgedTopic, Loss } from "./reports.ts";
 
@@ -14,6 +16,7 @@ export type Issue = { readonly severity: "bad" | "warn" } & (
   | { readonly kind: "noMaster"; readonly set: ReplicaSet }
   | { readonly kind: "down" | "unreachable" | "disk" | "logFull"; readonly set: ReplicaSet; readonly node: BrokerNode }
   | { readonly kind: "bridge"; readonly bridge: Bridge; readonly topic: BridgedTopic }
+  | { readonly kind: "edges"; readonly health: "offline" | "failing" | "behind"; readonly edges: readonly Edge[] }
   | { readonly kind: "loss"; readonly broker: Reading; readonly loss: Loss }
   | { readonly kind: "lag" | "deadLetters" | "conflict"; readonly group: GroupSummary }
 );
@@ -25,6 +28,7 @@ export function findIssues(
   groupsError: string,
   bridges: readonly Bridge[],
   readings: readonly Reading[] = [],
+  edges: readonly Edge[] = [],
 ): readonly Issue[] {
   const issues: Issue[] = sets.length === 0 ? [{ kind: "noBrokers", severity: "bad" }] : [];
   for (const set of sets) {
@@ -48,10 +52,14 @@ export function findIssues(
     const topic = worstTopic(bridge);
     if (topic !== undefined) issues.push({ kind: "bridge", severity: "warn", bridge, topic });
   }
+  for (const health of ["offline", "failing", "behind"] as const) {
+    const affected = edges.filter((edge) => edge.health === health);
+    if (affected.length > 0) issues.push({ kind: "edges", severity: EDGE_TONES[health], health, edges: affected });
+  }
+  // A bridge's own state explains the lag of its group.
+  const reported = bridgeGroups([...bridges, ...edges]);
   for (const group of groups) {
-    // A bridge's own state explains the lag of its group.
-    const isReported = bridges.some(({ name }) => group.group === BRIDGE_GROUP_PREFIX + name);
-    if (group.diagnosis.isLagging && !isReported) issues.push({ kind: "lag", severity: "warn", group });
+    if (group.diagnosis.isLagging && !reported.has(group.group)) issues.push({ kind: "lag", severity: "warn", group });
     if (group.conflict !== null) issues.push({ kind: "conflict", severity: "warn", group });
     if (group.deadLetters > 0) issues.push({ kind: "deadLetters", severity: "warn", group });
   }

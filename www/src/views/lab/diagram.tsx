@@ -1,15 +1,16 @@
 // The diagram of a simulated cluster: nodes, links and traffic. Selecting a node opens its fault popover.
 
-import { createEffect, createMemo, createSignal, For, type JSX, on, onCleanup, onMount, Show } from "solid-js";
+import { createEffect, createMemo, createSignal, For, type JSX, on, Show } from "solid-js";
 import type { LabState } from "../../lab/engine.ts";
 import type { Player } from "../../lab/player.ts";
+import { createSize, moveFocus, place } from "../../ui/diagram/parts.tsx";
+import { createRouter } from "../../ui/diagram/routing.ts";
 import { nodeNames } from "./describe.ts";
 import { FaultPopover } from "./faults.tsx";
 import { type Highlight, nodeHighlightOf } from "./highlight.ts";
 import { layOut } from "./layout.ts";
 import { Links } from "./links.tsx";
 import { NodeCard } from "./node.tsx";
-import { createRouter } from "./routing.ts";
 import { text } from "./strings.ts";
 import { isolatedNodes } from "./topology.ts";
 import { Traffic } from "./traffic.tsx";
@@ -23,17 +24,9 @@ export function Diagram(props: {
   readonly highlight?: Highlight | null | undefined;
 }): JSX.Element {
   let frame!: HTMLDivElement;
-  const [size, setSize] = createSignal({ width: 0, height: 0 });
+  const size = createSize(() => frame);
   const [open, setOpen] = createSignal<{ readonly id: number; readonly anchor: HTMLElement } | null>(null);
   const [focused, setFocused] = createSignal<number | null>(null);
-  onMount(() => {
-    const measure = (): void => void setSize({ width: frame.offsetWidth, height: frame.clientHeight });
-    // The layout can change the height, which must not happen while the observer's callback runs.
-    const observer = new ResizeObserver(() => requestAnimationFrame(measure));
-    measure();
-    observer.observe(frame);
-    onCleanup(() => observer.disconnect());
-  });
 
   // The nodes of the latest state whose set of nodes differs from the one before.
   const members = createMemo(() => props.state.nodes, undefined, {
@@ -43,7 +36,7 @@ export function Diagram(props: {
   const order = createMemo(() => KIND_ORDER.flatMap((kind) => members().filter((node) => node.kind === kind)));
   const names = createMemo(() => nodeNames({ nodes: members() }));
   const layout = createMemo(() => layOut(members(), size()));
-  const router = createMemo(() => createRouter(layout()));
+  const router = createMemo(() => createRouter(layout().boxes));
   const height = (): number => (layout().isNarrow ? layout().height : Math.max(layout().height, size().height));
   const isolated = createMemo(() => isolatedNodes(props.state));
   const tabStop = createMemo(() => order().find(({ node }) => node === focused())?.node ?? order()[0]?.node);
@@ -54,44 +47,21 @@ export function Diagram(props: {
     const anchor = buttonOf(id);
     setOpen(anchor === null || open()?.id === id ? null : { id, anchor });
   };
-  const onKeyDown = (event: KeyboardEvent): void => {
-    const at = order().findIndex(({ node }) => buttonOf(node) === event.target);
-    const moves: Readonly<Record<string, number>> = {
-      ArrowRight: at + 1,
-      ArrowDown: at + 1,
-      ArrowLeft: at - 1,
-      ArrowUp: at - 1,
-      Home: 0,
-      End: -1,
-    };
-    const to = moves[event.key];
-    if (at < 0 || to === undefined) return;
-    event.preventDefault();
-    buttonOf(order().at(to % order().length)?.node)?.focus();
-  };
 
   return (
     <div class="lab-map" ref={frame} data-testid="lab-map" data-narrow={layout().isNarrow ? "" : undefined}>
       <div
-        class="lab-scene"
+        class="diagram-scene"
         style={{ height: `${height()}px` }}
         role="toolbar"
         aria-label={text().diagram}
-        onKeyDown={onKeyDown}
+        onKeyDown={moveFocus}
       >
         <For each={SITES}>
           {(site) => (
             <Show when={layout().sites?.[site]}>
               {(area) => (
-                <div
-                  class="lab-site"
-                  style={{
-                    left: `${area().x}px`,
-                    top: `${area().y}px`,
-                    width: `${area().width}px`,
-                    height: `${area().height}px`,
-                  }}
-                >
+                <div class="diagram-site" style={place(area())}>
                   {text().bridge.sites[site]}
                 </div>
               )}

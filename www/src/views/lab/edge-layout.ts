@@ -2,7 +2,8 @@
 // the bridge's links cross the gap between them.
 
 import type { Kind, LabNode, Site } from "../../lab/engine.ts";
-import type { Area, Box, Layout, Size } from "./layout.ts";
+import type { Area, Box, Size } from "../../ui/diagram/geometry.ts";
+import type { Layout } from "./layout.ts";
 
 /** A node's position within its site, from 0 to 1 on both axes. */
 type Slots = Readonly<Record<Site, Partial<Record<Kind, readonly [x: number, y: number]>>>>;

@@ -5,6 +5,7 @@ import SlidersHorizontal from "lucide-solid/icons/sliders-horizontal";
 import { createEffect, createMemo, createSignal, For, type JSX, on, onCleanup, Show } from "solid-js";
 import { route, updateRoute } from "../../data/route.ts";
 import { CLUSTERS, type ClusterName, promised } from "../../lab/clusters.ts";
+import { parseTopology } from "../../lab/from-map.ts";
 import { createPlayer, type Player } from "../../lab/player.ts";
 import { read, type Settings, type Shared, write } from "../../lab/run.ts";
 import { SETUP_COMMANDS, startCluster } from "../../lab/start.ts";
@@ -30,6 +31,9 @@ export default function LabView(): JSX.Element {
   /** The `run` parameter that this view last wrote, and therefore must not load. */
   let written: string | undefined | null = null;
 
+  const topology = createMemo(() => route().topology);
+  const fromMap = createMemo(() => parseTopology(topology() ?? ""));
+
   const save = (run: string | undefined): void => {
     written = run;
     if (route().place === "lab") updateRoute({ run });
@@ -38,19 +42,24 @@ export default function LabView(): JSX.Element {
     setLink(null);
     void startCluster(player, settings, RATE, WARM_UP_MS);
     save(undefined);
+    updateRoute({ topology: undefined });
   };
   const load = (run: string | undefined): void => {
     if (run === written || route().place !== "lab") return;
     const [opened, resumed] = [run === undefined ? null : read(run), suspended];
     [suspended, written] = [null, run];
+    const copied = fromMap();
     if (opened !== null) {
       player.play(false);
       void player.begin(opened.run, opened.time).then(() => setLink(opened));
+    } else if (copied !== null && run === undefined) {
+      void startCluster(player, copied.settings, RATE, WARM_UP_MS);
     } else if (resumed !== null && run === undefined) {
       void player.begin(resumed.run, resumed.time).then(() => player.play(true));
     } else {
+      const isInvalid = (run ?? topology()) !== undefined;
       start(CLUSTERS.raft);
-      if (run !== undefined) setLink("invalid");
+      if (isInvalid) setLink("invalid");
     }
   };
   createEffect(
@@ -121,6 +130,13 @@ export default function LabView(): JSX.Element {
         notes={
           <>
             <LinkStatus player={player} link={link()} />
+            <Show when={fromMap()}>
+              {(copied) => (
+                <p class="lab-link-status" data-testid="lab-from-map" data-same={!copied().isReduced}>
+                  {text().fromMap[copied().isReduced ? "reduced" : "same"]}
+                </p>
+              )}
+            </Show>
             <p>{text().intro}</p>
             <Show when={promised(player.run().settings) === "majority"}>
               <p class="lab-tip">{text().slowMotion}</p>

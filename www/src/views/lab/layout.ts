@@ -5,30 +5,9 @@
 // does not fit, the layout is taller than requested.
 
 import type { Kind, LabNode, Site } from "../../lab/engine.ts";
+import { type Area, type Box, extent, fitting, type Shape, type Size, slotsOf } from "../../ui/diagram/geometry.ts";
 import { layOutSites } from "./edge-layout.ts";
 import { replicaGroups } from "./topology.ts";
-
-export interface Point {
-  readonly x: number;
-  readonly y: number;
-}
-
-export interface Size {
-  readonly width: number;
-  readonly height: number;
-}
-
-/** A rectangle, given by its top left corner. */
-export interface Area extends Point, Size {}
-
-interface Shape extends Size {
-  readonly detail: "full" | "brief" | "dot";
-  /** The minimum distance to a neighbor. */
-  readonly gap: number;
-}
-
-/** A node's box, given by its center. */
-export interface Box extends Point, Shape {}
 
 export interface Layout {
   readonly boxes: ReadonlyMap<number, Box>;
@@ -221,26 +200,4 @@ function placeGroups(groups: Groups, area: Area, fullShapes: readonly Shape[]): 
       return [id, { ...shape, x: x + slot.x * span.x, y: y + slot.y * span.y }];
     });
   });
-}
-
-/** Returns the positions of a group's replicas relative to the center of its cell, from -0.5 to 0.5. */
-function slotsOf(replicas: number): readonly Point[] {
-  const [top, left, right] = [
-    { x: 0, y: -0.5 },
-    { x: -0.5, y: 0.5 },
-    { x: 0.5, y: 0.5 },
-  ];
-  if (replicas === 1) return [{ x: 0, y: 0 }];
-  if (replicas === 2) return [top, { x: 0, y: 0.5 }];
-  if (replicas === 3) return [top, left, right];
-  return [top, { x: -0.5, y: 0 }, { x: 0.5, y: 0 }, left, right].slice(0, replicas);
-}
-
-/** Returns how many items fit in `space`, but at least one. */
-function fitting(space: number, length: number, gap: number): number {
-  return Math.max(1, Math.floor((space + gap) / (length + gap)));
-}
-
-function extent(count: number, length: number, gap: number): number {
-  return count * (length + gap) - gap;
 }

@@ -63,7 +63,7 @@ export function Legend(props: { readonly player: Player; readonly state: LabStat
   const hasFault = (fault: string): boolean => props.state.broken.some(([, , kind]) => kind === fault);
 
   return (
-    <ul class="lab-legend" aria-label={text().legend.label}>
+    <ul class="diagram-legend" aria-label={text().legend.label}>
       <For each={MOVES.filter(occurs)}>
         {(kind) => (
           <li>

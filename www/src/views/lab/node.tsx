@@ -1,19 +1,14 @@
 // One node of the diagram. A broker shows its role and its log, and a Raft node also its term and election timer.
 
-import ArrowLeftRight from "lucide-solid/icons/arrow-left-right";
-import Database from "lucide-solid/icons/database";
-import Inbox from "lucide-solid/icons/inbox";
-import Send from "lucide-solid/icons/send";
-import Signpost from "lucide-solid/icons/signpost";
 import { createMemo, Index, type JSX, Match, Show, Switch } from "solid-js";
 import { f } from "../../i18n/index.ts";
 import type { LabNode, LabState, RaftState } from "../../lab/engine.ts";
+import { areaOf, type Box } from "../../ui/diagram/geometry.ts";
+import { Dial, ICONS, NodeText, place } from "../../ui/diagram/parts.tsx";
 import { describeFaults, describeLoad } from "./describe.ts";
-import type { Box } from "./layout.ts";
 import { text } from "./strings.ts";
 import { logCells, newestIndex, raftOf, replicasOf, roleOf } from "./topology.ts";
 
-const ICONS = { namesrv: Signpost, broker: Database, producer: Send, consumer: Inbox, bridge: ArrowLeftRight } as const;
 /** The number of colors that lab.css defines for terms. */
 const TERM_COLORS = 4;
 /** The width of a log entry's cell, with its gap, in pixels. */
@@ -43,13 +38,8 @@ export function NodeCard(props: {
   return (
     <button
       type="button"
-      class="lab-node"
-      style={{
-        left: `${Math.round(props.box.x - props.box.width / 2)}px`,
-        top: `${Math.round(props.box.y - props.box.height / 2)}px`,
-        width: `${props.box.width}px`,
-        height: `${props.box.height}px`,
-      }}
+      class="diagram-node"
+      style={place(areaOf(props.box))}
       data-node={props.node.node}
       data-kind={props.node.kind}
       data-detail={detail()}
@@ -69,20 +59,16 @@ export function NodeCard(props: {
           <Icon size={12} aria-hidden="true" />
         </Match>
         <Match when={props.node.kind !== "broker"}>
-          <Icon class="lab-node-icon" size={16} aria-hidden="true" />
-          <span class="lab-node-text">
-            <b>{props.name}</b>
-            <span class="lab-node-note">{faults() || describeLoad(props.node)}</span>
-          </span>
+          <NodeText icon={Icon} name={props.name} note={faults() || describeLoad(props.node)} />
         </Match>
         <Match when={true}>
-          <span class="lab-node-head">
-            <Show when={raftOf(props.node)} fallback={<Icon class="lab-node-icon" size={22} aria-hidden="true" />}>
+          <span class="diagram-node-head">
+            <Show when={raftOf(props.node)} fallback={<Icon class="diagram-node-icon" size={22} aria-hidden="true" />}>
               {(raft) => <TermDial raft={raft()} isRunning={props.node.runs} />}
             </Show>
-            <span class="lab-node-text">
+            <span class="diagram-node-text">
               <b>{props.name}</b>
-              <span class="lab-role">{props.node.runs ? roleName() : text().node.down}</span>
+              <span class="diagram-role">{props.node.runs ? roleName() : text().node.down}</span>
             </span>
           </span>
           <Show when={detail() === "full"}>
@@ -92,7 +78,7 @@ export function NodeCard(props: {
               )}
             </Show>
             <Show when={props.node.runs && faults()}>
-              <span class="lab-node-fault">{faults()}</span>
+              <span class="diagram-node-fault">{faults()}</span>
             </Show>
           </Show>
         </Match>
@@ -108,22 +94,7 @@ function TermDial(props: { readonly raft: RaftState; readonly isRunning: boolean
     if (!props.isRunning) return 0;
     return role === "leader" ? 100 : Math.max(0, Math.round(100 - (100 * elapsed) / timeout));
   };
-  return (
-    <span class="lab-dial">
-      <svg viewBox="0 0 40 40" aria-hidden="true">
-        <circle cx="20" cy="20" r="18" />
-        <circle
-          cx="20"
-          cy="20"
-          r="18"
-          pathLength="100"
-          data-timer={remaining()}
-          stroke-dashoffset={100 - remaining()}
-        />
-      </svg>
-      <small>{text().node.term}</small> <b data-term>{props.raft.term}</b>{" "}
-    </span>
-  );
+  return <Dial label={text().node.term} term={props.raft.term} filled={remaining()} />;
 }
 
 /** The node's entries at the indexes where the group's newest log ends, so that the bars of a group line up. */
@@ -148,7 +119,7 @@ function RaftLog(props: { readonly raft: RaftState; readonly end: number; readon
           )}
         </Index>
       </span>
-      <span class="lab-node-figures">
+      <span class="diagram-node-figures">
         <span>{text().node.index(f().count(props.raft.last))}</span>
         <span classList={{ "lab-lagging": note() !== "" }}>
           {note() || text().node.commit(f().count(props.raft.commit))}
@@ -170,7 +141,7 @@ function ByteLog(props: { readonly state: LabState; readonly node: LabNode }): J
         <i style={{ width: width(endOf(props.node)) }} />
         <i style={{ width: width((props.node.final ?? props.node).flushed ?? 0) }} />
       </span>
-      <span class="lab-node-figures">
+      <span class="diagram-node-figures">
         <span>{text().node.log(f().bytes(endOf(props.node)))}</span>
         {/* A healthy slave is often one message behind, which would make the figure flicker. */}
         <Show when={behind() > 2048}>

@@ -117,6 +117,11 @@ export const en = {
     repair: "Recovery",
     election: "Election",
   },
+  fromMap: {
+    same: "This simulation has the topology of your cluster. Faults here do not affect your cluster.",
+    reduced:
+      "This simulation is a smaller version of your cluster, which exceeds the Lab's limits. Faults here do not affect your cluster.",
+  },
   share: {
     open: "Share",
     title: "Share this moment",

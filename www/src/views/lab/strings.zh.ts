@@ -105,6 +105,10 @@ export const zh: typeof en = {
     repair: "恢复",
     election: "选举",
   },
+  fromMap: {
+    same: "此模拟集群与你的集群拓扑相同。在这里注入故障不会影响真实集群。",
+    reduced: "你的集群超出了实验室的规模上限，此模拟集群是它的缩小版。在这里注入故障不会影响真实集群。",
+  },
   share: {
     open: "分享",
     title: "分享当前时刻",

@@ -16,8 +16,10 @@ import { Loading, ToneIcon, UserText } from "../../ui/display.tsx";
 import { Card } from "../../ui/page.tsx";
 import { describeAvailability } from "../brokers/strings.ts";
 import { s } from "./strings.ts";
+import "./overview.css";
 
 const COLLAPSED = 4;
+const EDGES_NAMED = 10;
 
 interface Entry {
   readonly title: string;
@@ -75,6 +77,12 @@ function describeIssue(issue: Issue, now: number, session: Session): Entry {
       const title = words.bridge(bridge.name, s().bridge.states[topic.state]);
       const text = topic.state === "stopped" ? words.bridgeStoppedText : (topic.error ?? null);
       return { title, text: [text], to: topicRoute(localTopic(topic)) };
+    }
+    case "edges": {
+      const { health, edges } = issue;
+      const names = edges.slice(0, EDGES_NAMED).map(({ name }) => name);
+      const text = [names.join(", "), edges.length > EDGES_NAMED && "…"];
+      return { title: words.edges[health](edges.length), text, to: { place: "edges", health } };
     }
     case "lag": {
       const { group, lag, diagnosis } = issue.group;

@@ -3,10 +3,10 @@
 import { Index, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import { causeOf, isUp, localTopic } from "../../data/monitor/bridges.ts";
-import type { BridgedTopic } from "../../data/monitor/reports.ts";
+import type { Bridge, BridgedTopic } from "../../data/monitor/reports.ts";
 import { href, topicRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
-import { Badge, UserText } from "../../ui/display.tsx";
+import { Badge, escapeControls, UserText } from "../../ui/display.tsx";
 import { Card } from "../../ui/page.tsx";
 import { type Column, DataTable } from "../../ui/table.tsx";
 import { s } from "./strings.ts";
@@ -17,18 +17,20 @@ function countColumn(id: "copied" | "deadLettered" | "lost"): Column<BridgedTopi
   return { id, header: () => words()[id], cell: (row) => <>{f().count(row()[id])}</>, numeric: true, optional: true };
 }
 
-const columns: readonly Column<BridgedTopic>[] = [
+const columns = (topicOf: (topic: BridgedTopic) => string): readonly Column<BridgedTopic>[] => [
   {
     id: "topic",
     header: () => words().topic,
     cell: (row) => (
       <>
-        <a href={href(topicRoute(localTopic(row())))}>
-          {row().source === row().destination ? row().source : `${row().source} → ${row().destination}`}
+        <a href={href(topicRoute(topicOf(row())))}>
+          <UserText
+            text={row().source === row().destination ? row().source : `${row().source} → ${row().destination}`}
+          />
         </a>
         <Show when={row().error}>
           {(error) => (
-            <p class="muted bridge-error" title={error()}>
+            <p class="muted bridge-error" title={escapeControls(error())}>
               {words().lastError} <UserText text={causeOf(error())} />
             </p>
           )}
@@ -70,16 +72,26 @@ export default function Bridges(): JSX.Element {
     <Index each={monitor.bridges()}>
       {(bridge) => (
         <Card title={words().title(bridge().name)} actions={<span class="muted">{bridge().remote}</span>} flush>
-          <DataTable
-            label={words().topicsOf(bridge().name)}
-            columns={columns}
-            rows={bridge().topics}
-            id={({ direction, source, destination }) => `${direction} ${source}:${destination}`}
-            pageSize={10}
-            testid="bridge"
-          />
+          <BridgedTopics bridge={bridge()} topicOf={localTopic} />
         </Card>
       )}
     </Index>
+  );
+}
+
+export function BridgedTopics(props: {
+  readonly bridge: Pick<Bridge, "name" | "topics">;
+  /** Returns the topic that a row links to. */
+  readonly topicOf: (topic: BridgedTopic) => string;
+}): JSX.Element {
+  return (
+    <DataTable
+      label={words().topicsOf(props.bridge.name)}
+      columns={columns(props.topicOf)}
+      rows={props.bridge.topics}
+      id={({ direction, source, destination }) => `${direction} ${source}:${destination}`}
+      pageSize={10}
+      testid="bridge"
+    />
   );
 }

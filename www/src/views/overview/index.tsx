@@ -3,15 +3,17 @@
 import Sparkles from "lucide-solid/icons/sparkles";
 import { createMemo, Index, type JSX, lazy, Show, Suspense } from "solid-js";
 import { useCluster } from "../../data/context.ts";
+import { isEdgeEvent } from "../../data/monitor/events.ts";
 import { groupRoute, href, type Route, topicRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
-import { EmptyState, Stat, UserText } from "../../ui/display.tsx";
-import { describeEvent } from "../../ui/events.ts";
+import { EmptyState, Stat } from "../../ui/display.tsx";
 import { Card, Page } from "../../ui/page.tsx";
 import { RangePicker } from "../../ui/range.tsx";
 import { type SeriesColor, Sparkline } from "../../ui/sparkline.tsx";
 import { common } from "../../ui/strings.ts";
+import { MapLink } from "../map/link.tsx";
 import { Attention } from "./attention.tsx";
+import { Events } from "./events.tsx";
 import { s } from "./strings.ts";
 import "./overview.css";
 
@@ -49,7 +51,15 @@ export default function Overview(): JSX.Element {
       }));
   const viewAll = (to: Route): JSX.Element => <a href={href(to)}>{s().viewAll}</a>;
   return (
-    <Page title={s().title} actions={<RangePicker />}>
+    <Page
+      title={s().title}
+      actions={
+        <>
+          <MapLink primary />
+          <RangePicker />
+        </>
+      }
+    >
       <Show when={isEmpty()}>
         <GettingStarted />
       </Show>
@@ -71,7 +81,12 @@ export default function Overview(): JSX.Element {
           <Ranking entries={topGroups()} color="lag" empty={monitor.groups() ? s().noGroups : "–"} />
         </Card>
         <Card title={s().events} flush testid="events">
-          <Events />
+          <Events
+            events={monitor
+              .events()
+              .filter((event) => !isEdgeEvent(event))
+              .slice(0, MAX_EVENTS)}
+          />
         </Card>
       </div>
     </Page>
@@ -190,24 +205,6 @@ function Ranking(props: {
           )}
         </Index>
       </ul>
-    </Show>
-  );
-}
-
-function Events(): JSX.Element {
-  const { monitor } = useCluster();
-  return (
-    <Show when={monitor.events().length > 0} fallback={<p class="loading">{s().noEvents}</p>}>
-      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll the list. */}
-      <ol class="events" tabindex="0" aria-label={s().events}>
-        <Index each={monitor.events().slice(0, MAX_EVENTS)}>
-          {(event) => (
-            <li>
-              <time>{f().moment(event().at, monitor.now())}</time> <UserText text={describeEvent(event())} />
-            </li>
-          )}
-        </Index>
-      </ol>
     </Show>
   );
 }

@@ -55,6 +55,11 @@ export const s = defineStrings({
     },
     issues: {
       bridge: (name: string, state: string): string => `Bridge ${name} is not copying (${state.toLowerCase()})`,
+      edges: {
+        offline: (count: number): string => `${plural(count, "edge is", "edges are")} offline`,
+        failing: (count: number): string => `${plural(count, "edge is", "edges are")} failing`,
+        behind: (count: number): string => `${plural(count, "edge is", "edges are")} lagging`,
+      },
       bridgeStoppedText: "The broker keeps its unsent messages. Start the bridge, or remove it.",
       logFull: (node: string): string => `The log of ${node} is full`,
       logFullText: "The broker refuses messages. Let the bridge catch up, or raise maxLogBytes.",
@@ -145,6 +150,11 @@ export const s = defineStrings({
     issues: {
       bridge: (name, state) => `桥接 ${name} 已停止复制（${state}）`,
       bridgeStoppedText: "Broker 会保留尚未发出的消息。请启动或移除该桥接。",
+      edges: {
+        offline: (count) => `${count} 个边缘节点离线`,
+        failing: (count) => `${count} 个边缘节点复制失败`,
+        behind: (count) => `${count} 个边缘节点有堆积`,
+      },
       logFull: (node) => `${node} 的日志已满`,
       logFullText: "Broker 正在拒绝写入。请等待桥接发出堆积的消息，或调大 maxLogBytes。",
       loss: (who, count, topic) => `${who} 丢失了${topic && ` ${topic} 的`} ${count.toLocaleString("zh-CN")} 条消息`,

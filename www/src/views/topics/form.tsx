@@ -4,10 +4,10 @@ import type { ChangeResult, TopicQueue, TopicSettings } from "skylark-mq/admin";
 import { For, type JSX, Show } from "solid-js";
 import type { Cluster } from "../../data/context.ts";
 import { delay } from "../../data/delay.ts";
+import { describeFailures } from "../../data/session.ts";
 import type { Word } from "../../data/shell.ts";
 import { option } from "../../ui/cli-words.ts";
 import { Field } from "../../ui/form.tsx";
-import { describeFailures } from "../../ui/partial.tsx";
 import { s } from "./strings.ts";
 
 const MAX_QUEUES = 65_535;

@@ -20,6 +20,7 @@ import { PartialNotice } from "../../ui/partial.tsx";
 import { chartRange, RangePicker } from "../../ui/range.tsx";
 import { Sparkline } from "../../ui/sparkline.tsx";
 import { common } from "../../ui/strings.ts";
+import { MapLink } from "../map/link.tsx";
 import { MessageBrowser } from "../messages/browser.tsx";
 import { DeleteDialog } from "./delete.tsx";
 import { EditDialog } from "./edit.tsx";
@@ -69,6 +70,7 @@ export function TopicPage(props: { readonly topic: string }): JSX.Element {
       <button type="button" class="primary" data-testid="send" onClick={open("send")}>
         <Send size={15} /> {s().send}
       </button>
+      <MapLink topic={topic} />
       <button type="button" data-testid="edit" onClick={open("edit")}>
         <Pencil size={15} /> {s().edit}
       </button>

@@ -1,6 +1,6 @@
-// Routes the links of the diagram. A link bends around a node in its way, because it would seem to end there.
+// Routes the links of a diagram. A link bends around a node in its way, because it would seem to end there.
 
-import type { Box, Layout, Point } from "./layout.ts";
+import type { Box, Point } from "./geometry.ts";
 
 /** A quadratic Bézier curve between the borders of two boxes. */
 export interface Curve {
@@ -19,7 +19,7 @@ const MAX_ROUTED_NODES = 20;
 const CLEARANCE = 8;
 const PROBES = Array.from({ length: 23 }, (_, index) => (index + 1) / 24);
 
-export function createRouter({ boxes }: Layout): Router {
+export function createRouter(boxes: ReadonlyMap<number, Box>): Router {
   const curves = new Map<string, Curve>();
   const all = [...boxes.values()];
   const right = Math.max(...all.map(({ x, width }) => x + width / 2));
@@ -42,6 +42,30 @@ export function createRouter({ boxes }: Layout): Router {
   };
 }
 
+/** Returns the curves of a line along `points` whose corners are rounded with at most `radius`. */
+export function roundedLine(points: readonly Point[], radius: number): readonly Curve[] {
+  const toward = (from: Point, to: Point, length = radius): Point => {
+    const part = Math.min(0.5, length / distance(from, to));
+    return { x: from.x + part * (to.x - from.x), y: from.y + part * (to.y - from.y) };
+  };
+  return points.flatMap((point, index) => {
+    const [previous, next] = [points[index - 1], points[index + 1]];
+    if (previous === undefined) return [];
+    const start = index === 1 ? previous : toward(previous, point);
+    const end = next ? toward(point, previous) : point;
+    const straight = { start, control: toward(start, end, Infinity), end };
+    return next ? [straight, { start: end, control: point, end: toward(point, next) }] : [straight];
+  });
+}
+
+export function reverse(curves: readonly Curve[]): readonly Curve[] {
+  return curves.map(({ start, control, end }) => ({ start: end, control, end: start })).reverse();
+}
+
+export function distance(a: Point, b: Point): number {
+  return Math.hypot(a.x - b.x, a.y - b.y);
+}
+
 /** Returns the point at `t`, from 0 at the curve's start to 1 at its end. */
 export function pointOn({ start, control, end }: Curve, t: number): Point {
   const mix = (axis: "x" | "y"): number =>
@@ -49,10 +73,14 @@ export function pointOn({ start, control, end }: Curve, t: number): Point {
   return { x: mix("x"), y: mix("y") };
 }
 
-/** Returns a curve as SVG path data. */
-export function pathOf({ start, control, end }: Curve): string {
+/** Returns consecutive curves as SVG path data. */
+export function pathOf(curves: readonly Curve[]): string {
   const format = ({ x, y }: Point): string => `${x.toFixed(1)} ${y.toFixed(1)}`;
-  return `M${format(start)}Q${format(control)} ${format(end)}`;
+  return curves
+    .map(
+      ({ start, control, end }, index) => `${index === 0 ? `M${format(start)}` : ""}Q${format(control)} ${format(end)}`,
+    )
+    .join("");
 }
 
 function bend(from: Box, to: Box, offset: number): Curve {

@@ -1,0 +1,145 @@
+// The live map: the cluster's servers, clients and edges, and the traffic between them.
+
+import FlaskConical from "lucide-solid/icons/flask-conical";
+import { createEffect, createMemo, createSignal, For, Index, type JSX, Show } from "solid-js";
+import { useCluster } from "../../data/context.ts";
+import { MAX_ASKED } from "../../data/queue-owners.ts";
+import { href, navigate, route, topicRoute } from "../../data/route.ts";
+import { sentences } from "../../i18n/strings.ts";
+import { formatTopology } from "../../lab/from-map.ts";
+import { ErrorNotice } from "../../ui/display.tsx";
+import { Checkbox } from "../../ui/form.tsx";
+import { Card, Page } from "../../ui/page.tsx";
+import { common } from "../../ui/strings.ts";
+import { s as groupText } from "../groups/strings.ts";
+import { TopicInput } from "../messages/topic-input.tsx";
+import { Attention } from "../overview/attention.tsx";
+import { s as overviewText } from "../overview/strings.ts";
+import { buildModel, labTopology, type Model } from "./model.ts";
+import { Scene } from "./scene.tsx";
+import { createSnapshot } from "./snapshot.ts";
+import { s } from "./strings.ts";
+import "./map.css";
+
+/** With more topics than this, a text field with suggestions replaces the menu. */
+const MAX_TOPIC_OPTIONS = 200;
+
+const [isAnimated, setAnimated] = createSignal(true);
+
+export default function LiveMap(): JSX.Element {
+  const { session, monitor, demo } = useCluster();
+  const { snapshot, readers, unanswered, error } = createSnapshot();
+  const model = createMemo<Model>((previous) => buildModel(snapshot(), previous));
+  const topics = createMemo(() => monitor.topics().flatMap(({ name, isSystem }) => (isSystem ? [] : name)));
+  const actions = (
+    <>
+      <Show when={topics().length === 0 && !demo.isRunning()}>
+        <button type="button" class="primary" onClick={demo.start}>
+          {overviewText().loadSample}
+        </button>
+      </Show>
+      <Show when={!session.host()?.isDev}>
+        <a
+          class="button"
+          href={href({ place: "lab", topology: formatTopology(labTopology(snapshot())) })}
+          data-testid="open-lab"
+        >
+          <FlaskConical size={15} /> {s().openLab}
+        </a>
+      </Show>
+    </>
+  );
+  return (
+    <Page title={s().title} actions={actions}>
+      <Card flush>
+        <div class="toolbar map-toolbar">
+          <TopicPicker topics={topics()} />
+          <Show when={readers().length > 0}>
+            <label class="map-picker">
+              {common().group}
+              <select
+                data-testid="map-group"
+                onChange={(event) => navigate({ ...route(), group: event.currentTarget.value })}
+              >
+                <For each={readers().map(({ group }) => group)}>
+                  {(name) => (
+                    <option value={name} selected={name === model().topic?.group?.group}>
+                      {name}
+                    </option>
+                  )}
+                </For>
+              </select>
+            </label>
+          </Show>
+          <Show when={route().topic} fallback={<span class="muted">{s().topicHint}</span>}>
+            {(topic) => <a href={href(topicRoute(topic()))}>{s().openTopic}</a>}
+          </Show>
+          <Checkbox label={s().animate} checked={isAnimated()} onChange={setAnimated} />
+        </div>
+        <Scene model={model()} isAnimated={isAnimated()} />
+        <ul class="diagram-legend" aria-label={s().legend}>
+          <Index each={s().steps}>
+            {(step, index) => (
+              <li>
+                <span class="map-step" data-step={index + 1}>
+                  {index + 1}
+                </span>{" "}
+                {step()}
+              </li>
+            )}
+          </Index>
+          <li>
+            <i data-move="copy" /> {s().replication}
+          </li>
+          <li>
+            <i data-key="cut" /> {s().disconnected}
+          </li>
+        </ul>
+      </Card>
+      {/* Notes and errors follow the map, so that they do not move it. */}
+      <Show when={model().topic}>
+        {(topic) => (
+          <p class="muted">
+            {sentences(
+              s().numbering,
+              unanswered() > 0 && groupText().ownersMissing(unanswered()),
+              (topic().group?.members.length ?? 0) > MAX_ASKED && groupText().ownersLimited(MAX_ASKED),
+            )}
+          </p>
+        )}
+      </Show>
+      <ErrorNotice error={error()} />
+      <Attention />
+    </Page>
+  );
+}
+
+function TopicPicker(props: { readonly topics: readonly string[] }): JSX.Element {
+  const [text, setText] = createSignal("");
+  createEffect(() => setText(route().topic ?? ""));
+  const choose = (topic: string): void => {
+    setText(topic);
+    if (topic === "" || props.topics.includes(topic)) navigate({ place: "map", topic });
+  };
+  return (
+    <label class="map-picker" for="map-topic">
+      {common().topic}
+      <Show
+        when={props.topics.length <= MAX_TOPIC_OPTIONS}
+        fallback={
+          <TopicInput id="map-topic" type="search" placeholder={s().allTopics} value={text()} onText={choose} />
+        }
+      >
+        <select id="map-topic" data-testid="map-topic" onChange={(event) => choose(event.currentTarget.value)}>
+          <For each={[...new Set(["", ...props.topics, text()])]}>
+            {(name) => (
+              <option value={name} selected={name === text()}>
+                {name || s().allTopics}
+              </option>
+            )}
+          </For>
+        </select>
+      </Show>
+    </label>
+  );
+}
