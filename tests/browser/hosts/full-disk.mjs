@@ -15,7 +15,7 @@ import { OPEN_ACCESS, read, tokenFor } from "./clients.mjs";
 
 const MIB = 1 << 20;
 const BODY = randomBytes(MIB / 4);
-const FULL = /(disk|storage) is full/;
+const FULL = /(disk|storage) is (too )?full/;
 
 describe("a full disk", { concurrency: true, timeout: 120_000 }, () => {
   test("a broker accepts sends again once its bridge has sent the backlog", async (t) => {
