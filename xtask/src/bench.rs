@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: builds and runs the benchmarks in tests/src/bin/bench.
+//! `cargo xtask bench`: builds and runs the benchmarks in tests/bench.
 //!
 //! The benchmark binary defines the workloads, baselines and thresholds. This module builds it in release mode and
 //! passes it the path of the `skylark` binary.

@@ -72,7 +72,7 @@ const RULES: &[(&str, &str)] = &[
     ("tests/java/", "java interop raft"),
     ("tests/grpc/", "grpc"),
     ("tests/go/", "go"),
-    ("tests/src/bin/", "bench-smoke"),
+    ("tests/bench/", "bench-smoke"),
     ("tests/src/", "server java interop grpc raft go"),
     ("docs/reference/api/", "api-docs"),
     ("docs/clients/from-", "wasm:docs"),
