@@ -188,7 +188,8 @@ impl SingleNode {
             rules
         });
         let now = driver::now();
-        let namesrv = Driver::new(NameServer::new(NamesrvConfig::default(), now), NamesrvHost);
+        let namesrv_config = NamesrvConfig { has_sole_broker: true, ..NamesrvConfig::default() };
+        let namesrv = Driver::new(NameServer::new(namesrv_config, now), NamesrvHost);
         let broker_addr = config.host;
         let mut broker = Broker::new(config, backend, recovered, tables, options.seed, now);
         if platform.is_some() {
@@ -436,7 +437,7 @@ mod tests {
         ] {
             Reflect::set(&options, &name.into(), &value).expect("sets the property");
         }
-        SingleNode::open(options.into(), Function::default(), None).await.expect("valid options")
+        Box::pin(SingleNode::open(options.into(), Function::default(), None)).await.expect("valid options")
     }
 
     /// Connects to `address`, sends `bytes`, and returns the first `count` messages received.

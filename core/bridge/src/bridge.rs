@@ -450,7 +450,7 @@ impl Machine for Bridge {
             }
             Some((ticket, Owner::Reports)) => self.reports.on_response(&mut self.cx, ticket, response),
             Some((ticket, Owner::CenterReports)) => {
-                self.center_reports.on_response(&mut self.cx, ticket, response.code)
+                self.center_reports.on_response(&mut self.cx, ticket, response.code);
             }
             _ => {}
         }

@@ -68,7 +68,7 @@ pub struct Mapping {
     pub start: Start,
 }
 
-/// Where a mapping starts in the queues that its source has when the mapping is new to the local cluster.
+/// The start position in the queues that a source has when its mapping is new to the local cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     Earliest,

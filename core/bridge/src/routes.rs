@@ -40,6 +40,8 @@ pub struct Routes {
     masters: Map<String, Arc<str>>,
     /// The new name of each broker whose log a lane has found under another name.
     renamed: Map<String, String>,
+    /// The only broker that the cluster can have, which succeeds every other name.
+    sole_broker: Option<String>,
     seed: u64,
     /// When a route last changed, and when all routes were last due.
     changed_at: Instant,
@@ -72,6 +74,7 @@ impl Routes {
             lookups: Map::new(),
             masters: Map::new(),
             renamed: Map::new(),
+            sole_broker: None,
             seed,
             changed_at: now,
             refreshed_at: now,
@@ -125,7 +128,7 @@ impl Routes {
     }
 
     pub fn new_name(&self, broker: &str) -> Option<&String> {
-        self.renamed.get(broker)
+        self.renamed.get(broker).or(self.sole_broker.as_ref().filter(|sole| *sole != broker))
     }
 
     pub fn record_rename(&mut self, old: &str, new: &str) {
@@ -195,6 +198,9 @@ impl Routes {
                 return self.on_failure(now, topic, fault, Instant(0));
             }
         };
+        if let Some(broker) = decoded.iter().flat_map(|route| &route.brokers).next().filter(|_| topic != ALL_BROKERS) {
+            self.sole_broker = placement::has_sole_broker(response.body).then(|| broker.name.clone());
+        }
         match decoded {
             Ok(route) => self.store(now, topic, route, placement::replaced_brokers(response.body)),
             Err(cause) => {

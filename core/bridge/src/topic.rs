@@ -32,7 +32,7 @@ const QUEUE_CHECK_MS: u64 = 1_800_000;
 /// The interval between checks whether an absent broker has returned without the topic, in ms.
 const ABSENCE_CHECK_MS: u64 = 10_000;
 
-pub const RETIRE_REMEDY: &str = "run `skylark retire` there if it is gone for good";
+pub const RETIRE_REMEDY: &str = "run `skylark retire` there if it will not return";
 
 /// The names that the lanes of one mapping use.
 #[derive(Debug)]

@@ -18,6 +18,8 @@ pub struct NamesrvConfig {
     /// address. A route gives such a broker the IP address at which the client reached this NameServer. The port stays
     /// the broker's own.
     pub wildcard_brokers: Vec<String>,
+    /// Whether no other broker can join, as in a JavaScript host. Bridges then never wait for a broker with another name.
+    pub has_sole_broker: bool,
     /// IP address that the driver listens on. Java: `bindAddress`. Default: `127.0.0.1`.
     pub listen_ip: IpAddr,
     /// Port that the driver listens on. Java: `listenPort`. Default: 9876.
@@ -61,6 +63,7 @@ pub struct NamesrvConfig {
 impl Default for NamesrvConfig {
     fn default() -> Self {
         Self {
+            has_sole_broker: false,
             wildcard_brokers: Vec::new(),
             listen_ip: Ipv4Addr::LOCALHOST.into(),
             listen_port: 9876,

@@ -251,7 +251,10 @@ impl NameServer {
         if self.config.order_in_routes {
             route.order_conf = self.kv.get(kv::ORDER, topic).map(String::from);
         }
-        let replaced = self.routes.replaced_brokers(topic);
+        let mut replaced = self.routes.replaced_brokers(topic);
+        if self.config.has_sole_broker {
+            replaced += crate::wire::body::placement::SOLE_BROKER;
+        }
         Ok(Some(Reply::Body(route.encode_with_placement(standard_json && zone.is_none(), &absent, home, &replaced))))
     }
 

@@ -1,4 +1,4 @@
-//! What a lane saves on the local cluster: its identity, its destination, and where it began there.
+//! The state that a lane saves on the local cluster: its identity, its destination, and where it began there.
 //!
 //! The saved form is `ORIGIN:REMOTE:QUEUE[,NUMBER...]:BROKER`. The broker is empty until one is chosen.
 

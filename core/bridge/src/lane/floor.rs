@@ -27,7 +27,7 @@ pub enum Handover {
     ReadOnly,
     /// Another log has replaced the lane's log under the same name.
     Replaced,
-    /// The lane's broker is gone for good.
+    /// The lane's broker is permanently gone.
     Retired,
 }
 

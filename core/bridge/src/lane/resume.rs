@@ -72,9 +72,9 @@ impl Lane {
         if response.code == Code::REQUEST_CODE_NOT_SUPPORTED {
             self.has_lanes = Some(false);
             if self.record_destination(cx) {
-                self.restart(Instant(0))
+                self.restart(Instant(0));
             } else {
-                self.search_by_key(cx)
+                self.search_by_key(cx);
             }
             return Ok(());
         }

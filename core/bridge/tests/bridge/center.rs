@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use skylark_bridge::{BridgeConfig, BridgeEvent, Mapping};
+use skylark_core::namesrv::{NameServer, NamesrvConfig};
+use skylark_core::testing::Node;
 use skylark_core::wire::body::bridge::BridgeState;
 
 use crate::harness::{DOWN, Harness, Site, config, message, numbers};
@@ -82,6 +84,20 @@ fn an_edge_waits_for_a_missing_broker_until_it_is_retired() {
     assert_eq!(h.numbers(other), numbers(3..5));
     assert!(h.events.iter().any(|event| matches!(event, BridgeEvent::Moved { offset: 3, may_repeat: true, .. })));
     assert!(h.events.iter().any(|event| matches!(event, BridgeEvent::SourceRetired { .. })));
+}
+
+#[test]
+fn an_edge_does_not_wait_for_the_former_name_of_a_sole_broker() {
+    let (mut h, edge, mut center) = Harness::with_sites();
+    h.produce(edge.broker, 0..3);
+    h.start(config("shop", (edge, center), "T", "T"));
+    h.run(3_000);
+    h.world.kill(center.namesrv);
+    let sole = NamesrvConfig { has_sole_broker: true, ..NamesrvConfig::default() };
+    h.world.nodes[center.namesrv] = Some(Node::NameServer(Box::new(NameServer::new(sole, h.world.now))));
+    h.wipe(&mut center, "new");
+    h.sync(60_000);
+    assert_eq!((h.numbers(center.broker), h.numbers(edge.broker)), (numbers(0..3), numbers(0..3)));
 }
 
 #[test]

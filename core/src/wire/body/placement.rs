@@ -30,6 +30,9 @@ pub const MAX_REPLACED: usize = 64;
 /// Maximum length of a replaced broker's name, in bytes.
 pub const MAX_REPLACED_NAME: usize = 127;
 
+/// The end of `replacedBrokers` in a cluster that cannot have a second broker.
+pub const SOLE_BROKER: &str = ";*";
+
 pub(super) const REPLACED_KEY: &str = "replacedBrokers";
 pub(super) const HOME_KEY: &str = "liteBroker";
 const HOME_FLAG: i32 = 1 << 30;
@@ -112,14 +115,23 @@ fn read_absent(r: &mut Reader<'_>, route: &mut TopicRoute) -> Result<(), WireErr
 
 /// Returns the names and stamps of a route's replaced brokers, sorted by name.
 pub fn replaced_brokers(route_body: &[u8]) -> Vec<(String, u64)> {
+    let mut replaced = Vec::new();
+    merge_replaced(&mut replaced, &replaced_text(route_body));
+    replaced
+}
+
+/// Returns whether a route's broker is the only one that its cluster can have.
+pub fn has_sole_broker(route_body: &[u8]) -> bool {
+    replaced_text(route_body).ends_with(SOLE_BROKER)
+}
+
+fn replaced_text(route_body: &[u8]) -> String {
     let mut text = String::new();
     _ = Reader::new(route_body).object(|r, key| match &*key {
         REPLACED_KEY => r.string().map(|value| text = value),
         _ => r.skip(),
     });
-    let mut replaced = Vec::new();
-    merge_replaced(&mut replaced, &text);
-    replaced
+    text
 }
 
 /// Adds the valid entries of a [`REPLACED_BROKERS`] value to a list that is sorted by name. The highest stamp of a name

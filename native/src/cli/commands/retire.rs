@@ -44,7 +44,11 @@ impl Retire {
         let cluster = self.scope.discover(&[], None).await?;
         let plan = cluster.plan_retirement(broker).await?;
         check_plan(&cluster, false)?;
-        self.confirmation.ask(&format!("This retires {}", describe(&plan)), broker)?;
+        // A separate connection keeps a refusal to list the edges from failing the command.
+        let edges = self.scope.discover(&[], None).await?.edges(None).await;
+        let offline: Vec<_> =
+            edges.iter().filter(|it| !it.edge.health.is_connected()).map(|it| &*it.edge.report.name).collect();
+        self.confirmation.ask(&format!("This retires {}", describe(&plan, &offline)), broker)?;
         // The broker may have started while the prompt was open.
         let plan = if self.confirmation.yes || dry_run { plan } else { cluster.plan_retirement(broker).await? };
         if !dry_run {
@@ -60,11 +64,16 @@ impl Retire {
             "dryRun": dry_run,
             "known": plan.is_known,
             "topics": plan.topics,
+            "offlineEdges": offline,
             "liteParents": plan.lite_parents,
         });
         self.scope.report(&cluster, json, || {
             if cluster.failures().is_empty() {
-                print_sentence(&format!("{} {}", if dry_run { "Would retire" } else { "Retired" }, describe(&plan)));
+                print_sentence(&format!(
+                    "{} {}",
+                    if dry_run { "Would retire" } else { "Retired" },
+                    describe(&plan, &offline)
+                ));
             } else {
                 print_sentence(&format!("{broker} is not fully retired. Resolve the error, then repeat the command."));
             }
@@ -72,12 +81,16 @@ impl Retire {
     }
 }
 
-fn describe(plan: &Retirement) -> String {
+fn describe(plan: &Retirement, offline: &[&str]) -> String {
     let mut sentences = vec![format!(
         "broker {} for {}. Bridges stop waiting for it, and its unread messages are never delivered.",
         plan.broker,
         pluralize(plan.topics.len(), "topic")
     )];
+    if !offline.is_empty() {
+        let (count, names) = (pluralize(offline.len(), "offline edge"), offline[..offline.len().min(10)].join(", "));
+        sentences.push(format!("{count} may not have read them, including {}.", names.escape_debug()));
+    }
     if !plan.is_known {
         sentences.push("No NameServer remembers this broker, so check the name.".into());
     }

@@ -115,7 +115,7 @@ impl<'a> Report<'a> {
         self.errors.extend(result.err().map(|error| error.to_string()));
         if !self.renumbered.is_empty() {
             self.warn(format!(
-                "the copies in {} have new offsets; reset the positions that clients store themselves, as broadcasting consumers do",
+                "the copies in {} have new offsets or broker names; reset the positions that clients store themselves, as broadcasting consumers do",
                 self.renumbered.join(", ")
             ));
         }
