@@ -377,6 +377,11 @@ fn build(
             recovered
         };
     restore_segment_times(dir, segment_times).map_err(TransferError::Store)?;
+    // A store without a log has no segment size yet, so the broker must remain free to choose it.
+    let first_segment = dir.join("commitlog").join(segments::segment_name(0));
+    if recovered.end == LogPos(0) && first_segment.exists() {
+        fs::remove_file(first_segment).map_err(TransferError::Store)?;
+    }
     recovered.report.rebuilt = false;
     let mut warnings = recovery_warnings(&recovered);
     for (topic, queue_id, end) in ends {

@@ -149,6 +149,15 @@ fn online_export_equals_offline_export_after_import() {
 }
 
 #[test]
+fn an_imported_store_without_a_log_accepts_any_segment_size() {
+    let (dir, target, mut file) = (TempDir::new(), TempDir::new(), Vec::new());
+    let _store = open_with(&dir.0, SIZE);
+    export_online(&dir.0, &mut file, |_, _| ()).expect("exported");
+    import_now(&target.0, &file).expect("imported");
+    assert_eq!(open_with(&target.0, 2 * SIZE).recovered.segment, 2 * SIZE);
+}
+
+#[test]
 fn online_export_fails_if_the_tail_is_replaced() {
     let (dir, store) = sample_store();
     let (end, next) = (store.recovered.end, max_offset(&store));
