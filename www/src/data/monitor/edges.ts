@@ -27,9 +27,13 @@ export const edgeId = ({ name, user, subject }: Identity): string =>
 
 export const edgeRoute = ({ name, user, subject }: Identity): Route => ({ place: "edges", item: name, user, subject });
 
+const collator = new Intl.Collator("en", { numeric: true });
+
+/** Returns the edges with their rates, in natural order: shop-2 precedes shop-10. */
 export function addRates(edges: readonly Edge[], previous: readonly EdgeSummary[]): readonly EdgeSummary[] {
   const known = new Map(previous.map((edge) => [edgeId(edge), edge]));
-  return edges.map((edge) => {
+  const sorted = edges.toSorted((a, b) => collator.compare(a.name, b.name));
+  return sorted.map((edge) => {
     const last = known.get(edgeId(edge));
     // The counter restarts with the bridge.
     if (last === undefined || edge.health === "offline" || edge.copied < last.copied) return { ...edge, rate: null };
