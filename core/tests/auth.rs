@@ -189,8 +189,9 @@ fn user_without_policies_is_denied_by_default_sec_4() {
         permitted.map(|row| row.name).collect::<Vec<_>>()
     };
     // For `VIEW_MESSAGE_BY_ID` and `RESUME_CHECK_HALF_MESSAGE`, the broker checks the topic permission after it has
-    // looked up the message. The sample `LITE_SUBSCRIPTION_CTL` lists no change. The last four requests are sent only to
-    // clients, and no server handles them.
+    // looked up the message. The sample `LITE_SUBSCRIPTION_CTL` lists no change. An edge belongs to its sender, and
+    // must be able to report a missing permission. The last four requests are sent only to clients, and no server
+    // handles them.
     let unrestricted = [
         "VIEW_MESSAGE_BY_ID",
         "RESUME_CHECK_HALF_MESSAGE",
@@ -198,6 +199,8 @@ fn user_without_policies_is_denied_by_default_sec_4() {
         "GET_BROKER_CLUSTER_INFO",
         "GET_DEPARTED_BROKERS",
         "UNREGISTER_CLIENT",
+        "REPORT_EDGE",
+        "UNREGISTER_EDGE",
         "LITE_SUBSCRIPTION_CTL",
         "NOTIFY_UNSUBSCRIBE_LITE",
         "NOTIFY_CONSUMER_IDS_CHANGED",
