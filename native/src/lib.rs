@@ -11,7 +11,7 @@
 #[cfg(feature = "server")]
 pub mod bench;
 #[cfg(feature = "server")]
-mod bridge;
+mod bridge_driver;
 #[cfg(feature = "server")]
 pub mod cli;
 #[cfg(feature = "server")]

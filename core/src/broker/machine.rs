@@ -14,7 +14,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::net::SocketAddr;
 
-use super::bridges::reports::BridgeReports;
+use super::bridge_status::reports::BridgeReports;
 use super::clients::Clients;
 use super::config::{BrokerConfig, Role};
 use super::consume::failure::ErrorSlots;

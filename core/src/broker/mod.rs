@@ -26,7 +26,7 @@
 //! and `session` modules, and file I/O is in the drivers.
 
 mod admin;
-mod bridges;
+mod bridge_status;
 mod clients;
 pub mod config;
 mod consume;

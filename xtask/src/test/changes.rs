@@ -46,7 +46,7 @@ const RULES: &[(&str, &str)] = &[
     ("native/src/cli/commands/cluster/", "unit:cli:: mod:clusters mod:cluster_admin"),
     ("native/src/cli/commands/migrate/", "unit:cli:: mod:cli_migrate mod:migrate_interop"),
     ("native/src/cli/", "unit:cli:: server:cli_ mod:tutorial"),
-    ("native/src/bridge/", "unit:bridge:: mod:bridge"),
+    ("native/src/bridge_driver/", "unit:bridge mod:bridge"),
     ("native/src/server/grpc/", "unit:server:: mod:grpc grpc"),
     ("native/src/store/", "unit:store:: sim mod:backup mod:full_disk mod:kill9 mod:power mod:stores"),
     ("native/", "unit mod:drain mod:grpc mod:http_topics mod:malformed mod:one_port mod:relay mod:tls mod:tokens"),

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::metrics::{assert_lines, scrape};
 use super::*;
 use crate::broker::Hold;
-use crate::broker::bridges::reports::MAX_BRIDGES;
+use crate::broker::bridge_status::reports::MAX_BRIDGES;
 use crate::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic, Direction};
 use crate::wire::request::{Admin, Body, BridgeRequest, Group};
 

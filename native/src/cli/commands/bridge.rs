@@ -10,7 +10,7 @@ use skylark_core::wire::body::bridge::{BridgeStatus, BridgedTopic};
 
 use super::group;
 use super::scope::{Scope, check_complete};
-use crate::bridge::{Access, Dialer, RunningBridge};
+use crate::bridge_driver::{Access, Dialer, RunningBridge};
 use crate::cli::confirm::Confirmation;
 use crate::cli::serve::{self, ShutdownSignal, connect_address};
 use crate::cli::settings::SettingsArgs;

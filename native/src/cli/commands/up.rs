@@ -14,7 +14,7 @@ use skylark_core::namesrv::NamesrvConfig;
 use skylark_core::settings::{ClientAuth, TlsClient, TlsMode};
 use skylark_core::wire::sign::Credentials;
 
-use crate::bridge::{Access, Dialer};
+use crate::bridge_driver::{Access, Dialer};
 use crate::cli::args::grpc_port::GrpcPortArgs;
 use crate::cli::args::relay::RelayArgs;
 use crate::cli::serve::{

@@ -10,7 +10,7 @@ use skylark_core::broker::{BrokerConfig, Hold, WhenLogFull};
 use skylark_core::settings::{Setting, TlsClient, bytes, file, number};
 use skylark_core::wire::sign::{Credentials, Secret};
 
-use crate::bridge::{Access, ClusterAddress, Dialer, Proxy, RunningBridge};
+use crate::bridge_driver::{Access, ClusterAddress, Dialer, Proxy, RunningBridge};
 use crate::cli::CommandError;
 use crate::cli::args::credentials::file_tokens;
 use crate::client::TokenProvider;

@@ -13,7 +13,7 @@ use super::inventory::{Connection, count};
 use super::plan::{Plan, TopicPlan};
 use super::report::Report;
 use super::{Migration, Result};
-use crate::bridge::{Access, Dialer, RunningBridge};
+use crate::bridge_driver::{Access, Dialer, RunningBridge};
 use crate::cli::{CommandError, pluralize};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
