@@ -364,7 +364,7 @@ fn build(
     reader.finish()?;
     let Some(mut importer) = importer else { return Err(ArchiveError::Truncated.into()) };
     let (ends, log) = (std::mem::take(&mut importer.ends), importer.header.end.0 - importer.header.first.0);
-    let segment_times = std::mem::take(&mut importer.segment_times);
+    let (segment_times, has_log) = (std::mem::take(&mut importer.segment_times), importer.header.end > LogPos(0));
     let on_scanned = |scanned| progress("checking", scanned, log);
     let mut recovered =
         if let Some(recovered) = importer.finish(&delay_levels, on_scanned).map_err(TransferError::Store)? {
@@ -379,7 +379,7 @@ fn build(
     restore_segment_times(dir, segment_times).map_err(TransferError::Store)?;
     // A store without a log has no segment size yet, so the broker must remain free to choose it.
     let first_segment = dir.join("commitlog").join(segments::segment_name(0));
-    if recovered.end == LogPos(0) && first_segment.exists() {
+    if !has_log && first_segment.exists() {
         fs::remove_file(first_segment).map_err(TransferError::Store)?;
     }
     recovered.report.rebuilt = false;
