@@ -8,6 +8,11 @@
 //! Only [`client`], a re-export of the `skylark-client` crate, is a stable public API. Everything else is internal and
 //! may change in any release.
 
+// This module comes first, because the others use its macro.
+#[cfg(feature = "server")]
+#[macro_use]
+mod terminal;
+
 #[cfg(feature = "server")]
 pub mod bench;
 #[cfg(feature = "server")]
@@ -18,6 +23,8 @@ pub mod cli;
 pub mod jwt;
 #[cfg(feature = "server")]
 pub mod server;
+#[cfg(feature = "server")]
+mod startup;
 pub mod store;
 #[cfg(feature = "server")]
 pub mod tls;

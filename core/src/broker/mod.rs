@@ -10,6 +10,7 @@
 //! | `consume` | pull, pop, send-back, queue assignment |
 //! | `lite` | lite consumer groups: subscriptions, ordered pops, lag |
 //! | `lanes` | conditional sends: opening, reading and renewing lanes |
+//! | `bridge_status`, `edges` | the reports of local bridges, and of the edges of a center |
 //! | `deferred` | delay-level, timer and transactional messages |
 //! | `expiry` | retention per topic, and the removal of expired light queues |
 //! | `retention` | decides where the log may start, and refuses sends when it cannot shrink |

@@ -8,7 +8,7 @@ use skylark_core::broker::{Broker, BrokerConfig};
 use skylark_core::settings::TlsMode;
 
 use super::CommandError;
-use super::serve::{RunningBroker, ServeArgs, connect_address};
+use super::serve::{ServeArgs, connect_address};
 use crate::server::budget::Budgets;
 use crate::server::forward::health::Health;
 use crate::server::forward::{self, Forwarder, FrontDoor};
@@ -17,6 +17,7 @@ use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
+use crate::startup::RunningBroker;
 use crate::tls::Acceptor;
 
 /// Checks the settings with which a broker that has its own process reaches the other servers.

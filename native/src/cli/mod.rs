@@ -5,31 +5,20 @@
 //! `status` also uses 3 and 4. Logs go to stderr; only warnings and errors are logged unless `SKYLARK_LOG` sets another
 //! level.
 
-/// Writes a line to stderr. Unlike `eprintln!`, does not panic if the pipe is closed, as with `2>&1 | head`.
-macro_rules! eprint_line {
-    ($($words:tt)*) => {{
-        $crate::cli::output::write_stderr(format!("{}\n", format_args!($($words)*)).as_bytes());
-    }};
-}
-
 mod args;
 mod commands;
 mod confirm;
-mod escape;
 mod front_door;
 mod hints;
 mod lines;
-mod output;
 #[cfg(test)]
 mod reference;
 mod serve;
 mod settings;
-mod store_options;
 mod table;
 mod token;
 
 use std::ffi::OsString;
-use std::fmt;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::process::ExitCode;
@@ -43,6 +32,7 @@ use skylark_core::settings::{TlsClient, is_address};
 use tracing::level_filters::LevelFilter;
 
 use crate::client::{self, Client, ClientConfig, Connector};
+use crate::terminal::{CommandError, escape, output};
 
 /// RocketMQ for the web and the edge: NameServer, broker, producer and consumer in one small binary.
 #[derive(Debug, Parser)]
@@ -238,29 +228,6 @@ fn parse_namesrv_arg(text: &str) -> Result<String, String> {
     Ok(list.join(";"))
 }
 
-/// A command failure, with the message to show to the user.
-#[derive(Debug)]
-pub(crate) enum CommandError {
-    /// Invalid arguments or settings. Exit code 2.
-    Usage(String),
-    /// Any other failure. Exit code 1.
-    Failed(String),
-}
-
-impl fmt::Display for CommandError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Usage(message) | Self::Failed(message) => f.write_str(message),
-        }
-    }
-}
-
-impl<E: std::error::Error> From<E> for CommandError {
-    fn from(error: E) -> Self {
-        Self::Failed(escape::line(&error.to_string()))
-    }
-}
-
 /// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
     let cli = parse_args(commands::admin::expand_output_flag(std::env::args_os()));
@@ -311,7 +278,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
     raise_open_file_limit();
     if command.is_server() {
         output::start_writer_thread()?;
-        serve::enable_hangup_handling();
+        crate::startup::shutdown::enable_hangup_handling();
     }
     let runtime = || {
         tokio::runtime::Builder::new_multi_thread()

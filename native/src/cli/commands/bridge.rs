@@ -12,13 +12,14 @@ use super::group;
 use super::scope::{Scope, check_complete};
 use crate::bridge_driver::{Access, Dialer, RunningBridge};
 use crate::cli::confirm::Confirmation;
-use crate::cli::serve::{self, ShutdownSignal, connect_address};
+use crate::cli::serve::{self, connect_address};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::BridgeSchema;
 use crate::cli::{ClusterArgs, CommandError, pluralize, print_line};
 use crate::server::http::site::Monitored;
 use crate::server::listen::Listener;
 use crate::server::process_metrics;
+use crate::startup::shutdown::ShutdownSignal;
 
 /// Options for `skylark bridge`.
 #[derive(Debug, Args)]

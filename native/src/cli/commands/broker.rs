@@ -11,7 +11,7 @@ use skylark_core::output::Resync;
 use tokio::runtime::Runtime;
 use tracing::warn;
 
-use crate::cli::serve::{self, RunningBroker, ServeArgs, ShutdownSignal, connect_address};
+use crate::cli::serve::{self, ServeArgs, connect_address};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::BrokerSchema;
 use crate::cli::token::load_token;
@@ -21,6 +21,8 @@ use crate::server::http::assets::Assets;
 use crate::server::listen::Listener;
 use crate::server::replication_port;
 use crate::server::reserved_port::ReservedPort;
+use crate::startup::shutdown::ShutdownSignal;
+use crate::startup::{self, RunningBroker};
 use crate::store::{OsFileSystem, resync};
 use crate::tls::{Acceptor, Connector};
 
@@ -103,8 +105,8 @@ impl Broker {
         {
             warn!(kept = %quarantine_dir.display(), "this slave's commit log diverged from the master's; the diverged segments were moved to a backup directory in the store");
         }
-        let opened = serve::open_store(&config, &mut shutdown).await?;
-        let acl = serve::initial_acl(&config.auth, opened.users())?;
+        let opened = startup::open_store(&config, &mut shutdown).await?;
+        let acl = startup::initial_acl(&config.auth, opened.users())?;
         let rotate_token = self.server.new_token && restart.ports.is_none();
         let token = load_token(Some(Path::new(&config.store_dir)), rotate_token)?;
         let router = HttpRouter::new(false, token.clone(), vec![], &self.server.origin);

@@ -111,7 +111,7 @@ impl Consume {
         let mut count = 0;
         let mut result = Ok(());
         // Create the signal future once, outside the loop, so that a signal between two iterations is not lost.
-        let mut stop = std::pin::pin!(crate::cli::serve::wait_for_stop());
+        let mut stop = std::pin::pin!(crate::startup::shutdown::wait_for_stop());
         while self.count.is_none_or(|max| count < max) {
             let idle = async {
                 match self.idle {

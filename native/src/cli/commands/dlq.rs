@@ -15,9 +15,9 @@ use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 use super::group::GroupName;
 use super::scope::{BrokerFilter, Cluster, Scope, broker_names, check_plan, not_found, print_notes, print_sentence};
 use crate::cli::confirm::Confirmation;
-use crate::cli::serve::ShutdownSignal;
 use crate::cli::table::{Cell, Table};
 use crate::cli::{CommandError, escape, pluralize};
+use crate::startup::shutdown::ShutdownSignal;
 
 /// The number of bytes of a body that JSON output includes.
 const JSON_BODY_BYTES: usize = 4096;

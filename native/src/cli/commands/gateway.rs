@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use skylark_core::auth::{AccessControl, AuthConfig, Networks, Users, networks};
 use skylark_core::settings::{TlsMode, TlsServer};
 
-use crate::cli::serve::{self, ServeArgs, ShutdownSignal, connect_address, playground_url};
+use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
 use crate::cli::token::load_token;
 use crate::cli::{ClusterArgs, CommandError};
 use crate::server::acl::SharedAcl;
@@ -19,6 +19,7 @@ use crate::server::forward::{Forwarder, Relay, parse_network};
 use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::listen::Listener;
+use crate::startup::shutdown::ShutdownSignal;
 
 /// Options for `skylark gateway`.
 #[derive(Debug, Args)]

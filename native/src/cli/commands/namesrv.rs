@@ -10,7 +10,7 @@ use skylark_core::auth::Users;
 
 use crate::cli::CommandError;
 use crate::cli::args::relay::RelayArgs;
-use crate::cli::serve::{self, ServeArgs, ShutdownSignal, connect_address, playground_url, start_namesrv};
+use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::NamesrvSchema;
 use crate::cli::token::load_token;
@@ -22,6 +22,8 @@ use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
+use crate::startup::shutdown::ShutdownSignal;
+use crate::startup::{self, start_namesrv};
 use crate::store::NamesrvStore;
 use crate::tls::Acceptor;
 
@@ -62,7 +64,7 @@ impl Namesrv {
         let listener = Listener::bind(listen, "--listen").await?.with_tls(Acceptor::start(&config.tls)?);
         let store = self.dir.as_deref().map(NamesrvStore::open).transpose()?;
         let (address, token) = (listener.address(), load_token(self.dir.as_deref(), self.server.new_token)?);
-        let acl = serve::initial_acl(&config.auth, &Users::default())?;
+        let acl = startup::initial_acl(&config.auth, &Users::default())?;
         let router = HttpRouter::new(true, token.clone(), vec![address], &self.server.origin).with_acl(&acl);
         let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
         let router = Arc::new(router.with_assets(assets.clone()).with_relayed_networks(self.relay.allow));

@@ -17,9 +17,7 @@ use skylark_core::wire::sign::Credentials;
 use crate::bridge_driver::{Access, Dialer};
 use crate::cli::args::grpc_port::GrpcPortArgs;
 use crate::cli::args::relay::RelayArgs;
-use crate::cli::serve::{
-    self, RunningBroker, ServeArgs, ShutdownSignal, connect_address, playground_url, start_namesrv,
-};
+use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::bridge::PreparedBridge;
 use crate::cli::settings::schema::UpSchema;
@@ -34,6 +32,8 @@ use crate::server::http::assets::Assets;
 use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
 use crate::server::replication_port;
+use crate::startup::shutdown::ShutdownSignal;
+use crate::startup::{self, RunningBroker, start_namesrv};
 use crate::store::NamesrvStore;
 use crate::tls::{Acceptor, Connector};
 
@@ -116,9 +116,9 @@ impl Up {
                 Some(Credentials::new(format!("skylark-{}", serve::random_hex()?), serve::random_hex()?));
         }
         config.namesrvs = vec![connect_address(namesrv).to_string()];
-        let opened = serve::open_store(&config, &mut shutdown).await?;
+        let opened = startup::open_store(&config, &mut shutdown).await?;
         let token = load_token(Some(Path::new(&config.store_dir)), self.server.new_token)?;
-        let acl = serve::initial_acl(&config.auth, opened.users())?;
+        let acl = startup::initial_acl(&config.auth, opened.users())?;
         let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
         let router = |playground| {
             let router = HttpRouter::new(playground, token.clone(), vec![namesrv], &self.server.origin)

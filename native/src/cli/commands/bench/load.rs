@@ -15,11 +15,11 @@ use super::Bench;
 use super::report::{Ending, Progress, Report};
 use super::resources::Resources;
 use crate::bench::Schedule;
-use crate::cli::serve::ShutdownSignal;
 use crate::cli::{CommandError, escape, pluralize};
 use crate::client::{
     Client, ClientError, Code, Consumer, ConsumerEvent, ErrorKind, MessageQueue, OutgoingMessage, Producer,
 };
+use crate::startup::shutdown::ShutdownSignal;
 
 /// The message property that holds the due time, in nanoseconds since the start of the run.
 const DUE_PROPERTY: &str = "BENCH_DUE";

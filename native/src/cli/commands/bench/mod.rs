@@ -19,9 +19,9 @@ use skylark_core::record::MAX_BODY;
 use self::load::Load;
 use self::resources::Resources;
 use crate::cli::args::time;
-use crate::cli::serve::ShutdownSignal;
 use crate::cli::{ClusterArgs, CommandError};
 use crate::client::{Client, ClientConfig};
+use crate::startup::shutdown::ShutdownSignal;
 
 const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 /// Signals within this time count as one, because `timeout` signals both the process and its process group.

@@ -22,9 +22,9 @@ use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::sign::Credentials;
 
 use super::admin::transport::Tcp;
-use crate::cli::serve::ShutdownSignal;
 use crate::cli::{CommandError, print_line};
 use crate::server::listen::Listener;
+use crate::startup::shutdown::ShutdownSignal;
 use processes::{Endpoint, Processes};
 use topology::{Preset, Topology};
 

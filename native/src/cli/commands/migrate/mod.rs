@@ -27,8 +27,8 @@ use self::inventory::{Connection, Inventory};
 use self::plan::Plan;
 use self::report::{Report, Risk};
 use crate::cli::args::paths;
-use crate::cli::serve::ShutdownSignal;
 use crate::cli::{ClusterArgs, CommandError, TlsArgs, parse_namesrv_arg};
+use crate::startup::shutdown::ShutdownSignal;
 
 /// The number of topics, queues or groups that are processed concurrently.
 const CONCURRENCY: usize = 16;

@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::format::debug_fn;
 
 /// Escapes the control characters in `text`, for use within one line. All other characters stay as they are, so
 /// escaping twice is harmless.
-pub(super) fn line(text: &str) -> String {
+pub(crate) fn line(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
@@ -31,12 +31,12 @@ fn is_layout_control(c: char) -> bool {
 }
 
 /// Escapes multi-line text, such as a consumer's stack traces, preserving its line breaks.
-pub(super) fn lines(text: &str) -> String {
+pub(crate) fn lines(text: &str) -> String {
     text.lines().map(|part| line(&part.replace('\t', "    "))).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns a log formatter that escapes every field. The default `tracing` formatter escapes only the message.
-pub(super) fn log_fields() -> impl for<'a> FormatFields<'a> + 'static {
+pub(crate) fn log_fields() -> impl for<'a> FormatFields<'a> + 'static {
     debug_fn(|out, field, value| {
         let text = line(&format!("{value:?}"));
         if field.name() == "message" { write!(out, "{text}") } else { write!(out, "{field}={text}") }
@@ -45,13 +45,13 @@ pub(super) fn log_fields() -> impl for<'a> FormatFields<'a> + 'static {
 }
 
 /// Formats `value` as one line of escaped JSON.
-pub(super) fn json(value: &Value) -> String {
+pub(crate) fn json(value: &Value) -> String {
     json_text(&value.to_string())
 }
 
 /// Replaces control and bidirectional characters in serialized JSON with `\u` escapes. The replaced characters can
 /// occur only inside JSON strings, so the result parses to the same value.
-pub(super) fn json_text(json: &str) -> String {
+pub(crate) fn json_text(json: &str) -> String {
     let needs_escape = |c: char| matches!(c, '\u{7f}'..='\u{9f}') || is_layout_control(c);
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {

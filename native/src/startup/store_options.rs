@@ -5,8 +5,8 @@ use std::path::Path;
 use skylark_core::broker::BrokerConfig;
 use skylark_core::store::index::IndexLayout;
 
-use super::CommandError;
 use crate::store::{self, OsFileSystem};
+use crate::terminal::CommandError;
 
 /// Returns the options with which to open a broker's store. Fails, without changing the store, if its segments are too
 /// large for `maxLogBytes`.

@@ -34,7 +34,7 @@ struct Queue {
 
 /// Moves writes to a background thread, unless standard error is a regular file. A file has no reader to wait for, and
 /// direct writes to it survive SIGKILL.
-pub(super) fn start_writer_thread() -> io::Result<()> {
+pub(crate) fn start_writer_thread() -> io::Result<()> {
     if nix::sys::stat::fstat(io::stderr()).is_ok_and(|stat| stat.st_mode & S_IFMT == S_IFREG) {
         return Ok(());
     }
@@ -53,7 +53,7 @@ pub(super) fn start_writer_thread() -> io::Result<()> {
 }
 
 /// Prints a server's startup message to standard output, after the lines logged so far.
-pub(super) fn announce(message: String) {
+pub(crate) fn announce(message: String) {
     flush();
     let (sender, written) = mpsc::channel();
     let _ = std::thread::Builder::new().spawn(move || sender.send(writeln!(io::stdout(), "{message}")));
@@ -63,12 +63,12 @@ pub(super) fn announce(message: String) {
 }
 
 /// Waits up to [`FLUSH_TIMEOUT`] for the queued lines to be written.
-pub(super) fn flush() {
+pub(crate) fn flush() {
     drop(QUEUE_CHANGED.wait_timeout_while(lock_queue(), FLUSH_TIMEOUT, |queue| queue.bytes > 0));
 }
 
 /// The log's writer. Each write must consist of whole lines.
-pub(super) struct LogWriter;
+pub(crate) struct LogWriter;
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
@@ -82,7 +82,7 @@ impl Write for LogWriter {
 }
 
 /// Writes or queues a line. Does not add a line ending.
-pub(super) fn write_stderr(line: &[u8]) {
+pub(crate) fn write_stderr(line: &[u8]) {
     if !HAS_WRITER_THREAD.load(Ordering::Relaxed) {
         return write_now(line);
     }

@@ -1,0 +1,303 @@
+//! Starts and stops a NameServer or a broker: opens its store, and connects its state machine to its listeners.
+
+mod events;
+pub(crate) mod shutdown;
+mod store_options;
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use skylark_core::auth::{AccessControl, AuthConfig, Users};
+use skylark_core::broker::{Broker, BrokerConfig, SavedTables};
+use skylark_core::namesrv::{NameServer, NamesrvConfig};
+use skylark_core::output::{Resync, ServerEvent};
+use skylark_core::settings::is_address;
+use skylark_core::store::Table;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use self::events::log_event;
+use self::shutdown::{ShutdownSignal, wait_for_forced_stop};
+use crate::clock::Clock;
+use crate::server::acl::SharedAcl;
+use crate::server::engine::Engine;
+use crate::server::forward::directory::Directory;
+use crate::server::forward::namesrv::LocalBroker;
+use crate::server::grpc::{Grpc, GrpcBroker};
+use crate::server::http::HttpRouter;
+use crate::server::http::topics::{BrokerTopics, Changes, Topics};
+use crate::server::listen::Listener;
+use crate::server::peer_handshake::PeerAcceptor;
+use crate::server::replication_port;
+use crate::store::{self, OsFileSystem};
+use crate::terminal::CommandError;
+use crate::tls::Connector;
+
+/// Timeout for a graceful shutdown, for store recovery after a shutdown signal, and for the first registration with a
+/// NameServer.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Creates the ACL for a server's listeners. If authentication is enabled, the ACL is initialized with `users`, so that
+/// connections are checked even before the state machine has published its own ACL.
+pub(crate) fn initial_acl(auth: &AuthConfig, users: &Users) -> Result<Arc<SharedAcl>, CommandError> {
+    auth.check(users.len()).map_err(CommandError::Usage)?;
+    let acl = Arc::new(SharedAcl::with_tokens(&auth.tokens).map_err(CommandError::Usage)?);
+    if auth.authentication {
+        acl.set(&Arc::new(AccessControl::new(auth.clone(), "", users.clone())));
+    }
+    Ok(acl)
+}
+
+/// Starts a NameServer's engine, which keeps `router` up to date. Without `storage`, its KV config is not persisted.
+pub(crate) fn start_namesrv(
+    config: NamesrvConfig,
+    storage: Option<store::NamesrvStore>,
+    router: Arc<HttpRouter>,
+) -> Result<Arc<Engine<NameServer>>, CommandError> {
+    let clock = Clock::default();
+    let mut machine = NameServer::new(NamesrvConfig { persistent: storage.is_some(), ..config }, clock.now());
+    if let Some(storage) = &storage {
+        let warning = storage.read(Table::KvConfig, |bytes| machine.restore(bytes).is_ok())?;
+        // Load users only if authentication is enabled in this NameServer's own settings. In `skylark up`, the
+        // directory is shared with the broker, and the stored users belong to the broker.
+        let has_own_users = machine.access().is_authentication_enabled();
+        let users = has_own_users
+            .then(|| storage.read(Table::Users, |bytes| machine.restore_users(bytes).is_ok()))
+            .transpose()?;
+        warning.into_iter().chain(users.flatten()).for_each(|line| warn!("{line}"));
+    }
+    Ok(Engine::start(
+        machine,
+        storage.map(|storage| Arc::new(storage) as Arc<dyn crate::server::traits::StoreExecutor>),
+        false,
+        clock,
+        None,
+        Box::new(move |event| {
+            log_event(event);
+            match event {
+                ServerEvent::BrokerUp { address, .. } => router.add_broker(address),
+                ServerEvent::BrokerDown { address, .. } => router.remove_broker(address),
+                ServerEvent::AccessChanged(access) => router.acl().set(access),
+                _ => {}
+            }
+        }),
+    ))
+}
+
+/// A handle to a running broker.
+pub(crate) struct RunningBroker {
+    pub(crate) broker: LocalBroker,
+    pub(crate) topics: Arc<BrokerTopics>,
+    pub(crate) grpc: Arc<GrpcBroker>,
+    pub(crate) directory: Arc<Directory>,
+    registered: watch::Receiver<bool>,
+    file_store: store::FileStore<OsFileSystem>,
+}
+
+/// An opened store with its tables loaded.
+pub(crate) struct LoadedStore {
+    store: store::OpenedStore<OsFileSystem>,
+    tables: SavedTables,
+}
+
+/// Opens a broker's store, printing progress to stderr if recovery is slow. After a shutdown signal, waits up to
+/// [`TIMEOUT`] for recovery to finish, because only an open store can be closed cleanly.
+pub(crate) async fn open_store(
+    config: &BrokerConfig,
+    shutdown: &mut ShutdownSignal,
+) -> Result<LoadedStore, CommandError> {
+    let options = store_options::for_broker(config)?;
+    let dir = config.store_dir.clone();
+    let mut opening = tokio::task::spawn_blocking(move || open_blocking(Path::new(&dir), options));
+    tokio::select! {
+        opened = &mut opening => return opened?,
+        () = shutdown.wait() => info!("shutdown requested; waiting for store recovery to finish"),
+    }
+    tokio::select! {
+        opened = &mut opening => return opened?,
+        () = tokio::time::sleep(TIMEOUT) => {}
+        forced = wait_for_forced_stop() => forced?,
+    }
+    Err(CommandError::Failed(
+        "stopped before store recovery finished; no data was lost, and recovery will run again on the next start"
+            .into(),
+    ))
+}
+
+/// Returns the address to advertise to clients, appending `port` if `configured` has none.
+fn advertised_address(configured: &str, port: u16) -> String {
+    match configured.parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) if is_address(configured) => configured.into(),
+        Err(_) => format!("{configured}:{port}"),
+    }
+}
+
+fn open_blocking(dir: &Path, options: store::Options) -> Result<LoadedStore, CommandError> {
+    let (started, mut last_report) = (Instant::now(), 0);
+    let opened = store::open(OsFileSystem::default(), dir, options, |progress| {
+        // Print one line per second, starting after the first second.
+        let seconds = started.elapsed().as_secs();
+        if seconds > last_report {
+            last_report = seconds;
+            let (scanned, total) = (progress.scanned >> 20, progress.total >> 20);
+            eprint_line!(
+                "recovering {}: {scanned} of {total} MiB of the commit log, {} of {} queues",
+                dir.display(),
+                progress.queues,
+                progress.queues_total
+            );
+        }
+    })?;
+    for line in store::recovery_warnings(&opened.recovered) {
+        warn!("{line}");
+    }
+    let mut tables = SavedTables::default();
+    for &table in Table::BROKER_TABLES {
+        if let Some(line) = opened.backend.table(table, |bytes| tables.read(table, bytes).is_ok())? {
+            warn!("{line}");
+            tables.is_outdated = true;
+        }
+    }
+    Ok(LoadedStore { store: opened, tables })
+}
+
+impl LoadedStore {
+    /// Returns the stored users.
+    pub(crate) fn users(&self) -> &Users {
+        &self.tables.users
+    }
+}
+
+impl RunningBroker {
+    /// Starts a broker on an opened store and a bound listener. `replication` is the listener for slaves or Raft peers,
+    /// if any.
+    pub(crate) fn start(
+        mut config: BrokerConfig,
+        store: LoadedStore,
+        listener: Listener,
+        replication: Option<Listener>,
+        router: Arc<HttpRouter>,
+        tls: Option<Connector>,
+    ) -> Result<Self, CommandError> {
+        let clock = Clock::default();
+        let LoadedStore { store: store::OpenedStore { log, backend, recovered }, tables } = store;
+        if let Some(saved) = tables.raft_group().filter(|saved| config.raft.enabled && *saved != config.raft.group) {
+            return Err(CommandError::Usage(format!(
+                "the store belongs to Raft group {saved}, but dLegerGroup is {}; use this node's own store directory \
+                 or an empty one. To rename the group, edit config/replica.json and delete its .crc file on every node",
+                config.raft.group
+            )));
+        }
+        let seed = u64::from_ne_bytes(random()?);
+        config.raft.key_material.0 = random()?;
+        let bound = listener.address();
+        config.advertise = config.advertise.map(|configured| advertised_address(&configured, bound.port()));
+        config.host = config.advertise.as_ref().and_then(|address| address.parse().ok()).unwrap_or(bound);
+        // With sync flush or Raft, the response to a send waits for a log flush. In that case each connection's task
+        // runs the flush itself instead of handing it to a background thread.
+        let (flush_inline, allowed) =
+            (config.acks_after_flush(), replication_port::PeerAllowList::from_config(&config));
+        let handshake = config.raft.enabled.then(PeerAcceptor::new).transpose()?;
+        let advertised = config.advertise.clone();
+        let (directory, listener) =
+            (Directory::of_broker(&config, tls.clone()), listener.with_proxies(&config.trusted_proxies));
+        let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
+        let (registered_tx, registered) = watch::channel(false);
+        let acl = Arc::clone(router.acl());
+        let changes = Changes::default();
+        let stream_changes = changes.clone();
+        let on_event = move |event: &ServerEvent| {
+            log_event(event);
+            match event {
+                ServerEvent::Registered { .. } => drop(registered_tx.send_replace(true)),
+                ServerEvent::AccessChanged(access) => acl.set(access),
+                _ => {}
+            }
+            stream_changes.on_event(event);
+        };
+        let engine =
+            Engine::start(machine, Some(Arc::new(backend.clone())), flush_inline, clock, tls, Box::new(on_event));
+        engine.with_machine(|machine, _| machine.measure_disk_usage());
+        let grpc = GrpcBroker::new(&engine, router.acl(), &directory);
+        let topics = BrokerTopics::new(&engine, Arc::clone(&directory), changes);
+        let listener =
+            listener.with_topics(Topics::Broker(Arc::clone(&topics))).with_grpc(Grpc::Broker(Arc::clone(&grpc)));
+        tokio::spawn(listener.serve(Arc::clone(&engine), Arc::clone(&router)));
+        if let Some(listener) = replication {
+            tokio::spawn(replication_port::serve(listener, allowed, handshake, Arc::clone(&engine)));
+        }
+        Ok(Self {
+            broker: LocalBroker { engine, router, bound, advertised },
+            topics,
+            grpc,
+            directory,
+            registered,
+            file_store: backend,
+        })
+    }
+
+    /// Waits until the broker requests a resync: the caller must stop the broker, truncate or reset its log, and
+    /// restart it.
+    pub(crate) async fn resync_requested(&self) -> Resync {
+        self.broker.engine.resync_requested().await
+    }
+
+    /// Waits until the broker has registered with a NameServer.
+    pub(crate) async fn wait_registered(&self) -> Result<(), CommandError> {
+        let mut registered = self.registered.clone();
+        let outcome = tokio::time::timeout(TIMEOUT, registered.wait_for(|outcome| *outcome)).await;
+        if matches!(outcome, Ok(Ok(_))) {
+            return Ok(());
+        }
+        Err(CommandError::Failed(format!(
+            "the broker did not register with its NameServer within {} s; see the log for the cause",
+            TIMEOUT.as_secs()
+        )))
+    }
+
+    /// Unregisters from the NameServers, flushes all data and closes the store cleanly.
+    pub(crate) async fn stop(&self) -> Result<(), CommandError> {
+        info!("shutting down");
+        self.topics.end_streams();
+        tokio::select! {
+            durable = self.broker.engine.stop(TIMEOUT) => if durable {
+                tokio::join!(self.topics.drain(), self.grpc.shut_down());
+                return self.file_store.close().map_err(|error| {
+                    CommandError::Failed(format!("all data was flushed, but the store could not be marked as cleanly shut down: {error}"))
+                });
+            },
+            forced = wait_for_forced_stop() => forced?,
+        }
+        Err(CommandError::Failed(
+            "stopped before all data was flushed; acknowledged messages will be recovered on the next start".into(),
+        ))
+    }
+}
+
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], CommandError> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| CommandError::Failed(format!("cannot get random bytes from the operating system: {error}")))?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advertised_address_always_has_a_port() {
+        for (configured, expected) in [
+            ("10.0.0.3", "10.0.0.3:7"),
+            ("::1", "[::1]:7"),
+            ("mq.example.org", "mq.example.org:7"),
+            ("mq.example.org:9", "mq.example.org:9"),
+            ("[::1]:9", "[::1]:9"),
+        ] {
+            assert_eq!(advertised_address(configured, 7), expected);
+        }
+    }
+}
