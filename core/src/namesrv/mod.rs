@@ -157,6 +157,12 @@ impl NameServer {
     }
 
     fn register(&mut self, now: Now, conn: ConnId, broker: &RegisterBroker) -> HandlerResult {
+        // A host that vanished without closing its connection can return under a new name. Its heartbeats would then
+        // keep the old name registered forever.
+        let is_renamed = |live: &LiveBroker| live.conn != conn && live.identity.name != broker.name;
+        if self.live.get(&broker.address).is_some_and(is_renamed) {
+            self.remove_brokers(now, Reason::Disconnected, &BTreeSet::from([broker.address.clone()]));
+        }
         let is_registered = self.live.contains_key(&broker.address);
         self.check_capacity(
             !is_registered && self.live.len() >= MAX_BROKERS,
@@ -285,15 +291,18 @@ impl NameServer {
     }
 
     fn remove_brokers_if(&mut self, now: Now, reason: Reason, is_dead: impl Fn(&LiveBroker) -> bool) {
-        // Remove by address, so that a broker that registered under two broker names is removed from both.
-        let dead: BTreeSet<String> =
-            self.live.iter().filter(|(_, live)| is_dead(live)).map(|(a, _)| a.clone()).collect();
+        let dead = self.live.iter().filter(|(_, live)| is_dead(live)).map(|(address, _)| address.clone()).collect();
+        self.remove_brokers(now, reason, &dead);
+    }
+
+    /// Removes by address, so that a broker that registered under two broker names is removed from both.
+    fn remove_brokers(&mut self, now: Now, reason: Reason, dead: &BTreeSet<String>) {
         if !dead.is_empty() {
-            for address in &dead {
+            for address in dead {
                 self.record_departure(now, address, reason);
             }
             self.live.retain(|address, _| !dead.contains(address));
-            let removed = self.routes.remove_addresses(&dead);
+            let removed = self.routes.remove_addresses(dead);
             self.on_brokers_removed(removed);
         }
     }

@@ -69,6 +69,13 @@ fn renamed_broker_is_removed_under_both_names() {
 }
 
 #[test]
+fn broker_that_returns_under_a_new_name_loses_its_old_one() {
+    let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+    assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911") && register(&mut namesrv, 2, "b", "10.0.0.1:10911"));
+    assert_eq!((namesrv.routes.has_broker("a"), namesrv.routes.has_broker("b")), (false, true));
+}
+
+#[test]
 fn full_namesrv_still_accepts_registered_brokers() {
     // SEC-10: reaching the limit does not affect brokers that are already registered.
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
