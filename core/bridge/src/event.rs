@@ -85,7 +85,7 @@ impl fmt::Display for BridgeEvent {
             Self::Moved { queue, broker, offset, may_repeat } => {
                 write!(
                     f,
-                    "remote broker '{broker}' is read-only or replaced, so {queue} continues in another log at offset {offset}"
+                    "remote broker '{broker}' is read-only or replaced, so {queue} continues in another log at offset {offset}; earlier messages are not sent again, even if that broker has lost them"
                 )?;
                 let note =
                     "; messages that the broker stored without confirming them repeat, unless they were migrated";

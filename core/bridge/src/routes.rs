@@ -118,6 +118,14 @@ impl Routes {
         &self.masters
     }
 
+    /// Returns the name of the broker that has a replica at an address for which `is_match` holds.
+    pub fn name_at(&self, is_match: impl Fn(&str) -> bool) -> Option<&str> {
+        let mut brokers = self.lookups.values().flat_map(|lookup| &lookup.route).flat_map(|route| &route.brokers);
+        // The routes differ in age, so one of them can still list the former name.
+        let is_current = |name: &str| self.masters.contains_key(name);
+        brokers.find(|it| is_current(&it.name) && it.addresses.iter().any(|(_, at)| is_match(at))).map(|it| &*it.name)
+    }
+
     /// Returns when the log with this name was last retired or migrated, or 0.
     pub fn replaced_at(&self, topic: &str, broker: &str) -> u64 {
         self.replaced(topic).iter().find(|(name, _)| name == broker).map_or(0, |(_, at)| *at)
@@ -222,10 +230,13 @@ impl Routes {
         skylark_core::sorted::sort_by(&mut route.queues, |a, b| a.broker.cmp(&b.broker));
         for broker in &route.brokers {
             self.renamed.remove(&broker.name);
+            // Another name may have had the address of any replica before, and must not reach the same log.
+            let count = self.masters.len();
+            self.masters
+                .retain(|name, known| *name == broker.name || broker.addresses.iter().all(|it| it.1 != **known));
+            self.has_changed |= self.masters.len() < count;
             let Some(address) = broker.master() else { continue };
             if self.master(&broker.name).is_none_or(|known| **known != *address) {
-                // Another broker may have had this address before.
-                self.masters.retain(|_, known| **known != *address);
                 self.masters.insert(broker.name.clone(), address.into());
                 self.has_changed = true;
             }

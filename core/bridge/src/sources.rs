@@ -102,8 +102,8 @@ impl Sources {
         for broker in &route.brokers {
             let address = mix_text(0, broker.master().unwrap_or(&broker.name)) as u32;
             let Source { is_restored, rank, .. } = self.brokers.get(&broker.name).copied().unwrap_or_default();
-            for other in self.brokers.values_mut().filter(|other| other.absent_since.is_some()) {
-                other.is_former |= !is_restored && other.address == address;
+            for other in self.brokers.values_mut().filter(|other| other.absent_since.is_some() && !is_restored) {
+                other.is_former |= broker.addresses.iter().any(|(_, at)| mix_text(0, at) as u32 == other.address);
             }
             let replaced_at = routes.replaced_at(topic, &broker.name);
             self.brokers

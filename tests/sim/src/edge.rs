@@ -5,8 +5,9 @@
 //! plans run as if this module did not exist.
 //!
 //! `topology` says what the bridges copy, `history` records what each broker stored, and `oracle` compares the
-//! histories. The link between two sites is in `net::uplink`.
+//! histories. `center` renames, shrinks and moves the center. The link between two sites is in `net::uplink`.
 
+mod center;
 mod end;
 mod faults;
 mod history;
@@ -34,6 +35,7 @@ use skylark_core::wire::request::Request;
 pub use topology::{EdgeNode, STREAMS, edge_node, remote_site};
 pub use workload::{APPLICATION, Publication, Style};
 
+use self::center::{Change, Goal, Phase};
 use crate::net::ByteCut;
 use crate::node::{self, Machine, Role};
 use crate::workload::ScheduledAction;
@@ -56,6 +58,13 @@ pub struct Edges {
     sends: BTreeMap<(usize, u64, SendId), u64>,
     /// The number of held messages that each broker's earlier incarnations reported as dropped.
     reported_drops: BTreeMap<usize, u64>,
+    change: Option<Change>,
+    /// Whether the center's move has dead-lettered a message.
+    has_gaps: bool,
+    /// The number of times that each broker of the center was renamed.
+    renames: BTreeMap<usize, u64>,
+    /// The edge, source topic and queue of each lane that has reported that it may repeat messages.
+    reported_repeats: BTreeSet<(usize, String, i32)>,
 }
 
 impl World {
@@ -64,13 +73,18 @@ impl World {
         self.plan.cluster.edges > 0
     }
 
-    /// Returns the site of `node`. Producers are at the first edge, and consumers at the center.
+    /// Returns the site of `node`. Producers are at the first edge. Consumers and the successor are at the center.
     pub fn site_of(&self, node: usize) -> usize {
         match self.nodes[node].role {
-            Role::Edge { edge, .. } => edge + 1,
+            Role::Edge { edge, .. } if !self.is_successor(node) => edge + 1,
             Role::Producer if self.has_edges() => 1,
             _ => 0,
         }
+    }
+
+    /// Returns whether `node` is part of the cluster that can replace the center.
+    fn is_successor(&self, node: usize) -> bool {
+        matches!(self.nodes[node].role, Role::Edge { edge, .. } if edge as u64 == self.plan.cluster.edges)
     }
 
     /// Returns the edge whose bridge runs on `node`.
@@ -86,15 +100,17 @@ impl World {
     }
 
     /// Returns the brokers of a site. A Raft group is represented by its first node.
-    fn brokers_at(&self, site: usize) -> std::ops::Range<usize> {
-        let Some(edge) = site.checked_sub(1) else { return self.brokers() };
-        let node = edge_node(&self.plan.cluster, edge, EdgeNode::Broker);
-        node..node + 1
+    fn brokers_at(&self, site: usize) -> Vec<usize> {
+        match site.checked_sub(1) {
+            Some(edge) => vec![edge_node(&self.plan.cluster, edge, EdgeNode::Broker)],
+            None => self.brokers().chain(self.completed_move().map(|_| self.successor(EdgeNode::Broker))).collect(),
+        }
     }
 
-    /// Returns the brokers of all sites.
+    /// Returns the brokers of all sites and of the successor, except for the retired ones.
     fn all_brokers(&self) -> Vec<usize> {
-        (0..=self.plan.cluster.edges as usize).flat_map(|site| self.brokers_at(site)).collect()
+        let others = (0..self.nodes.len()).filter(|node| self.is_edge_broker(*node));
+        self.brokers().chain(others).filter(|broker| !self.nodes[*broker].is_retired).collect()
     }
 
     /// Returns the running node that accepts the sends to `broker`.
@@ -120,7 +136,7 @@ impl World {
     /// Applies the edge settings of the plan to the configuration of the broker on `node`.
     pub fn configure_for_edges(&self, node: usize, config: &mut BrokerConfig) {
         let cluster = &self.plan.cluster;
-        if cluster.retention > 0 {
+        if cluster.retention > 0 && !self.is_successor(node) {
             config.retention.reserved_hours = cluster.retention as _;
             (config.retention.delete_when, config.retention.interval) = ((1 << 24) - 1, 3_000);
         }
@@ -129,11 +145,21 @@ impl World {
         }
         config.max_message_size = self.max_message_size(self.site_of(node));
         config.max_log_bytes = self.log_cap(node);
-        let Role::Edge { edge, .. } = self.nodes[node].role else { return };
+        let Role::Edge { edge, .. } = self.nodes[node].role else {
+            config.name = self.names_of(node::broker_of(&config.name)).pop().unwrap_or_default();
+            return;
+        };
         // Every device keeps the default name, as devices that are installed from one image do.
         let default = BrokerConfig::default();
         (config.name, config.role, config.raft) = (default.name, default.role, default.raft);
         config.namesrvs = topology::namesrvs(cluster, edge + 1);
+        if self.is_successor(node) {
+            config.flush = FlushMode::Sync;
+            if cluster.successor == 2 {
+                config.name = node::broker_name(self.brokers().start);
+            }
+            return;
+        }
         config.flush = if cluster.edge_sync == 1 { FlushMode::Sync } else { FlushMode::Async };
         config.default_topic_queues = self.queue_count(edge + 1);
         config.when_log_full = if cluster.drop_oldest == 1 { WhenLogFull::DropOldest } else { WhenLogFull::Refuse };
@@ -158,7 +184,8 @@ impl World {
     /// Returns `maxLogBytes` of the broker on `node`.
     fn log_cap(&self, node: usize) -> u64 {
         let cluster = &self.plan.cluster;
-        (if self.is_edge_broker(node) { cluster.cap } else { cluster.center_cap }) * (cluster.segment << 10)
+        let segments = if self.is_edge_broker(node) { cluster.cap } else { cluster.center_cap };
+        if self.is_successor(node) { 0 } else { segments * (cluster.segment << 10) }
     }
 
     /// Returns the NameServers that the client on `node` uses.
@@ -166,10 +193,19 @@ impl World {
         topology::namesrvs(&self.plan.cluster, self.site_of(node))
     }
 
-    /// Starts the bridge of `edge`. Returns `false` if the operator has removed it.
+    /// Starts the bridge of `edge`. Returns `false` if the operator does not want it to run.
     pub fn start_bridge(&mut self, node: usize, edge: usize, seed: u64, now: Now) -> bool {
-        if !self.edges.removed.contains(&edge) {
-            let bridge = Bridge::new(topology::bridge_config(&self.plan.cluster, edge), seed, now);
+        let is_early = self.is_successor(node)
+            && !self.edges.change.is_some_and(|it| matches!(it.goal, Goal::Move { .. }) && it.phase > Phase::ReadOnly);
+        if !self.edges.removed.contains(&edge) && !is_early {
+            let mut config = topology::bridge_config(&self.plan.cluster, edge);
+            if self.completed_move() == Some(Goal::Move { keeps_address: false })
+                && remote_site(&self.plan.cluster, edge) == 0
+            {
+                config.remote_label = self.address(self.successor(EdgeNode::NameServer)).to_string();
+                config.remote.namesrvs = vec![config.remote_label.clone()];
+            }
+            let bridge = Bridge::new(config, seed, now);
             self.nodes[node].machine = Some(Machine::Bridge(Box::new(bridge.expect("the configuration is valid"))));
         }
         self.nodes[node].machine.is_some()
@@ -184,8 +220,12 @@ impl World {
         }
         match bridge.poll_output() {
             Some(Output::Dial { link, address }) => {
-                let address = self.check_side(node, &address);
-                self.dial(node, link, address, false);
+                let mut address = self.check_side(node, &address).to_owned();
+                let is_old = node::from_address(&address).is_some_and(|to| self.center_namesrvs().contains(&to));
+                if is_old && self.completed_move().is_some() {
+                    address = self.address(self.successor(EdgeNode::NameServer)).to_string();
+                }
+                self.dial(node, link, &address, false);
             }
             Some(output) => self.handle_output(node, output),
             None => return false,
@@ -197,7 +237,7 @@ impl World {
     fn check_side<'a>(&mut self, node: usize, dialed: &'a str) -> &'a str {
         let (side, address) = Side::split(dialed).expect("the address names a side");
         let local = self.site_of(node);
-        let site = if side == Side::Local { local } else { remote_site(&self.plan.cluster, local - 1) };
+        let site = if side == Side::Local || local == 0 { local } else { remote_site(&self.plan.cluster, local - 1) };
         if node::from_address(address).is_some_and(|target| self.site_of(target) != site) {
             self.record_violation("BRG-4", format!("bridge {node} dials {dialed}, which is not at site {site}"));
         }
@@ -207,6 +247,9 @@ impl World {
     fn on_bridge_event(&mut self, node: usize, event: &BridgeEvent) {
         let Some(status) = self.bridge_status(node).filter(|_| matches!(event, BridgeEvent::StatusChanged)) else {
             self.coverage.hit_if(matches!(event, BridgeEvent::Gap { .. }), "bridge reported a gap");
+            if let (BridgeEvent::Moved { queue, may_repeat: true, .. }, Some(edge)) = (event, self.bridge_on(node)) {
+                self.edges.reported_repeats.insert((edge, queue.topic.clone(), queue.id));
+            }
             return self.log(|| format!("node {node}: {event}"));
         };
         let has_conflict = status.topics.iter().any(|topic| topic.state == BridgeState::Conflict);
@@ -232,7 +275,11 @@ impl World {
     ///
     /// Apache RocketMQ can also refuse one send of a pipeline and store the next, so such a center refuses one in eight.
     pub fn refuse_without_lanes(&mut self, (from, to): (usize, usize), request: &Request<'_>) -> Option<Refusal> {
-        if self.plan.cluster.no_lanes == 0 || self.bridge_on(from).is_none() || self.site_of(to) != 0 {
+        if self.plan.cluster.no_lanes == 0
+            || self.bridge_on(from).is_none()
+            || self.site_of(to) != 0
+            || self.is_successor(to)
+        {
             return None;
         }
         match request {

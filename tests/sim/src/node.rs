@@ -22,6 +22,7 @@ use skylark_core::wire::body::{OffsetTable, RaftMeta};
 use skylark_core::wire::ha::ReplicationFrame;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
+use skylark_core::wire::types::TopicConfig;
 
 use crate::disk::SimFs;
 use crate::edge::EdgeNode;
@@ -116,7 +117,8 @@ pub struct Node {
     pub trailer_offsets: (u64, u64),
     /// Whether a request to remove this node from its Raft group is pending.
     pub removing: bool,
-    /// Whether the operator has retired this broker or not added it yet. It runs again for the final check.
+    /// Whether the operator has retired this broker or not added it yet. Without edges, it runs again for the final
+    /// check.
     pub is_retired: bool,
     pub backup: Option<SimFs>,
     /// The offsets that were on disk when each topic was last deleted.
@@ -352,6 +354,21 @@ pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: 
         transaction_check_interval: 3000,
         transaction_check_max: 5,
         ..BrokerConfig::default()
+    }
+}
+
+/// Returns the settings of a topic without attributes.
+pub fn topic_config(name: String, queues: i32, perm: i32) -> TopicConfig {
+    let (attributes, filter_type) = (Vec::new(), "SINGLE_TAG".into());
+    TopicConfig {
+        name,
+        read_queues: queues,
+        write_queues: queues,
+        perm,
+        attributes,
+        sys_flag: 0,
+        order: false,
+        filter_type,
     }
 }
 

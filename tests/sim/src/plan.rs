@@ -143,6 +143,8 @@ shape! {
     no_lanes,
     /// Number of distinct values of `UNIQ_KEY` that all messages share.
     keys,
+    /// If not 0, a second cluster is ready to replace the center. With 2, its broker has the first old broker's name.
+    successor,
 }
 
 macro_rules! kinds {
@@ -247,6 +249,12 @@ kinds! {
     Publish "publish",
     /// Advances all wall clocks by `b` hours.
     Age "age",
+    /// Kills all replicas of the center's broker `a`, and restarts them under a new name after `b` ms.
+    Rename "rename",
+    /// Makes the topics of the center's broker `a` read-only, and retires the broker `b` ms later.
+    Shrink "shrink",
+    /// Moves the center to its successor. If `c` is 1, the successor takes over the address that the edges use.
+    MoveCenter "move-center",
     /// Partitions the bridge of edge `a` from its remote site for `b` ms.
     Offline "offline",
     /// Fails a connection of the uplink of edge `a` after `b` more bytes from the bridge, or toward it if `c` is odd.

@@ -74,6 +74,8 @@ pub enum Event {
     HealPartition(usize),
     /// The operator retries removing this node from its Raft group.
     Remove(usize),
+    /// The operator continues a change of the center.
+    ChangeCenter,
     /// The disk faults of this node end.
     HealDisk(usize),
     /// The simulator tries again to destroy the tail of a Raft node's log.
@@ -175,7 +177,8 @@ impl World {
         let others = cluster.members.saturating_sub(1);
         let member = |n| Role::Member { of: (cluster.namesrvs + n / others) as usize, id: n % others + 1 };
         roles.extend((0..others * cluster.brokers).map(member));
-        roles.extend((0..cluster.edges as usize).flat_map(|edge| EdgeNode::ALL.map(|part| Role::Edge { edge, part })));
+        let sites = (cluster.edges + cluster.successor.min(1)) as usize;
+        roles.extend((0..sites).flat_map(|edge| EdgeNode::ALL.map(|part| Role::Edge { edge, part })));
         roles.extend(plan.has_light_queues().then_some(Role::LightClient));
         roles.push(Role::Auditor);
         let nodes: Vec<Node> = roles.iter().enumerate().map(|(id, role)| Node::new(&plan, id, *role)).collect();
@@ -376,6 +379,7 @@ impl World {
                 self.resend_stalled();
             }
             Event::Remove(node) if self.nodes[node].removing => self.remove_member(node),
+            Event::ChangeCenter => self.continue_change(),
             Event::HealDisk(node) => self.heal_disk(node),
             Event::LoseTail(loss) if !self.is_healing() => self.lose_log_tail(loss),
             _ => {}

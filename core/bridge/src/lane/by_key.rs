@@ -188,7 +188,8 @@ impl Lane {
                 Awaits::Records(at.offset + 1)
             }
             Awaits::Copy(position) if response.is_success() || is_absent => {
-                search.turn = 0;
+                let master = search.masters.get(core::mem::take(&mut search.turn)).filter(|_| !is_absent);
+                self.placement.heir = master.map(|(name, _)| name.clone()).or(self.placement.heir.take());
                 search.has_index |= response.field("indexLastUpdateTimestamp").is_some_and(|time| time != "0");
                 if !is_absent && !search.masters.is_empty() || has_copy(response.body, (self.placement.id, position)) {
                     search.stride =
@@ -289,9 +290,16 @@ impl Lane {
     }
 
     fn continue_key_search(&mut self, cx: &mut Context, mut search: Search) {
-        // The operator has accounted for everything that a replaced log confirmed.
-        if self.placement.handover >= Some(Handover::Replaced) && search.hint <= search.end {
-            search.low = search.low.max(Some(search.hint.max(self.progress.start)));
+        // A replaced log may have lost its tail before it was migrated, which only an earlier copy can show. Without one,
+        // the messages that it confirmed have expired or were retired with it.
+        let floor = self.placement.choice.floor.map_or(0, |floor| floor.position.offset + 1);
+        let is_finished = search.high <= search.low.unwrap_or(self.progress.start).max(floor);
+        if self.placement.handover >= Some(Handover::Replaced)
+            && search.hint <= search.end
+            && is_finished
+            && search.low.is_none_or(|low| low <= floor)
+        {
+            return self.resume(cx, search.hint.max(self.progress.start), 0);
         }
         // The records between the last copy and this offset need no copy.
         let resume_at = search.first_missing.unwrap_or(search.end).min(search.hint);

@@ -4,11 +4,13 @@
 //!
 //! Invariant: a lane skips to its floor only after it has compared the floor with the source.
 
+use alloc::vec::Vec;
+
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::request::{Boundary, Request};
 use skylark_core::wire::response::Response;
 
-use super::choice::Floor;
+use super::choice::{Floor, Target};
 use super::resume::Found;
 use super::{Lane, Phase};
 use crate::cluster::Fault;
@@ -135,7 +137,13 @@ impl Lane {
             let (queue, broker) = (self.queue.clone(), target.broker.clone());
             cx.events.push_back(BridgeEvent::Moved { queue, broker, offset, may_repeat });
             placement.choice.generation += 1;
-            placement.choice.target = (handover == Some(Handover::Replaced)).then_some(target);
+            // New messages must follow the migrated ones, which have kept their queue ID.
+            let kept = (handover == Some(Handover::Replaced)).then(|| target.broker.clone());
+            let next = placement.heir.take().or(kept);
+            if next.as_ref() != Some(&target.broker) {
+                (placement.choice.replaced_at, placement.choice.peers) = (0, Vec::new());
+            }
+            placement.choice.target = next.map(|broker| Target { broker, ..target });
             (self.destination, self.has_opened) = (None, false);
             self.name_lane(cx);
         }

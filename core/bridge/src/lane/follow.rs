@@ -41,8 +41,10 @@ impl Lane {
             self.take_step(cx, Step::locate(brokers));
             return Ok(true);
         }
-        let new_name = cx.cluster(Side::Remote).routes.new_name(&target.broker);
-        let heir = brokers.iter().find(|(name, at)| new_name == Some(name) || mix_text(0, at) == choice.address);
+        let routes = &cx.cluster(Side::Remote).routes;
+        let (new_name, at_address) =
+            (routes.new_name(&target.broker), routes.name_at(|at| mix_text(0, at) == choice.address));
+        let heir = brokers.iter().find(|(name, _)| new_name == Some(name) || at_address == Some(name));
         let listed = &route(cx, Side::Remote, &self.names.mapping.destination.topic)?.queues;
         let is_down = listed.iter().any(|queues| queues.broker == target.broker);
         if self.is_replaced(cx) && !is_down {
@@ -126,7 +128,10 @@ impl Lane {
         };
         choice.remote = mix_text(0, &cx.config.remote_label);
         choice.address = routes.master(broker).map_or(choice.address, |address| mix_text(0, address));
-        for (name, _) in self.destination_masters(cx) {
+        // A list without the target may have the target under a new name.
+        let masters =
+            Some(self.destination_masters(cx)).filter(|masters| masters.iter().any(|(name, _)| name == broker));
+        for (name, _) in masters.unwrap_or_default() {
             if name == *broker {
                 let replaced_at = routes.replaced_at(&self.names.mapping.destination.topic, broker);
                 choice.replaced_at = choice.replaced_at.max(replaced_at);

@@ -45,6 +45,8 @@ pub struct Placement {
     /// Whether the lane may have sent messages above its floor.
     pub may_have_sent: bool,
     pub handover: Option<Handover>,
+    /// The broker on which a handover found the lane's newest copy.
+    pub heir: Option<String>,
     /// The number of the destination's routes that had arrived when the lane found its entries missing.
     pub stale_routes: Option<u64>,
     /// Whether the current attempt has looked for the target's log under other names.
@@ -121,7 +123,7 @@ impl Lane {
     pub(super) fn try_start(&mut self, cx: &mut Context) -> Result<(), Blocked> {
         let names = self.names.clone();
         let (side, mapping) = (names.side, &names.mapping);
-        self.placement.handover = None;
+        (self.placement.handover, self.placement.heir) = (None, None);
         let listed = queues_on(route(cx, side, &mapping.source.topic)?, &self.queue.broker);
         // A broker loses its last known address only when another broker takes that address.
         let is_replaced = listed.is_none() && cx.cluster(side).routes.master(&self.queue.broker).is_none();

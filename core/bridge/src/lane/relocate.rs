@@ -65,7 +65,7 @@ impl Lane {
         let records = if response.is_success() { response.body } else { &[] };
         let (topic, first) = (&*names.mapping.source.topic, SourceRecord::first(records, names.light_queue()));
         let original = first.and_then(|first| first.original(topic));
-        let mut next = None;
+        let (mut next, mut has_anchor) = (None, false);
         if let Some((_, anchor, broker)) = search.probes.pop() {
             let is_renamed = first.is_some_and(|first| first.position(anchor.run) == anchor);
             let is_migrated = original.is_some_and(|(lane, position)| {
@@ -78,6 +78,7 @@ impl Lane {
                 }
                 self.skip_to(cx, &mut search, &first);
                 search.probes.clear();
+                has_anchor = true;
                 if is_renamed && cx.sources[names.index].is_gone(&broker) {
                     cx.cluster_mut(names.side).routes.record_rename(&broker, &self.queue.broker);
                 }
@@ -97,8 +98,12 @@ impl Lane {
             }
             skylark_core::sorted::sort_by(&mut search.probes, |a, b| a.0.cmp(&b.0));
         }
+        // If retention has deleted the anchors, a broker that is gone is still the most likely predecessor.
+        let predecessor =
+            search.anchors.iter().find(|(broker, _)| !has_anchor && cx.sources[names.index].is_gone(broker));
         match next.or(search.probes.last().map(|probe| probe.0)) {
             Some(offset) => self.probe(cx, Search { offset, ..search }),
+            None if predecessor.is_some_and(|(broker, _)| self.inherit_target(cx, broker)) => self.restart(Instant(0)),
             None => self.start_copying(search.at.offset, search.at.run),
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};
 
+use super::center::Phase;
 use super::oracle::Comparison;
 use super::topology::{self, EdgeNode, edge_node};
 use super::workload::{Publication, Style};
@@ -47,6 +48,7 @@ impl World {
             if self.violation.is_some() {
                 return Ok(Comparison::default());
             }
+            self.retire_former_homes();
             self.follow_logs();
             let mut comparison = self.compare_histories()?;
             let missing = comparison.missing.take().map(|description| ("BRG-1", description));
@@ -56,6 +58,19 @@ impl World {
             if self.time > deadline {
                 return Err((id, format!("{} s after the last fault, {description}", (self.time - start) / 1_000_000)));
             }
+        }
+    }
+
+    /// Follows a bridge's advice if a lite topic waits for a former name. A NameServer moves a parent topic's home to the
+    /// new name only if the store knows that it is the home, which an early backup does not.
+    fn retire_former_homes(&mut self) {
+        let bridges = self.active_edges().map(|edge| edge_node(&self.plan.cluster, edge, EdgeNode::Bridge));
+        let mut topics = bridges.filter_map(|node| self.bridge_status(node)).flat_map(|status| status.topics);
+        let is_waiting =
+            topics.any(|it| it.source.contains('/') && it.error.is_some_and(|it| it.contains("skylark retire")));
+        drop(topics);
+        if is_waiting {
+            self.brokers().for_each(|broker| self.forget_names(broker));
         }
     }
 
@@ -69,8 +84,11 @@ impl World {
         (transfers * bytes as u64).checked_div(cluster.uplink << 10).unwrap_or(0)
     }
 
-    /// Describes a broker that has no master, or a bridge that reports a backlog or an error.
+    /// Describes an unfinished change of the center, a broker that has no master, or a bridge that reports a backlog or an error.
     fn unsettled(&self) -> Option<String> {
+        if let Some(change) = self.edges.change.filter(|change| change.phase != Phase::Done) {
+            return Some(format!("the operator cannot finish {change:?}"));
+        }
         if let Some(broker) = self.all_brokers().into_iter().find(|broker| self.master_node(*broker).is_none()) {
             return Some(format!("broker {broker} has no master"));
         }
@@ -97,8 +115,10 @@ impl World {
     /// Sends one message to each source topic on each broker, and repeats each send until it is acknowledged.
     fn probe_sources(&mut self) -> CheckResult {
         let hops = self.active_edges().flat_map(|edge| topology::hops(&self.plan.cluster, edge));
-        let mut pending: Vec<(usize, String)> =
-            hops.flat_map(|hop| self.brokers_at(hop.from.0).map(move |broker| (broker, hop.from.1.clone()))).collect();
+        let mut pending: Vec<(usize, String)> = hops
+            .flat_map(|hop| self.brokers_at(hop.from.0).into_iter().map(move |broker| (broker, hop.from.1.clone())))
+            .collect();
+        pending.retain(|(broker, _)| !self.nodes[*broker].is_retired);
         for attempt in 1..=40 {
             let first = self.next_message;
             for (broker, topic) in &pending {

@@ -2,6 +2,7 @@
 
 use skylark_core::wire::request::{Group, Request};
 
+use super::center::Goal;
 use super::topology::{self, EdgeNode, edge_node, remote_site};
 use super::workload::Publication;
 use crate::disk::SimFs;
@@ -36,6 +37,9 @@ impl World {
                 }
             }
             StepKind::RemoveBridge => self.remove_bridge(target),
+            StepKind::Rename => self.rename_broker(target, down),
+            StepKind::Shrink => self.start_change(Goal::Shrink { broker: target, wait: down }),
+            StepKind::MoveCenter => self.start_change(Goal::Move { keeps_address: c == 1 }),
             StepKind::Age => self.nodes.iter_mut().for_each(|node| node.skew += b as i64 * HOUR_MS),
             StepKind::WrongClock => {
                 for part in EdgeNode::ALL {
@@ -43,8 +47,9 @@ impl World {
                     self.nodes[node].skew += if c == 1 { -shift } else { shift };
                 }
             }
-            _ if !self.all_brokers().contains(&target) => {}
-            StepKind::Publish => self.publish(target, b, Publication::decode(c)),
+            StepKind::Publish if self.all_brokers().contains(&self.current_broker(target)) => {
+                self.publish(self.current_broker(target), b, Publication::decode(c));
+            }
             _ => {}
         }
     }

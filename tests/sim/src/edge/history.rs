@@ -9,6 +9,7 @@ use skylark_core::ids::LogPos;
 use skylark_core::record::{self, Record, ScanResult, properties, sys_flag};
 use skylark_core::wire::names::LANE_TOPIC;
 
+use super::topology::MOVER;
 use super::workload::NUMBER;
 use crate::disk::SimFs;
 use crate::node::{self, STORE};
@@ -29,8 +30,10 @@ pub struct Stored {
     time: i64,
     /// The node from whose address the broker received the message.
     pub sender: usize,
-    /// The names of the bridges that the message has passed, separated by commas.
+    /// The names of the bridges that the message has passed, separated by commas. It omits [`MOVER`].
     pub via: String,
+    /// Whether the message has passed [`MOVER`].
+    pub is_migrated: bool,
     /// A hash of everything that a bridge must preserve.
     pub digest: u64,
     pub body_len: usize,
@@ -145,6 +148,7 @@ impl Stored {
         }
         let light_offset =
             |name| properties::light_offset(record.properties, &format!("%LMQ%${}${name}", record.topic));
+        let via = || get(properties::BRIDGE_VIA).unwrap_or_default().split(',');
         Some(Self {
             number,
             topic: lite.map_or_else(|| record.topic.into(), |name| format!("{}/{name}", record.topic)),
@@ -153,7 +157,8 @@ impl Stored {
             position: record.position.0,
             time: record.stored_at.0,
             sender: node::from_address(&record.born_host.to_string()).unwrap_or(usize::MAX),
-            via: get(properties::BRIDGE_VIA).unwrap_or_default().into(),
+            via: via().filter(|name| *name != MOVER).collect::<Vec<_>>().join(","),
+            is_migrated: via().any(|name| name == MOVER),
             digest: digest.0,
             body_len: record.body.len(),
             properties_len: record.properties.len(),

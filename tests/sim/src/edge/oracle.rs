@@ -11,7 +11,7 @@ use skylark_core::wire::reply::Positions;
 use skylark_core::wire::request::Request;
 
 use super::history::{Expiry, Stored, segment_starts};
-use super::topology::{self, EdgeNode, Hop, edge_node};
+use super::topology::{self, EdgeNode, Hop, MOVER, STREAMS, edge_node};
 use crate::coverage::Coverage;
 use crate::oracle::CheckResult;
 use crate::world::World;
@@ -40,6 +40,10 @@ impl std::fmt::Display for Located<'_> {
 struct Crossing<'a> {
     sources: Vec<Located<'a>>,
     copies: Vec<Located<'a>>,
+    /// The number of records that applications have stored for the message. All its other records are copies of these.
+    origins: usize,
+    /// The number of surviving copies that the bridge has made of the message on any path.
+    received: usize,
 }
 
 /// The result of a comparison that found no permanent violation.
@@ -71,10 +75,13 @@ impl World {
 
     /// Returns every record that the brokers of `site` have stored. The surviving records of a broker are in log order.
     fn records_at(&self, site: usize) -> impl Iterator<Item = Located<'_>> {
-        self.edges.histories.range(self.brokers_at(site)).flat_map(|(&broker, history)| {
-            let surviving = history.records.iter().map(move |record| Located { broker, record, is_lost: false });
-            surviving.chain(history.lost.iter().map(move |record| Located { broker, record, is_lost: true }))
-        })
+        let brokers = self.brokers_at(site);
+        self.edges.histories.iter().filter(move |(broker, _)| brokers.contains(broker)).flat_map(
+            |(&broker, history)| {
+                let surviving = history.records.iter().map(move |record| Located { broker, record, is_lost: false });
+                surviving.chain(history.lost.iter().map(move |record| Located { broker, record, is_lost: true }))
+            },
+        )
     }
 
     /// Checks that the bridge of `edge` wrote only to its destination topics and to its dead-letter queue.
@@ -94,20 +101,22 @@ impl World {
         Ok(())
     }
 
-    fn compare_hop(&self, hop: &Hop, comparison: &mut Comparison) -> CheckResult {
+    pub(super) fn compare_hop(&self, hop: &Hop, comparison: &mut Comparison) -> CheckResult {
         let bridge = edge_node(&self.plan.cluster, hop.edge, EdgeNode::Bridge);
         let sources: Vec<_> = self.records_at(hop.from.0).filter(|at| at.record.topic == hop.from.1).collect();
         let mut crossings: BTreeMap<(u64, String), Crossing<'_>> = BTreeMap::new();
         // A message may pass a bridge once for each store ID that its edge has had.
-        let histories = self.edges.histories.range(self.brokers_at(hop.edge + 1));
-        let max_passes = histories.map(|(_, history)| history.store_ids.len()).fold(1, usize::max);
+        let history = self.edges.histories.get(&edge_node(&self.plan.cluster, hop.edge, EdgeNode::Broker));
+        let max_passes = history.map_or(1, |history| history.store_ids.len().max(1));
         for source in &sources {
             match path_after(source.record, hop, max_passes) {
                 Some(via) => crossings.entry((source.record.number, via)).or_default().sources.push(*source),
                 None => comparison.coverage.hit("loop ended"),
             }
         }
-        for copy in self.records_at(hop.to.0).filter(|at| at.record.sender == bridge && at.record.topic == hop.to.1) {
+        let mover = self.successor(EdgeNode::Bridge);
+        let is_copy = |it: &Stored| it.sender == bridge || it.sender == mover && it.via.ends_with(&hop.bridge);
+        for copy in self.records_at(hop.to.0).filter(|at| is_copy(at.record) && at.record.topic == hop.to.1) {
             let Stored { number, via, digest, .. } = copy.record;
             let Some(crossing) = crossings.get_mut(&(*number, via.clone())) else {
                 return Err((
@@ -123,13 +132,32 @@ impl World {
         let dead_letters = self.records_at(hop.edge + 1).filter(|at| is_dead_letter(&at.record.topic));
         let dead_letters: BTreeSet<u64> = dead_letters.map(|at| at.record.number).collect();
         let lost_sources: Vec<_> = sources.iter().filter(|source| source.is_lost).collect();
+        let origins = self.count_origins();
+        let mut received = BTreeMap::<u64, usize>::new();
         for ((number, _), crossing) in &crossings {
-            check_duplicates(hop, crossing, &lost_sources, &mut comparison.coverage)?;
+            *received.entry(*number).or_default() += crossing.copies.iter().filter(|copy| !copy.is_lost).count();
+        }
+        for ((number, _), crossing) in &mut crossings {
+            crossing.received = received[number];
+            crossing.origins = origins.get(number).copied().unwrap_or(0);
+            self.check_duplicates(hop, crossing, &lost_sources, &mut comparison.coverage)?;
             if path_after(crossing.sources[0].record, hop, 1).is_some() {
                 self.check_copied(hop, crossing, dead_letters.contains(number), comparison)?;
             }
         }
-        check_order(hop, &sources, &crossings, &mut comparison.coverage)
+        self.check_order(hop, &sources, &crossings, &mut comparison.coverage)
+    }
+
+    /// Returns the number of records that applications have stored for each message.
+    fn count_origins(&self) -> BTreeMap<u64, usize> {
+        let mut origins = BTreeMap::new();
+        for Located { record, .. } in (0..=self.plan.cluster.edges as usize).flat_map(|site| self.records_at(site)) {
+            let parent = record.topic.split('/').next();
+            if record.via.is_empty() && STREAMS.iter().any(|stream| stream.source.split('/').next() == parent) {
+                *origins.entry(record.number).or_default() += 1;
+            }
+        }
+        origins
     }
 
     /// Checks that the destination has a copy of each source record, unless the record is excused.
@@ -154,12 +182,16 @@ impl World {
             return Ok(());
         }
         let retained = crossing.sources.iter().filter(|source| !source.is_lost && source.record.expiry.is_none());
+        // An inbound mapping needs only one of the records that have the same origin.
+        let has_every_origin = !hop.is_outbound && crossing.received >= crossing.origins.max(1);
         // Without lanes, a bridge resumes from its committed offset and cannot notice that the destination lost a copy.
-        if retained.count() > if hop.has_lanes { surviving } else { crossing.copies.len() } {
+        if !has_every_origin && retained.count() > if hop.has_lanes { surviving } else { crossing.copies.len() } {
             if is_dead {
                 return Err(("BRG-7", format!("{} dead-lettered {first}, which its destination accepts", hop.bridge)));
             }
-            if !self.edges.removed.contains(&hop.edge) {
+            if hop.is_outbound && crossing.copies.iter().any(|copy| copy.is_lost && self.is_leaving(copy.broker)) {
+                coverage.hit("message lost by a broker that then left the center");
+            } else if !self.edges.removed.contains(&hop.edge) {
                 comparison.missing.get_or_insert_with(|| format!("{} has not copied {first}", hop.bridge));
             }
         }
@@ -172,6 +204,95 @@ impl World {
             *comparison.dropped.entry(expired.broker).or_default() += 1;
         } else {
             return Err(("BRG-5", format!("retention deleted {expired} before {} copied it", hop.bridge)));
+        }
+        Ok(())
+    }
+
+    /// Checks that the destination has at most one copy of each source record.
+    fn check_duplicates(
+        &self,
+        hop: &Hop,
+        crossing: &Crossing<'_>,
+        lost_sources: &[&Located<'_>],
+        coverage: &mut Coverage,
+    ) -> CheckResult {
+        let copies: Vec<_> = crossing.copies.iter().filter(|copy| !copy.is_lost).collect();
+        let (sources, source) = (crossing.sources.len(), crossing.sources[0]);
+        let retained = copies.iter().filter(|copy| copy.record.expiry.is_none()).count();
+        // A source that has lost a copy gets it again. An inbound mapping recognizes it while it retains its own copy.
+        let lost = crossing.sources.iter().filter(|source| source.is_lost).count();
+        let resent = if hop.is_outbound { 0 } else { lost.min(sources.saturating_sub(crossing.origins)) };
+        coverage.hit_if(resent > 0 && copies.len() < sources, "resent message recognized by its origin");
+        if copies.len() <= sources && retained <= sources - resent {
+            return Ok(());
+        }
+        let is_migrated = copies.iter().any(|copy| copy.record.is_migrated);
+        let has_new_offsets = self.brokers().len() > 1 || self.edges.has_gaps;
+        if !hop.is_outbound && is_migrated && has_new_offsets && retained <= sources - resent {
+            coverage.hit("message repeated because a move changed its queue and its copy expired");
+            return Ok(());
+        }
+        let is_reported = self.edges.reported_repeats.contains(&(hop.edge, hop.from.1.clone(), source.record.queue));
+        if is_reported && copies.iter().filter(|copy| !self.nodes[copy.broker].is_retired).count() <= sources {
+            coverage.hit("message repeated after its broker was retired");
+            return Ok(());
+        }
+        if !hop.has_lanes {
+            coverage.hit("message repeated at a center without lanes");
+            return Ok(());
+        }
+        // After the source has lost records, the bridge looks for the last copy that still matches. If the destination has
+        // deleted that copy, the bridge cannot tell what it has sent, and must send everything that the source retains.
+        let has_lost_records =
+            lost_sources.iter().any(|lost| (lost.broker, lost.record.queue) == (source.broker, source.record.queue));
+        if has_lost_records && retained <= sources - resent {
+            coverage.hit("message repeated because its source lost records and its copy expired");
+            return Ok(());
+        }
+        Err(("BRG-2", format!("{} copied {source} twice: {} and {}", hop.bridge, copies[0], copies[1])))
+    }
+
+    /// Checks that the copies of each source queue are in one destination queue, in the order of their sources.
+    fn check_order(
+        &self,
+        hop: &Hop,
+        sources: &[Located<'_>],
+        crossings: &BTreeMap<(u64, String), Crossing<'_>>,
+        coverage: &mut Coverage,
+    ) -> CheckResult {
+        let mut previous: BTreeMap<(usize, i32), Located<'_>> = BTreeMap::new();
+        let mut copied_offsets = BTreeSet::new();
+        for source in sources {
+            let Some(crossing) =
+                path_after(source.record, hop, 1).and_then(|via| crossings.get(&(source.record.number, via)))
+            else {
+                continue;
+            };
+            let mut copies = crossing.copies.iter().filter(|copy| !copy.is_lost);
+            // A copy can be attributed to its source record only if there is one of each.
+            let (Some(copy), None, 1) = (copies.next(), copies.next(), crossing.sources.len()) else { continue };
+            let queue = (source.broker, source.record.queue);
+            let is_reused = !copied_offsets.insert((queue, source.record.offset));
+            coverage.hit_if(is_reused, "bridge stepped back to a reused offset");
+            // A successor merges the queues of two brokers, so a queue can continue in another one.
+            let is_merged =
+                |at: &Located<'_>| at.record.sender == self.successor(EdgeNode::Bridge) && self.brokers().len() > 1;
+            // A copy that was not migrated has no place in the new queue.
+            let is_left_behind = self.is_leaving(copy.broker) && self.completed_move().is_some();
+            if source.is_lost || is_merged(source) || is_left_behind {
+                continue;
+            }
+            if let Some(before) = previous.insert(queue, *copy)
+                && (!self.is_leaving(before.broker) || self.is_leaving(copy.broker))
+                && (!is_merged(&before) || is_merged(copy))
+                && ((before.broker, before.record.queue) != (copy.broker, copy.record.queue)
+                    || before.record.position > copy.record.position)
+            {
+                return Err((
+                    "BRG-3",
+                    format!("{} copied {source} to {copy}, which does not follow {before}", hop.bridge),
+                ));
+            }
         }
         Ok(())
     }
@@ -268,73 +389,16 @@ impl World {
     }
 }
 
-fn is_dead_letter(topic: &str) -> bool {
+pub(super) fn is_dead_letter(topic: &str) -> bool {
     topic.starts_with("%DLQ%")
 }
 
 /// Returns `BRIDGE_VIA` for a copy of `record`, or `None` if the record has passed the hop's bridge `max_passes` times.
 fn path_after(record: &Stored, hop: &Hop, max_passes: usize) -> Option<String> {
     match record.via.as_str() {
+        via if hop.bridge == MOVER => Some(via.into()),
         "" => Some(hop.bridge.clone()),
         via if via.split(',').filter(|name| *name == hop.bridge).count() >= max_passes => None,
         via => Some(format!("{via},{}", hop.bridge)),
     }
-}
-
-/// Checks that the destination has at most one copy of each source record.
-fn check_duplicates(
-    hop: &Hop,
-    crossing: &Crossing<'_>,
-    lost_sources: &[&Located<'_>],
-    coverage: &mut Coverage,
-) -> CheckResult {
-    let copies: Vec<_> = crossing.copies.iter().filter(|copy| !copy.is_lost).collect();
-    if copies.len() <= crossing.sources.len() {
-        return Ok(());
-    }
-    if !hop.has_lanes {
-        coverage.hit("message repeated at a center without lanes");
-        return Ok(());
-    }
-    // After the source has lost records, the bridge looks for the last copy that still matches. If the destination has
-    // deleted that copy, the bridge cannot tell what it has sent, and must send everything that the source retains.
-    let source = crossing.sources[0];
-    let has_lost_records =
-        lost_sources.iter().any(|lost| (lost.broker, lost.record.queue) == (source.broker, source.record.queue));
-    if has_lost_records && copies.iter().filter(|copy| copy.record.expiry.is_none()).count() <= crossing.sources.len() {
-        coverage.hit("message repeated because its source lost records and its copy expired");
-        return Ok(());
-    }
-    Err(("BRG-2", format!("{} copied {source} twice: {} and {}", hop.bridge, copies[0], copies[1])))
-}
-
-/// Checks that the copies of each source queue are in one destination queue, in the order of their sources.
-fn check_order(
-    hop: &Hop,
-    sources: &[Located<'_>],
-    crossings: &BTreeMap<(u64, String), Crossing<'_>>,
-    coverage: &mut Coverage,
-) -> CheckResult {
-    let mut previous: BTreeMap<(usize, i32), Located<'_>> = BTreeMap::new();
-    let mut copied_offsets = BTreeSet::new();
-    for source in sources {
-        let Some(crossing) =
-            path_after(source.record, hop, 1).and_then(|via| crossings.get(&(source.record.number, via)))
-        else {
-            continue;
-        };
-        let mut copies = crossing.copies.iter().filter(|copy| !copy.is_lost);
-        // A copy can be attributed to its source record only if there is one of each.
-        let (Some(copy), None, 1) = (copies.next(), copies.next(), crossing.sources.len()) else { continue };
-        let queue = (source.broker, source.record.queue);
-        let is_reused = !copied_offsets.insert((queue, source.record.offset));
-        coverage.hit_if(is_reused, "bridge stepped back to a reused offset");
-        if let Some(before) = (!source.is_lost).then(|| previous.insert(queue, *copy)).flatten()
-            && ((before.broker, before.record.queue) != (copy.broker, copy.record.queue)
-                || before.record.position > copy.record.position)
-        {
-            return Err(("BRG-3", format!("{} copied {source} to {copy}, which does not follow {before}", hop.bridge)));
-        }
-    }
-    Ok(())
 }

@@ -1,9 +1,14 @@
 //! The layout of an edge deployment: its nodes, the site that each bridge connects to, and the topics that it copies.
 
+use std::collections::BTreeSet;
+
 use skylark_bridge::{BridgeConfig, Endpoint, Mapping};
 
 use crate::node;
 use crate::plan::ClusterConfig;
+
+/// The name of the bridge that copies the center to its successor.
+pub const MOVER: &str = "move";
 
 /// One of the three nodes of an edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +68,7 @@ pub fn edge_node(cluster: &ClusterConfig, edge: usize, part: EdgeNode) -> usize 
 /// Returns the site that the bridge of `edge` connects to. The edge's own site is `edge + 1`.
 pub fn remote_site(cluster: &ClusterConfig, edge: usize) -> usize {
     match cluster.topology {
+        _ if edge as u64 == cluster.edges => 0,
         1 if cluster.edges > 1 => (edge + 1) % cluster.edges as usize + 1,
         2 => edge,
         _ => 0,
@@ -81,8 +87,30 @@ pub fn namesrvs(cluster: &ClusterConfig, site: usize) -> Vec<String> {
     }
 }
 
-/// Returns everything that the bridge of `edge` copies.
+/// Returns the topics that the edges use at the center, with the names of their lite topics.
+fn center_queues(cluster: &ClusterConfig) -> BTreeSet<String> {
+    let ends = (0..cluster.edges as usize).flat_map(|edge| hops(cluster, edge)).flat_map(|hop| [hop.from, hop.to]);
+    ends.filter(|(site, _)| *site == 0).map(|(_, topic)| topic).collect()
+}
+
+/// Returns the topics that the edges use at the center.
+pub fn center_topics(cluster: &ClusterConfig) -> BTreeSet<String> {
+    center_queues(cluster).iter().filter_map(|name| name.split('/').next()).map(String::from).collect()
+}
+
+/// Returns everything that the bridge of `edge` copies. The successor follows the last edge.
 pub fn hops(cluster: &ClusterConfig, edge: usize) -> Vec<Hop> {
+    if edge as u64 == cluster.edges {
+        let hop = |topic: String| Hop {
+            edge,
+            bridge: MOVER.into(),
+            is_outbound: false,
+            has_lanes: true,
+            from: (0, topic.clone()),
+            to: (edge + 1, topic),
+        };
+        return center_queues(cluster).into_iter().map(hop).collect();
+    }
     let (bridge, local, remote) = (bridge_name(cluster, edge), edge + 1, remote_site(cluster, edge));
     let mut hops = Vec::new();
     for (_, stream) in STREAMS.iter().enumerate().filter(|(index, _)| (cluster.streams | 1) >> index & 1 == 1) {
@@ -102,6 +130,12 @@ pub fn hops(cluster: &ClusterConfig, edge: usize) -> Vec<Hop> {
 
 pub fn bridge_config(cluster: &ClusterConfig, edge: usize) -> BridgeConfig {
     let endpoint = |site| Endpoint::new(namesrvs(cluster, site));
+    if edge as u64 == cluster.edges {
+        let topics = Vec::from_iter(center_topics(cluster)).join(",");
+        let inbound = Mapping::parse_list(&topics).expect("the mappings are valid");
+        let config = BridgeConfig::new(MOVER, endpoint(edge + 1), endpoint(0));
+        return BridgeConfig { inbound, standalone: true, drain: true, ..config };
+    }
     let mut config =
         BridgeConfig::new(bridge_name(cluster, edge), endpoint(edge + 1), endpoint(remote_site(cluster, edge)));
     for Hop { is_outbound, from, to, .. } in hops(cluster, edge) {

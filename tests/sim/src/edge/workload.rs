@@ -79,6 +79,8 @@ impl World {
         let (Publication { style, size, .. }, queues) = (publication, self.queue_count(self.site_of(broker)));
         let (topic, lite) = topic.split_once('/').unwrap_or((topic, ""));
         let queue_id = self.nodes[broker].random.below(queues as u64) as i32;
+        // A migration keeps the order of a lite topic only within one queue of its parent, as Skylark's clients use it.
+        let queue_id = if lite.is_empty() || self.plan.cluster.successor == 0 { queue_id } else { 0 };
         self.log(|| format!("node {node} gets messages {numbers:?} for {topic}/{lite}, queue {queue_id}"));
         for numbers in numbers.chunks(if style == Style::Batch { numbers.len().max(1) } else { 1 }) {
             let (mut body, mut text, first) = (Vec::new(), String::new(), numbers[0]);

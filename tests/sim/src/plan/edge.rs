@@ -28,6 +28,7 @@ impl Plan {
         let mut generator = Generator { plan: Self { seed, cluster, steps: Vec::new() }, r, max_size };
         generator.add_workload();
         generator.add_incidents();
+        generator.add_changes();
         generator.plan.steps.sort_by_key(|step| step.at);
         generator.plan
     }
@@ -194,6 +195,49 @@ impl Generator {
         }
         let resumed = at + down + self.r.between(100, 4_000);
         self.add_burst(resumed, source);
+    }
+
+    /// Changes the center in half of the plans that have one: renames a broker, retires one, or moves the center.
+    fn add_changes(&mut self) {
+        if self.plan.cluster.topology == 1 || self.r.once_in(2) {
+            return;
+        }
+        let (broker, kind) = (self.broker_at(0), self.r.below(4));
+        if (kind == 0 || self.r.once_in(4)) && self.plan.cluster.no_lanes == 0 {
+            let (at, down) = (self.time(), self.r.between(1, 5_000));
+            self.add_bursts_around(at);
+            if self.r.once_in(2) {
+                self.plan.push(self.r.between(READY_MS, at), StepKind::Backup, broker, 0, 0);
+                self.plan.push(at, StepKind::Restore, broker, down, 0);
+            }
+            self.plan.push(at, StepKind::Rename, broker, down, 0);
+        }
+        let at = self.r.between(READY_MS, self.plan.cluster.seconds * 600);
+        self.add_bursts_around(at);
+        if kind > 1 && self.plan.cluster.brokers > 1 && self.plan.cluster.no_lanes == 0 {
+            self.plan.push(at, StepKind::Shrink, broker, pick(&mut self.r, &[0, 3_000, 20_000]), 0);
+        } else if kind > 0 {
+            self.plan.cluster.successor = self.r.between(1, 2);
+            self.plan.push(at, StepKind::MoveCenter, 0, 0, self.r.below(2));
+            for _ in 0..self.r.below(3) {
+                let (cluster, part) = (&self.plan.cluster, pick(&mut self.r, &EdgeNode::ALL));
+                let node = edge_node(cluster, cluster.edges as usize, part) as u64;
+                self.plan.push(at + self.r.below(25_000), StepKind::Kill, node, self.r.between(1, 3_000), 0);
+            }
+        }
+    }
+
+    /// Sends messages shortly before and after a change of the center, which one edge may miss because it is offline.
+    fn add_bursts_around(&mut self, at: u64) {
+        for _ in 0..3 {
+            let (source, lead, delay) = (self.source(), self.r.between(1, 300), self.r.below(30_000));
+            self.add_burst(at - lead, source);
+            self.add_burst(at + delay, source);
+        }
+        if self.r.once_in(2) {
+            let (edge, duration) = (self.r.below(self.plan.cluster.edges), self.r.between(1_000, 50_000));
+            self.plan.push(at - self.r.below(300), StepKind::Offline, edge, duration, 0);
+        }
     }
 
     /// Takes an edge offline for a month of wall-clock time, while both sides fill several segments.

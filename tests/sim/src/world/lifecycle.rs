@@ -79,6 +79,7 @@ impl World {
     /// Erases the disk of a node.
     pub(super) fn wipe(&mut self, node: usize, down: u64) {
         match self.nodes[node].role {
+            _ if self.is_leaving(node) => {}
             Role::Member { of, .. } => self.wipe_member(of, node, down),
             Role::Server if self.plan.cluster.members > 0 => self.wipe_member(node, node, down),
             Role::Server if self.plan.cluster.slaves > 0 => self.replace_master(node, down),
@@ -401,7 +402,7 @@ impl World {
 
     /// Starts a node, unless it is already running.
     pub fn start(&mut self, node: usize) {
-        let is_absent = self.nodes[node].is_retired && !self.is_healing();
+        let is_absent = self.nodes[node].is_retired && (!self.is_healing() || self.has_edges());
         if self.nodes[node].machine.is_some() || is_absent || self.violation.is_some() {
             return;
         }

@@ -30,7 +30,7 @@ impl World {
                 backup.make_durable();
                 self.nodes[broker].backup = Some(backup);
             }
-            (StepKind::Restore, _) => {
+            (StepKind::Restore, _) if !self.is_leaving(broker) => {
                 let Some(backup) = self.nodes[broker].backup.as_ref().map(SimFs::snapshot) else { return };
                 self.cover("backup restored");
                 self.replace_disk(broker, backup, b * 1000);
@@ -56,16 +56,9 @@ impl World {
                 self.operate(master, 0, Request::DeleteExpired);
             }
             (StepKind::SetTopic, Some(_)) => {
-                let (name, queues, perm) = (topic_name(b), cluster.queues as i32, c as i32 % 16);
                 let config = TopicConfig {
-                    name,
-                    read_queues: queues,
-                    write_queues: queues,
-                    perm,
                     attributes: Vec::from_iter((c >= 16).then(|| ("message.dedup".into(), "true".into()))),
-                    sys_flag: 0,
-                    order: false,
-                    filter_type: "SINGLE_TAG".into(),
+                    ..node::topic_config(topic_name(b), cluster.queues as i32, c as i32 % 16)
                 };
                 self.operate(master, 0, Request::UpdateTopic { config });
             }
@@ -88,7 +81,7 @@ impl World {
     }
 
     /// Passes a request to `node`. `id` is the node that the request removes from its Raft group, or 0.
-    pub(super) fn operate(&mut self, node: usize, id: i32, request: Request<'_>) {
+    pub fn operate(&mut self, node: usize, id: i32, request: Request<'_>) {
         self.with(node, |machine, now| {
             let own = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
             machine.connected(now, OPERATOR, ConnAddrs::new(own, own));

@@ -175,3 +175,13 @@ fn largest_message_crosses_a_link_of_50_kbit_per_second() {
         assert!(count("seconds to catch up") < 1_000, "a transfer of 700 s was repeated");
     }
 }
+
+#[test]
+fn move_resends_what_a_restored_center_lost_while_the_edge_was_offline() {
+    let steps = "1000 publish 3 5 800; 9000 backup 1 0 0; 10000 publish 3 7 800; 20000 offline 0 60000 0;
+                 21000 restore 1 500 0; 25000 move-center 0 0 1";
+    for successor in [1, 2] {
+        let count = run(&format!("seconds 80 successor {successor}"), steps);
+        assert_eq!((count("center moved"), count("message copied again after its destination lost it")), (1, 7));
+    }
+}
