@@ -133,7 +133,7 @@ impl Lane {
         (placement.choice.floor, placement.needs_start, placement.may_have_sent) = (floor, false, false);
         if let Some(target) = placement.choice.target.take_if(|_| is_leaving) {
             let offset = floor.map_or(self.progress.start, |floor| floor.position.offset + 1);
-            let may_repeat = handover == Some(Handover::Retired) && offset < self.progress.end;
+            let may_repeat = handover >= Some(Handover::Replaced) && offset < self.progress.end;
             let (queue, broker) = (self.queue.clone(), target.broker.clone());
             cx.events.push_back(BridgeEvent::Moved { queue, broker, offset, may_repeat });
             placement.choice.generation += 1;
@@ -143,6 +143,7 @@ impl Lane {
             if next.as_ref() != Some(&target.broker) {
                 (placement.choice.replaced_at, placement.choice.peers) = (0, Vec::new());
             }
+            placement.former_queue = Some(target.queue_id);
             placement.choice.target = next.map(|broker| Target { broker, ..target });
             (self.destination, self.has_opened) = (None, false);
             self.name_lane(cx);

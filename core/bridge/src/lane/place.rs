@@ -47,6 +47,8 @@ pub struct Placement {
     pub handover: Option<Handover>,
     /// The broker on which a handover found the lane's newest copy.
     pub heir: Option<String>,
+    /// The queue ID that the lane had in the log that it has just left.
+    pub former_queue: Option<i32>,
     /// The number of the destination's routes that had arrived when the lane found its entries missing.
     pub stale_routes: Option<u64>,
     /// Whether the current attempt has looked for the target's log under other names.
@@ -273,6 +275,7 @@ impl Lane {
         };
         let slot = match &destination.lite {
             Some(name) => java_hash(name).unsigned_abs().into(),
+            None if let Some(id) = self.placement.former_queue => id as u64,
             // Queue ids are kept, unless many small sources would then crowd the first queues of a large topic.
             None if same.is_some() || queues.write_queues <= source_queues => self.queue.id as u64,
             None => (spread >> 16) + self.queue.id as u64,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use skylark_core::wire::body::placement::{REPLACED_BROKERS, format_replaced};
+use skylark_core::wire::body::placement::{REPLACED_BROKERS, format_replaced, merge_replaced};
 use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
@@ -114,7 +114,9 @@ impl World {
             (change.phase, change.stable_since) = (next, self.time);
         }
         self.edges.change = Some(change);
-        self.push(self.time + SECOND, Event::ChangeCenter);
+        if next != Phase::Done || !self.is_healing() {
+            self.push(self.time + SECOND, Event::ChangeCenter);
+        }
     }
 
     /// Gives every broker the topic settings of the current phase. Returns whether all brokers already had them.
@@ -157,8 +159,28 @@ impl World {
         is_applied
     }
 
+    /// Does what `skylark retire` does for each name that a broker has given up.
+    pub(super) fn retire_former_names(&mut self) {
+        let former = self.brokers().flat_map(|broker| self.names_of(broker).into_iter().rev().skip(1));
+        let former: Vec<_> = former.map(|name| (name, EPOCH as u64 + self.time / 1000)).collect();
+        let masters: Vec<_> = self.brokers_at(0).into_iter().filter_map(|broker| self.master_node(broker)).collect();
+        for topic in topology::center_topics(&self.plan.cluster) {
+            for &node in &masters {
+                let Some(config) = self.topic_on(node, &topic).cloned() else { continue };
+                let mut names = Vec::new();
+                merge_replaced(&mut names, &format_replaced(&former));
+                for (_, value) in config.attributes.iter().filter(|(name, _)| name == REPLACED_BROKERS) {
+                    merge_replaced(&mut names, value);
+                }
+                let attributes = vec![(REPLACED_BROKERS.into(), format_replaced(&names))];
+                self.operate(node, 0, Request::UpdateTopic { config: TopicConfig { attributes, ..config } });
+            }
+        }
+        self.brokers().for_each(|broker| self.forget_names(broker));
+    }
+
     /// Makes the NameServers forget the names of `broker`. They refuse a name that is registered.
-    pub(super) fn forget_names(&mut self, broker: usize) {
+    fn forget_names(&mut self, broker: usize) {
         for name in self.names_of(broker) {
             for namesrv in self.center_namesrvs() {
                 self.operate(namesrv, 0, Request::Namesrv(Namesrv::ForgetBroker { broker: &name }));

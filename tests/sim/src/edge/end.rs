@@ -70,7 +70,7 @@ impl World {
             topics.any(|it| it.source.contains('/') && it.error.is_some_and(|it| it.contains("skylark retire")));
         drop(topics);
         if is_waiting {
-            self.brokers().for_each(|broker| self.forget_names(broker));
+            self.retire_former_names();
         }
     }
 

@@ -221,7 +221,8 @@ impl World {
         let retained = copies.iter().filter(|copy| copy.record.expiry.is_none()).count();
         // A source that has lost a copy gets it again. An inbound mapping recognizes it while it retains its own copy.
         let lost = crossing.sources.iter().filter(|source| source.is_lost).count();
-        let resent = if hop.is_outbound { 0 } else { lost.min(sources.saturating_sub(crossing.origins)) };
+        let resent =
+            if hop.is_outbound { 0 } else { lost.min(sources - lost).min(sources.saturating_sub(crossing.origins)) };
         coverage.hit_if(resent > 0 && copies.len() < sources, "resent message recognized by its origin");
         if copies.len() <= sources && retained <= sources - resent {
             return Ok(());
