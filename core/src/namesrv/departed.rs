@@ -99,6 +99,10 @@ impl Departed {
         }
     }
 
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn has_name(&self, name: &str) -> bool {
         self.0.iter().any(|entry| entry.identity.name == name)
     }

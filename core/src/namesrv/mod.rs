@@ -136,7 +136,11 @@ impl NameServer {
 
     /// Returns why route lookups may miss existing topics, or `None` if the NameServer is ready.
     pub fn unready_reason(&self, now: Now) -> Option<&'static str> {
-        let is_ready = self.broker_count() > 0 && now.mono.ms_since(self.started_at) >= self.config.warm_up_ms;
+        // A script may start the first broker only once the NameServer is ready.
+        const NEW_CLUSTER_MS: u64 = 10_000;
+        let uptime_ms = now.mono.ms_since(self.started_at);
+        let is_new_cluster = self.departed.is_empty() && uptime_ms >= NEW_CLUSTER_MS;
+        let is_ready = (self.broker_count() > 0 || is_new_cluster) && uptime_ms >= self.config.warm_up_ms;
         (!is_ready).then_some("the NameServer is waiting for brokers to register")
     }
 

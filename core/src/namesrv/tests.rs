@@ -76,6 +76,15 @@ fn broker_that_returns_under_a_new_name_loses_its_old_one() {
 }
 
 #[test]
+fn namesrv_without_brokers_becomes_ready_unless_they_have_left() {
+    let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+    assert_eq!([9_999, 10_000].map(|ms| namesrv.unready_reason(at(ms)).is_none()), [false, true]);
+    assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911"));
+    namesrv.handle_closed(NOW, ConnId(1));
+    assert!(namesrv.unready_reason(at(10_000)).is_some());
+}
+
+#[test]
 fn full_namesrv_still_accepts_registered_brokers() {
     // SEC-10: reaching the limit does not affect brokers that are already registered.
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
