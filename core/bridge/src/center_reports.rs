@@ -148,8 +148,11 @@ impl CenterReports {
 impl Master {
     fn is_due(&self, now: Instant, report: &EdgeReport, keepalive_ms: u64, needs_keepalive: bool) -> bool {
         let Some(sent) = &self.sent else { return self.retry_at <= now };
-        let has_backlog = |report: &EdgeReport| report.state.is_up() && report.age_ms >= Some(BACKLOG_MS);
-        let is_urgent = report.has_major_change(sent) || has_backlog(report) || has_backlog(sent);
+        // The age is unknown until the first message of an inbound backlog has arrived.
+        let has_backlog =
+            report.state.is_up() && report.lag > Some(0) && report.age_ms.is_none_or(|ms| ms >= BACKLOG_MS);
+        let has_drained = report.lag == Some(0) && sent.lag != Some(0);
+        let is_urgent = report.has_major_change(sent) || has_backlog || has_drained;
         let interval_ms = match () {
             () if is_urgent => CHANGE_MS,
             () if report != sent => keepalive_ms,

@@ -444,8 +444,9 @@ impl Lane {
         if let Some(has_lanes) = self.has_lanes {
             status.exactly_once = Some(has_lanes && status.exactly_once != Some(false));
         }
-        // An inward lane that is not connected cannot see the end of its source.
-        let is_visible = self.queue.side == Side::Local || matches!(self.phase, Phase::Copying | Phase::Watching);
+        // An inward lane sees the end of its source only once a pull has been answered.
+        let is_reading = self.is_copying() && self.reader.has_bounds || matches!(self.phase, Phase::Watching);
+        let is_visible = self.queue.side == Side::Local || is_reading;
         let lag = self.progress.lag().filter(|_| is_visible);
         status.lag = status.lag.zip(lag).map(|(sum, lag)| sum.saturating_add(lag));
         let oldest = self.progress.oldest_at.filter(|_| lag.is_some_and(|lag| lag > 0));

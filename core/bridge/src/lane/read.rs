@@ -13,6 +13,7 @@ use skylark_core::record::properties::{self, LITE_FIRST};
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::READER_GROUP;
+use skylark_core::wire::reply::WITHHELD;
 use skylark_core::wire::request::{PullMessage, QueueRef, Request, pull_flag};
 use skylark_core::wire::response::Response;
 
@@ -233,6 +234,10 @@ impl Lane {
         let Pulled { next, end, .. } = self.read_bounds(response)?;
         // Responses can overtake each other, so a lower end means nothing unless the pull fails.
         self.progress.end = end.max(known_end);
+        if response.remark == WITHHELD {
+            self.reader.truncate(index);
+            return Ok(());
+        }
         let records = if response.is_success() { response.body } else { &[] };
         let count = record::count(records).ok_or_else(|| self.malformed("an incomplete record"))?;
         let is_at_end = response.code == Code::PULL_NOT_FOUND && next == from && end == from && to.is_none();
@@ -380,8 +385,9 @@ impl Lane {
     fn pull(&self, cx: &mut Context, offset: u64, limits: (u64, usize), suspend_ms: i64) -> Option<Ticket> {
         let mut request = pull_request(self.source_queue(), offset, limits, suspend_ms);
         // Only a lane with conditional appends can start over while it has sends in flight.
-        let can_move = self.queue.side == Side::Remote && !self.connection.is_bulk && self.has_lanes == Some(true);
-        if let (Request::Pull(pull), true) = (&mut request, can_move) {
+        let can_move = self.queue.side == Side::Remote && self.has_lanes == Some(true);
+        // A long poll that returned a large message would hide the lag for the whole transfer.
+        if let (Request::Pull(pull), true) = (&mut request, can_move && (!self.connection.is_bulk || suspend_ms > 0)) {
             pull.sys_flag |= pull_flag::NO_LARGE;
         }
         self.send_to_source(cx, &request)

@@ -61,6 +61,25 @@ impl Harness {
 }
 
 #[test]
+fn lag_is_not_0_while_a_large_inbound_message_is_on_its_way() {
+    let mut h = Harness::new();
+    let (edge, center) = (h.site(|_| {}), h.site(|_| {}));
+    h.set_topic(center.broker, "T", 1, 6);
+    h.start(config("shop", (edge, center), "U", "T"));
+    h.run(10_000);
+    h.link.bits_per_second = Some(256_000);
+    // The second message finds the lane on its bulk connection.
+    for number in 0..2 {
+        h.produce_sized(center.broker, ("T", 0), number..number + 1, 1 << 20);
+        h.run(12_000);
+        assert_ne!(h.edges(center.broker)[0].report.lag, Some(0), "message {number}");
+        h.sync(60_000);
+        h.run(7_000);
+        assert_eq!(h.edges(center.broker)[0].report.lag, Some(0), "message {number}");
+    }
+}
+
+#[test]
 fn health_follows_a_backlog_a_refusal_a_silent_link_and_a_kill() {
     let mut h = Harness::new();
     let (edge, center) = (h.site(|_| {}), h.site(|config| config.edge_behind_ms = 20_000));

@@ -18,7 +18,7 @@ objects! {
         version: String = "version",
         /// The most severe state of any mapping.
         state: BridgeState = "state",
-        /// The sum of the known lags, or `None` if no lag is known.
+        /// The sum of the known lags, or `None` if that sum is 0 and a lag is unknown.
         lag: Option<u64> = "lag" [write = write_count],
         /// The age of the oldest message that the bridge has not copied, in ms.
         age_ms: Option<u64> = "ageMs" [write = write_count],
@@ -81,7 +81,8 @@ impl EdgeReport {
             name,
             version: env!("CARGO_PKG_VERSION").into(),
             state: topics.first().map_or(BridgeState::Synced, |topic| topic.state),
-            lag: topics.iter().filter_map(|topic| topic.lag).reduce(u64::saturating_add),
+            lag: Some(sum(|topic| topic.lag.unwrap_or(0)))
+                .filter(|lag| *lag > 0 || topics.iter().all(|it| it.lag.is_some())),
             age_ms: topics.iter().filter_map(|topic| topic.age_ms).max(),
             error: topics.iter().find_map(|topic| topic.error.clone()),
             copied: sum(|topic| topic.copied),

@@ -216,7 +216,7 @@ impl World {
         comparison.missing.is_none()
     }
 
-    /// Stops the old cluster for good, and points the edges to the successor.
+    /// Stops the old cluster permanently, and points the edges to the successor.
     fn cut_over(&mut self, keeps_address: bool) {
         self.cover("center moved");
         self.brokers().for_each(|broker| self.discard_broker(broker));
@@ -240,7 +240,7 @@ impl World {
         }
     }
 
-    /// Stops all replicas of `broker` for good. Like retention, this removes the messages that no edge has read.
+    /// Stops all replicas of `broker` permanently. Like retention, this removes the messages that no edge has read.
     fn discard_broker(&mut self, broker: usize) {
         self.replicas(broker).into_iter().for_each(|node| self.discard(node));
         for record in &mut self.history(broker).records {
