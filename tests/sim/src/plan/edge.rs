@@ -197,9 +197,9 @@ impl Generator {
         self.add_burst(resumed, source);
     }
 
-    /// Changes the center in half of the plans that have one: renames a broker, retires one, or moves the center.
+    /// Renames a broker, retires one, or moves the center. Half of the centers with one broker stay unchanged.
     fn add_changes(&mut self) {
-        if self.plan.cluster.topology == 1 || self.r.once_in(2) {
+        if self.plan.cluster.topology == 1 || self.r.once_in(2) && self.plan.cluster.brokers == 1 {
             return;
         }
         let (broker, kind) = (self.broker_at(0), self.r.below(4));
