@@ -1,4 +1,4 @@
-//! What the process tells its user: errors, and escaped text on stdout and stderr.
+//! Errors for the user, and escaped text on stdout and stderr.
 
 /// Writes a line to stderr. Unlike `eprintln!`, does not panic if the pipe is closed, as with `2>&1 | head`.
 macro_rules! eprint_line {
