@@ -8,6 +8,7 @@ mod faults;
 mod fleet;
 mod link;
 mod load;
+mod space;
 pub mod transports;
 
 use std::process::{Command, Output};

@@ -86,7 +86,8 @@ impl<S: Store> Broker<S> {
         for (reason, totals) in self.log.deleted_totals() {
             add(&format!("trimmed, {reason}"), totals.to_string());
         }
-        if self.config.max_log_bytes > 0 || self.has_holds() {
+        self.describe_refusals(&mut add);
+        if self.config.max_log_bytes > 0 || self.has_holds() || self.retention.is_refusing {
             let held = self.active_holds().map(|hold| self.held_bytes(&hold.group)).max().unwrap_or(0);
             add("maxLogBytes", self.config.max_log_bytes.to_string());
             add("whenLogFull", self.config.when_log_full.name().into());

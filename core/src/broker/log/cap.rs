@@ -49,11 +49,6 @@ impl Cap {
             is_held: false,
         }
     }
-
-    /// Lets sends wait for the full time again, because the next retention run may succeed.
-    pub fn restart_wait(&mut self) {
-        self.waiting_since = None;
-    }
 }
 
 impl<S: Store, A> Log<S, A> {
@@ -73,6 +68,21 @@ impl<S: Store, A> Log<S, A> {
         let fits = self.start_for(end, self.cap.bridge_limit) == self.start();
         self.cap.bridge_end = if fits { LogPos(0) } else { end };
         fits
+    }
+
+    /// Returns the log start that an append of `len` bytes needs for `maxLogBytes`, or else for the limit of bridges.
+    pub fn start_for_append(&self, len: usize) -> LogPos {
+        self.start_for(self.end_after(len), if self.fits_cap(len) { self.cap.bridge_limit } else { self.cap.limit })
+    }
+
+    /// Returns whether a send has asked for space that `maxLogBytes` does not allow yet.
+    pub fn is_at_cap(&self) -> bool {
+        self.start_for(self.cap.wanted_end, self.cap.limit) > self.start()
+    }
+
+    /// Lets sends wait for the full time again.
+    pub fn restart_wait(&mut self) {
+        self.cap.waiting_since = None;
     }
 
     /// Makes retention free the space for an append of `len` bytes. Returns `false` if sends have already waited too

@@ -239,7 +239,7 @@ impl<S: Store, A> Log<S, A> {
     /// Runs retention as soon as the current run has ended, because it can now delete more.
     pub fn rerun_retention(&mut self) {
         (self.retention.must_rerun, self.retention.next_reclaim_at) = (true, Instant(0));
-        self.cap.restart_wait();
+        self.restart_wait();
     }
 
     /// Makes retention run within `cleanResourceInterval`, even after startup or with nothing to delete. Its runs also

@@ -5,6 +5,7 @@
 use alloc::format;
 use alloc::string::String;
 
+use super::bridges::BridgeSend;
 use super::{Blocker, Claim};
 use crate::broker::Broker;
 use crate::broker::history::events::EventKind;
@@ -23,13 +24,21 @@ const RECORD_OVERHEAD: usize = 512;
 /// Preallocated log space that sends leave unused while a hold exists, in bytes. If another program fills the disk, a
 /// bridge can still write the lane markers that it needs to start, and a Raft leader can still record commits.
 const RESERVED_BYTES: usize = 64 << 10;
+/// Maximum number of topics for which the broker lists a paused bridge.
+const MAX_PAUSED_TOPICS: usize = 64;
 
 /// The resource that has run out.
 #[derive(Clone, Copy)]
 enum Shortage<'a> {
     Cap,
+    /// The part of the disk that bridges may fill. Other sends continue.
+    BridgeSpace,
     /// The disk or the browser's quota, with the message to use if no hold is the cause.
     Storage(&'a str),
+}
+
+fn bridge_send<'a>(send: &SendMessage<'a>) -> Option<BridgeSend<'a>> {
+    Some(BridgeSend { name: send.group.strip_prefix(BRIDGE_GROUP_PREFIX)?, topic: send.topic })
 }
 
 impl<S: Store> Broker<S> {
@@ -67,25 +76,14 @@ impl<S: Store> Broker<S> {
         if self.is_dead_letter_of_hold(send) && self.check_reserved_space().is_ok() {
             return Ok(());
         }
-        // A bridge's messages can wait at their source.
-        let (is_bridged, fits_cap) = (send.group.starts_with(BRIDGE_GROUP_PREFIX), self.log.fits_cap(len));
-        if is_bridged {
+        let bridge = bridge_send(send);
+        if bridge.is_some() {
             self.retention.read_ends.get_or_insert_default();
         }
-        if !fits_cap || is_bridged && !self.log.admit_bridged(len) {
-            if self.config.retention.clean_forcibly && !is_bridged {
-                self.log.force_space(len);
-            }
-            self.check_blocker();
-            let may_wait = self.log.request_space(self.now.mono, len);
-            let is_held = self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
-            return Err(if may_wait && !is_held {
-                PutError::WouldBlock
-            } else if fits_cap {
-                self.refuse_send(send, Shortage::Storage("the disk is nearly full; free up disk space"))
-            } else {
-                self.refuse_send(send, Shortage::Cap)
-            });
+        if !self.log.fits_cap(len) {
+            self.make_space(send, len, Shortage::Cap)?;
+        } else if bridge.is_some() && !self.log.admit_bridged(len) {
+            self.make_space(send, len, Shortage::BridgeSpace)?;
         }
         // The deliveries that free space need what is left of the preallocated log.
         if self.retention.is_blocked_by_deferred() && self.log.is_storage_full() {
@@ -98,6 +96,23 @@ impl<S: Store> Broker<S> {
             Err(AppendError::Full(reason)) => Err(self.refuse_send(send, Shortage::Storage(reason))),
             other => Ok(other?),
         }
+    }
+
+    /// Makes a send of `len` bytes wait for a deletion, or refuses it. Returns `Ok` if it may proceed without one.
+    fn make_space(&mut self, send: &SendMessage<'_>, len: usize, shortage: Shortage<'_>) -> Result<(), PutError> {
+        let (needed, is_at_cap) = (self.log.start_for_append(len), matches!(shortage, Shortage::Cap));
+        if self.config.retention.clean_forcibly && bridge_send(send).is_none_or(|it| self.may_bridge_pass(it, needed)) {
+            // The unread messages of other topics stay until disk usage forces their deletion.
+            if !is_at_cap {
+                self.log.restart_wait();
+                return Ok(());
+            }
+            self.log.force_space(len);
+        }
+        self.check_blocker();
+        let may_wait = self.log.request_space(self.now.mono, len);
+        let is_held = self.retention.blocker.as_ref().is_some_and(|it| !it.is_released && it.at < needed);
+        Err(if may_wait && !is_held { PutError::WouldBlock } else { self.refuse_send(send, shortage) })
     }
 
     /// Refuses a message for the holding topic `topic` if its pending messages take half of the log's disk. Each delivery
@@ -136,7 +151,7 @@ impl<S: Store> Broker<S> {
         if cap == 0 || self.log.size() < cap + cap.max(self.retention.initial_size) {
             return Ok(());
         }
-        Err(unavailable(&self.describe_shortage(Shortage::Cap)).into())
+        Err(unavailable(&self.describe_shortage(Shortage::Cap, self.retention.blocker.as_ref())).into())
     }
 
     fn is_dead_letter_of_hold(&self, send: &SendMessage<'_>) -> bool {
@@ -149,10 +164,15 @@ impl<S: Store> Broker<S> {
         let topic = self.held_topic(send.topic, send.properties).cloned().unwrap_or_default();
         self.retention.counts.refused += 1;
         self.retention.counts.topics.entry(topic).or_default().refused += 1;
-        let reason = self.describe_shortage(shortage);
-        if let Some(Blocker { claim, queue, .. }) = &self.retention.blocker
+        let pause = bridge_send(send).and_then(|bridge| Some((bridge.name, self.obstacle_of(bridge)?)));
+        let reason = self.describe_shortage(shortage, pause.map(|(_, it)| it).or(self.retention.blocker.as_ref()));
+        if let Some((name, _)) = pause.filter(|_| self.retention.paused.len() < MAX_PAUSED_TOPICS) {
+            self.retention.paused.insert(send.topic.into(), name.into());
+        }
+        if let Some(blocker @ Blocker { claim, .. }) = &self.retention.blocker
             && !self.retention.is_refusing
-            && (claim.is_hold || queue.is_none() || !self.config.retention.clean_forcibly)
+            && !matches!(shortage, Shortage::BridgeSpace)
+            && blocker.stops_producers(self.config.retention.clean_forcibly)
         {
             self.history.events.push(self.now.wall, EventKind::LogFull, &claim.group, &claim.topic);
             self.out.push_back(Output::Event(ServerEvent::LogFull { reason: reason.clone() }));
@@ -161,15 +181,33 @@ impl<S: Store> Broker<S> {
         unavailable(&reason).into()
     }
 
-    fn describe_shortage(&self, shortage: Shortage<'_>) -> String {
-        let (what, add_space) = match (shortage, &self.retention.blocker) {
+    /// Adds the reasons for refused sends and paused bridges to the runtime info.
+    pub(crate) fn describe_refusals(&self, add: &mut dyn FnMut(&str, String)) {
+        let cap = self.log.is_at_cap().then_some(Shortage::Cap);
+        if self.retention.is_refusing {
+            let shortage = cap.unwrap_or(Shortage::Storage(""));
+            return add("logFullReason", self.describe_shortage(shortage, self.retention.blocker.as_ref()));
+        }
+        for (topic, name) in self.retention.paused.iter().filter(|_| !self.is_slave()) {
+            if let obstacle @ Some(_) = self.obstacle_of(BridgeSend { name, topic }) {
+                let reason = self.describe_shortage(cap.unwrap_or(Shortage::BridgeSpace), obstacle);
+                add(&format!("bridgeBlocked, {topic}"), reason);
+            }
+        }
+    }
+
+    /// Returns the cause and the remedy, separated by a semicolon.
+    fn describe_shortage(&self, shortage: Shortage<'_>, blocker: Option<&Blocker>) -> String {
+        let (what, add_space) = match (shortage, blocker) {
+            (Shortage::BridgeSpace, None) => return "the disk is nearly full; free up disk space".into(),
+            (Shortage::BridgeSpace, Some(_)) => ("the disk is nearly full".into(), "free up disk space"),
             (Shortage::Storage(reason), None) => return reason.into(),
             (Shortage::Storage(_), Some(_)) => ("the broker's storage is full".into(), "free up space"),
             (Shortage::Cap, _) => {
                 (format!("the log has reached maxLogBytes ({} bytes)", self.config.max_log_bytes), "raise maxLogBytes")
             }
         };
-        let Some(blocker) = &self.retention.blocker else {
+        let Some(blocker) = blocker else {
             return format!("{what}, and its oldest segment cannot be deleted yet; retry, and see the broker's log");
         };
         let Claim { group, topic, is_hold } = &blocker.claim;

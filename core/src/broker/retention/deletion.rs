@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 use core::fmt::Write as _;
 use core::mem;
 
+use super::bridges::BridgeSend;
 use super::scan::{Budget, Pause};
-use super::{Claim, Run, Stage, Tally};
+use super::{Blocker, Claim, Run, Stage, Tally};
 use crate::broker::Broker;
 use crate::broker::config::WhenLogFull;
 use crate::broker::consume::source::Source;
@@ -192,10 +193,15 @@ impl<S: Store> Broker<S> {
         let state = &mut self.retention;
         (state.counts.topics, state.floors) = (counts, mem::take(&mut run.floors));
         (state.blocker, run.waiting_since) = (run.blocker.take().filter(|_| run.limit < run.plan.needed()), None);
-        if state.blocker.is_none() && mem::take(&mut state.is_refusing) {
+        (state.obstacles, state.obstacles_end) = (mem::take(&mut run.obstacles), run.plan.for_cap);
+        let is_full = state.blocker.as_ref().is_some_and(|it| it.stops_producers(self.config.retention.clean_forcibly));
+        if !is_full && mem::take(&mut state.is_refusing) {
             self.history.events.push(now.wall, EventKind::LogAvailable, "", "");
             self.out.push_back(Output::Event(ServerEvent::LogRecovered));
         }
+        let mut paused = mem::take(&mut self.retention.paused);
+        paused.retain(|topic, name| self.obstacle_of(BridgeSend { name, topic }).is_some());
+        self.retention.paused = paused;
         if run.limit <= run.old_start || run.plan.disk_reason == Reason::Leader {
             return self.approve_deletion(now, run, run.limit);
         }
@@ -313,7 +319,13 @@ impl<S: Store> Broker<S> {
     /// Runs retention at once if the message that blocked the last run is no longer claimed.
     #[inline]
     pub(crate) fn check_blocker(&mut self) {
-        let Some(blocker) = self.retention.blocker.as_ref().filter(|blocker| !blocker.is_released) else { return };
+        if self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released && !self.is_claimed(blocker)) {
+            self.release_blocker();
+        }
+    }
+
+    /// Returns whether a message that the last run found still keeps its segment.
+    pub(super) fn is_claimed(&self, blocker: &Blocker) -> bool {
         let Claim { group, topic, is_hold } = &blocker.claim;
         let is_claimed = blocker.queue.as_ref().is_none_or(|(source, offset)| {
             let applies = if *is_hold {
@@ -328,9 +340,12 @@ impl<S: Store> Broker<S> {
             };
             applies && self.claimed_from(group, source) <= *offset
         });
-        if let Some(blocker) = &mut self.retention.blocker
-            && !(is_claimed && self.config.when_log_full == WhenLogFull::Refuse)
-        {
+        is_claimed && self.config.when_log_full == WhenLogFull::Refuse
+    }
+
+    /// Makes sends wait for another retention run.
+    pub(super) fn release_blocker(&mut self) {
+        if let Some(blocker) = &mut self.retention.blocker {
             blocker.is_released = true;
             self.log.rerun_retention();
         }

@@ -6,7 +6,7 @@
 //! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`raft::log_start`) |
 //! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
 //! | A hold | Limits the deletion to the messages that its group has committed (`holds`) |
-//! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk and to producers |
+//! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk, to producers and to the bridges of other topics (`bridges`) |
 //! | Bridged messages that no one has read | The same, in a topic without a group |
 //! | A durable lane | It is renewed first |
 //!
@@ -21,6 +21,7 @@
 //!   deferred messages.
 
 mod admission;
+mod bridges;
 mod deletion;
 mod holds;
 mod pending;
@@ -31,6 +32,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use self::bridges::Obstacle;
 use super::consume::source::Source;
 use super::log::PlannedDeletion;
 use crate::ids::{LogPos, QueueOffset};
@@ -59,7 +61,7 @@ pub struct TopicCounts {
 }
 
 /// A consumer group's claim on the messages of a topic that it has not committed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Claim {
     /// Empty for deferred messages, and for a topic that no group consumes yet.
     group: String,
@@ -90,6 +92,13 @@ struct Blocker {
     is_at_start: bool,
 }
 
+impl Blocker {
+    /// Returns whether the message makes the broker refuse producers too, given `cleanFileForciblyEnable`.
+    fn stops_producers(&self, clean_forcibly: bool) -> bool {
+        self.claim.is_hold || self.queue.is_none() || !clean_forcibly
+    }
+}
+
 /// One retention run, from the log's proposal to the report of its losses.
 #[derive(Debug)]
 struct Run {
@@ -114,6 +123,8 @@ struct Run {
     floors: BTreeMap<String, LogPos>,
     /// The message that sets `limit`.
     blocker: Option<Blocker>,
+    /// The heads below `plan.for_cap` whose claims do not yield, one for each claim and bridge.
+    obstacles: Vec<Obstacle>,
     /// The heads whose claims yield, each with its log position.
     lost_heads: Vec<(LogPos, Head)>,
     /// The number and the latest due time of the deferred messages that yield, by the start of their segment, their topic,
@@ -178,6 +189,11 @@ pub struct RetentionState {
     /// The position of the oldest held message as of the last retention run, by group.
     floors: BTreeMap<String, LogPos>,
     blocker: Option<Blocker>,
+    /// The last run's [`Run::obstacles`], and the position up to which it searched for them.
+    obstacles: Vec<Obstacle>,
+    obstacles_end: LogPos,
+    /// The name of the latest bridge that an obstacle has paused, by the topic of its send.
+    paused: BTreeMap<String, String>,
     /// Whether the broker refuses producers' sends because of `blocker`.
     pub is_refusing: bool,
     /// The size of the log at startup, which exceeds `maxLogBytes` if that limit was lowered.

@@ -3,8 +3,10 @@
 //! Invariant: one step does a bounded amount of work and has at most one load in flight.
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::bridges::Obstacle;
 use super::{Blocker, Claim, Head, Run, Stage};
 use crate::broker::Broker;
 use crate::broker::config::WhenLogFull;
@@ -63,6 +65,16 @@ impl Run {
                 (segment, Some(Blocker { at: segment, claim, queue, is_released: false, is_at_start }));
         }
     }
+
+    fn add_obstacle(&mut self, at: LogPos, claim: Claim, queue: (Source, QueueOffset), bridge: String) {
+        // The heads of a claim are adjacent.
+        let mut known = self.obstacles.iter().rev().take_while(|known| known.message.claim == claim);
+        if known.all(|known| known.bridge != bridge) {
+            let is_at_start = at <= self.old_start;
+            let message = Blocker { at, claim, queue: Some(queue), is_released: false, is_at_start };
+            self.obstacles.push(Obstacle { message, bridge });
+        }
+    }
 }
 
 impl<S: Store> Broker<S> {
@@ -91,6 +103,7 @@ impl<S: Store> Broker<S> {
             awaits_delivery: false,
             floors: BTreeMap::new(),
             blocker: None,
+            obstacles: Vec::new(),
             lost_heads: Vec::new(),
             lost_deferred: BTreeMap::new(),
         }
@@ -170,13 +183,21 @@ impl<S: Store> Broker<S> {
         from.max(self.expired_end(topic, id)).max(read.copied().unwrap_or(0))
     }
 
-    /// Returns whether an unread message in a topic without a group makes a bridge wait. `maxLogBytes` may rotate out
+    /// Returns whether an unread message in a topic without a group is claimed. `maxLogBytes` may rotate out
     /// local messages, and a lite topic's readers do not read its parent's queues.
     fn awaits_reader(&self, at: LogPos) -> Result<bool, CacheMiss> {
         let slice = self.log.record_at(at)?;
         let Some(Ok((record, _))) = slice.as_ref().map(|slice| Record::parse(slice.as_ref())) else { return Ok(false) };
         let has = |name| properties::get(record.properties, name).is_some();
         Ok(!has(properties::LITE_TOPIC) && (has(properties::BRIDGE_AT) || self.config.max_log_bytes == 0))
+    }
+
+    /// Returns the name of the bridge that appended the record at `at`, or an empty string.
+    fn bridge_of(&self, at: LogPos) -> Result<String, CacheMiss> {
+        let slice = self.log.record_at(at)?;
+        let record = slice.as_ref().and_then(|slice| Record::parse(slice.as_ref()).ok());
+        let path = record.and_then(|(record, _)| properties::get(record.properties, properties::BRIDGE_VIA));
+        Ok(path.and_then(|path| path.rsplit(',').next()).unwrap_or_default().into())
     }
 
     /// Runs one step of a scan. Returns `Ok` when the scan is complete.
@@ -192,17 +213,27 @@ impl<S: Store> Broker<S> {
                 continue;
             }
             let is_optional = run.claims[head.claim].group.is_empty() && run.plan.reason(run.limit) != Reason::Forced;
+            let end = run.limit.max(run.plan.for_cap);
             let unit = match unit {
-                Some(unit) if is_optional && (unit.at >= run.limit || !self.awaits_reader(unit.at)?) => None,
+                Some(unit) if is_optional && (unit.at >= end || !self.awaits_reader(unit.at)?) => None,
                 unit => unit,
             };
-            let (Some(head), Some(CqUnit { at, .. })) = (run.heads.pop(), unit) else { continue };
             let claim = run.claims[head.claim].clone();
             let droppable = if claim.is_hold { run.droppable } else { unheld };
+            let bridge = match unit.filter(|unit| unit.at.max(droppable) < run.plan.for_cap) {
+                Some(_) if claim.is_hold => Some(String::new()),
+                Some(unit) => Some(self.bridge_of(unit.at)?),
+                None => None,
+            };
+            let (Some(head), Some(CqUnit { at, .. })) = (run.heads.pop(), unit) else { continue };
             if claim.is_hold {
                 run.floors.entry(claim.group.clone()).and_modify(|floor| *floor = at.min(*floor)).or_insert(at);
             }
-            run.block(self.segment_start(at.max(droppable)), claim, Some((head.source.clone(), offset)));
+            let (segment, queue) = (self.segment_start(at.max(droppable)), (head.source.clone(), offset));
+            if let Some(bridge) = bridge {
+                run.add_obstacle(segment, claim.clone(), queue.clone(), bridge);
+            }
+            run.block(segment, claim, Some(queue));
             if at < run.limit && run.plan.disk_reason != Reason::Leader {
                 run.lost_heads.push((at, Head { offset, ..head }));
             }

@@ -6,7 +6,9 @@ use super::metrics::{assert_lines, scrape};
 use super::*;
 use crate::ids::LogPos;
 use crate::record::sys_flag::TRANSACTION_COMMIT;
-use crate::wire::request::{Admin, ProducerRequest};
+use crate::wire::body::bridge::{BridgeStatus, BridgedTopic, Direction};
+use crate::wire::body::edge::EdgeReport;
+use crate::wire::request::{Admin, Body, BridgeRequest, ProducerRequest};
 
 const DELAYS: [(&str, &str); 2] = [("DELAY", "6"), ("TIMER_DELAY_SEC", "120")];
 
@@ -25,6 +27,28 @@ impl World {
             self.request(Request::UpdateOffset { group: "G", queue: queue(topic), offset, last_read: None }),
             Some(Reply::Done)
         );
+    }
+
+    /// Sends a large message as the bridge `name`, with the disk `used` percent full. Returns the text of a refusal.
+    fn offer_bridged(&mut self, name: &str, topic: &str, used: u64) -> Result<(), String> {
+        let (group, body) = (format!("SKYLARK_BRIDGE_{name}"), vec![0; 50_000]);
+        let text = properties::encode([(properties::BRIDGE_AT, "1"), (properties::BRIDGE_VIA, name)]);
+        let (call, send) = (self.call(), Request::Send(SendMessage { group: &group, ..message(topic, &text, &body) }));
+        for _ in 0..10 {
+            _ = self.broker.handle_request(self.now, call, send.clone());
+            self.drain();
+            match self.take_reply(call) {
+                Some(Reply::Refused(refusal)) => return Err(refusal.remark),
+                Some(_) => return Ok(()),
+                None => self.run_retention(0, used),
+            }
+        }
+        panic!("the send is still waiting");
+    }
+
+    fn runtime_text(&mut self) -> String {
+        let Some(Reply::Body(info)) = self.request(Request::BrokerInfo) else { panic!("expected runtime info") };
+        String::from_utf8_lossy(&info).into_owned()
     }
 
     fn run_seconds(&mut self, seconds: usize) {
@@ -213,7 +237,7 @@ fn a_crash_during_a_deletion_does_not_hide_the_loss() {
 }
 
 #[test]
-fn only_a_producer_with_forced_cleanup_displaces_uncommitted_messages() {
+fn only_a_producer_with_forced_cleanup_displaces_uncommitted_messages_of_its_topic() {
     let mut world = capped();
     world.send_large("T", 80);
     world.commit_as_g("T", 5);
@@ -245,6 +269,64 @@ fn a_bridge_waits_for_a_reader_at_the_cap_and_on_a_nearly_full_disk() {
         world.run_retention(0, used);
         assert!(world.first_segment() > 0 && world.offer(&bridged).is_ok() && world.losses().is_empty());
     }
+}
+
+#[test]
+fn a_bridge_pauses_for_unread_messages_of_its_own_topics_only() {
+    for (is_capped, used) in [(true, 10), (false, 81)] {
+        let mut world = if is_capped { capped() } else { World::with_topic(BrokerConfig::default(), &[]) };
+        world.send_with("other", "a", &[]);
+        world.commit_as_g("other", 0);
+        world.commit_as_g("T", 0);
+        assert!((0..80).all(|_| world.offer_bridged("shop", "T", 10).is_ok()));
+        world.run_retention(0, used);
+        let cause = "group [G] has not yet committed the oldest messages of topic [T]";
+        for (name, topic) in [("shop", "T"), ("shop", "U"), ("van", "T")] {
+            assert!(world.offer_bridged(name, topic, used).is_err_and(|it| it.contains(cause)), "{name} {topic}");
+        }
+        world.run_retention(0, used);
+        let info = world.runtime_text();
+        assert!(info.contains("bridgeBlocked, T") && info.contains(cause) && !info.contains("logFullReason"), "{info}");
+
+        world.commit_as_g("T", 80);
+        assert_eq!(world.offer_bridged("shop", "T", used), Ok(()));
+        assert!(!world.runtime_text().contains("bridgeBlocked"));
+        assert_eq!(world.losses().len(), usize::from(is_capped), "only the cap displaces the other topic");
+        assert!((0..80).any(|_| world.offer_bridged("shop", "T", used).is_err()), "new messages count too");
+        assert_eq!(world.losses().len(), usize::from(is_capped));
+        assert_eq!(world.offer_bridged("van", "U", used), Ok(()));
+    }
+}
+
+#[test]
+fn a_bridge_pauses_for_its_reported_topics_and_their_retries() {
+    for (direction, unread) in [(Direction::Out, "T"), (Direction::In, "T"), (Direction::Out, "%RETRY%G")] {
+        let mut world = capped();
+        world.commit_as_g("T", 0);
+        world.send_large(unread, 80);
+        let topic = BridgedTopic { direction, source: "S".into(), destination: "T".into(), ..BridgedTopic::default() };
+        let status = BridgeStatus { name: "shop".into(), remote: String::new(), topics: [topic].into() };
+        let (local, remote) = (status.encode(), EdgeReport::new(status).encode());
+        let report = match direction {
+            Direction::In => BridgeRequest::Report { group: "SKYLARK_BRIDGE_shop", status: Body(&local) },
+            Direction::Out => BridgeRequest::ReportEdge { report: Body(&remote) },
+        };
+        assert_eq!(world.request(Request::Bridge(report)), Some(Reply::Done));
+        assert!(world.offer_bridged("shop", "U", 10).is_err_and(|remark| remark.contains("group [G]")), "{unread}");
+        assert_eq!(world.offer_bridged("van", "U", 10), Ok(()));
+    }
+}
+
+#[test]
+fn a_hold_on_a_nearly_full_disk_pauses_bridges_but_not_producers() {
+    let hold = Hold { group: "G".into(), topics: vec!["other".into()] };
+    let mut world = World::with_topic(BrokerConfig { hold: Some(hold), ..BrokerConfig::default() }, &[]);
+    world.send_large("other", 50);
+    world.run_retention(0, 81);
+    assert!(world.offer_bridged("shop", "T", 81).is_err_and(|remark| remark.contains("retention.hold")));
+    world.send_large("T", 1);
+    let info = world.runtime_text();
+    assert!(info.contains("bridgeBlocked, T") && info.contains(r#""logFull":"false""#), "{info}");
 }
 
 #[test]

@@ -53,16 +53,19 @@ pub(super) fn is_log_full(details: &Details) -> bool {
 }
 
 /// Returns the kind, the fault and the remedy of each problem with a broker's log cap.
-pub(super) fn cap_problems(details: &Details) -> Vec<(&'static str, String, &'static str)> {
+pub(super) fn cap_problems(details: &Details) -> Vec<(&'static str, String, &str)> {
     const REMEDY: &str = "let the bridge or group catch up, or raise maxLogBytes";
     let mut problems = Vec::new();
     if is_log_full(details) {
         let refused = pluralize(details.statistic::<u64>("refusedSends").unwrap_or(0), "send");
-        problems.push((
-            "log-full",
-            format!("has refused {refused}, because messages that it must keep fill its log"),
-            REMEDY,
-        ));
+        let reason = details.runtime.get("logFullReason").and_then(|reason| reason.split_once("; "));
+        let (cause, remedy) = reason.unwrap_or(("messages that it must keep fill its log", REMEDY));
+        problems.push(("log-full", format!("has refused {refused}, because {cause}"), remedy));
+    }
+    for (key, reason) in &details.runtime {
+        if let Some((topic, (cause, remedy))) = key.strip_prefix("bridgeBlocked, ").zip(reason.split_once("; ")) {
+            problems.push(("bridge-blocked", format!("has paused a bridge to topic {topic}, because {cause}"), remedy));
+        }
     }
     // The count lasts until a restart, so it is a problem only while a bridge is still behind.
     let is_behind = details.bridges.iter().flat_map(|bridge| &bridge.topics).any(|topic| !topic.state.is_up());
