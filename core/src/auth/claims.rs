@@ -151,7 +151,11 @@ pub fn subject_claims(text: &str) -> Result<String, String> {
 
 /// The actions that a token's `skylark` claim grants, by light queue. They count only where a policy has `${grant}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Grants(BTreeMap<String, Actions>);
+pub struct Grants {
+    queues: BTreeMap<String, Actions>,
+    /// Whether the issuer uses the claim's name for something else.
+    is_foreign: bool,
+}
 
 impl Grants {
     pub(crate) fn parse(json: &str) -> Result<Self, String> {
@@ -170,6 +174,10 @@ impl Grants {
             })
         });
         if parsed.is_err() || !is_valid {
+            let names_rooms = |key| find(json, key).is_some_and(|raw| raw.starts_with('[') || raw.contains('/'));
+            if !names_rooms("read") && !names_rooms("write") {
+                return Ok(Self { is_foreign: true, ..Self::default() });
+            }
             return Err(r#"its skylark claim is invalid; expected {"read":["PARENT/NAME"],"write":["PARENT/NAME"]}, where NAME has 1 to 64 letters, digits, hyphens and underscores"#.into());
         }
         if grants.len() > MAX_GRANTS {
@@ -177,10 +185,15 @@ impl Grants {
                 "its skylark claim names more than {MAX_GRANTS} lite topics; grant only those that are in use"
             ));
         }
-        Ok(Self(grants))
+        Ok(Self { queues: grants, is_foreign: false })
     }
 
-    pub(super) fn actions(&self, queue: &str) -> Actions {
-        self.0.get(queue).copied().unwrap_or_default()
+    /// Returns the actions on `queue` that a `${grant}` policy covers. A foreign claim may be a misspelled list of rooms,
+    /// so a policy that denies covers everything that the claim could have named.
+    pub(super) fn actions(&self, queue: &str, allow: bool) -> Actions {
+        if self.is_foreign && !allow {
+            return Actions::SUB.or(Actions::GET).or(Actions::PUB);
+        }
+        self.queues.get(queue).copied().unwrap_or_default()
     }
 }

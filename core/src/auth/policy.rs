@@ -135,7 +135,7 @@ impl PolicyEntry {
     /// Returns whether the entry decides about `actions` on `resource`, regardless of the source address.
     fn applies_to(&self, resource: Resource<'_>, mut actions: Actions, subject: Option<&Subject>) -> bool {
         if self.resource.is_grant() && resource.0 != ResourceKind::Route {
-            actions.0 &= subject.map_or(0, |subject| subject.grants.actions(resource.1).0);
+            actions.0 &= subject.map_or(0, |subject| subject.grants.actions(resource.1, self.allow).0);
         }
         let subject = subject.map(|subject| &*subject.name);
         let is_within = || self.resource.is_within(resource.1, subject);

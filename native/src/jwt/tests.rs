@@ -114,8 +114,7 @@ fn invalid_claims_are_refused_with_the_reason() {
         (json!({ "sub": "a\u{2}TAGS\u{1}b" }), "control characters"),
         (json!({ "sub": "a".repeat(256) }), "255 bytes"),
         (json!({ "padding": "a".repeat(13_000) }), "the limit is 16384"),
-        (json!({ "skylark": ["rooms/a"] }), "skylark claim is invalid"),
-        (json!({ "skylark": { "reed": [] } }), "skylark claim is invalid"),
+        (json!({ "skylark": { "reed": [], "write": [] } }), "skylark claim is invalid"),
         (json!({ "skylark": { "read": "rooms/a" } }), "skylark claim is invalid"),
         (json!({ "skylark": { "read": ["rooms"] } }), "PARENT/NAME"),
         (json!({ "skylark": { "write": ["rooms/*"] } }), "PARENT/NAME"),
@@ -127,6 +126,15 @@ fn invalid_claims_are_refused_with_the_reason() {
     assert!(verifier.verify(at_the_limits.as_bytes(), NOW).is_ok());
     let no_audience = Verifier::new(&TokenConfig { audience: String::new(), ..config(SECRET, "") }).expect("valid");
     assert_refused(&no_audience, &at_the_limits, "audience");
+}
+
+#[test]
+fn a_foreign_skylark_claim_is_accepted() {
+    for claim in [json!({ "plan": "pro" }), json!({ "read": true }), json!(["a"]), json!("pro"), json!(7), json!(true)]
+    {
+        let token = with_claims(&json!({ "skylark": claim }));
+        assert!(verifier(SECRET, "").verify(token.as_bytes(), NOW).is_ok(), "{claim}");
+    }
 }
 
 /// Each provider has the claims of a user's token, and a change that makes it the token of another app or a guest.

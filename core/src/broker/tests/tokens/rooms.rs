@@ -48,6 +48,20 @@ fn role_bounds_what_a_token_grants() {
 }
 
 #[test]
+fn a_foreign_claim_grants_no_room_and_escapes_no_denial() {
+    for claim in ["{}", r#"{"plan":"pro"}"#, r#"{"reed":["inbox/a","news/a"]}"#, r#"["inbox/a","news/a"]"#] {
+        let mut world = with_rooms(claim);
+        world.allow("Topic:prices/*", "Sub");
+        world.allow("Topic:news/*", "Sub");
+        world.set_policy("Topic:news/${grant}", "Sub", "Deny");
+        let (access, alice) = (&world.world.broker.tables.access, holder("alice", claim, None));
+        let can_read = ["%LMQ%$prices$a", "%LMQ%$inbox$a", "%LMQ%$news$a"]
+            .map(|queue| access.permit(&alice, [127, 0, 0, 1].into(), &read(queue, 0)).is_ok());
+        assert_eq!(can_read, [true, false, claim == "{}"], "{claim}");
+    }
+}
+
+#[test]
 fn refresh_ends_only_the_reads_of_lost_rooms() {
     let mut world = with_rooms(r#"{"read":["inbox/kept","inbox/lost"]}"#);
     world.ok(ALICE, producer_heartbeat("client"));
