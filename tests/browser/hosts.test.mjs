@@ -56,6 +56,8 @@ describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
       const host = await start(t, runtime, options);
       const subjects = tokens.map(async (token) => (await connect(t, host, { token })).subject);
       assert.deepEqual(await Promise.all(subjects), ["RS256", "ES256", "EdDSA"]);
+      const foreign = tokenFor("alice", 600, { skylark: { plan: "pro" } });
+      assert.equal((await connect(t, host, { token: foreign })).subject, "alice");
       await assert.rejects(connect(t, host, { token: undefined }), { codeName: "NO_PERMISSION" });
       for (const token of [tokenFor("alice"), ...tokens]) {
         await assert.rejects(connect(t, host, { token: token.slice(0, -3) }), /signature is wrong|not a JWT/);
@@ -118,7 +120,7 @@ describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
     await waitFor("the broker to stop", async () => (await host.get("/state")).alarm === null);
   });
 
-  test("a Durable Object's defaults fit the Free plan unless it is already larger", async (t) => {
+  test("a new Durable Object's defaults fit the Free plan, and an existing one keeps its limits", async (t) => {
     const limits = async (options, home) => {
       const host = await start(
         t,
@@ -138,10 +140,12 @@ describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
       return [Number(info.maxLogBytes ?? 0), /Total : (.*?),/.exec(info.commitLogDirCapacity)[1]];
     };
     const [home, large] = [newHome("worker.mjs"), { test: { extraBytes: 600 * MIB } }];
-    assert.deepEqual(await limits(large, home), [1024 * MIB, "9.3 GiB"]);
+    assert.deepEqual(await limits(large, newHome("worker.mjs")), [1024 * MIB, "9.3 GiB"]);
     assert.deepEqual(await limits({}, home), [512 * MIB, "953.6 MiB"]);
     assert.deepEqual(await limits(large, home), [512 * MIB, "953.6 MiB"], "later growth does not raise the limits");
     assert.deepEqual(await limits({ maxLogBytes: 0 }, home), [0, "9.3 GiB"]);
+    assert.deepEqual(await limits({ test: { isUnmarked: true } }, home), [1024 * MIB, "9.3 GiB"], "an older store");
+    assert.deepEqual(await limits({}, home), [1024 * MIB, "9.3 GiB"], "its next start");
   });
 
   test("a Durable Object deletes its oldest messages to stay within storageBytes", async (t) => {

@@ -4,6 +4,7 @@
 // - `maxAlarmMs` makes every alarm fire within that time.
 // - `failedStarts` is the number of starts that fail after the first one.
 // - `extraBytes` is added to the size of the database.
+// - `isUnmarked` removes the marker of the Free plan's defaults, which older stores lack.
 // - `archiveUrl` is the address of the initial archive.
 
 import { BrokerObject } from "skylark-mq/cloudflare";
@@ -24,8 +25,9 @@ export class Shop extends BrokerObject {
 
   constructor(ctx, env) {
     super(ctx, env);
-    const { maxAlarmMs = Infinity, extraBytes = 0 } = JSON.parse(env.OPTIONS).test ?? {};
+    const { maxAlarmMs = Infinity, extraBytes = 0, isUnmarked } = JSON.parse(env.OPTIONS).test ?? {};
     const { sql } = ctx.storage;
+    if (isUnmarked) sql.exec("DELETE FROM skylark WHERE space = 'meta' AND key = '$freePlanDefaults'");
     const size = () => Reflect.get(Object.getPrototypeOf(sql), "databaseSize", sql) + extraBytes;
     Object.defineProperty(sql, "databaseSize", { get: size });
     for (const name of ["setAlarm", "deleteAlarm"]) {
