@@ -140,7 +140,7 @@ mod tests {
             (false, "haSlaves=10.0.0.1\nhaListenPort=10911", "haListenPort and listenPort both use port 10911"),
             (false, &cert_only, "must be set together"),
             (true, &cert_only, "must be set together"),
-            (false, "brokerName=\"orders-a\"", "invalid value [\"orders-a\"]"),
+            (false, "brokerName=orders a", "invalid value [orders a]"),
             (false, "maxMessageSize=8Mbit", "to 15728640, such as 65536 or 8M"),
         ] {
             let error = check_text(namesrv, text).expect_err(text);

@@ -3,17 +3,23 @@
 //! Invariants:
 //! - Files written for Apache RocketMQ are accepted in any supported text encoding. An unimplemented key from any
 //!   Apache version causes only a warning, unless ignoring it would be unsafe.
+//! - A key or value that is valid as written is read as written. Otherwise a key may differ in case and word separators,
+//!   and a value that is not a secret may have quotes and a trailing comment.
 //! - A line that would otherwise be silently misread is rejected, with its line number and a remedy.
 
 use std::path::Path;
 
-use skylark_core::settings::{Property, nearest, properties};
+use skylark_core::settings::{Property, find, nearest, properties};
 use skylark_core::store::retention::LIMITS;
 
 use super::apache_keys;
+use super::bridge::BridgeSettings;
 use super::schema::Schema;
 use crate::cli::escape;
 use crate::text_encoding;
+
+/// Opening and closing quotes, including those that word processors insert.
+const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}'), ('\u{2018}', '\u{2019}')];
 
 /// The result of parsing a configuration file.
 #[derive(Debug, Default)]
@@ -44,8 +50,9 @@ pub(crate) fn parse<T: Schema>(text: &str, path: &Path) -> ParsedFile {
     let (mut unsupported, mut namesrv_keys) = (Vec::new(), Vec::new());
     for mut property in properties(text) {
         let location = format!("{file}:{}", property.line);
-        if let Some((_, current)) = apache_keys::RENAMED.iter().find(|(old, _)| *old == property.key) {
-            property.key = (*current).into();
+        property.key = canonical_key::<T>(&property.key).into();
+        if !is_literal::<T>(&property) {
+            property.value = bare_value(&property.value).into();
         }
         let key = property.key.as_str();
         if let Some(next) = joined_key::<T>(&lines[property.line - 1..]) {
@@ -117,6 +124,48 @@ pub(crate) fn parse<T: Schema>(text: &str, path: &Path) -> ParsedFile {
     parsed
 }
 
+/// Returns the current spelling of a known key, or else `key` itself.
+pub(crate) fn canonical_key<T: Schema>(key: &str) -> &str {
+    let known = || {
+        let renamed = apache_keys::RENAMED.iter().map(|(old, _)| *old);
+        let unsupported = apache_keys::keys(T::APACHE_KEYS).chain(apache_keys::NAMESRV.lines());
+        T::keys().map(|(known, _)| known).chain(renamed).chain(unsupported)
+    };
+    let found = known().find(|known| *known == key).or_else(|| known().find(|known| is_same_key(known, key)));
+    let key = found.unwrap_or(key);
+    apache_keys::RENAMED.iter().find(|(old, _)| *old == key).map_or(key, |(_, current)| current)
+}
+
+/// Returns whether two keys differ at most in case and word separators, as `brokerName` and `BROKER_NAME` do.
+pub(crate) fn is_same_key(a: &str, b: &str) -> bool {
+    let [a, b] =
+        [a, b].map(|key| key.bytes().filter(|byte| !b"_-.".contains(byte)).map(|byte| byte.to_ascii_lowercase()));
+    a.eq(b)
+}
+
+/// Returns whether quotes and a `#` are part of a property's value.
+fn is_literal<T: Schema>(Property { key, value, .. }: &Property) -> bool {
+    if is_path(key) && T::has_key(key) {
+        // Only quotes show where a path ends.
+        !value.starts_with(QUOTES.map(|(open, _)| open))
+    } else if let Some(setting) = find(T::SETTINGS, key) {
+        setting.secret || (setting.set)(&mut T::defaults(), value).is_ok()
+    } else {
+        find(T::BRIDGE, key)
+            .is_some_and(|setting| setting.secret || (setting.set)(&mut BridgeSettings::default(), value).is_ok())
+    }
+}
+
+/// Returns `value` without a trailing comment and enclosing quotes.
+pub(crate) fn bare_value(value: &str) -> &str {
+    if let Some((quoted, rest)) = QUOTES.iter().find_map(|(open, close)| value.strip_prefix(*open)?.split_once(*close))
+    {
+        return if rest.is_empty() || rest.trim_start().starts_with('#') { quoted } else { value };
+    }
+    let mut prefixes = value.match_indices('#').map(|(at, _)| &value[..at]);
+    prefixes.find(|prefix| prefix.ends_with(char::is_whitespace)).map_or(value, str::trim_end)
+}
+
 /// Detects a key that is followed by the full-width `=` or `:` of a Chinese or Japanese input method. Returns the key and
 /// the sign. A key without effect is left alone if a space ends it, because its value does not matter.
 fn full_width_separator<T: Schema>(Property { key, value, .. }: &Property) -> Option<(&str, char)> {
@@ -133,11 +182,8 @@ fn unknown_key_remedy<T: Schema>(key: &str) -> String {
     if T::BRIDGE.is_empty() && key.starts_with("bridge.") {
         return super::bridge::NOT_HERE.into();
     }
-    let skylark_keys = || T::keys().map(|(key, _)| key);
-    let apache_keys = || apache_keys::keys(T::APACHE_KEYS);
-    // Prefer a key that differs only in case over any other near match.
-    let case_match = skylark_keys().chain(apache_keys()).find(|candidate| candidate.eq_ignore_ascii_case(key));
-    let suggestion = case_match.or_else(|| nearest(key, skylark_keys())).or_else(|| nearest(key, apache_keys()));
+    let suggestion =
+        nearest(key, T::keys().map(|(key, _)| key)).or_else(|| nearest(key, apache_keys::keys(T::APACHE_KEYS)));
     suggestion.map_or("remove it".into(), |suggestion| format!("did you mean {suggestion}?"))
 }
 
@@ -152,7 +198,7 @@ fn check_value(lines: &[&str], Property { key, value, .. }: &Property) -> Result
         if loses_backslash(line) {
             return Err(r"a single `\` is an escape character in properties files; use `/` or `\\` instead".into());
         }
-        if [" #", "\t#"].iter().any(|comment| line.contains(comment)) {
+        if [" #", "\t#"].iter().any(|comment| line.contains(comment) && value.contains(comment)) {
             return Err(
                 "a `#` comment on the same line is read as part of the path; move the comment to its own line".into()
             );
@@ -189,6 +235,7 @@ fn joined_key<T: Schema>(lines: &[&str]) -> Option<String> {
     let line = lines.first()?;
     let joined = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
     let next = joined.then(|| properties(lines.get(1)?).into_iter().next())??.key;
+    let next = canonical_key::<T>(&next).to_owned();
     (T::has_key(&next) || apache_keys::contains(T::APACHE_KEYS, &next)).then_some(next)
 }
 
@@ -216,7 +263,7 @@ fn loses_backslash(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::settings::schema::{BrokerSchema, NamesrvSchema};
+    use crate::cli::settings::schema::{BrokerSchema, NamesrvSchema, UpSchema};
     use crate::store::faulty::TempDir;
 
     fn parse_bytes<T: Schema>(bytes: &[u8]) -> ParsedFile {
@@ -264,10 +311,43 @@ mod tests {
         assert!(
             warnings.len() == 1 && warnings[0].contains("no effect in Skylark: isInBrokerContainer, timerStopDequeue")
         );
-        let errors = parse_bytes::<BrokerSchema>(b"brokername=b\ntimerstopdequeue=1\n").errors;
+        let errors = parse_bytes::<BrokerSchema>(b"brokernme=b\ntimerstopdeque=1\n").errors;
         assert!(
             errors[0].ends_with("did you mean brokerName?") && errors[1].ends_with("did you mean timerStopDequeue?")
         );
+    }
+
+    #[test]
+    fn other_spellings_quotes_and_comments_are_accepted() {
+        for line in [
+            "BROKERNAME=a",
+            "broker_name: 'a'",
+            "broker-name=\"a\" # \"b\"",
+            "brokerName=a\t# it's #1",
+            "brokerName=\u{201c}a\u{201d}",
+        ] {
+            assert_eq!(parse_valid(line.as_bytes()), [("brokerName".into(), "a".into())], "{line}");
+        }
+        assert_eq!(parse_valid(b"storePathRootDir=\"/my data\" # SSD")[0].1, "/my data");
+        assert_eq!(parse_bytes::<BrokerSchema>(b"diskMaxUsedSpaceRatio=98 # high").settings[0].value, "95");
+        assert!(parse_bytes::<BrokerSchema>(b"ACLENABLE=true # on").errors[0].contains("ACL 1.0"));
+    }
+
+    #[test]
+    fn secrets_and_ambiguous_values_stay_literal() {
+        for (key, value) in
+            [("tokenSecret", "'a' # b"), ("brokerName", "a#b"), ("brokerName", "'a' 'b'"), ("namesrvAddr", "# none")]
+        {
+            assert_eq!(parse_valid(format!("{key}={value}").as_bytes())[0].1, value);
+        }
+    }
+
+    #[test]
+    fn each_spelling_has_one_meaning() {
+        let keys = || UpSchema::keys().chain(NamesrvSchema::keys()).map(|(key, _)| key);
+        for key in keys() {
+            assert_eq!(keys().find(|other| *other != key && is_same_key(key, other)), None);
+        }
     }
 
     #[test]

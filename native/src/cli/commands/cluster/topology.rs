@@ -101,9 +101,10 @@ impl Topology {
     fn apply(&mut self, text: &str, path: &Path) -> Result<Vec<String>, Vec<String>> {
         let (mut errors, mut lines) = (Vec::new(), text.lines().map(str::to_owned).collect::<Vec<_>>());
         for property in properties(text) {
-            let (key, location) = (property.key.as_str(), format!("{}:{}", path.display(), property.line));
-            if let Some((_, min, max, count)) = COUNTS.iter().find(|(name, ..)| *name == key) {
-                match property.value.parse() {
+            let (key, location) =
+                (file::canonical_key::<BrokerSchema>(&property.key), format!("{}:{}", path.display(), property.line));
+            if let Some((_, min, max, count)) = COUNTS.iter().find(|(name, ..)| file::is_same_key(name, key)) {
+                match file::bare_value(&property.value).parse() {
                     Ok(number) if (*min..=*max).contains(&number) => *count(self) = number,
                     _ => errors.push(format!(
                         "{location}: {key} has invalid value [{}]; set it to a number from {min} to {max}",
@@ -119,7 +120,7 @@ impl Topology {
                     "{location}: a local cluster does not support TLS; remove {key}, or start the servers \
                      with `skylark namesrv` and `skylark broker`"
                 ));
-            } else if key == "brokerRole" && property.value.trim().eq_ignore_ascii_case("SLAVE") {
+            } else if key == "brokerRole" && file::bare_value(&property.value).trim().eq_ignore_ascii_case("SLAVE") {
                 errors.push(format!(
                     "{location}: brokerRole cannot be SLAVE in a cluster file, where it sets the role of the masters; set it to ASYNC_MASTER or SYNC_MASTER, and add slaves with `slaves=N`"
                 ));
@@ -151,7 +152,7 @@ impl Topology {
             self.settings.push((property.key, property.value));
         }
         // Raft groups replace the preset's slaves. Only slaves that the file itself requests are a conflict.
-        if self.raft_nodes > 0 && properties(text).iter().all(|property| property.key != "slaves") {
+        if self.raft_nodes > 0 && properties(text).iter().all(|property| !file::is_same_key(&property.key, "slaves")) {
             self.slaves = 0;
         }
         if self.raft_nodes > 0 && self.slaves > 0 {
