@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 
-use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
+use crate::poller::Poller;
 
 /// Read buffer size in bytes.
 const READ_BYTES: usize = 256 << 10;
@@ -69,24 +69,22 @@ impl Connection {
 
 /// A set of connections served by one thread.
 pub(crate) struct Connections {
-    epoll: Epoll,
+    poller: Poller,
     listener: Option<TcpListener>,
     all: Vec<Option<Connection>>,
-    events: Vec<EpollEvent>,
     frame_len: FrameLen,
 }
 
 impl Connections {
     /// Creates an empty set that splits incoming frames with `frame_len`.
     pub(crate) fn new(frame_len: FrameLen) -> Self {
-        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).expect("create epoll");
-        Self { epoll, listener: None, all: Vec::new(), events: vec![EpollEvent::empty(); 256], frame_len }
+        Self { poller: Poller::new(256), listener: None, all: Vec::new(), frame_len }
     }
 
     /// Accepts connections from `listener`.
     pub(crate) fn listen(&mut self, listener: TcpListener) {
         listener.set_nonblocking(true).expect("set nonblocking");
-        self.epoll.add(&listener, EpollEvent::new(EpollFlags::EPOLLIN, LISTENER)).expect("register with epoll");
+        self.poller.add(&listener, LISTENER);
         self.listener = Some(listener);
     }
 
@@ -94,8 +92,7 @@ impl Connections {
     pub(crate) fn add(&mut self, stream: TcpStream, first: Vec<u8>) {
         stream.set_nodelay(true).expect("set TCP_NODELAY");
         stream.set_nonblocking(true).expect("set nonblocking");
-        let event = EpollEvent::new(EpollFlags::EPOLLIN, self.all.len() as u64);
-        self.epoll.add(&stream, event).expect("register with epoll");
+        self.poller.add(&stream, self.all.len() as u64);
         let mut connection =
             Connection { stream, received: vec![0; READ_BYTES], unread: 0..0, out: first, sent: 0, is_blocked: false };
         connection.write().expect("write to the peer");
@@ -111,16 +108,16 @@ impl Connections {
         mut on_frame: impl FnMut(&[u8], &mut Vec<u8>),
         mut on_batch_end: impl FnMut(),
     ) -> usize {
-        let mut events = std::mem::take(&mut self.events);
         // A timeout is an error only for a client. A server, which has a listener, may wait indefinitely.
-        let count = match self.epoll.wait(&mut events, RESPONSE_TIMEOUT_MS) {
+        let count = match self.poller.wait(RESPONSE_TIMEOUT_MS) {
             Ok(0) if self.listener.is_none() => panic!("no response within {RESPONSE_TIMEOUT_MS} ms"),
             count => count.unwrap_or(0),
         };
         let mut closed = 0;
-        for event in &events[..count] {
-            let at = event.data() as usize;
-            if event.data() == LISTENER {
+        for index in 0..count {
+            let token = self.poller.token(index);
+            let at = token as usize;
+            if token == LISTENER {
                 if let Some(Ok((stream, _))) = self.listener.as_ref().map(TcpListener::accept) {
                     self.add(stream, Vec::new());
                 }
@@ -141,7 +138,6 @@ impl Connections {
                 closed += 1;
             }
         }
-        self.events = events;
         closed
     }
 
@@ -150,10 +146,6 @@ impl Connections {
         let needs_update = |connection: &&mut Connection| connection.is_blocked == connection.out.is_empty();
         let Some(connection) = self.all[at].as_mut().filter(needs_update) else { return };
         connection.is_blocked = !connection.is_blocked;
-        let interest =
-            if connection.is_blocked { EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT } else { EpollFlags::EPOLLIN };
-        self.epoll
-            .modify(&connection.stream, &mut EpollEvent::new(interest, at as u64))
-            .expect("update the epoll registration");
+        self.poller.set_write_interest(&connection.stream, at as u64, connection.is_blocked);
     }
 }

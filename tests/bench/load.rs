@@ -4,7 +4,6 @@
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
 use skylark_core::ids::RequestId;
 use skylark_core::wire::encode;
 use skylark_core::wire::request::{PullMessage, Request};
@@ -55,9 +54,7 @@ pub(crate) fn anonymous_mib(pid: u32) -> f64 {
 
 /// Raises the limit on open files, and returns it.
 pub(crate) fn raise_file_limit() -> u64 {
-    let (_, max) = getrlimit(RLIMIT_NOFILE).expect("get the open file limit");
-    setrlimit(RLIMIT_NOFILE, max, max).expect("raise the open file limit");
-    max
+    rlimit::increase_nofile_limit(u64::MAX).expect("raise the open file limit")
 }
 
 pub(crate) fn connect(address: &str) -> TcpStream {

@@ -27,6 +27,7 @@ mod nats;
 mod nats_users;
 mod null;
 mod peers;
+mod poller;
 mod publisher;
 mod raft;
 mod replication;

@@ -4,11 +4,11 @@ use std::io::ErrorKind;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use tungstenite::protocol::WebSocketConfig;
 use tungstenite::{Error, Message, WebSocket};
 
 use crate::load;
+use crate::poller::Poller;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_TIMEOUT_MS: u16 = 100;
@@ -58,13 +58,13 @@ impl Subscriber {
 /// One WebSocket connection per user.
 pub(crate) struct Subscribers<P> {
     protocol: P,
-    epoll: Epoll,
+    poller: Poller,
     all: Vec<Subscriber>,
 }
 
 impl<P: Protocol> Subscribers<P> {
     pub(crate) fn new(protocol: P) -> Self {
-        Self { protocol, epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).expect("create epoll"), all: Vec::new() }
+        Self { protocol, poller: Poller::new(64), all: Vec::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -83,7 +83,7 @@ impl<P: Protocol> Subscribers<P> {
         while !P::is_ready(&subscriber.next_frame::<P>().expect("a response to the greeting")) {}
         let stream = subscriber.socket.get_ref();
         stream.set_nonblocking(true).expect("set nonblocking");
-        self.epoll.add(stream, EpollEvent::new(EpollFlags::EPOLLIN, user as u64)).expect("register with epoll");
+        self.poller.add(stream, user as u64);
         self.all.push(subscriber);
         // Epoll does not report frames that were read together with the confirmation.
         self.read(user, &mut |_, _| panic!("a subscriber received a message before any was sent"));
@@ -92,10 +92,9 @@ impl<P: Protocol> Subscribers<P> {
     /// Handles the frames that have arrived. If `may_wait` is set, first waits briefly for one. Calls `on_body` with the
     /// user and the body of each message.
     pub(crate) fn poll(&mut self, may_wait: bool, mut on_body: impl FnMut(usize, &[u8])) {
-        let mut events = [EpollEvent::empty(); 64];
-        let count = self.epoll.wait(&mut events, if may_wait { POLL_TIMEOUT_MS } else { 0 }).unwrap_or(0);
-        for event in &events[..count] {
-            self.read(event.data() as usize, &mut on_body);
+        let count = self.poller.wait(if may_wait { POLL_TIMEOUT_MS } else { 0 }).unwrap_or(0);
+        for index in 0..count {
+            self.read(self.poller.token(index) as usize, &mut on_body);
         }
     }
 

@@ -25,6 +25,8 @@ impl TempDir {
     /// Creates an empty directory in the system's temporary directory.
     #[expect(clippy::new_without_default, reason = "creates a directory on disk")]
     pub fn new() -> Self {
+        // Parallel tests exceed the default limit of 256 open files on macOS.
+        _ = rlimit::increase_nofile_limit(u64::MAX);
         loop {
             let name = format!("skylark-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
             let path = std::env::temp_dir().join(name);

@@ -3,9 +3,8 @@
 //! It is mounted in a new mount namespace of the calling thread, which the servers started by that thread inherit, so
 //! the mount never outlives the test. Requires root, loop devices and `mkfs.ext4`. Without them, the test is skipped.
 
+use crate::namespace::isolate_mounts;
 use crate::{TempDir, skip};
-use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
@@ -43,10 +42,7 @@ impl Disk {
         file.map_err(|error| format!("cannot create the image file: {error}"))?;
         run("mkfs.ext4", &["-q", "-F", "-E", "lazy_itable_init=0,nodiscard"], &[&disk.image])?;
         std::fs::create_dir(&disk.mount_point).map_err(|error| format!("cannot create the mount point: {error}"))?;
-        unshare(CloneFlags::CLONE_NEWNS).map_err(|error| format!("cannot create a mount namespace: {error}"))?;
-        let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-        mount(None::<&str>, "/", None::<&str>, private, None::<&str>)
-            .map_err(|error| format!("cannot make mounts private: {error}"))?;
+        isolate_mounts().map_err(|error| format!("cannot create a mount namespace: {error}"))?;
         disk.mount()?;
         Ok(disk)
     }

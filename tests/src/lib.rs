@@ -20,6 +20,7 @@ mod java;
 mod link;
 mod log;
 mod manifest;
+mod namespace;
 mod network;
 mod official_client;
 mod random;
@@ -59,13 +60,16 @@ pub fn release_tier() -> bool {
 /// it starts or that restarts on it. Connections are refused while no server listens there.
 ///
 /// The reservation is a socket that is bound but does not listen. Linux does not assign its port to a socket that binds
-/// port 0 or that connects, but a listener that sets `SO_REUSEADDR` can bind it.
+/// port 0 or that connects, but a listener that sets `SO_REUSEADDR` can bind it. Other systems would refuse that
+/// listener, so there the port is released at once.
 pub fn reserve_address(ip: &str) -> String {
     let socket = tokio::net::TcpSocket::new_v4().expect("create a socket");
     socket.bind(SocketAddr::new(ip.parse().expect("an IP address"), 0)).expect("a free port");
     socket.set_reuseaddr(true).expect("set SO_REUSEADDR");
     let address = socket.local_addr().expect("local address").to_string();
-    std::mem::forget(socket);
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    }
     address
 }
 

@@ -9,9 +9,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::process::Command;
 
-use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, setns, unshare};
-
+use crate::namespace::{bind_mount, enter_network, isolate_mounts, mount_tmpfs};
 use crate::skip;
 
 /// The directory in which `ip` keeps the names of network namespaces.
@@ -43,7 +41,7 @@ impl Network {
     }
 
     fn create(&self) -> Result<(), String> {
-        isolate_mounts().map_err(|error| format!("cannot create a mount namespace: {error}"))?;
+        mount_private_files().map_err(|error| format!("cannot create a mount namespace: {error}"))?;
         self.write_hosts_file();
         ip(&format!("netns add {HUB}"))?;
         ip(&format!("-n {HUB} link set lo up"))?;
@@ -60,8 +58,7 @@ impl Network {
             ip(&format!("-n {namespace} link set eth0 up"))?;
         }
         let hub_file = File::open(format!("{NAMESPACE_DIR}/{HUB}")).map_err(|error| error.to_string())?;
-        setns(hub_file, CloneFlags::CLONE_NEWNET)
-            .map_err(|error| format!("cannot enter the network namespace: {error}"))
+        enter_network(&hub_file).map_err(|error| format!("cannot enter the network namespace: {error}"))
     }
 
     /// Overwrites the hosts file in place. Its length never changes, so a concurrent lookup finds every name.
@@ -171,14 +168,12 @@ impl Network {
 }
 
 /// Moves the calling thread into a private mount namespace with an empty [`NAMESPACE_DIR`] and an empty hosts file.
-fn isolate_mounts() -> std::io::Result<()> {
-    let none = None::<&str>;
-    unshare(CloneFlags::CLONE_NEWNS)?;
-    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+fn mount_private_files() -> std::io::Result<()> {
+    isolate_mounts()?;
     fs::create_dir_all(NAMESPACE_DIR)?;
-    mount(Some("tmpfs"), NAMESPACE_DIR, Some("tmpfs"), MsFlags::empty(), none)?;
+    mount_tmpfs(NAMESPACE_DIR)?;
     File::create(HOSTS_FILE)?;
-    Ok(mount(Some(HOSTS_FILE), "/etc/hosts", none, MsFlags::MS_BIND, none)?)
+    bind_mount(HOSTS_FILE, "/etc/hosts")
 }
 
 fn namespace(host: usize) -> String {

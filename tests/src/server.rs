@@ -224,8 +224,7 @@ impl Server {
 
     /// Sends SIGTERM, waits for the server to exit, and returns its exit status.
     pub fn stop(mut self) -> ExitStatus {
-        let signaled = Command::new("kill").args(["-TERM", &self.pid().to_string()]).status();
-        assert!(signaled.is_ok_and(|status| status.success()), "cannot signal the server");
+        kill(Pid::from_raw(self.pid() as i32), Signal::SIGTERM).expect("signal the server");
         let status = wait_for("the server to exit after SIGTERM", STOP_TIMEOUT, || {
             self.child.try_wait().expect("poll the server process")
         });

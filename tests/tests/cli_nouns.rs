@@ -9,6 +9,8 @@ use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use skylark_tests::{Server, TempDir, binary, wait_for};
 
@@ -356,7 +358,7 @@ fn check_dead_broker_is_named(cli: Cli<'_>, tmp: &TempDir) {
     let status: Value = serde_json::from_slice(&status.expect("run skylark").stdout).expect("JSON");
     let brokers = status["brokers"].as_array().expect("brokers");
     let master = brokers.iter().find(|at| at["name"] == "broker-b" && at["role"] == "master").expect("a master");
-    assert!(Command::new("kill").args(["-KILL", &master["pid"].to_string()]).status().is_ok_and(|kill| kill.success()));
+    kill(Pid::from_raw(master["pid"].as_i64().expect("a pid") as i32), Signal::SIGKILL).expect("kill the master");
     cli.wait_until("group list", "/complete", false);
     for line in ["topic describe invoices", "group list", "group describe late", "dlq list", "user list"] {
         let output: Value = serde_json::from_str(&cli.fails(&format!("{line} --json"), 1, "broker-b: ")).expect(line);

@@ -161,11 +161,13 @@ fn largest_message_reaches_slow_readers_without_a_copy_each() {
     for _ in 0..2 {
         post(address, "/topics/big?orderKey=k", &[], body.as_bytes()).ok();
     }
-    let before = server.memory("RssAnon");
+    let before = cfg!(target_os = "linux").then(|| server.memory("RssAnon"));
     let mut readers: Vec<_> = (0..READERS).map(|_| stream(address, "/topics/big?from=first", &[])).collect();
     assert!(readers[0].body() == body && readers[0].body() == body);
-    let growth = server.memory("RssAnon").saturating_sub(before);
-    assert!(growth < READERS * MAX_MESSAGE_SIZE as u64 / 2, "{READERS} stalled readers use {growth} bytes");
+    if let Some(before) = before {
+        let growth = server.memory("RssAnon").saturating_sub(before);
+        assert!(growth < READERS * MAX_MESSAGE_SIZE as u64 / 2, "{READERS} stalled readers use {growth} bytes");
+    }
     drop(readers);
     wait_for("the server to notice the departed readers", TIMEOUT, || {
         metrics(address).contains("\nskylark_connections 2\n").then_some(())

@@ -1,7 +1,6 @@
 //! Tests resource use at scale: many topics and connections, and connections that send only part of a frame (SEC-7,
 //! SEC-10).
 
-use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
 use serde_json::json;
 use skylark_tests::{Connection, Options, Server, TempDir, code, metrics};
 
@@ -10,8 +9,7 @@ const IN_FLIGHT: usize = 64;
 const QUEUES: u32 = 8;
 
 fn raise_file_limit() {
-    let (_, hard_limit) = getrlimit(RLIMIT_NOFILE).expect("get the open file limit");
-    setrlimit(RLIMIT_NOFILE, hard_limit, hard_limit).expect("raise the open file limit");
+    rlimit::increase_nofile_limit(u64::MAX).expect("raise the open file limit");
 }
 
 const UPDATE_AND_CREATE_TOPIC_LIST: i32 = 18;

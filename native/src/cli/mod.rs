@@ -262,11 +262,10 @@ fn parse_args(mut args: Vec<OsString>) -> Cli {
 }
 
 /// Raises the open file limit to its hard limit, as the JVM does. Every connection and log segment uses a file
-/// descriptor.
+/// descriptor. On macOS, `kern.maxfilesperproc` also caps the limit.
 fn raise_open_file_limit() {
-    use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
     // Ignore a failure: if the process later runs out of file descriptors, the failing operation reports it.
-    let _ = getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard));
+    let _ = rlimit::increase_nofile_limit(u64::MAX);
 }
 
 /// Sets up logging and the tokio runtime, and runs `command`.

@@ -328,6 +328,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
     async fn slow_name_lookup_does_not_delay_other_peers() {
         static DNS_RESPONDS: OnceLock<()> = OnceLock::new();
         let resolve = |name: &str| {

@@ -14,7 +14,8 @@ pub(super) fn for_broker(config: &BrokerConfig) -> Result<store::Options, Comman
     let mut options = store::Options {
         segment_size: config.segment_size,
         index: None,
-        zero_fill: config.acks_after_flush(),
+        // APFS is copy-on-write, so zeros do not make later flushes cheaper.
+        zero_fill: config.acks_after_flush() && !cfg!(target_os = "macos"),
         delay_levels: config.delay_levels.clone(),
         raft: Some(config.raft.enabled),
     };

@@ -43,6 +43,11 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Flushes the whole file system that contains `dir`. Fails with `Unsupported` if the platform has no such call.
     fn sync_all(&self, dir: &Path) -> io::Result<()>;
+    /// Makes the given files and directories durable together. Returns `false`, without doing so, if the platform has
+    /// nothing cheaper than flushing each one.
+    fn sync_batch<'a>(&self, _paths: impl Iterator<Item = &'a Path>) -> io::Result<bool> {
+        Ok(false)
+    }
     /// Takes an exclusive lock on a file, creating it if necessary. Returns `None` if the file is already locked.
     fn lock(&self, path: &Path) -> io::Result<Option<Self::Lock>>;
     /// Returns the size and free space of the disk that contains `dir`. Blocks reserved for other users count toward
@@ -77,7 +82,7 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Makes the file's content and length durable.
     fn sync_data(&self) -> io::Result<()>;
     /// Allocates blocks for `len` bytes at `at`, within the file's length, so that later writes there cannot fail for
-    /// lack of space. May overwrite the range with zeros.
+    /// lack of space. May overwrite the range with zeros. A copy-on-write file system may only check for free space.
     fn allocate(&self, at: u64, len: u64) -> io::Result<()>;
     /// Makes `len` bytes at `at` read as zeros. May free their blocks.
     fn zero(&self, at: u64, len: u64) -> io::Result<()>;

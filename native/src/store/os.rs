@@ -1,7 +1,8 @@
 //! The [`FileSystem`] implementation for the operating system: positional I/O, preallocation and hole punching, a lock
 //! that the Java broker respects, and memory-mapped slices.
 
-use std::fs::{self, OpenOptions};
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions, TryLockError};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
@@ -13,12 +14,17 @@ use skylark_core::store::retention::DiskSpace;
 use skylark_core::time::Unix;
 
 use super::Shortage;
-use super::fs::{DirEntry, File, FileSystem, write_zeros};
+use super::fs::{DirEntry, File, FileSystem, read_or_zeros, write_zeros};
 use super::mmap::{FileSlice, MappedFile};
 
 /// Disk space that preallocation leaves free, in bytes. Retention deletes a segment only after a checkpoint covers it, so
 /// a log that used the last block could never shrink again.
 const RESERVED_BYTES: u64 = 2 << 20;
+
+/// Selects the code for macOS. It uses only portable calls, so that every platform compiles it.
+const IS_MACOS: bool = cfg!(target_os = "macos");
+/// Size of a read that looks for non-zero bytes.
+const SCAN_BYTES: usize = 64 << 10;
 
 /// The host's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,6 +68,52 @@ impl OsFile {
             return Ok(());
         }
         write_zeros(self, at, len)
+    }
+
+    /// Zeros a range without filling its holes, which can be most of a segment.
+    fn overwrite_data(&self, at: u64, len: u64) -> io::Result<()> {
+        let end = self.data_range(at + len).map_or(0, |(_, end)| end.min(at + len));
+        for from in (at..end).step_by(SCAN_BYTES) {
+            let len = SCAN_BYTES.min((end - from) as usize);
+            if !self.has_only_zeros(from, len) {
+                write_zeros(self, from, len as u64)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::seek_data`], for APFS, which can report unflushed data as a hole (<https://bugs.gnu.org/61386>).
+    /// Flushes the file first, and returns the whole range if data follows the reported end.
+    fn seek_data_checked(&self, len: u64) -> Option<(u64, u64)> {
+        let end = nix::unistd::fsync(&self.file).map_or(len, |()| self.seek_data(len).map_or(0, |(_, end)| end));
+        let end = if end >= len || self.has_only_zeros(end, SCAN_BYTES) { end } else { len };
+        (end > 0).then_some((0, end))
+    }
+
+    /// Finds the data range with `SEEK_DATA` and `SEEK_HOLE`. Returns the whole range if they are unavailable.
+    fn seek_data(&self, len: u64) -> Option<(u64, u64)> {
+        use nix::errno::Errno;
+        use nix::unistd::{Whence, lseek};
+        let mut found: Option<(u64, u64)> = None;
+        let mut at = 0;
+        while at < len as i64 {
+            match lseek(&self.file, at, Whence::SeekData) {
+                Ok(start) => {
+                    let end = lseek(&self.file, start, Whence::SeekHole).unwrap_or(len as i64);
+                    found = Some((found.map_or(start as u64, |f| f.0), end as u64));
+                    at = end.max(start + 1);
+                }
+                Err(Errno::ENXIO) => return found,
+                Err(_) => return Some((0, len)),
+            }
+        }
+        found
+    }
+
+    /// Returns `false` if the range is unreadable.
+    fn has_only_zeros(&self, at: u64, len: usize) -> bool {
+        let mut bytes = vec![0; len];
+        read_or_zeros(self, &mut bytes, at).is_ok() && bytes == vec![0; len]
     }
 }
 
@@ -144,34 +196,32 @@ impl FileSystem for OsFileSystem {
         Err(io::Error::new(io::ErrorKind::Unsupported, format!("{}: no syncfs", dir.display())))
     }
 
-    /// Locks the first byte of the file, which excludes other processes, including a Java broker. On Linux, the lock
-    /// also excludes other handles in this process. In read-only mode, the lock is shared instead of exclusive.
+    /// On macOS, `fsync` only sends data to the drive. One `F_FULLFSYNC`, which `sync_all` issues, then flushes the
+    /// drive's cache for all files.
+    fn sync_batch<'a>(&self, paths: impl Iterator<Item = &'a Path>) -> io::Result<bool> {
+        if !IS_MACOS {
+            return Ok(false);
+        }
+        let mut devices = BTreeMap::new();
+        for path in paths {
+            let file = fs::File::open(path).map_err(diagnose(path))?;
+            nix::unistd::fsync(&file)?;
+            devices.entry(file.metadata()?.dev()).or_insert(file);
+        }
+        devices.values().try_for_each(fs::File::sync_all).map(|()| true)
+    }
+
+    /// The lock excludes other handles in this process and other processes, including a Java broker. In read-only mode, it
+    /// is shared instead of exclusive.
     fn lock(&self, path: &Path) -> io::Result<Option<Self::Lock>> {
-        use nix::errno::Errno;
-        use nix::fcntl::{FcntlArg, fcntl};
-        use nix::libc;
         let file = match self.open(path, !self.read_only) {
             Err(error) if self.read_only && error.kind() == io::ErrorKind::NotFound => return Ok(Some(None)),
             other => other?.file,
         };
-        let kind = if self.read_only { libc::F_RDLCK } else { libc::F_WRLCK };
-        let range = libc::flock {
-            l_type: kind as libc::c_short,
-            l_whence: libc::SEEK_SET as libc::c_short,
-            l_start: 0,
-            l_len: 1,
-            l_pid: 0,
-        };
-        // On Linux, use an open file description lock. It also conflicts with the per-process lock that the Java broker
-        // takes.
-        #[cfg(target_os = "linux")]
-        let command = FcntlArg::F_OFD_SETLK(&range);
-        #[cfg(not(target_os = "linux"))]
-        let command = FcntlArg::F_SETLK(&range);
-        match fcntl(&file, command) {
-            Ok(_) => {}
-            Err(Errno::EAGAIN | Errno::EACCES) => return Ok(None),
-            Err(error) => return Err(error.into()),
+        match try_lock(&file, self.read_only) {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Ok(None),
+            Err(TryLockError::Error(error)) => return Err(error),
         }
         if !self.read_only && file.metadata()?.len() == 0 {
             file.write_all_at(b"lock", 0)?;
@@ -200,6 +250,33 @@ impl FileSystem for OsFileSystem {
         use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit};
         getrlimit(RLIMIT_NOFILE).map_or(usize::MAX, |(limit, _)| (limit / 16) as usize)
     }
+}
+
+/// Takes an open file description lock on the first byte. Unlike `flock`, it conflicts with the Java broker's lock.
+#[cfg(target_os = "linux")]
+fn try_lock(file: &fs::File, is_shared: bool) -> Result<(), TryLockError> {
+    use nix::errno::Errno;
+    use nix::fcntl::{FcntlArg, fcntl};
+    use nix::libc;
+    let kind = if is_shared { libc::F_RDLCK } else { libc::F_WRLCK };
+    let range = libc::flock {
+        l_type: kind as libc::c_short,
+        l_whence: libc::SEEK_SET as libc::c_short,
+        l_start: 0,
+        l_len: 1,
+        l_pid: 0,
+    };
+    match fcntl(file, FcntlArg::F_OFD_SETLK(&range)) {
+        Ok(_) => Ok(()),
+        Err(Errno::EAGAIN | Errno::EACCES) => Err(TryLockError::WouldBlock),
+        Err(error) => Err(TryLockError::Error(error.into())),
+    }
+}
+
+/// Calls `flock`. On macOS and the BSDs, that lock conflicts with the Java broker's `fcntl` lock.
+#[cfg(not(target_os = "linux"))]
+fn try_lock(file: &fs::File, is_shared: bool) -> Result<(), TryLockError> {
+    if is_shared { file.try_lock_shared() } else { file.try_lock() }
 }
 
 /// Returns a function that attaches the [`Shortage`], if any, to an error from opening or creating `path`.
@@ -258,10 +335,12 @@ impl File for OsFile {
     /// Leaves `RESERVED_BYTES` of the disk free.
     fn allocate(&self, at: u64, len: u64) -> io::Result<()> {
         if !self.lacks_space(len + RESERVED_BYTES) {
-            return self.allocate_blocks(at, len);
+            // APFS is copy-on-write, so zeros reserve nothing for later writes. Only the store's small reserve file,
+            // which exists to be deleted, needs real blocks.
+            return if IS_MACOS && len > RESERVED_BYTES { Ok(()) } else { self.allocate_blocks(at, len) };
         }
         // A range that was allocated before a restart needs no space. Try a small one, and undo it if the file grew.
-        if len <= RESERVED_BYTES {
+        if len <= RESERVED_BYTES && !IS_MACOS {
             let blocks = self.file.metadata()?.blocks();
             let result = self.allocate_blocks(at, len);
             if self.file.metadata()?.blocks() <= blocks {
@@ -281,32 +360,11 @@ impl File for OsFile {
                 return Ok(());
             }
         }
-        write_zeros(self, at, len)
+        self.overwrite_data(at, len)
     }
 
-    /// Finds the data range with `SEEK_DATA` and `SEEK_HOLE`. Returns the whole range if they are unavailable.
     fn data_range(&self, len: u64) -> Option<(u64, u64)> {
-        #[cfg(target_os = "linux")]
-        {
-            use nix::errno::Errno;
-            use nix::unistd::{Whence, lseek};
-            let mut found: Option<(u64, u64)> = None;
-            let mut at = 0;
-            while at < len as i64 {
-                match lseek(&self.file, at, Whence::SeekData) {
-                    Ok(start) => {
-                        let end = lseek(&self.file, start, Whence::SeekHole).unwrap_or(len as i64);
-                        found = Some((found.map_or(start as u64, |f| f.0), end as u64));
-                        at = end.max(start + 1);
-                    }
-                    Err(Errno::ENXIO) => return found,
-                    Err(_) => return Some((0, len)),
-                }
-            }
-            found
-        }
-        #[cfg(not(target_os = "linux"))]
-        Some((0, len))
+        if IS_MACOS { self.seek_data_checked(len) } else { self.seek_data(len) }
     }
 
     fn slice(&self, range: Range<u64>) -> io::Result<FileSlice> {
@@ -336,5 +394,24 @@ fn fallocate(file: &fs::File, flags: nix::fcntl::FallocateFlags, at: u64, len: u
             Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => return Ok(false),
             Err(error) => return Err(error.into()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::faulty::TempDir;
+
+    #[test]
+    fn zeroing_without_hole_punching_keeps_a_file_sparse() {
+        const LEN: u64 = 256 << 20;
+        let dir = TempDir::new();
+        let file = OsFileSystem::default().open(&dir.0.join("segment"), true).expect("create the file");
+        file.set_len(LEN).expect("set the length");
+        file.write_at(&vec![7; 200_000], 0).expect("write");
+        assert!(matches!(file.seek_data_checked(LEN), Some((0, 200_000..))));
+        file.overwrite_data(5, LEN - 5).expect("zero");
+        assert!(!file.has_only_zeros(4, 1) && file.has_only_zeros(5, 200_000));
+        assert!(file.file.metadata().expect("metadata").blocks() * 512 < LEN / 2);
     }
 }

@@ -76,6 +76,7 @@ fn only_large_writes_prefetch_and_no_data_is_lost() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn deleted_segment_stays_mapped_until_last_slice_is_dropped() {
     let dir = TempDir::new();
