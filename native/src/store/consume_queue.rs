@@ -11,13 +11,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use skylark_core::store::UnitRun;
 use skylark_core::store::consume_queue::{PAGE, UNIT};
 use skylark_core::store::recovery::{QueueInventory, StaleUnits};
-use skylark_core::store::{UnitRun, is_valid_topic};
 
 use super::fs::{self, File, FileSystem, ignore_not_found};
 use super::queue_ends::{self, QueueEnds};
 use super::segments::{is_disk_full, parse_base, segment_name};
+use super::topic_dirs::TopicDirs;
 
 /// Number of entries in a file.
 const PER_FILE: u64 = 300_000;
@@ -44,13 +45,26 @@ pub struct ConsumeQueueFiles<F: FileSystem> {
     /// the whole file system.
     after_crash: bool,
     ends: QueueEnds,
+    topic_dirs: TopicDirs,
 }
 
 impl<F: FileSystem> ConsumeQueueFiles<F> {
-    /// Creates a handle for the queue files under `dir` and the checksum files under `checksum_dir`.
+    /// Creates a handle for the queue files under `dir` and the checksum files under `checksum_dir`. Unless `dir` is
+    /// empty, call [`Self::inventory`] before any read or write.
     pub fn new(fs: F, dir: PathBuf, checksum_dir: PathBuf) -> Self {
         let (open, dirty, dirty_dirs) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { fs, dir, checksum_dir, open, clock: 0, dirty, dirty_dirs, after_crash: false, ends: QueueEnds::new() }
+        Self {
+            fs,
+            dir,
+            checksum_dir,
+            open,
+            clock: 0,
+            dirty,
+            dirty_dirs,
+            after_crash: false,
+            ends: QueueEnds::new(),
+            topic_dirs: TopicDirs::default(),
+        }
     }
 
     /// Sets whether the previous process may have crashed.
@@ -62,15 +76,14 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
     /// Lists the queues that have files or a recorded end. Names that are not valid topics or queue ids are ignored.
     pub fn inventory(&mut self) -> io::Result<Vec<QueueInventory>> {
         let mut queues = BTreeMap::new();
-        for topic in
-            fs::list(&self.fs, &self.dir)?.into_iter().filter(|entry| entry.is_dir && is_valid_topic(&entry.name))
-        {
-            let topic_dir = self.dir.join(&topic.name);
+        self.topic_dirs = TopicDirs::load(&self.fs, &self.dir)?;
+        for (topic, dir) in self.topic_dirs.all() {
+            let topic_dir = self.dir.join(dir);
             for queue in fs::list(&self.fs, &topic_dir)?.into_iter().filter(|entry| entry.is_dir) {
                 let Ok(queue_id) = queue.name.parse() else { continue };
                 if let Some((start, end)) = self.extent(&topic_dir.join(&queue.name))? {
                     let units = start / UNIT as u64..end.div_ceil(UNIT as u64);
-                    queues.insert((topic.name.clone(), queue_id), units);
+                    queues.insert((topic.clone(), queue_id), units);
                 }
             }
         }
@@ -85,9 +98,11 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
     /// Removes the files of empty queues, each given by its topic, id and end offset. Skips a queue whose files do not
     /// end at that offset.
     pub fn free<'a>(&mut self, queues: impl Iterator<Item = (&'a str, u32, u64)>) -> io::Result<()> {
-        let topics: BTreeSet<String> = fs::list(&self.fs, &self.dir)?.into_iter().map(|entry| entry.name).collect();
         let mut freed = Vec::new();
-        for (topic, id, end) in queues.filter(|(topic, _, end)| *end > 0 && topics.contains(*topic)) {
+        for (topic, id, end) in queues {
+            if end == 0 || self.topic_dirs.get(topic).is_none() {
+                continue;
+            }
             let from = (end - 1) / PAGE * PAGE;
             let bytes = self.read(topic, id, from, (end + 1 - from) as usize)?;
             if let Some(last) = bytes.strip_suffix(&[0; UNIT]).and_then(queue_ends::summarize) {
@@ -100,19 +115,29 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
         self.ends.extend(freed.iter().cloned());
         queue_ends::save(&self.fs, &self.dir, &self.ends)?;
         for ((topic, id), _) in freed {
-            let dir = Self::queue_path(&self.dir, &topic, id)?;
+            let dir = self.queue_path(&self.dir, &topic, id)?;
             for (base, _) in self.list_files(&dir)? {
                 self.remove(&dir.join(segment_name(base)))?;
             }
-            self.remove(&Self::queue_path(&self.checksum_dir, &topic, id)?)?;
+            self.remove(&self.queue_path(&self.checksum_dir, &topic, id)?)?;
             // A topic's directories are not empty before its last queue is freed.
-            for dir in [dir, self.dir.join(&topic), self.checksum_dir.join(&topic)] {
-                if self.fs.remove_dir(&dir).is_ok() {
-                    self.dirty_dirs.remove(&dir);
-                }
+            let topic_dir = self.topic_dirs.resolve(&self.fs, &self.dir, &topic)?;
+            self.remove_empty_dir(&dir);
+            if self.remove_empty_dir(&self.dir.join(&topic_dir)) {
+                self.topic_dirs.on_removed(&topic);
             }
+            self.remove_empty_dir(&self.checksum_dir.join(&topic_dir));
         }
         Ok(())
+    }
+
+    /// Returns whether `dir` was removed.
+    fn remove_empty_dir(&mut self, dir: &Path) -> bool {
+        let is_removed = self.fs.remove_dir(dir).is_ok();
+        if is_removed {
+            self.dirty_dirs.remove(dir);
+        }
+        is_removed
     }
 
     fn remove(&mut self, path: &Path) -> io::Result<()> {
@@ -124,6 +149,7 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
     /// Writes entries and their page checksums.
     pub fn write(&mut self, runs: &[UnitRun]) -> io::Result<()> {
         for run in runs {
+            self.topic_dirs.create(&self.fs, &self.dir, &run.topic)?;
             let mut bytes = &run.bytes[..];
             let mut from = run.from;
             while !bytes.is_empty() {
@@ -136,7 +162,7 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
             }
             // Write the checksums of consecutive pages in one call.
             for pages in run.checksums.chunk_by(|a, b| a.0 + 1 == b.0) {
-                let path = Self::queue_path(&self.checksum_dir, &run.topic, run.queue_id)?;
+                let path = self.queue_path(&self.checksum_dir, &run.topic, run.queue_id)?;
                 let bytes: Vec<u8> = pages.iter().flat_map(|(_, checksum)| checksum.to_be_bytes()).collect();
                 self.file(&path)?.write_at(&bytes, pages[0].0 * 4)?;
                 self.dirty.insert(path);
@@ -148,7 +174,7 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
     /// Returns the stored checksum of a full page, or `None` if none is stored.
     pub fn page_checksum(&mut self, topic: &str, queue_id: u32, page: u64) -> io::Result<Option<u32>> {
         let mut checksum = [0; 4];
-        if let Some(file) = self.existing_file(&Self::queue_path(&self.checksum_dir, topic, queue_id)?)? {
+        if let Some(file) = self.existing_file(&self.queue_path(&self.checksum_dir, topic, queue_id)?)? {
             fs::read_or_zeros(&*file, &mut checksum, page * 4)?;
         }
         Ok(Some(u32::from_be_bytes(checksum)).filter(|checksum| *checksum != 0))
@@ -204,7 +230,9 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
     /// Makes all writes since the last flush durable.
     pub fn flush(&mut self) -> io::Result<()> {
         let sync_all = core::mem::take(&mut self.after_crash) || self.dirty.len() > SYNC_ALL_THRESHOLD;
-        if !sync_all || self.fs.sync_all(&self.dir).is_err() {
+        let is_durable = sync_all && self.fs.sync_all(&self.dir).is_ok()
+            || self.fs.sync_batch(self.dirty.iter().chain(&self.dirty_dirs).map(PathBuf::as_path))?;
+        if !is_durable {
             let dirty: Vec<_> = self.dirty.iter().cloned().collect();
             dirty.iter().try_for_each(|path| self.file(path)?.sync_data())?;
             self.dirty_dirs.iter().try_for_each(|dir| self.fs.sync_dir(dir))?;
@@ -231,16 +259,12 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
     }
 
     /// Returns the path for a queue under `dir`, which is the queue directory or the checksum directory.
-    fn queue_path(dir: &Path, topic: &str, queue_id: u32) -> io::Result<PathBuf> {
-        if !is_valid_topic(topic) {
-            let message = format!("topic {topic:?} is not a valid directory name");
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
-        }
-        Ok(dir.join(topic).join(queue_id.to_string()))
+    fn queue_path(&self, dir: &Path, topic: &str, queue_id: u32) -> io::Result<PathBuf> {
+        Ok(dir.join(self.topic_dirs.resolve(&self.fs, &self.dir, topic)?).join(queue_id.to_string()))
     }
 
     fn path(&self, topic: &str, queue_id: u32, unit: u64) -> io::Result<PathBuf> {
-        Ok(Self::queue_path(&self.dir, topic, queue_id)?.join(segment_name(unit / PER_FILE * FILE_LEN)))
+        Ok(self.queue_path(&self.dir, topic, queue_id)?.join(segment_name(unit / PER_FILE * FILE_LEN)))
     }
 
     /// Opens a file, or returns `None` if it does not exist.

@@ -18,6 +18,26 @@ use super::segments::parse_base;
 pub struct Faulty {
     os: OsFileSystem,
     pub faults: Arc<Faults>,
+    /// Whether names match regardless of case, and keep the case with which they were created, as on macOS.
+    ignores_case: bool,
+}
+
+impl Faulty {
+    pub fn case_insensitive() -> Self {
+        Self { ignores_case: true, ..Self::default() }
+    }
+
+    fn resolve(&self, path: &Path) -> PathBuf {
+        match (path.parent(), path.file_name()) {
+            (Some(parent), Some(name)) if self.ignores_case && !path.exists() => {
+                let parent = self.resolve(parent);
+                let mut entries = fs::read_dir(&parent).into_iter().flatten().flatten();
+                let existing = entries.find(|entry| entry.file_name().eq_ignore_ascii_case(name));
+                existing.map_or_else(|| parent.join(name), |entry| entry.path())
+            }
+            _ => path.to_owned(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -79,39 +99,39 @@ impl FileSystem for Faulty {
             self.faults.call()?;
         }
         let base = path.file_name().and_then(|name| parse_base(name.to_str()?)).unwrap_or(0);
-        Ok(FaultyFile { file: self.os.open(path, create)?, base, faults: self.faults.clone() })
+        Ok(FaultyFile { file: self.os.open(&self.resolve(path), create)?, base, faults: self.faults.clone() })
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         self.faults.call()?;
-        self.os.create_dir(dir)
+        self.os.create_dir(&self.resolve(dir))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        self.os.list(dir)
+        self.os.list(&self.resolve(dir))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.faults.call()?;
         if path.parent().is_some_and(|dir| dir.ends_with("commitlog")) {
-            let len = self.os.open(path, false)?.size()?;
+            let len = self.os.open(&self.resolve(path), false)?.size()?;
             self.faults.free_bytes.fetch_add(len as i64, Ordering::Relaxed);
         }
-        self.os.remove(path)
+        self.os.remove(&self.resolve(path))
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        self.os.remove_dir(dir)
+        self.os.remove_dir(&self.resolve(dir))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.faults.call()?;
-        self.os.rename(from, to)
+        self.os.rename(&self.resolve(from), &self.resolve(to))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.faults.call()?;
-        self.os.sync_dir(dir)
+        self.os.sync_dir(&self.resolve(dir))
     }
 
     fn sync_all(&self, dir: &Path) -> io::Result<()> {
@@ -219,6 +239,8 @@ impl TempDir {
 
     fn within(parent: &Path) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
+        // Parallel tests exceed the default limit of 256 open files on macOS.
+        _ = rlimit::increase_nofile_limit(u64::MAX);
         let n = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = parent.join(format!("skylark-store-{}-{n}", std::process::id()));
         fs::create_dir_all(&dir).expect("create temporary directory");

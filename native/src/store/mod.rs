@@ -3,6 +3,7 @@
 //! ```text
 //! commitlog/<20 digits>                         log segments; full length, blocks preallocated ahead of the end
 //! consumequeue/<topic>/<queue>/<20 digits>      ConsumeQueue entries; sparse, rebuilt if missing
+//! consumequeue/case.<mask>/<topic>/...          a topic whose name is taken on a case-insensitive file system
 //! consumequeue/deleted.ends                     the last entry of each queue whose files were freed
 //! index/<17 digits>                             key index; full length, sparse, rebuilt if missing
 //! skylark/index                                 how far the key index is valid
@@ -51,6 +52,7 @@ mod tables;
 #[cfg(all(test, feature = "server"))]
 mod tests;
 mod timer;
+mod topic_dirs;
 pub mod verify;
 
 use std::hash::{BuildHasher as _, RandomState};

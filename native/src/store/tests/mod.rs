@@ -1,6 +1,7 @@
 //! Tests of the file-based store: the core's conformance suite on a real directory, and file-specific failures.
 //! Preallocation and retention are tested in a submodule.
 
+mod case;
 mod lanes;
 mod light;
 mod preallocation;
@@ -10,6 +11,7 @@ mod index;
 
 use std::collections::BTreeMap;
 use std::fs;
+#[cfg(target_os = "linux")]
 use std::os::unix::fs::MetadataExt;
 
 use skylark_core::ids::LoadId;
@@ -351,6 +353,8 @@ fn full_disk_rejects_writes_until_space_is_freed_and_serves_reads() {
     assert_eq!(store.log.capacity(end), Capacity::Ready);
 }
 
+/// APFS may allocate the holes of small files, which would take 96 GB here.
+#[cfg(target_os = "linux")]
 #[test]
 fn many_queues_use_few_handles_and_blocks() {
     let dir = TempDir::in_memory();
