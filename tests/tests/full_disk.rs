@@ -1,10 +1,11 @@
 //! Tests a full disk (STO-1, DUR-8). Sends are refused with a clear error, reads continue, the store still opens, and
 //! writes resume once space is freed. No acknowledged message is lost, and no offset is assigned twice.
 
-use skylark_tests::{Connection, Disk, Options, Server, TempDir, wait_for};
+use skylark_tests::{Connection, Disk, Options, Server, TempDir, binary, wait_for};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 const TOPIC: &str = "full";
@@ -18,6 +19,60 @@ fn full_disk_with_sync_flush() {
 #[test]
 fn full_disk_with_async_flush() {
     full_disk(&Options::default());
+}
+
+#[test]
+fn export_and_import_stay_below_the_disk_limit() {
+    let tmp = TempDir::new();
+    let Some(disk) = Disk::new(&tmp, 64 << 20) else { return };
+    let flags = ["--segment-size=1M", "--max-message-size=256K", "--disk-space-clean-forcibly-ratio=40"];
+    let server = Server::run(&tmp, &mut Server::command(&disk.path().join("data"), &Options::default().with(&flags)));
+    server.create_topic(TOPIC, 1);
+    let mut conn = server.connect();
+    for _ in 0..100 {
+        conn.send(TOPIC, 0, "", &vec![7; 100_000]).expect("a response").expect("the disk has free space");
+    }
+    let run = |line: &str| {
+        Command::new(binary()).args(line.split(' ')).current_dir(disk.path()).output().expect("run skylark")
+    };
+    let assert_refused = |line: &str| {
+        let count_files = || fs::read_dir(disk.path()).expect("list the disk").count();
+        let (before, output) = (count_files(), run(line));
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("40% full"),
+            "{line}: {output:?}"
+        );
+        assert_eq!(count_files(), before, "{line}");
+    };
+    let set_limit = |percent: &str| {
+        let line = format!("admin updateBrokerConfig -b {} -k diskSpaceCleanForciblyRatio -v {percent}", server.broker);
+        assert!(run(&line).status.success());
+        wait_for("the broker to record its limit", TIMEOUT, || {
+            (fs::read_to_string(disk.path().join("data/skylark/disk-limit")).ok()?.trim() == percent).then_some(())
+        });
+    };
+    assert_refused("store export --online --dir data backup");
+    assert!(run("store export --online --dir data ../backup").status.success());
+    assert_refused("store import --dir copy ../backup");
+    set_limit("85");
+    assert!(run("store export --online --dir data backup").status.success());
+    fs::remove_file(disk.path().join("backup")).expect("remove the archive");
+    set_limit("40");
+    assert!(server.stop().success());
+    assert_refused("store export --dir data backup");
+    assert!(run("store export --force --dir data backup").status.success());
+    assert!(run("store import --force --dir copy backup").status.success());
+}
+
+#[test]
+fn bench_stops_at_the_disk_limit() {
+    let tmp = TempDir::new();
+    let Some(_disk) = Disk::new(&tmp, 64 << 20) else { return };
+    let flags = ["--segment-size=1M", "--max-message-size=256K", "--disk-space-clean-forcibly-ratio=40"];
+    let server = Server::start(&tmp, &Options::default().with(&flags));
+    let line = format!("bench -n {} --size 64K --rate 80 --duration 1m --consumers 0", server.namesrv);
+    let output = Command::new(binary()).args(line.split(' ')).output().expect("run skylark");
+    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("40% full"), "{output:?}");
 }
 
 /// Runs the full-disk scenario. A commit log segment is larger than the whole disk, so retention cannot free any space.

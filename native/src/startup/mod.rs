@@ -6,7 +6,7 @@ mod store_options;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
@@ -31,7 +31,7 @@ use crate::server::http::topics::{BrokerTopics, Changes, Topics};
 use crate::server::listen::Listener;
 use crate::server::peer_handshake::PeerAcceptor;
 use crate::server::replication_port;
-use crate::store::{self, OsFileSystem};
+use crate::store::{self, OsFileSystem, disk_limit};
 use crate::terminal::CommandError;
 use crate::tls::Connector;
 
@@ -205,6 +205,8 @@ impl RunningBroker {
         let (directory, listener) =
             (Directory::of_broker(&config, tls.clone()), listener.with_proxies(&config.trusted_proxies));
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
+        save_disk_limit(machine.config());
+        let (settings_tx, settings_changes) = watch::channel(());
         let (registered_tx, registered) = watch::channel(false);
         let acl = Arc::clone(router.acl());
         let changes = Changes::default();
@@ -212,6 +214,7 @@ impl RunningBroker {
         let on_event = move |event: &ServerEvent| {
             log_event(event);
             match event {
+                ServerEvent::SettingsChanged { .. } => settings_tx.send_replace(()),
                 ServerEvent::Registered { .. } => drop(registered_tx.send_replace(true)),
                 ServerEvent::AccessChanged(access) => acl.set(access),
                 _ => {}
@@ -221,6 +224,7 @@ impl RunningBroker {
         let engine =
             Engine::start(machine, Some(Arc::new(backend.clone())), flush_inline, clock, tls, Box::new(on_event));
         engine.with_machine(|machine, _| machine.measure_disk_usage());
+        tokio::spawn(update_disk_limit(Arc::downgrade(&engine), settings_changes));
         let grpc = GrpcBroker::new(&engine, router.acl(), &directory);
         let topics = BrokerTopics::new(&engine, Arc::clone(&directory), changes);
         let listener =
@@ -274,6 +278,26 @@ impl RunningBroker {
         Err(CommandError::Failed(
             "stopped before all data was flushed; acknowledged messages will be recovered on the next start".into(),
         ))
+    }
+}
+
+/// Keeps the store's record of the disk limit current when settings change at run time.
+async fn update_disk_limit(
+    engine: Weak<Engine<Broker<store::LogReader<OsFileSystem>>>>,
+    mut changes: watch::Receiver<()>,
+) {
+    while changes.changed().await.is_ok()
+        && let Some(engine) = engine.upgrade()
+    {
+        let config = engine.with_machine(|machine, _| machine.config().clone());
+        drop(engine);
+        let _ = tokio::task::spawn_blocking(move || save_disk_limit(&config)).await;
+    }
+}
+
+fn save_disk_limit(config: &BrokerConfig) {
+    if let Err(error) = disk_limit::save(Path::new(&config.store_dir), disk_limit::percent(&config.retention)) {
+        warn!(%error, "cannot record the disk thresholds in the store, so `skylark store` may exceed them; write backups to another disk");
     }
 }
 

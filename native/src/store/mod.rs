@@ -6,6 +6,7 @@
 //! consumequeue/case.<mask>/<topic>/...          a topic whose name is taken on a case-insensitive file system
 //! consumequeue/deleted.ends                     the last entry of each queue whose files were freed
 //! index/<17 digits>                             key index; full length, sparse, rebuilt if missing
+//! skylark/disk-limit                            the broker's disk usage limit, for exports and imports
 //! skylark/index                                 how far the key index is valid
 //! skylark/light/<20 digits>                     the light index; rebuilt if missing
 //! skylark/reserve                               space that the store frees when the disk is full
@@ -29,6 +30,8 @@
 pub mod archive;
 mod consume_queue;
 mod dir;
+#[cfg(feature = "server")]
+pub mod disk_limit;
 #[cfg(all(test, feature = "server"))]
 pub(crate) mod faulty;
 pub mod fs;

@@ -326,6 +326,19 @@ impl<F: FileSystem> Segments<F> {
         }
     }
 
+    /// Closes the segments that end at or below `position`, without deleting them.
+    #[cfg(feature = "server")]
+    pub fn close_below(&self, position: LogPos) {
+        unpoison(self.files.write()).retain(|index, _| *index >= position.0 / self.size);
+    }
+
+    /// Returns the disk space that preallocation up to `end` still needs, in whole steps.
+    #[cfg(feature = "server")]
+    pub fn unallocated_bytes(&self, end: LogPos) -> u64 {
+        let bytes = end.0.saturating_sub(self.allocated.load(Ordering::Acquire));
+        bytes.checked_next_multiple_of(ALLOC_STEP.min(self.size)).unwrap_or(u64::MAX)
+    }
+
     /// Returns whether preallocation fills the new log space with zeros and flushes them.
     pub fn writes_zeros(&self) -> bool {
         self.zero_fill

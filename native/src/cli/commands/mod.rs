@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod consume;
+mod disk_watch;
 pub(crate) mod dlq;
 pub(crate) mod edge;
 pub(crate) mod gateway;

@@ -11,7 +11,9 @@ use skylark_core::record::DelayLevels;
 
 use crate::cli::args::paths;
 use crate::cli::{CommandError, escape, pluralize};
+use crate::startup::shutdown::ShutdownSignal;
 use crate::store::archive::{Exported, Imported, TransferError, export, export_online, import, sync_parent_dir};
+use crate::store::disk_limit::DiskGuard;
 use crate::store::verify::{VerifyReport, verify};
 use crate::store::{self, OpenError, OsFileSystem};
 
@@ -38,6 +40,9 @@ enum Command {
         /// Export the store of a running broker, without modifying it. In a Raft group, use the leader's store.
         #[arg(long)]
         online: bool,
+        /// Export even if the archive nearly fills the store's disk. Move it away before you start the broker.
+        #[arg(long, conflicts_with = "online")]
+        force: bool,
         /// Archive file to create; must not exist.
         #[arg(value_parser = paths::parser())]
         file: PathBuf,
@@ -49,6 +54,9 @@ enum Command {
         store_dir: DirArg,
         #[command(flatten)]
         delay: DelayLevelArg,
+        /// Import even if the store nearly fills its disk. Any broker on that disk may then delete unread messages.
+        #[arg(long)]
+        force: bool,
         /// Archive file to import.
         #[arg(value_parser = paths::parser())]
         file: PathBuf,
@@ -79,13 +87,35 @@ struct DelayLevelArg {
 
 impl StoreCommand {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
+        if let Command::Export { file, .. } = &self.command {
+            tokio::spawn(remove_on_signal(ShutdownSignal::install()?, partial_path(file)));
+        }
         let work = || match self.command {
-            Command::Export { store_dir, delay, online, file } => export_to(&store_dir.dir, delay, online, &file),
-            Command::Import { store_dir, delay, file } => import_from(&store_dir.dir, delay, &file),
+            Command::Export { store_dir, delay, online, force, file } => {
+                let guard = if force { DiskGuard::default() } else { DiskGuard::for_export(&store_dir.dir, &file) };
+                export_to(&store_dir.dir, delay, online, &file, guard)
+            }
+            Command::Import { store_dir, delay, force, file } => {
+                let guard = if force { DiskGuard::default() } else { DiskGuard::for_import(&store_dir.dir) };
+                import_from(&store_dir.dir, delay, &file, guard)
+            }
             Command::Verify { store_dir } => verify_in(&store_dir.dir),
         };
         tokio::task::spawn_blocking(work).await?
     }
+}
+
+/// Waits for a signal, then removes the incomplete archive and exits.
+async fn remove_on_signal(mut signal: ShutdownSignal, partial: PathBuf) {
+    signal.wait().await;
+    let _ = fs::remove_file(partial);
+    eprint_line!("skylark: the export was interrupted");
+    std::process::exit(1);
+}
+
+/// Returns the name that an archive has until it is complete.
+fn partial_path(path: &Path) -> PathBuf {
+    path.with_added_extension("part")
 }
 
 /// Returns a callback that prints progress to stderr once per second, starting after the first second.
@@ -107,7 +137,13 @@ fn require_store(dir: &Path) -> Result<(), CommandError> {
     Err(CommandError::Usage(format!("no store found in {}; pass a store directory to --dir", dir.display())))
 }
 
-fn export_to(dir: &Path, delay: DelayLevelArg, online: bool, path: &Path) -> Result<(), CommandError> {
+fn export_to(
+    dir: &Path,
+    delay: DelayLevelArg,
+    online: bool,
+    path: &Path,
+    guard: DiskGuard,
+) -> Result<(), CommandError> {
     require_store(dir)?;
     if path.exists() {
         let message = format!("{} already exists; remove it or choose another file name", path.display());
@@ -115,16 +151,13 @@ fn export_to(dir: &Path, delay: DelayLevelArg, online: bool, path: &Path) -> Res
     }
     let mut report = progress_reporter();
     let store = if online { None } else { Some(open_for_export(dir, delay, &mut report)?) };
-    // Write to a temporary name, and rename the file once it is complete.
-    let mut temp_path = path.as_os_str().to_owned();
-    temp_path.push(".part");
-    let temp_path = PathBuf::from(temp_path);
-    let mut write = || {
+    let temp_path = partial_path(path);
+    let write = || {
         let mut out = io::BufWriter::new(File::create(&temp_path).map_err(TransferError::File)?);
         let progress = |done, total| report("exporting", done, total);
         let exported = match &store {
-            Some(store) => export(store, &mut out, progress)?,
-            None => export_online(dir, &mut out, progress)?,
+            Some(store) => export(store, &mut out, guard, progress)?,
+            None => export_online(dir, &mut out, guard, progress)?,
         };
         let file = out.into_inner().map_err(|error| TransferError::File(error.into_error()))?;
         file.sync_all().map_err(TransferError::File)?;
@@ -170,13 +203,13 @@ fn open_for_export(
     Ok(store)
 }
 
-fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path) -> Result<(), CommandError> {
+fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path, guard: DiskGuard) -> Result<(), CommandError> {
     let mut file = File::open(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => CommandError::Usage(format!("file not found: {}", path.display())),
         _ => CommandError::Failed(format!("cannot read {}: {error}", path.display())),
     })?;
     let levels = delay.message_delay_level.unwrap_or_default();
-    let Imported { messages, log, warnings, broker_name } = import(dir, &mut file, levels, progress_reporter())
+    let Imported { messages, log, warnings, broker_name } = import(dir, &mut file, levels, guard, progress_reporter())
         .map_err(|error| match error {
             TransferError::Archive(error) => CommandError::Failed(format!("{} {error}", path.display())),
             other => other.into(),

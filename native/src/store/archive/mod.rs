@@ -32,6 +32,7 @@ use skylark_core::wire::body::TopicConfigTable;
 
 pub use self::online::export_online;
 use super::dir::{OpenError, StoreDir};
+use super::disk_limit::{DiskGuard, LimitExceeded};
 use super::fs::FileSystem;
 use super::light::LightFiles;
 use super::{
@@ -62,6 +63,10 @@ pub enum TransferError {
     Lagging,
     /// The running broker replaced the end of its log during the export.
     Changed,
+    /// The output would fill the disk of a store.
+    DiskLimit(LimitExceeded),
+    /// The export has open segments that the running broker deleted to free space.
+    Overtaken,
 }
 
 impl fmt::Display for TransferError {
@@ -91,6 +96,11 @@ impl fmt::Display for TransferError {
                 write!(f, "the store has no valid checkpoint; stop the broker, and export the store without --online")
             }
             Self::Lagging => write!(f, "this Raft node lacks committed data; export the leader's store instead"),
+            Self::DiskLimit(error) => error.fmt(f),
+            Self::Overtaken => write!(
+                f,
+                "the broker's disk is nearly full, and the export would keep deleted segments from freeing their space; free disk space, and repeat the export"
+            ),
             Self::Changed => write!(f, "the broker replaced the end of its log during the export; repeat the export"),
         }
     }
@@ -171,7 +181,8 @@ pub struct Exported {
 pub fn export<F: FileSystem>(
     store: &OpenedStore<F>,
     out: &mut impl Write,
-    progress: impl FnMut(u64, u64),
+    guard: DiskGuard,
+    mut progress: impl FnMut(u64, u64),
 ) -> Result<Exported, TransferError> {
     let OpenedStore { recovered, backend, .. } = store;
     let Shared { log, units, .. } = &*backend.0;
@@ -184,7 +195,10 @@ pub fn export<F: FileSystem>(
     let saved = read_tables(|table, accept| Ok(backend.table(table, accept)?))?;
     let mut units = units.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let ends = queue_ends(&recovered.queues, &mut units, saved.raft.as_ref())?;
-    write_archive(header, saved, log, (ends, &recovered.light), out, progress)
+    write_archive(header, saved, log, (ends, &recovered.light), out, guard, |done, total| {
+        progress(done, total);
+        Ok(())
+    })
 }
 
 /// The table files of the store that is being exported.
@@ -259,21 +273,28 @@ fn write_archive<F: FileSystem>(
     log: &segments::Segments<F>,
     (ends, light): (Vec<UnitRun>, &LightQueues),
     out: &mut impl Write,
-    mut progress: impl FnMut(u64, u64),
+    mut guard: DiskGuard,
+    mut progress: impl FnMut(u64, u64) -> Result<(), TransferError>,
 ) -> Result<Exported, TransferError> {
+    let total = header.end.0 - header.first.0;
+    guard.check(total).map_err(TransferError::DiskLimit)?;
     let (mut writer, encoded_header) = Writer::new(&header);
     out.write_all(&encoded_header).map_err(TransferError::File)?;
-    let mut put = |section: Section| out.write_all(&writer.section(&section)).map_err(TransferError::File);
+    let mut put = |section: Section| {
+        let bytes = writer.section(&section);
+        let rest_of_log = if let Section::Log(at, _) = section { header.end.0 - at.0 } else { 0 };
+        guard.check(rest_of_log.max(bytes.len() as u64)).map_err(TransferError::DiskLimit)?;
+        out.write_all(&bytes).map_err(TransferError::File)
+    };
     archived.into_iter().try_for_each(|(table, content)| put(Section::Table(table, content)))?;
-    let total = header.end.0 - header.first.0;
     let corrupt = scan_log(log, header, |at, records| {
-        progress(at.0 - header.first.0, total);
+        progress(at.0 - header.first.0, total)?;
         put(Section::Log(at, records.to_vec()))
     })?;
     ends.into_iter().try_for_each(|run| put(Section::Units(run)))?;
     light.export().try_for_each(|part| put(Section::Light(part)))?;
     put(Section::End)?;
-    progress(total, total);
+    progress(total, total)?;
     let describe = |(at, len): (LogPos, u64)| {
         format!("corruption: skipped {len} bytes of the log at offset {} that hold no valid record", at.0)
     };
@@ -306,6 +327,7 @@ pub fn import(
     dir: &Path,
     input: &mut impl Read,
     delay_levels: DelayLevels,
+    guard: DiskGuard,
     mut progress: impl FnMut(&str, u64, u64),
 ) -> Result<Imported, TransferError> {
     let empty = |path: &Path| fs::read_dir(path).map_or(!path.exists(), |mut entries| entries.next().is_none());
@@ -320,7 +342,7 @@ pub fn import(
             return Err(TransferError::NotEmpty(path.to_owned()));
         }
     }
-    let result = build(&staging, input, delay_levels, &mut progress).and_then(|imported| {
+    let result = build(&staging, input, delay_levels, guard, &mut progress).and_then(|imported| {
         fs::rename(&staging, dir).map_err(TransferError::Store)?;
         sync_parent_dir(dir).map_err(TransferError::Store)?;
         Ok(imported)
@@ -336,6 +358,7 @@ fn build(
     dir: &Path,
     input: &mut impl Read,
     delay_levels: DelayLevels,
+    mut guard: DiskGuard,
     progress: &mut impl FnMut(&str, u64, u64),
 ) -> Result<Imported, TransferError> {
     let mut reader = Reader::new();
@@ -357,6 +380,7 @@ fn build(
                 Some(importer) => importer,
                 importer => importer.insert(Importer::new(dir, header)?),
             };
+            guard.check(importer.remaining_bytes()).map_err(TransferError::DiskLimit)?;
             importer.write_section(section).map_err(TransferError::Store)?;
             progress("importing", importer.written_end.0 - header.first.0, header.end.0 - header.first.0);
         }
@@ -419,6 +443,8 @@ struct Importer {
     light: LightFiles<OsFileSystem>,
     header: Header,
     written_end: LogPos,
+    /// Number of records written so far.
+    records: u64,
     /// The latest store time in each segment, by the segment's start position.
     segment_times: BTreeMap<u64, Unix>,
     /// The end offset of each queue in the archive.
@@ -450,11 +476,17 @@ impl Importer {
             units,
             header,
             written_end: first,
+            records: 0,
             segment_times: BTreeMap::new(),
             ends: Vec::new(),
             entries_end: first,
             checkpointed: first,
         })
+    }
+
+    /// Estimates the disk space that the rest of the log and the queue entries of the written records will take.
+    fn remaining_bytes(&self) -> u64 {
+        self.log.unallocated_bytes(self.header.end).saturating_add(self.records * UNIT as u64)
     }
 
     fn write_section(&mut self, section: Section) -> io::Result<()> {
@@ -466,6 +498,7 @@ impl Importer {
                 let mut next = 0;
                 while let Ok((record, _)) = Record::parse(&bytes[next..]) {
                     next += record.size();
+                    self.records += 1;
                     *latest = record.stored_at.max(*latest);
                     if record.topic == RAFT_TOPIC {
                         self.entries_end = at.plus(next as u64);

@@ -20,8 +20,9 @@ use skylark_core::store::checkpoint::{Checkpoint, CheckpointFile};
 use super::checkpointed::{recover_queues, scan_tail};
 use super::{Exported, TransferError, queue_ends, read_tables, write_archive};
 use crate::store::consume_queue::ConsumeQueueFiles;
+use crate::store::disk_limit::{self, DiskGuard};
 use crate::store::light::LightFiles;
-use crate::store::segments::Segments;
+use crate::store::segments::{Segments, segment_name};
 use crate::store::{OsFileSystem, SEGMENT, dir, tables};
 
 /// Number of times that a table is read before it counts as corrupt. A read that overlaps a save can see a checksum
@@ -33,7 +34,8 @@ const TABLE_READS: usize = 3;
 pub fn export_online(
     path: &Path,
     out: &mut impl Write,
-    progress: impl FnMut(u64, u64),
+    guard: DiskGuard,
+    mut progress: impl FnMut(u64, u64),
 ) -> Result<Exported, TransferError> {
     let files = OsFileSystem { read_only: true };
     let checkpoint = tables::read_checkpoint(&files, path).map_err(TransferError::Store)?;
@@ -67,7 +69,16 @@ pub fn export_online(
         return Err(TransferError::Lagging);
     }
     let header = Header { segment, first: recovered.first, end: records.end, light: recovered.light.is_used() };
-    let exported = write_archive(header, saved, &log, (ends, &recovered.light), out, progress)?;
+    // A deleted segment frees no space while it is open, so a broker on a nearly full disk would delete ever more.
+    let on_progress = |done, total| {
+        progress(done, total);
+        let oldest = header.first.plus(done).min(recovered.end);
+        log.close_below(oldest);
+        let is_deleted =
+            done < total && !path.join("commitlog").join(segment_name(oldest.0 / segment * segment)).exists();
+        if is_deleted && disk_limit::is_exceeded(path) { Err(TransferError::Overtaken) } else { Ok(()) }
+    };
+    let exported = write_archive(header, saved, &log, (ends, &recovered.light), out, guard, on_progress)?;
     if scan_tail(&log, recovered.end, records.end).map_err(TransferError::Store)?.all != records {
         return Err(TransferError::Changed);
     }

@@ -37,12 +37,13 @@ fn sample_store() -> (TempDir, OpenedStore<Faulty>) {
 
 fn exported(store: &OpenedStore<Faulty>) -> (Vec<u8>, Vec<String>) {
     let mut out = Vec::new();
-    let warnings = export(store, &mut out, |_, _| ()).expect("exported").warnings;
+    let warnings = export(store, &mut out, DiskGuard::default(), |_, _| ()).expect("exported").warnings;
     (out, warnings)
 }
 
 fn import_now(dir: &Path, mut file: &[u8]) -> Result<Imported, String> {
-    import(dir, &mut file, DelayLevels::default(), |_, _, _| ()).map_err(|error| error.to_string())
+    import(dir, &mut file, DelayLevels::default(), DiskGuard::default(), |_, _, _| ())
+        .map_err(|error| error.to_string())
 }
 
 fn bounds(store: &OpenedStore<Faulty>, topic: &str, queue_id: u32) -> Option<(u64, u64)> {
@@ -139,7 +140,10 @@ fn online_export_equals_offline_export_after_import() {
     let next = max_offset(&store);
     append(&store, next..next + 100, 1000);
     let mut file = Vec::new();
-    assert_eq!(export_online(&dir.0, &mut file, |_, _| ()).expect("exported").warnings, Vec::<String>::new());
+    assert_eq!(
+        export_online(&dir.0, &mut file, DiskGuard::default(), |_, _| ()).expect("exported").warnings,
+        Vec::<String>::new()
+    );
     let target = TempDir::new();
     assert_eq!(import_now(&target.0, &file).expect("imported").warnings, Vec::<String>::new());
     drop(store);
@@ -152,7 +156,7 @@ fn online_export_equals_offline_export_after_import() {
 fn an_imported_store_without_a_log_accepts_any_segment_size() {
     let (dir, target, mut file) = (TempDir::new(), TempDir::new(), Vec::new());
     let _store = open_with(&dir.0, SIZE);
-    export_online(&dir.0, &mut file, |_, _| ()).expect("exported");
+    export_online(&dir.0, &mut file, DiskGuard::default(), |_, _| ()).expect("exported");
     import_now(&target.0, &file).expect("imported");
     assert_eq!(open_with(&target.0, 2 * SIZE).recovered.segment, 2 * SIZE);
 }
@@ -166,7 +170,7 @@ fn online_export_fails_if_the_tail_is_replaced() {
         stored(store.backend.execute(StoreRequest::Write { at: end, bytes, flushed: end })).expect("written");
     };
     write(b"old leader");
-    let result = export_online(&dir.0, &mut Vec::new(), |_, _| write(b"new leader"));
+    let result = export_online(&dir.0, &mut Vec::new(), DiskGuard::default(), |_, _| write(b"new leader"));
     assert!(matches!(result, Err(TransferError::Changed)), "{result:?}");
 }
 
@@ -177,7 +181,7 @@ fn export_of_raft_node_keeps_emptied_queues_and_requires_current_data() {
         let request = StoreRequest::WriteTable { table: Table::Replica, bytes: meta.to_file() };
         stored(store.backend.execute(request)).expect("write table");
         let mut file = Vec::new();
-        export_online(&dir.0, &mut file, |_, _| ()).map(|_| file)
+        export_online(&dir.0, &mut file, DiskGuard::default(), |_, _| ()).map(|_| file)
     };
     for meta in [
         RaftMeta { lacks_tables: true, ..RaftMeta::default() },
@@ -197,4 +201,22 @@ fn export_of_raft_node_keeps_emptied_queues_and_requires_current_data() {
     assert_eq!(bounds(&copy, "V", 1), Some((40, 40)), "ORD-1: no offset is reused");
     assert_eq!(bounds(&copy, "%LMQ%topic", 0), Some((7, 7)), "an ordinary topic can have the prefix of light queues");
     assert!(!copy.recovered.queues.topics().any(|(topic, _)| topic.ends_with("light")));
+}
+
+#[test]
+fn online_export_does_not_keep_deleted_segments_on_a_full_disk() {
+    let dir = TempDir::new();
+    append(&open_with(&dir.0, SIZE), 0..200, 1000);
+    let _store = open_with(&dir.0, SIZE);
+    crate::store::disk_limit::save(&dir.0, 0).expect("save the limit");
+    let export_and_delete = |segment: u64, after: u64| {
+        let path = dir.0.join("commitlog").join(segments::segment_name(segment * SIZE));
+        export_online(&dir.0, &mut Vec::new(), DiskGuard::default(), |done, _| {
+            if done >= after {
+                _ = fs::remove_file(&path);
+            }
+        })
+    };
+    export_and_delete(0, SIZE).expect("the segment is already exported");
+    assert!(matches!(export_and_delete(1, 0), Err(TransferError::Overtaken)));
 }

@@ -156,8 +156,9 @@ fn a_lane_survives_a_restart_a_kill_a_rebuild_and_an_archive() {
     assert_eq!(Node::start(&dir.0).positions(), numbers(450));
 
     let (mut archive, target) = (Vec::new(), TempDir::new());
-    export(&open_with(&dir.0, SIZE), &mut archive, |_, _| ()).expect("export");
-    import(&target.0.join("store"), &mut &archive[..], DelayLevels::default(), |_, _, _| ()).expect("import");
+    export(&open_with(&dir.0, SIZE), &mut archive, DiskGuard::default(), |_, _| ()).expect("export");
+    import(&target.0.join("store"), &mut &archive[..], DelayLevels::default(), DiskGuard::default(), |_, _, _| ())
+        .expect("import");
     let mut node = Node::start(&target.0.join("store"));
     node.append(1);
     assert_eq!(node.positions(), numbers(451));

@@ -230,14 +230,14 @@ fn end_offsets_outlive_retention_in_a_rebuild_and_in_an_export() {
     let dir = sample_store();
     let retained = delete_first_segment(&dir.0);
     let (mut online, mut offline) = (Vec::new(), Vec::new());
-    export_online(&dir.0, &mut online, |_, _| ()).expect("export");
+    export_online(&dir.0, &mut online, DiskGuard::default(), |_, _| ()).expect("export");
     fs::remove_dir_all(dir.0.join("consumequeue")).expect("delete");
-    export(&open_with(&dir.0, SIZE), &mut offline, |_, _| ()).expect("export");
+    export(&open_with(&dir.0, SIZE), &mut offline, DiskGuard::default(), |_, _| ()).expect("export");
     for archive in [online, offline] {
         assert_eq!(archive[8..12], 2_u32.to_be_bytes());
         let target = TempDir::new();
         let store = target.0.join("store");
-        import(&store, &mut &archive[..], DelayLevels::default(), |_, _, _| ()).expect("import");
+        import(&store, &mut &archive[..], DelayLevels::default(), DiskGuard::default(), |_, _, _| ()).expect("import");
         let mut broker = Broker::open(&store);
         assert_eq!((broker.read_all(A), broker.read_all(OLD), format_version(&store)), (retained.clone(), 3..3, 5));
         assert_eq!(broker.log.light_state(A).map(|state| state.base), Some(0));

@@ -22,6 +22,7 @@ use skylark_core::store::corruption::CorruptRange;
 use skylark_core::store::light::LightWrite;
 use skylark_core::store::{UnitRun, trailer};
 
+use super::disk_limit::DiskGuard;
 use super::faulty::{Faults, Faulty, TempDir};
 use super::*;
 use skylark_core::store::checkpoint::Checkpoint;

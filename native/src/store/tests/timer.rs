@@ -151,8 +151,8 @@ fn imported_store_rebuilds_the_wheel_from_the_queue() {
     drop(harness);
     assert!(dir.0.join("timerlog").is_dir() && dir.0.join("config/timercheck").is_file());
     let (mut file, target) = (Vec::new(), TempDir::new());
-    export(&open_with(&dir.0, SIZE), &mut file, |_, _| ()).expect("exported");
-    import(&target.0, &mut &file[..], DelayLevels::default(), |_, _, _| ()).expect("imported");
+    export(&open_with(&dir.0, SIZE), &mut file, DiskGuard::default(), |_, _| ()).expect("exported");
+    import(&target.0, &mut &file[..], DelayLevels::default(), DiskGuard::default(), |_, _, _| ()).expect("imported");
     assert!(!target.0.join("timerlog").exists() && target.0.join("config/timercheck").is_file());
     let mut harness = Harness::new(open_with(&target.0, SIZE), true);
     let end = harness.store.log.0.log.extent().end;

@@ -109,6 +109,7 @@ impl Load {
         let ending = tokio::select! {
             () = finish => Ending::Completed,
             reason = run.supervise(options) => Ending::Aborted(reason),
+            reason = resources.wait_for_disk_limit() => Ending::Aborted(reason),
             () = stop.wait() => Ending::Interrupted,
         };
         run.report().stop_sending(run.measure_from.elapsed());

@@ -36,7 +36,7 @@ const MAX_IN_FLIGHT_BYTES: usize = 1 << 30;
     skylark bench --rate 1000 --duration 1m --warm-up 5s\n  \
     skylark bench --size 128 --in-flight 256 --count 1000000 --consumers 0 --json\n\n\
     The benchmark creates a temporary topic and consumer group on every master, and deletes them when it ends. Its \
-    messages use disk space until retention removes them.\n\n\
+    messages use disk space until retention removes them, so it stops early if a master's disk is nearly full.\n\n\
     Progress goes to stderr. Ctrl-C stops the run and prints the result so far. The exit code is 1 if a send failed, \
     a message was not received, or the cleanup failed.")]
 pub(crate) struct Bench {

@@ -12,6 +12,7 @@ use skylark_core::wire::request::{Admin, Body, Group, Namesrv, Request};
 
 use super::Bench;
 use crate::cli::commands::admin::transport::{Tcp, set_tls};
+use crate::cli::commands::disk_watch;
 use crate::cli::{CommandError, escape};
 use crate::client::{Client, Code, Credentials, ErrorKind, TopicConfig};
 
@@ -67,6 +68,14 @@ impl Resources {
 
     pub(super) fn broker_count(&self) -> usize {
         self.masters.len()
+    }
+
+    /// Waits until the load must stop to protect a master's disk, and returns the reason.
+    pub(super) async fn wait_for_disk_limit(&self) -> String {
+        disk_watch::wait_for_limit(&self.masters, async |address, request| {
+            skylark_admin::send_request(&Tcp, address, request, self.credentials.as_ref()).await?.into_result()
+        })
+        .await
     }
 
     fn temporary_topic(&self) -> Option<&str> {

@@ -14,6 +14,7 @@ use super::plan::{Plan, TopicPlan};
 use super::report::Report;
 use super::{Migration, Result};
 use crate::bridge_driver::{Access, Dialer, RunningBridge};
+use crate::cli::commands::disk_watch;
 use crate::cli::{CommandError, pluralize};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,6 +27,10 @@ pub(super) type Lanes = BTreeMap<String, Vec<LaneSummary>>;
 
 pub(super) async fn run(migration: &Migration, plan: &Plan, report: &mut Report<'_>) -> Result<Lanes> {
     let (mut rest, mut lanes) = (&plan.topics[..], Lanes::new());
+    let destination = &migration.destination;
+    let mut disk_limit = Box::pin(disk_watch::wait_for_limit(&destination.masters, async |master, request| {
+        destination.cluster.request(&master.broker, request).await
+    }));
     while !rest.is_empty() {
         let mut queues = 0;
         let fitting = rest.iter().take(MAX_TOPICS / 2).take_while(|topic| {
@@ -35,7 +40,10 @@ pub(super) async fn run(migration: &Migration, plan: &Plan, report: &mut Report<
         let batch;
         (batch, rest) = rest.split_at(fitting.count().max(1));
         let bridge = start_bridge(migration, batch)?;
-        let result = wait_for_copies(&bridge, batch, (total(rest), total(&plan.topics))).await;
+        let result = tokio::select! {
+            result = wait_for_copies(&bridge, batch, (total(rest), total(&plan.topics))) => result,
+            cause = &mut disk_limit => Err(CommandError::Failed(format!("stopped copying: {cause}, then repeat the command"))),
+        };
         lanes.extend(lanes_of(&bridge));
         bridge.stop().await;
         for topic in bridge.status().topics {
