@@ -1,10 +1,10 @@
 // Builds the playground into target/www, where the server's build embeds it from.
 
 import { fileURLToPath } from "node:url";
-import { defineConfig, type Plugin } from "vite";
+import { defineConfig, normalizePath, type Plugin } from "vite";
 import solid from "vite-plugin-solid";
 
-const at = (path: string): string => fileURLToPath(new URL(path, import.meta.url));
+const at = (path: string): string => normalizePath(fileURLToPath(new URL(path, import.meta.url)));
 
 /** Lists all files, for the browser to keep them. */
 const list: Plugin = {
@@ -44,8 +44,8 @@ export default defineConfig(() => {
         output: {
           // A service worker serves what lies beside it and below.
           entryFileNames: ({ name }) => (name === "sw" ? "sw.js" : "assets/[name]-[hash].js"),
-          // The package's modules that every page loads compress better as one file.
-          codeSplitting: { groups: [{ name: "client", test: /skylark-mq/, tags: ["$initial" as const] }] },
+          // The modules that every page loads compress better as one file. The service worker must stay on its own.
+          codeSplitting: { groups: [{ name: "index", test: (id: string) => id !== at("src/offline.ts"), tags: ["$initial" as const] }] },
         },
       },
     },
