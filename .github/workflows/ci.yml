@@ -1,4 +1,4 @@
-# Runs the default test tier for every push to main and every pull request, and the release tier nightly and for a tag.
+# Runs .ci/run on Linux and the README's commands on macOS for every change, and the release tier nightly and for a tag.
 # A tag such as v0.1.0 also builds a release and uploads its files to a draft on the Releases page.
 name: CI
 
@@ -24,38 +24,75 @@ defaults:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    # The test command installs Debian packages, and its tests need root, loop devices and network namespaces.
+    timeout-minutes: 165
+    # .ci/run installs Debian packages, and its tests need root, loop devices and network namespaces.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init --shm-size 2g --volume /dev:/dev
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 20
+      # Without prebuilt tools, xtask would compile them.
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest@0.9.132,cargo-deny@0.19.0,mdbook@0.5.2
+      - uses: actions/cache@v5
+        with:
+          path: |
+            ~/.cache/skylark
+            /usr/local/cargo/registry
+          key: linux-1.95-${{ github.event_name == 'schedule' || github.ref_type == 'tag' }}-${{ hashFiles('**/Cargo.toml', '**/Cargo.lock') }}
       # The checkout belongs to the runner's user, and git refuses to read it as root otherwise.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run ${{ (github.event_name == 'schedule' || github.ref_type == 'tag') && '--release' || '' }}
       - run: cargo xtask audit
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: test-logs
+          path: target/xtask/*.log
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    env:
+      RUSTUP_TOOLCHAIN: "1.95"
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 22
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      # Brokers delete or refuse messages on a nearly full disk, and the runner's tools fill most of its disk.
+      - name: Put the stores on an empty volume
+        run: |
+          hdiutil create -size 20g -type SPARSE -fs APFS -volname stores -attach "$RUNNER_TEMP/stores"
+          echo TMPDIR=/Volumes/stores >> "$GITHUB_ENV"
+      - name: cargo xtask play
+        run: node .ci/play.mjs
+      - run: cargo xtask test
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: macos-test-logs
           path: target/xtask/*.log
 
   dist:
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     container: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 20
       - name: Check that the tag matches the version
@@ -71,7 +108,7 @@ jobs:
           apt-get update -q
           apt-get install -q -y musl-tools gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static
       - run: cargo xtask dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: target/dist
@@ -83,7 +120,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { launchEngine } from "./engines/index.mjs";
+import { ENGINE, launchEngine } from "./engines/index.mjs";
 import { connectHere, startServer, waitFor } from "./support.mjs";
 
 /** @import { Browser, Page } from "./engines/index.mjs" */
@@ -33,12 +33,15 @@ test("the first page sends a message and shows it, on the server and in a tab cl
   assert.equal(message.text(), "sent to the server");
 });
 
-test("the first page starts in WebKit when the locale is not a language tag", async (t) => {
+// `cargo xtask test` runs this file on hosts whose only browser is Firefox.
+if (ENGINE !== "firefox") test("the first page starts in WebKit when the locale is not a language tag", checkLocale);
+
+async function checkLocale(t) {
   const browser = await launchEngine("webkit", { locale: "C.UTF-8" });
   t.after(() => browser.close());
   const page = await openPlayground(browser);
   assert.deepEqual(await page.evaluate(() => navigator.languages), ["C"]);
-});
+}
 
 /**
  * @param {Browser} browser

@@ -281,7 +281,7 @@ fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<
     project.step("compile wasm/npm (tsc)", || {
         // Only the development server may use Node's types, so it is a separate project.
         [&source.join("src/up"), &source].into_iter().try_for_each(|dir| {
-            project.run(node.tool(project, "tsc").arg("--project").arg(dir).arg("--outDir").arg(package))
+            project.run(node.tool(project, "typescript", "tsc").arg("--project").arg(dir).arg("--outDir").arg(package))
         })
     })?;
     copy_dir(&project.root.join("node_modules/ws"), &package.join("up/ws"))?;

@@ -22,10 +22,12 @@ const FINGERPRINT_FILE: &str = "fingerprint.json";
 /// An empty file in the target directory that marks the first run in this Git clone as done. The build cache is
 /// restored only if this file is missing.
 const RESTORED_MARKER: &str = "cache-restored";
+/// An empty file in the target directory that marks this clone as saved.
+const SAVED_MARKER: &str = "cache-saved";
 /// The subdirectories of a profile directory that cargo uses. The other entries are hard links to files in these.
 const PROFILE_DIRS: [&str; 3] = [".fingerprint", "build", "deps"];
 /// Entries that are not cached: logs, screenshots, test files, and symlink trees that are cheap to recreate.
-const EXCLUDED: [&str; 12] = [
+const EXCLUDED: [&str; 13] = [
     "doc",
     "incremental",
     "no-std-sysroot",
@@ -38,6 +40,7 @@ const EXCLUDED: [&str; 12] = [
     "www.new",
     "xtask",
     RESTORED_MARKER,
+    SAVED_MARKER,
 ];
 /// Top-level entries that are not cached. `grpc` has a Python environment, which cannot be moved, and only `dist` uses
 /// the others.
@@ -75,18 +78,17 @@ fn environment_hash(project: &Project) -> Result<u64> {
     Ok(hash_files(&manifests)? ^ hash_text(&(stdout_of("rustc", &["-vV"]).unwrap_or_default() + &home)))
 }
 
-/// Restores the cache into a new clone. Returns whether the clone is new.
-pub(crate) fn restore(project: &Project) -> Result<bool> {
+/// Restores the cache into a new clone.
+pub(crate) fn restore(project: &Project) -> Result<()> {
     let marker = project.target.join(RESTORED_MARKER);
     if marker.exists() {
-        return Ok(false);
+        return Ok(());
     }
     if let Some((cached, fingerprint)) = find_cache(project)? {
         project.step("restore the build cache", || copy_from(project, &cached, &fingerprint))?;
     }
     make_dir(&project.target)?;
-    fs::write(marker, "")?;
-    Ok(true)
+    Ok(fs::write(marker, "")?)
 }
 
 /// Returns the cache directory and its fingerprint, if they match the current dependencies and compiler.
@@ -122,10 +124,10 @@ fn copy_from(project: &Project, cached: &Path, fingerprint: &Fingerprint) -> Res
 
 /// Saves the target directory to the build cache.
 ///
-/// `is_new` is `true` the first time that xtask runs in a Git clone. Otherwise, this saves only if there is no usable
-/// cache, because the target directory keeps growing with use.
-pub(crate) fn save(project: &Project, is_new: bool) -> Result<()> {
-    let Some(cached) = cached_target().filter(|_| is_new || matches!(find_cache(project), Ok(None))) else {
+/// A clone saves once, and again only if there is no usable cache, because its target directory keeps growing with use.
+pub(crate) fn save(project: &Project) -> Result<()> {
+    let marker = project.target.join(SAVED_MARKER);
+    let Some(cached) = cached_target().filter(|_| !marker.exists() || matches!(find_cache(project), Ok(None))) else {
         return Ok(());
     };
     project.step("save the build cache", || {
@@ -138,7 +140,8 @@ pub(crate) fn save(project: &Project, is_new: bool) -> Result<()> {
         if cached.exists() {
             fs::remove_dir_all(&cached)?;
         }
-        fs::rename(&new, &cached).with_context(|| format!("cannot write {}", cached.display()))
+        fs::rename(&new, &cached).with_context(|| format!("cannot write {}", cached.display()))?;
+        Ok(fs::write(marker, "")?)
     })
 }
 

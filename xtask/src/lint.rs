@@ -13,7 +13,7 @@ use serde_json::Value;
 const CONFIG: &str = "biome.json";
 
 pub(crate) fn run(project: &Project) -> Result<()> {
-    let mut biome = Node::set_up(project)?.tool(project, "biome");
+    let mut biome = Node::set_up(project)?.tool(project, "@biomejs/biome", "biome");
     project
         .run(biome.args(["ci", "--error-on-warnings", "--colors=off"]))
         .context("run `npx biome check --write` to fix the formatting and apply the safe fixes")

@@ -17,6 +17,7 @@ mod install;
 mod links;
 mod lint;
 mod manual;
+mod native;
 mod node;
 mod play;
 mod project;
@@ -47,6 +48,8 @@ enum Task {
     Install(install::Args),
     Dist(dist::Args),
     Test(test::Args),
+    /// Install the programs that `cargo xtask test --all` needs. System packages need root on Debian.
+    Setup,
     Bench(bench::Args),
     Pack(build_web::PackArgs),
     Manual(manual::Args),
@@ -67,6 +70,7 @@ fn main() {
         Task::Install(args) => install::run(&project, &args),
         Task::Dist(args) => dist::run(&project, &args),
         Task::Test(args) => test::run(&project, &args),
+        Task::Setup => test::set_up(&project),
         Task::Bench(args) => bench::run(&project, &args),
         Task::Pack(args) => build_web::pack(&project, &args),
         Task::Manual(args) => manual::run(&project, &args),

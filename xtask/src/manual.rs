@@ -8,7 +8,7 @@ use crate::tidy::has_extension;
 use crate::tools::{self, Tool};
 use anyhow::{Result, ensure};
 use std::fs;
-use std::path::Path;
+use std::path::{MAIN_SEPARATOR, Path};
 
 /// Build the manual as a static site, in target/manual.
 #[derive(clap::Args)]
@@ -54,17 +54,18 @@ pub(crate) fn add_to_package(project: &Project, package: &Path) -> Result<()> {
 fn copy_pages(project: &Project, dir: &Path, is_selected: fn(&str) -> bool) -> Result<Vec<String>> {
     let files = sources(&project.root)?;
     let paths = files.iter().filter_map(|file| file.strip_prefix(&project.root).ok()?.to_str());
-    let paths: Vec<&str> = paths.filter(|path| is_selected(path)).collect();
+    let paths: Vec<String> = paths.map(|path| path.replace(MAIN_SEPARATOR, "/")).filter(|it| is_selected(it)).collect();
+    let is_copied = |target: &str| paths.iter().any(|path| path == target);
     for path in &paths {
         let (source, copy) = (project.root.join(path), dir.join(path));
         make_dir(copy.parent().unwrap_or(dir))?;
         if has_extension(path, "md") {
-            fs::write(copy, links::keep_links(path, &fs::read_to_string(source)?, |target| paths.contains(&target)))?;
+            fs::write(copy, links::keep_links(path, &fs::read_to_string(source)?, is_copied))?;
         } else {
             copy_file(&source, &copy)?;
         }
     }
-    Ok(paths.into_iter().map(String::from).collect())
+    Ok(paths)
 }
 
 fn is_in_site(path: &str) -> bool {

@@ -43,10 +43,11 @@ impl Node {
         Ok(Self { root: root.clone() })
     }
 
-    /// Returns a command that runs the executable `name` from an installed package.
-    pub(crate) fn tool(&self, project: &Project, name: &str) -> Command {
+    /// Returns a command that runs the script `name` of an installed package. It avoids `node_modules/.bin`, which holds
+    /// shell scripts on Windows.
+    pub(crate) fn tool(&self, project: &Project, package: &str, name: &str) -> Command {
         let mut command = project.command("node");
-        command.arg(self.root.join("node_modules/.bin").join(name));
+        command.arg(self.root.join("node_modules").join(package).join("bin").join(name));
         command
     }
 
@@ -59,7 +60,8 @@ impl Node {
         from: &Path,
         to: &Path,
     ) -> Result<()> {
-        let attempt = || project.run(self.tool(project, "wasm-opt").args(options).arg(from).arg("-o").arg(to));
+        let attempt =
+            || project.run(self.tool(project, "binaryen", "wasm-opt").args(options).arg(from).arg("-o").arg(to));
         attempt().or_else(|error| {
             project.print(&format!("  {error}; retrying"));
             attempt()

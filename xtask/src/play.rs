@@ -8,10 +8,10 @@
 
 use crate::build_web::{self, Quality};
 use crate::project::{Project, copy_file, exec, hash_files, make_dir, remove_dir, sources, stdout_of};
-use crate::{cache, sim};
+use crate::{cache, native, sim};
 use anyhow::{Context, Result, bail};
 use std::env::consts::EXE_SUFFIX;
-use std::fs;
+use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -43,14 +43,12 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     }
     cache::restore(project)?;
     let mut page = spawn_page_build(project)?;
-    let built = project.step("build skylark", || {
-        project.run(project.cargo().args(["build", "--quiet", "--package", "skylark", "--bin", "skylark"]))
-    });
+    let built = native::build_binary(project, "skylark");
     if built.is_err() {
         drop(page.kill());
         return built;
     }
-    let mut up = project.command(project.target.join("debug").join(format!("skylark{EXE_SUFFIX}")));
+    let mut up = project.command(native::binary(project, "skylark"));
     up.arg("up").arg("--dir").arg(&args.dir).arg("--www").arg(www(project));
     for (role, default) in [("namesrv", 9876), ("broker", 10911)] {
         if args.up.iter().any(|arg| arg.trim_start_matches('-').split('=').next() == Some(role)) {
@@ -78,8 +76,19 @@ fn spawn_page_build(project: &Project) -> Result<Child> {
 }
 
 pub(crate) fn run_page(project: &Project, args: &PageArgs) -> Result<()> {
+    let _lock = lock_page_build(project)?;
     build_page(project, if args.dev { Quality::Development } else { Quality::Release })
         .context("cannot build the playground")
+}
+
+/// Waits until no other process builds the playground, as `play` does in the background. Dropping the file unlocks it.
+pub(crate) fn lock_page_build(project: &Project) -> Result<File> {
+    make_dir(&project.logs())?;
+    let file = File::create(project.logs().join("page.lock")).context("cannot create the playground's lock file")?;
+    if file.try_lock().is_err() {
+        project.step("wait for another build of the playground", || Ok(file.lock()?))?;
+    }
+    Ok(file)
 }
 
 /// Builds the playground into target/www. The Lab's module comes last, because the page loads it only on demand.

@@ -49,7 +49,7 @@ impl Project {
         Ok(Self { log: Some(log), ..self.clone() })
     }
 
-    /// Returns a copy of the project whose commands run under `nice -n niceness`.
+    /// Returns a copy of the project whose commands run under `nice -n niceness`, except on Windows.
     pub(crate) fn with_niceness(&self, niceness: u8) -> Self {
         Self { niceness, ..self.clone() }
     }
@@ -83,8 +83,10 @@ impl Project {
 
     /// Returns a command that runs in the work tree, with the programs that `tools` installed on its `PATH`.
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new(&program);
-        if self.niceness > 0 {
+        // On Windows, npm is a batch file, and `Command` looks only for `.exe` files.
+        let program = if cfg!(windows) && program.as_ref() == "npm" { "npm.cmd".as_ref() } else { program.as_ref() };
+        let mut command = Command::new(program);
+        if cfg!(unix) && self.niceness > 0 {
             command = Command::new("nice");
             command.arg(format!("-n{}", self.niceness)).arg(program);
         }
@@ -262,6 +264,14 @@ pub(crate) fn remove_dir(dir: &Path) -> Result<()> {
 
 pub(crate) fn copy_file(from: &Path, to: &Path) -> Result<()> {
     fs::copy(from, to).map(drop).with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
+}
+
+pub(crate) fn symlink(original: &Path, link: &Path) -> Result<()> {
+    #[cfg(unix)]
+    let result = std::os::unix::fs::symlink(original, link);
+    #[cfg(not(unix))]
+    let result = Err(std::io::Error::from(std::io::ErrorKind::Unsupported));
+    result.with_context(|| format!("cannot link {} to {}", link.display(), original.display()))
 }
 
 pub(crate) fn copy_dir(from: &Path, to: &Path) -> Result<()> {

@@ -72,9 +72,10 @@ pub(crate) fn simulate(project: &Project, args: &[&str]) -> Result<()> {
     project.run(project.command(build_checked(project, "skylark-sim")?).args(args))
 }
 
-/// Runs the simulator's own tests, which include the detection of every planted bug.
-pub(crate) fn run_tests(project: &Project) -> Result<()> {
-    project.run(&mut cargo(project, "test"))
+/// Runs the simulator's own tests, optionally with the detection of every planted bug.
+pub(crate) fn run_tests(project: &Project, planted_bugs: bool) -> Result<()> {
+    let targets: &[&str] = if planted_bugs { &[] } else { &["--lib", "--test=guarantees"] };
+    project.run(cargo(project, "test").args(targets))
 }
 
 /// Runs the seeds of the `sim` suite. With `--marks`, they must together reach every required coverage point.

@@ -34,6 +34,13 @@ impl WasmToolchain {
         Self::active_with_target().map_or_else(system, Ok)
     }
 
+    /// Returns whether the active compiler has the target, or the system's compiler has it or the sources of std.
+    pub(crate) fn is_available() -> bool {
+        let is_usable = |root: &Path| wasm_std::is_installed(root) || root.join(wasm_std::SOURCES).is_dir();
+        Self::active_with_target().is_some()
+            || stdout_of(SYSTEM_RUSTC, &["--print", "sysroot"]).is_some_and(|root| is_usable(root.as_ref()))
+    }
+
     /// Returns a command that runs `cargo subcommand` with the wasm32 compiler, target and target directory.
     pub(crate) fn cargo(&self, project: &Project, subcommand: &str) -> Command {
         let mut command = self.cargo_for_host(project, &project.target.join("wasm-build"));

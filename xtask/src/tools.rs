@@ -4,12 +4,12 @@
 //! it. Programs that Debian lacks or has in too old a version go to the cache directory, whose `bin` is first on the
 //! `PATH` of every command that xtask starts.
 
-use crate::project::{Project, cache_dir, make_dir, stdout_of};
+use crate::project::{Project, cache_dir, make_dir, stdout_of, symlink};
+use crate::toolchain::WasmToolchain;
 use anyhow::{Context, Result, bail};
 use std::collections::BTreeSet;
-use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 /// A set of programs that a task can need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,28 +32,35 @@ pub(crate) enum Tool {
     Host,
 }
 
+/// A check for a program. The programs that `cargo xtask pack` needs use functions, because Windows has no `sh`.
+#[derive(Clone, Copy)]
+enum Probe {
+    Shell(&'static str),
+    Function(fn(&Project) -> bool),
+}
+
+impl Probe {
+    fn succeeds(self, project: &Project) -> bool {
+        match self {
+            Self::Shell(script) => runs(project, "sh", &["-c", script]),
+            Self::Function(is_present) => is_present(project),
+        }
+    }
+}
+
 /// A program that the system provides.
 struct Package {
     tool: Tool,
     name: &'static str,
-    /// A shell command that succeeds if the program is present.
-    probe: &'static str,
+    probe: Probe,
     /// Arguments for rustup that add the program, which is tried first.
     rustup: Option<&'static str>,
     debian: &'static str,
 }
 
-const fn package(tool: Tool, name: &'static str, probe: &'static str, debian: &'static str) -> Package {
-    Package { tool, name, probe, rustup: None, debian }
+const fn package(tool: Tool, name: &'static str, script: &'static str, debian: &'static str) -> Package {
+    Package { tool, name, probe: Probe::Shell(script), rustup: None, debian }
 }
-
-/// Succeeds if the active compiler has the wasm32 target, or the system's compiler has it or the sources of std.
-const WASM_PROBE: &str = r#"test -d "$(${RUSTC:-rustc} --print sysroot)/lib/rustlib/wasm32-unknown-unknown" ||
-    { cd "$(/usr/bin/rustc --print sysroot)/lib/rustlib" && test -d wasm32-unknown-unknown -o -d src/rust/library; }"#;
-
-/// Prints the path of Chromium.
-pub(crate) const CHROMIUM_PROBE: &str =
-    "command -v chromium || command -v google-chrome || command -v chromium-browser";
 
 const PACKAGES: &[Package] = &[
     package(Tool::Git, "Git", "command -v git", "git"),
@@ -66,11 +73,26 @@ const PACKAGES: &[Package] = &[
         ..package(Tool::Clippy, "Clippy", "cargo clippy --version", "rust-web-clippy")
     },
     Package {
+        tool: Tool::Wasm,
+        name: "Rust's wasm32 target",
+        probe: Probe::Function(|_| WasmToolchain::is_available()),
         rustup: Some("target add wasm32-unknown-unknown"),
-        ..package(Tool::Wasm, "Rust for wasm32", WASM_PROBE, "rustc-web cargo-web rust-web-src rust-web-llvm lld-22")
+        debian: "rustc-web cargo-web rust-web-src rust-web-llvm lld-22",
     },
-    package(Tool::Node, "Node.js and npm", "command -v node && command -v npm", "nodejs npm"),
-    package(Tool::Chromium, "Chromium", CHROMIUM_PROBE, "chromium"),
+    Package {
+        tool: Tool::Node,
+        name: "Node.js with npm (https://nodejs.org)",
+        probe: Probe::Function(|project| runs(project, "npm", &["--version"])),
+        rustup: None,
+        debian: "nodejs npm",
+    },
+    Package {
+        tool: Tool::Chromium,
+        name: "Chromium",
+        probe: Probe::Function(|_| chromium().is_some()),
+        rustup: None,
+        debian: "chromium",
+    },
     package(Tool::Chromium, "ChromeDriver", "command -v chromedriver", "chromium-driver"),
     package(Tool::Chromium, "the DejaVu fonts", "fc-list | grep -qi dejavu", "fontconfig fonts-dejavu-core"),
     package(Tool::Chromium, "a Chinese font", "fc-list :lang=zh | grep -q .", "fonts-wqy-zenhei"),
@@ -97,8 +119,8 @@ struct Download {
     tool: Tool,
     program: &'static str,
     version: &'static str,
-    /// A shell command that succeeds if a suitable version is present.
-    probe: &'static str,
+    /// Succeeds if a suitable version is present.
+    probe: Probe,
     /// The conda-forge package, which is used if micromamba is installed.
     conda: Option<&'static str>,
     /// Installs the program under a directory without micromamba, and returns its path.
@@ -110,7 +132,7 @@ const DOWNLOADS: &[Download] = &[
         tool: Tool::Nextest,
         program: "cargo-nextest",
         version: "0.9.132",
-        probe: "cargo-nextest nextest show-config version",
+        probe: Probe::Shell("cargo-nextest nextest show-config version"),
         conda: Some("cargo-nextest"),
         install: install_crate,
     },
@@ -118,7 +140,7 @@ const DOWNLOADS: &[Download] = &[
         tool: Tool::Deny,
         program: "cargo-deny",
         version: "0.19.0",
-        probe: "cargo-deny --version",
+        probe: Probe::Shell("cargo-deny --version"),
         conda: Some("cargo-deny"),
         install: install_crate,
     },
@@ -126,7 +148,7 @@ const DOWNLOADS: &[Download] = &[
         tool: Tool::Mdbook,
         program: "mdbook",
         version: "0.5.2",
-        probe: "mdbook --version | grep -qF v0.5.",
+        probe: Probe::Shell("mdbook --version | grep -qF v0.5."),
         conda: Some("mdbook"),
         install: install_crate,
     },
@@ -134,7 +156,10 @@ const DOWNLOADS: &[Download] = &[
         tool: Tool::Node,
         program: "node",
         version: "20",
-        probe: "node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'",
+        // Vite needs 20.19, or 22.12 and later.
+        probe: Probe::Function(|project| {
+            runs(project, "node", &["-e", "process.exit(+!process.features.require_module)"])
+        }),
         conda: Some("nodejs"),
         install: install_node,
     },
@@ -143,7 +168,7 @@ const DOWNLOADS: &[Download] = &[
         program: "go",
         version: "1.24.11",
         // Go lists a release tag for every version that it supports.
-        probe: "go list -f '{{context.ReleaseTags}}' runtime | grep -qF go1.24",
+        probe: Probe::Shell("go list -f '{{context.ReleaseTags}}' runtime | grep -qF go1.24"),
         conda: None,
         install: install_go,
     },
@@ -151,28 +176,60 @@ const DOWNLOADS: &[Download] = &[
 
 /// Makes `tools` available, or fails with a list of everything that is missing.
 pub(crate) fn ensure(project: &Project, tools: &[Tool]) -> Result<()> {
-    let missing = || PACKAGES.iter().filter(|package| tools.contains(&package.tool) && !probe(project, package.probe));
-    let mut remaining = Vec::new();
-    for package in missing() {
-        let add = |args: &str| Project::output(project.command("rustup").args(args.split(' '))).is_ok();
-        if !(package.rustup.is_some_and(add) && probe(project, package.probe)) {
-            remaining.push(package);
-        }
+    let missing = missing_after_rustup(project, tools);
+    if !missing.is_empty() && stdout_of("id", &["-u"]).as_deref() == Some("0") && runs(project, "apt-get", &["-v"]) {
+        install_packages(project, &debian_packages(&missing))?;
     }
-    if !remaining.is_empty() && stdout_of("id", &["-u"]).as_deref() == Some("0") && probe(project, "command -v apt-get")
-    {
-        install_packages(project, &debian_packages(&remaining))?;
-        remaining = missing().collect();
+    ensure_without_system_packages(project, tools)
+}
+
+/// Like [`ensure`], but changes nothing outside rustup's directory and the cache directory, even as root.
+pub(crate) fn ensure_without_system_packages(project: &Project, tools: &[Tool]) -> Result<()> {
+    let missing = missing_after_rustup(project, tools);
+    if !missing.is_empty() {
+        bail!("{}", describe_missing(&missing));
     }
-    if !remaining.is_empty() {
-        bail!("{}", describe_missing(&remaining));
-    }
-    let mut downloads = DOWNLOADS.iter().filter(|it| tools.contains(&it.tool) && !probe(project, it.probe));
+    let mut downloads = DOWNLOADS.iter().filter(|it| tools.contains(&it.tool) && !it.probe.succeeds(project));
     downloads.try_for_each(|download| install(project, download))
 }
 
-fn probe(project: &Project, script: &str) -> bool {
-    Project::output(project.command("sh").args(["-c", script])).is_ok()
+/// Adds the missing programs that rustup provides, and returns the others.
+fn missing_after_rustup(project: &Project, tools: &[Tool]) -> Vec<&'static Package> {
+    let add = |args: &str| runs(project, "rustup", &args.split(' ').collect::<Vec<_>>());
+    let missing = PACKAGES.iter().filter(|package| tools.contains(&package.tool) && !package.probe.succeeds(project));
+    missing.filter(|package| !(package.rustup.is_some_and(add) && package.probe.succeeds(project))).collect()
+}
+
+fn runs(project: &Project, program: &str, args: &[&str]) -> bool {
+    Project::output(project.command(program).args(args)).is_ok()
+}
+
+/// Returns the path of Chromium, or of a browser that is based on it.
+pub(crate) fn chromium() -> Option<PathBuf> {
+    let names = [
+        "chromium",
+        "google-chrome",
+        "chromium-browser",
+        "microsoft-edge",
+        "/Applications/Chromium.app/Contents/MacOS/Chromium",
+        "/Applications/Google Chrome.app/Contents/MacOS/Google Chrome",
+        "/Applications/Microsoft Edge.app/Contents/MacOS/Microsoft Edge",
+    ];
+    find_program("CHROMIUM", &names)
+}
+
+pub(crate) fn firefox() -> Option<PathBuf> {
+    find_program("FIREFOX", &["firefox-esr", "firefox", "/Applications/Firefox.app/Contents/MacOS/firefox"])
+}
+
+/// Returns the path in the environment `variable`, or else the first of `names` that is absolute or on the `PATH`. An
+/// empty variable hides the program.
+fn find_program(variable: &str, names: &[&str]) -> Option<PathBuf> {
+    if let Some(path) = env::var_os(variable) {
+        return (!path.is_empty()).then(|| path.into());
+    }
+    let dirs = env::var_os("PATH")?;
+    names.iter().flat_map(|name| env::split_paths(&dirs).map(move |dir| dir.join(name))).find(|path| path.is_file())
 }
 
 fn debian_packages(missing: &[&Package]) -> Vec<&'static str> {
@@ -180,7 +237,11 @@ fn debian_packages(missing: &[&Package]) -> Vec<&'static str> {
 }
 
 fn describe_missing(missing: &[&Package]) -> String {
-    let names: Vec<_> = missing.iter().map(|package| package.name).collect();
+    let describe = |package: &&Package| match package.rustup {
+        Some(args) => format!("{} (`rustup {args}` failed)", package.name),
+        None => package.name.to_owned(),
+    };
+    let names: Vec<_> = missing.iter().map(describe).collect();
     format!(
         "these programs are missing: {}. On Debian, install them with:\n  \
          sudo apt-get update && sudo apt-get install --no-install-recommends {}",
@@ -210,6 +271,9 @@ fn install_packages(project: &Project, packages: &[&str]) -> Result<()> {
 
 fn install(project: &Project, download: &Download) -> Result<()> {
     let Download { program, version, .. } = download;
+    if cfg!(windows) {
+        bail!("{program} is missing or too old; install its current release");
+    }
     let (dir, bin) = (cache_dir()?.join(format!("{program}-{version}")), cache_dir()?.join("bin"));
     project.step(&format!("install {program} {version} in {}", dir.display()), || {
         let from_conda = |package: &str| {
@@ -225,7 +289,7 @@ fn install(project: &Project, download: &Download) -> Result<()> {
         };
         make_dir(&bin)?;
         drop(fs::remove_file(bin.join(program)));
-        symlink(&installed, bin.join(program)).with_context(|| format!("cannot link {}", installed.display()))
+        symlink(&installed, &bin.join(program))
     })
 }
 
@@ -240,10 +304,10 @@ fn install_crate(project: &Project, download: &Download, dir: &Path) -> Result<P
 
 fn install_node(project: &Project, download: &Download, dir: &Path) -> Result<PathBuf> {
     let platform = Project::output(project.command("node").args(["-p", "`${process.platform}-${process.arch}`"]))?;
-    let package = format!("node-{}", platform.trim());
+    let package = format!("node-{}", platform.trim().replace("darwin-arm64", "bin-darwin-arm64"));
     let mut npm = project.command("npm");
     npm.args(["install", "--ignore-scripts", &format!("{package}@{}", download.version), "--prefix", "."]);
-    Project::output(npm.current_dir(dir)).context("install Node.js 20 or later from https://nodejs.org")?;
+    Project::output(npm.current_dir(dir)).context("install a current Node.js from https://nodejs.org")?;
     Ok(dir.join("node_modules").join(package).join("bin/node"))
 }
 
@@ -255,17 +319,21 @@ fn install_go(project: &Project, download: &Download, dir: &Path) -> Result<Path
     go(&["mod", "download", "-modcacherw", &module]).context("install Go 1.24 or later from https://go.dev/dl")?;
     // A module has no executable files.
     let root = dir.join(module);
-    for programs in [root.join("bin"), root.join("pkg/tool").join(platform.replace('-', "_"))] {
-        for entry in fs::read_dir(&programs).with_context(|| format!("cannot list {}", programs.display()))? {
-            fs::set_permissions(entry?.path(), fs::Permissions::from_mode(0o755))?;
-        }
-    }
+    project.run(project.command("chmod").args(["-R", "+x", "bin", "pkg/tool"]).current_dir(&root))?;
     Ok(root.join("bin/go"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_workflow_installs_the_pinned_versions() {
+        let workflow = include_str!("../../.github/workflows/ci.yml");
+        for Download { program, version, .. } in DOWNLOADS.iter().filter(|it| it.conda == Some(it.program)) {
+            assert!(workflow.contains(&format!("{program}@{version}")), "{program}");
+        }
+    }
 
     #[test]
     fn one_command_installs_everything_that_is_missing() {

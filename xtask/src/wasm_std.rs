@@ -5,13 +5,16 @@
 //! trees share the result. The directory name includes a hash of the compiler version, so each compiler gets its own.
 //! The sysroot is renamed into place, so an interrupted build never leaves one that looks complete.
 
-use crate::project::{Project, cache_dir, make_dir, stdout_of};
+use crate::project::{Project, cache_dir, make_dir, stdout_of, symlink};
 use crate::toolchain::{TARGET, WasmToolchain};
 use anyhow::{Context, Result, bail};
 use std::collections::hash_map::DefaultHasher;
 use std::fs;
 use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
+
+/// The directory of std's sources within a sysroot.
+pub(crate) const SOURCES: &str = "lib/rustlib/src/rust/library";
 
 /// File name prefixes of the libraries that a `no_std` crate with `alloc` may link.
 const WITHOUT_STD: [&str; 5] =
@@ -34,7 +37,7 @@ pub(crate) fn find_or_build(project: &Project, toolchain: &WasmToolchain, base: 
     if is_installed(&sysroot) {
         return Ok(sysroot);
     }
-    let sources = base.join("lib/rustlib/src/rust/library");
+    let sources = base.join(SOURCES);
     if !sources.join("std").is_dir() {
         bail!(
             "{} has no std for wasm32 and no sources to build it from (apt-get install rust-web-src)",
@@ -112,7 +115,7 @@ fn create_sysroot(base: &Path, sysroot: &Path, built: &Path, include: impl Fn(&s
     for entry in fs::read_dir(base.join("lib/rustlib")).with_context(|| format!("cannot list {}", base.display()))? {
         let entry = entry?;
         if entry.file_name() != TARGET && entry.path().is_dir() {
-            link(&entry.path(), &sysroot.join("lib/rustlib").join(entry.file_name()))?;
+            symlink(&entry.path(), &sysroot.join("lib/rustlib").join(entry.file_name()))?;
         }
     }
     for entry in fs::read_dir(built).with_context(|| format!("cannot list {}", built.display()))? {
@@ -129,14 +132,4 @@ fn create_sysroot(base: &Path, sysroot: &Path, built: &Path, include: impl Fn(&s
 
 fn libraries(sysroot: &Path) -> PathBuf {
     sysroot.join("lib/rustlib").join(TARGET).join("lib")
-}
-
-#[cfg(unix)]
-fn link(from: &Path, to: &Path) -> Result<()> {
-    std::os::unix::fs::symlink(from, to).with_context(|| format!("cannot link {}", to.display()))
-}
-
-#[cfg(not(unix))]
-fn link(_from: &Path, to: &Path) -> Result<()> {
-    bail!("cannot link {}: this system has no symbolic links; use `rustup target add {TARGET}`", to.display())
 }

@@ -2,6 +2,7 @@
 
 use super::{Tier, nextest};
 use crate::build_web::{self, Quality};
+use crate::native::{self, TestBinary};
 use crate::node::Node;
 use crate::project::Project;
 use crate::toolchain::WasmToolchain;
@@ -18,9 +19,12 @@ pub(crate) enum Build {
     NpmDependencies,
     WasmStd,
     Tests,
+    Nextest,
+    DebugSimulator,
     Server,
     Simulator,
     Package,
+    Console,
     Lab,
     Page,
     WasmTests,
@@ -32,11 +36,14 @@ impl Build {
             Self::NpmDependencies => "npm dependencies",
             Self::WasmStd => "std for wasm32",
             Self::Tests => "native tests",
+            Self::Nextest => "test list for nextest",
+            Self::DebugSimulator => "unoptimized simulator",
             Self::Server => "server",
             Self::Simulator => "simulator",
             Self::Package => "npm package",
             Self::Lab => "simulator as wasm",
-            Self::Page => "playground",
+            Self::Console => "playground",
+            Self::Page => "playground with the Lab, and the tarball",
             Self::WasmTests => "wasm tests",
         }
     }
@@ -44,7 +51,9 @@ impl Build {
     fn dependencies(self, tier: Tier) -> &'static [Self] {
         match self {
             Self::Package | Self::Lab => &[Self::NpmDependencies, Self::WasmStd],
-            Self::Page => &[Self::Package, Self::Lab],
+            Self::Nextest | Self::DebugSimulator => &[Self::Tests],
+            Self::Console => &[Self::Package],
+            Self::Page => &[Self::Console, Self::Lab],
             Self::WasmTests => &[Self::WasmStd],
             // Only the shipped server embeds the playground.
             Self::Server if tier == Tier::Release => &[Self::Page],
@@ -57,7 +66,7 @@ impl Build {
         let own = match self {
             Self::NpmDependencies => Some(Tool::Node),
             Self::WasmStd => Some(Tool::Wasm),
-            Self::Tests => Some(Tool::Nextest),
+            Self::Nextest => Some(Tool::Nextest),
             _ => None,
         };
         self.dependencies(tier).iter().flat_map(|build| build.tools(tier)).chain(own).collect()
@@ -71,12 +80,13 @@ pub(crate) struct Builds {
     project: Project,
     pub(super) tier: Tier,
     results: Mutex<BTreeMap<Build, BuildResult>>,
+    test_binaries: OnceLock<Vec<TestBinary>>,
 }
 
 impl Builds {
     pub(crate) fn new(project: &Project, tier: Tier) -> Self {
         // Builds yield to running tests, and take precedence over background suites.
-        Self { project: project.with_niceness(10), tier, results: Mutex::default() }
+        Self { project: project.with_niceness(10), tier, results: Mutex::default(), test_binaries: OnceLock::new() }
     }
 
     /// Returns once `build` and its dependencies are done.
@@ -90,16 +100,21 @@ impl Builds {
         build.dependencies(self.tier).iter().try_for_each(|dependency| self.wait_for(*dependency))?;
         let (project, quality, start) = (&self.project, self.quality(), Instant::now());
         match build {
-            Build::NpmDependencies => drop(Node::set_up(project)?),
+            Build::NpmDependencies => {
+                let _lock = play::lock_page_build(project)?;
+                Node::set_up(project)?;
+            }
             Build::WasmStd => drop(WasmToolchain::find_or_set_up(project)?),
-            Build::Tests => nextest::build(project)?,
+            Build::Tests => drop(self.test_binaries.set(native::build_tests(project)?)),
+            Build::Nextest => nextest::build(project)?,
+            Build::DebugSimulator => native::build_binary(project, "skylark-sim")?,
             Build::Server if quality == Quality::Release => drop(play::build_release(project, true)?),
             Build::Server => drop(sim::build_checked(project, "skylark")?),
             Build::Simulator => drop(sim::build_checked(project, "skylark-sim")?),
             Build::Package => build_web::build(project, quality, &[])?,
             Build::Lab => sim::build_wasm(project, quality)?,
+            Build::Console => play::bundle(project)?,
             Build::Page => {
-                play::bundle(project)?;
                 play::add_lab(project, quality)?;
                 build_web::write_tarball(project, &project.web_target().join("test-package"))?;
             }
@@ -113,9 +128,18 @@ impl Builds {
         if self.tier == Tier::Release { Quality::Release } else { Quality::Development }
     }
 
-    /// Returns the path of the `skylark` binary that [`Build::Server`] makes.
+    /// Returns the path of the `skylark` binary under test.
     pub(super) fn server(&self) -> PathBuf {
-        self.project.target.join(if self.tier == Tier::Release { "release" } else { sim::PROFILE }).join("skylark")
+        match self.tier {
+            Tier::Basic => native::binary(&self.project, "skylark"),
+            Tier::Release => self.project.target.join("release/skylark"),
+            _ => self.project.target.join(sim::PROFILE).join("skylark"),
+        }
+    }
+
+    /// Returns the result of [`Build::Tests`].
+    pub(super) fn test_binaries(&self) -> &[TestBinary] {
+        self.test_binaries.get().map_or(&[], Vec::as_slice)
     }
 
     /// Returns the description and duration of each successful build.

@@ -1,6 +1,6 @@
 //! Selects the suites and tests for `cargo xtask test --changed` from the paths that differ from a base commit.
 //!
-//! [`RULES`] names the tests that cover each part of the tree most directly; the default tier finds what they miss. A
+//! [`RULES`] names the tests that cover each part of the tree most directly; `--all` finds what they miss. A
 //! file without a rule, such as a manifest, selects every suite.
 
 use super::Selected;

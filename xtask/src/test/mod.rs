@@ -1,8 +1,9 @@
-//! `cargo xtask test`: installs the missing tools, then runs the suites of one [`Tier`].
+//! `cargo xtask test`: runs the suites of one [`Tier`], after it installs the tools that the tier may install.
 //!
 //! All builds start at once, and each suite starts when its builds are done and its [`Schedule`] allows it. A failed
 //! build fails only the suites that need it. The summary's last line counts the suites: `N passed, N failed`.
 
+mod basic;
 mod builds;
 mod changes;
 pub(crate) mod nextest;
@@ -23,14 +24,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 use suites::{Run, SUITES, Schedule, Suite};
 
-/// Set up and run all test suites, or only the named ones.
+/// Run the tests that need only Rust and Node.js, another tier, or the named suites.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Examples:\n  cargo xtask test --changed\n  cargo xtask test\n  cargo xtask test --release\n  cargo xtask test fmt clippy unit\n  cargo xtask test server --only full_disk --repeat 50"
+    after_help = "Examples:\n  cargo xtask test\n  cargo xtask test --changed\n  cargo xtask test --all\n  cargo xtask test --release\n  cargo xtask test fmt clippy unit\n  cargo xtask test server --only full_disk --repeat 50"
 )]
 pub(crate) struct Args {
-    /// Suites to run (default: all).
+    /// Suites to run in full. `--release --list` describes them.
     suites: Vec<String>,
+    /// Also run the lints, the official clients and the tests that need root. As root on Debian, install their tools.
+    #[arg(long, conflicts_with_all = ["changed", "release"])]
+    all: bool,
+    /// Run the part of --all that plain `cargo xtask test` leaves out on a host with Chromium.
+    #[arg(long, conflicts_with_all = ["all", "changed", "release"])]
+    remaining: bool,
     /// Run only the checks and tests for the files that differ from REV [default: the upstream branch, or else main].
     #[arg(long, value_name = "REV", require_equals = true, conflicts_with_all = ["release", "only"])]
     #[expect(clippy::option_option, reason = "clap's form of a flag with an optional value")]
@@ -54,10 +61,23 @@ pub(crate) struct Args {
 pub(crate) enum Tier {
     /// The tests that `changes` selects, and few simulator seeds.
     Changed,
-    /// Every scenario once, on development builds.
-    Default,
+    /// The tests that `basic` defines.
+    Basic,
+    /// A short form of every task, on development builds.
+    All,
+    /// [`Tier::All`] without the tests of [`Tier::Basic`].
+    Remaining,
+    /// The suites on the command line, on development builds.
+    Named,
     /// Everything, on the shipped artifacts.
     Release,
+}
+
+impl Tier {
+    /// Returns whether suites include the planted bugs and [`suites::LONG_FILES`].
+    fn has_long_tests(self) -> bool {
+        matches!(self, Self::Changed | Self::Named | Self::Release)
+    }
 }
 
 /// A suite to run, and the texts that select its tests. Without any text, all its tests run.
@@ -70,6 +90,12 @@ struct Outcome {
     duration: Option<Duration>,
     /// The duration in seconds and the name of each test.
     tests: Vec<(f64, String)>,
+}
+
+/// Installs the tools of [`Tier::All`].
+pub(crate) fn set_up(project: &Project) -> Result<()> {
+    let tools: Vec<_> = suites_of(Tier::All).iter().flat_map(|suite| suite.all_tools(Tier::All)).collect();
+    tools::ensure(project, &tools)
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
@@ -85,10 +111,14 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         return Ok(());
     }
     let needed: BTreeSet<Build> = selected.iter().flat_map(|(suite, _)| suite.builds).copied().collect();
-    let mut tools: Vec<_> = selected.iter().flat_map(|(suite, _)| suite.tools).copied().collect();
-    tools.extend(needed.iter().flat_map(|build| build.tools(tier)));
-    tools::ensure(project, &tools)?;
-    let is_new = cache::restore(project)?;
+    let tools: Vec<_> = selected.iter().flat_map(|(suite, _)| suite.all_tools(tier)).collect();
+    if tier == Tier::Basic {
+        tools::ensure_without_system_packages(project, &tools)?;
+    } else {
+        tools::ensure(project, &tools)?;
+    }
+    warn_of_full_disk();
+    cache::restore(project)?;
 
     let skip_log = SkipLog::create(&project.logs())?;
     let builds = Builds::new(project, tier);
@@ -107,26 +137,31 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         thread::scope(|scope| (0..workers).for_each(|_| drop(scope.spawn(work))));
     };
     thread::scope(|scope| {
-        for build in needed {
+        for &build in &needed {
             let builds = &builds;
             // Each suite that needs a failed build reports the error.
             scope.spawn(move || drop(builds.wait_for(build)));
         }
         scope.spawn(|| run_all(Schedule::Background, 2));
         run_all(Schedule::Exclusive, 1);
+        for &build in &needed {
+            drop(builds.wait_for(build));
+        }
+        run_all(Schedule::Shared, 2);
     });
-    // All builds are done, so a run that is stopped later still speeds up the next one.
-    if tier != Tier::Changed
+    if matches!(tier, Tier::All | Tier::Remaining | Tier::Release)
         && args.suites.is_empty()
-        && let Err(error) = cache::save(project, is_new)
+        && let Err(error) = cache::save(project)
     {
         println!("  cannot save the build cache, so the next clone will build from scratch: {error:#}");
     }
-    run_all(Schedule::Shared, 2);
 
     let outcomes = outcomes.into_inner().unwrap_or_else(PoisonError::into_inner);
     print_times(&builds, &outcomes, start.elapsed());
     let failed = outcomes.iter().filter(|outcome| outcome.duration.is_none()).count();
+    if args.suites.is_empty() {
+        print_omissions(tier);
+    }
     let skipped = skip_log.report()?;
     println!("\n{} passed, {failed} failed{skipped}", outcomes.len() - failed);
     if failed > 0 {
@@ -134,6 +169,26 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         std::process::exit(1);
     }
     Ok(())
+}
+
+/// Names the tests that `tier` leaves out, and the commands that run them.
+fn print_omissions(tier: Tier) {
+    if tier == Tier::Basic {
+        if !basic::has_browser() {
+            println!("\nThe playground was not tested in a browser. Install Chrome or Firefox, or set CHROMIUM=PATH.");
+        }
+        println!("\nLeft out, for `cargo xtask test --all`, which needs Linux, root, Java, Go and browsers:");
+        for suite in suites_of(Tier::Remaining) {
+            let part = if basic::suites().any(|ran| ran.name == suite.name) { "the rest of: " } else { "" };
+            println!("  {:<9} {part}{}", suite.name, suite.about);
+        }
+    }
+    if !tier.has_long_tests() {
+        let names: Vec<_> = SUITES.iter().filter(|suite| suite.release_only).map(|suite| suite.name).collect();
+        println!("\nLeft out, for `cargo xtask test --release`:");
+        println!("  the optimized builds and their size limits, the complete gRPC matrix, and the planted bugs");
+        println!("  the suites {}\n  the browser tests {}", names.join(", "), suites::LONG_FILES.join(", "));
+    }
 }
 
 /// Names a cause of failures that looks like a fault in the product.
@@ -160,12 +215,27 @@ fn select(project: &Project, args: &Args) -> Result<(Tier, Vec<Selected>)> {
         let names: Vec<_> = SUITES.iter().map(|suite| suite.name).collect();
         bail!("unknown suite `{unknown}`; the suites are {}", names.join(", "));
     }
-    let tier = if args.release { Tier::Release } else { Tier::Default };
-    let is_selected = |suite: &&Suite| match &args.suites[..] {
-        [] => args.release || !suite.release_only,
-        names => names.iter().any(|name| name == suite.name),
+    let tier = match args {
+        Args { release: true, .. } => Tier::Release,
+        Args { all: true, .. } => Tier::All,
+        Args { remaining: true, .. } => Tier::Remaining,
+        _ if args.suites.is_empty() => Tier::Basic,
+        _ => Tier::Named,
     };
-    Ok((tier, SUITES.iter().filter(is_selected).map(|suite| (suite, Vec::from_iter(args.only.clone()))).collect()))
+    let suites = match &args.suites[..] {
+        [] => suites_of(tier),
+        names => SUITES.iter().filter(|suite| names.iter().any(|name| name == suite.name)).collect(),
+    };
+    Ok((tier, suites.into_iter().map(|suite| (suite, Vec::from_iter(args.only.clone()))).collect()))
+}
+
+fn suites_of(tier: Tier) -> Vec<&'static Suite> {
+    let all = SUITES.iter().filter(|suite| tier == Tier::Release || !suite.release_only);
+    match tier {
+        Tier::Basic => basic::suites().collect(),
+        Tier::Remaining => all.filter(|suite| !basic::COMPLETE_SUITES.contains(&suite.name)).collect(),
+        _ => all.collect(),
+    }
 }
 
 fn run_one(project: &Project, suite: &'static Suite, run: &Run<'_>) -> Outcome {
@@ -189,7 +259,8 @@ fn run_one(project: &Project, suite: &'static Suite, run: &Run<'_>) -> Outcome {
 /// Returns the last lines of a suite's log, indented and without the passed tests.
 fn log_tail(log: &str, path: &Path) -> String {
     const MAX_LINES: usize = 400;
-    let lines: Vec<_> = log.lines().filter(|line| parse_test_time(line.trim_start()).is_none()).collect();
+    let has_passed = |line: &str| line.ends_with(" ... ok") || parse_test_time(line.trim_start()).is_some();
+    let lines: Vec<_> = log.lines().filter(|line| !has_passed(line)).collect();
     let head = format!("    (the full log is in {})\n", path.display());
     lines[lines.len().saturating_sub(MAX_LINES)..].iter().fold(head, |tail, line| tail + "    " + line + "\n")
 }

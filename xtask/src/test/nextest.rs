@@ -1,19 +1,16 @@
-//! Builds the native tests once, and runs selections of them with cargo-nextest (.config/nextest.toml).
+//! Runs selections of the black-box tests with cargo-nextest (.config/nextest.toml), which gives each its own process.
 //!
-//! One cargo invocation builds all tests, so that they share one feature set. The runs use its saved metadata and do
-//! not call cargo, which would wait for every other build in the same directory.
+//! The runs use saved metadata and do not call cargo, which would wait for every other build in the same directory.
 
+use crate::native::PACKAGES;
 use crate::project::{Project, make_dir};
 use anyhow::Result;
 use std::fs::File;
 use std::process::Command;
 
-/// Selects the packages whose tests run natively. The `sim` and `wasm` suites test the others.
-pub(super) const PACKAGES: [&str; 4] =
-    ["--workspace", "--exclude=skylark-sim", "--exclude=skylark-wasm", "--exclude=skylark-bindgen"];
-
+/// Builds the tests if necessary, and saves their metadata.
 pub(crate) fn build(project: &Project) -> Result<()> {
-    project.step("build the native tests", || {
+    project.step("prepare the native tests for nextest", || {
         make_dir(&project.logs())?;
         let mut list = project.cargo();
         list.args(["nextest", "list", "--cargo-quiet", "--list-type=binaries-only", "--message-format=json"]);
@@ -33,23 +30,8 @@ pub(crate) fn run(project: &Project, filter: &str) -> Command {
     nextest
 }
 
-/// Returns the filterset of the tests whose name contains one of `texts`, or whose package one of them names. Without
-/// texts, it selects all tests. nextest rejects a package or binary pattern that matches nothing, so a text is never both.
+/// Returns the filterset of the tests whose name contains one of `texts`. Without texts, it selects all tests.
 pub(super) fn filterset(texts: &[String]) -> String {
-    let select = |text: &String| {
-        let is_package = text == "xtask" || text.starts_with("skylark-");
-        if is_package { format!("package({text})") } else { format!("test(~{text})") }
-    };
-    if texts.is_empty() { "all()".to_owned() } else { texts.iter().map(select).collect::<Vec<_>>().join(" | ") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_text_selects_either_a_package_or_test_names() {
-        assert_eq!(filterset(&["skylark-core".into(), "cli::".into()]), "package(skylark-core) | test(~cli::)");
-        assert_eq!(filterset(&[]), "all()");
-    }
+    let tests: Vec<_> = texts.iter().map(|text| format!("test(~{text})")).collect();
+    if tests.is_empty() { "all()".to_owned() } else { tests.join(" | ") }
 }

@@ -2,12 +2,13 @@
 //! it needs.
 
 use super::skips::SkipLog;
-use super::{Build, Builds, Tier, nextest};
+use super::{Build, Builds, Tier, basic, nextest};
+use crate::native::{self, TestBinary};
 use crate::project::{Project, make_dir};
 use crate::toolchain::{TARGET, WasmToolchain, sysroot_flag};
 use crate::tools::{self, Tool};
 use crate::{audit, build_web, lint, manual, node::Node, play, sim, tidy, wasm, wasm_std};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -18,7 +19,7 @@ pub(crate) struct Suite {
     pub(super) tools: &'static [Tool],
     pub(super) builds: &'static [Build],
     pub(super) schedule: Schedule,
-    /// Whether the default tier omits the suite.
+    /// Whether `--all` omits the suite.
     pub(super) release_only: bool,
     pub(super) run: fn(&Project, &Run<'_>) -> Result<()>,
 }
@@ -26,7 +27,7 @@ pub(crate) struct Suite {
 /// Determines which suites run together. An overloaded host would make clients and browsers time out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Schedule {
-    /// The suite has no timeouts. It runs at the lowest priority, and uses the CPU while the exclusive suites wait.
+    /// The suite has no timeouts. It runs at the lowest priority, and uses the CPU while the other suites wait.
     Background,
     /// The suite starts clients with a timeout of 3 s. These suites run one at a time.
     Exclusive,
@@ -34,25 +35,34 @@ pub(super) enum Schedule {
     Shared,
 }
 
-const fn suite(name: &'static str, about: &'static str, run: fn(&Project, &Run<'_>) -> Result<()>) -> Suite {
+pub(super) const fn suite(name: &'static str, about: &'static str, run: fn(&Project, &Run<'_>) -> Result<()>) -> Suite {
     Suite { name, about, tools: &[], builds: &[], schedule: Schedule::Background, release_only: false, run }
 }
 
 impl Suite {
-    const fn needs(self, tools: &'static [Tool], builds: &'static [Build]) -> Self {
+    pub(super) const fn needs(self, tools: &'static [Tool], builds: &'static [Build]) -> Self {
         Self { tools, builds, ..self }
     }
 
-    const fn runs(self, schedule: Schedule) -> Self {
+    pub(super) const fn runs(self, schedule: Schedule) -> Self {
         Self { schedule, ..self }
     }
 
     const fn release_only(self) -> Self {
         Self { release_only: true, ..self }
     }
+
+    /// Returns the tools that the suite and its builds need.
+    pub(super) fn all_tools(&self, tier: Tier) -> impl Iterator<Item = Tool> {
+        self.builds.iter().flat_map(move |build| build.tools(tier)).chain(self.tools.iter().copied())
+    }
 }
 
-const BLACK_BOX: &[Build] = &[Build::Tests, Build::Server];
+const BLACK_BOX: &[Build] = &[Build::Nextest, Build::Server];
+
+pub(super) const UNIT: Suite = suite("unit", "unit, property, golden and in-process cluster tests", unit)
+    .needs(&[], &[Build::Tests])
+    .runs(Schedule::Exclusive);
 
 /// All suites, in start order within each [`Schedule`].
 pub(super) const SUITES: &[Suite] = &[
@@ -64,7 +74,7 @@ pub(super) const SUITES: &[Suite] = &[
         .needs(&[Tool::Deny], &[]),
     // Clippy and rustdoc lock the directory of the native tests, so they wait for that build instead of delaying it.
     suite("clippy", "Clippy lints", clippy).needs(&[Tool::Clippy], &[Build::Tests]),
-    suite("sim", "simulated clusters and edges with faults, and the detection of planted bugs", simulate)
+    suite("sim", "simulated clusters and edges with faults, and the plans of earlier failures", simulate)
         .needs(&[], &[Build::Simulator]),
     suite("doc", "doctests and rustdoc warnings", doc).needs(&[], &[Build::Tests]),
     suite("page", "type checks and unit tests of the playground", page).needs(&[], &[Build::Package]),
@@ -73,11 +83,14 @@ pub(super) const SUITES: &[Suite] = &[
         .needs(&[Tool::Mdbook], &[])
         .release_only(),
     suite("determinism", "the simulator gives the same results natively and as wasm", determinism)
-        .needs(&[], &[Build::Simulator, Build::Lab]),
+        .needs(&[], &[Build::Simulator, Build::Lab])
+        .release_only(),
     suite("no_std", "core compiles without std, and the file store without a file system", no_std)
         .needs(&[], &[Build::WasmStd]),
-    suite("variants", "the features of each wasm module compile on their own", variants).needs(&[], &[Build::WasmStd]),
-    suite("unit", "unit, property and golden tests", unit).needs(&[], &[Build::Tests]).runs(Schedule::Exclusive),
+    suite("variants", "the features of each wasm module compile on their own", variants)
+        .needs(&[], &[Build::WasmStd])
+        .release_only(),
+    UNIT,
     suite("java", "the official Java clients and the mqadmin commands", |project, run| run.modules(project, JAVA))
         .needs(&[Tool::Java, Tool::Host], BLACK_BOX)
         .runs(Schedule::Exclusive),
@@ -92,11 +105,11 @@ pub(super) const SUITES: &[Suite] = &[
     })
     .needs(
         &[Tool::Java, Tool::Go, Tool::Node, Tool::Python, Tool::Chromium, Tool::Host],
-        &[Build::Tests, Build::Server, Build::Package],
+        &[Build::Nextest, Build::Server, Build::Package],
     )
     .runs(Schedule::Exclusive)
     .release_only(),
-    suite("browser", "the playground and the npm package in Chromium; the package in Firefox and WebKit", browser)
+    suite("browser", "the playground and the npm package in Chromium and other browsers", browser)
         .needs(
             &[Tool::Chromium, Tool::OtherBrowsers, Tool::Java, Tool::Host],
             &[Build::Page, Build::Server, Build::Simulator],
@@ -136,6 +149,9 @@ pub(crate) const SERVER_TESTS: &str = "binary_id(skylark-tests::server)";
 /// The files in tests/browser that belong to the `npm` suite. The other files belong to the `browser` suite.
 const NPM_TESTS: [&str; 5] = ["hosts", "npm", "outbox-sqlite", "runtimes", "up"];
 
+/// The files in tests/browser that `--all` leaves to the release tier, because they find the least per minute.
+pub(super) const LONG_FILES: &[&str] = &["apache-console", "engines", "layout", "runtimes", "scale", "slow-link"];
+
 /// Returns the suite that runs the module `name` of tests/tests.
 pub(super) fn suite_of_module(name: &str) -> &'static str {
     let suites =
@@ -168,6 +184,27 @@ impl Run<'_> {
         project.run(self.configure(&mut nextest::run(project, &format!("({filter}) & ({only}) & {tier}"))))
     }
 
+    /// Runs the selected native tests with Rust's own test runner, and continues after a binary fails.
+    pub(super) fn libtest(&self, project: &Project, is_selected: impl Fn(&TestBinary, &str) -> bool) -> Result<()> {
+        let mut results = Vec::new();
+        for binary in self.builds.test_binaries() {
+            let mut names = binary.test_names(project)?;
+            names.retain(|name| {
+                let is_named = self.only.iter().any(|text| *text == binary.package || name.contains(text));
+                let is_in_tier = self.builds.tier == Tier::Release || !name.contains("release_tier");
+                is_selected(binary, name) && is_in_tier && (self.only.is_empty() || is_named)
+            });
+            if !names.is_empty() {
+                let mut tests = binary.command(project);
+                self.configure(tests.args(["--test-threads=4", "--exact"]).args(names));
+                // The original error would repeat the name of every test.
+                results.push(project.run(&mut tests).map_err(|_| anyhow!("tests of {} failed", binary.package)));
+            }
+        }
+        ensure!(!results.is_empty(), "no test is selected; check the name, or select the suite that has the test");
+        results.into_iter().collect()
+    }
+
     /// Returns a command that runs the selected ones of the Node.js test `files`.
     pub(crate) fn node(&self, project: &Project, mut files: Vec<PathBuf>) -> Result<Command> {
         let is_selected = |name: &str| self.only.is_empty() || self.only.iter().any(|text| name.contains(text));
@@ -182,13 +219,14 @@ impl Run<'_> {
         if self.builds.tier != Tier::Release {
             node.env("SKYLARK_WWW", play::www(project));
         }
-        self.configure(&mut node).env("CHROMIUM", chromium(project)?);
+        self.configure(&mut node);
         Ok(node)
     }
 
     fn configure<'c>(&self, command: &'c mut Command) -> &'c mut Command {
         self.skip_log.attach(command);
         command.envs((self.builds.tier == Tier::Release).then_some(("SKYLARK_RELEASE", "1")));
+        command.envs(tools::chromium().map(|path| ("CHROMIUM", path)));
         command.env("SKYLARK_BIN", self.builds.server())
     }
 }
@@ -208,7 +246,7 @@ fn clippy(project: &Project, _: &Run<'_>) -> Result<()> {
 fn simulate(project: &Project, run: &Run<'_>) -> Result<()> {
     // The `changed` tier selects "seeds" unless the simulator itself changed.
     if run.only != ["seeds"] {
-        project.step("the simulator's tests", || sim::run_tests(project))?;
+        project.step("the simulator's tests", || sim::run_tests(project, run.builds.tier.has_long_tests()))?;
     }
     sim::run_seeds(project, run.builds.tier == Tier::Changed)
 }
@@ -216,14 +254,14 @@ fn simulate(project: &Project, run: &Run<'_>) -> Result<()> {
 /// Checks the doc comments, including those of private items. Cargo omits the `skylark` and `skylark-sim` binaries,
 /// because their pages would overwrite those of the libraries with the same names.
 fn doc(project: &Project, _: &Run<'_>) -> Result<()> {
-    project.run(project.cargo().args(["test", "--quiet", "--doc"]).args(nextest::PACKAGES))?;
+    project.run(project.cargo().args(["test", "--quiet", "--doc"]).args(native::PACKAGES))?;
     let mut cargo = project.cargo();
     // Select the same packages and features as `clippy`, so that cargo can reuse the checked dependencies.
     cargo.args(["doc", "--quiet", "--keep-going", "--workspace", "--exclude", "skylark-bindgen", "--all-features"]);
     project.run(cargo.args(["--no-deps", "--document-private-items"]).env("RUSTDOCFLAGS", "--deny warnings"))
 }
 
-fn page(project: &Project, _: &Run<'_>) -> Result<()> {
+pub(super) fn page(project: &Project, _: &Run<'_>) -> Result<()> {
     for script in ["check", "test"] {
         project.run(project.command("npm").args(["run", "--silent", script, "--workspace", "www"]))?;
     }
@@ -277,21 +315,25 @@ fn variants(project: &Project, _: &Run<'_>) -> Result<()> {
 }
 
 fn unit(project: &Project, run: &Run<'_>) -> Result<()> {
-    run.nextest(project, &format!("!{SERVER_TESTS}"))
+    run.libtest(project, |binary, _| !binary.is_black_box())
 }
 
 fn server(project: &Project, run: &Run<'_>) -> Result<()> {
-    run.nextest(project, &format!("{SERVER_TESTS} & !test(/^({JAVA}|{INTEROP}|{GRPC}|raft|go|outside)::/)"))
+    let others = format!("({JAVA}|{INTEROP}|{GRPC}|raft|go|outside)::");
+    let done = if run.builds.tier == Tier::Remaining { basic::SERVER_TESTS } else { &[] };
+    run.nextest(project, &format!("{SERVER_TESTS} & !test(/^({})/)", [&[others.as_str()], done].concat().join("|")))
 }
 
 fn wasm_suite(project: &Project, run: &Run<'_>) -> Result<()> {
-    project.run(&mut run.node(project, node_test_files(project, "wasm/npm/test")?)?)?;
+    if run.builds.tier != Tier::Remaining {
+        project.run(&mut run.node(project, node_test_files(project, "wasm/npm/test")?)?)?;
+    }
     if !run.only.is_empty() {
         return Ok(());
     }
     let node = Node::set_up(project)?;
     for dir in ["wasm/npm/test", "examples"] {
-        project.run(node.tool(project, "tsc").args(["--project", dir]))?;
+        project.run(node.tool(project, "typescript", "tsc").args(["--project", dir]))?;
     }
     project.run(&mut wasm::tests(project)?)
 }
@@ -306,8 +348,18 @@ fn browser(project: &Project, run: &Run<'_>) -> Result<()> {
 
 fn browser_files(project: &Project, run: &Run<'_>, suite: &str) -> Result<()> {
     let mut files = node_test_files(project, "tests/browser")?;
-    files.retain(|path| suite_of_browser_file(&path.file_prefix().unwrap_or_default().to_string_lossy()) == suite);
+    files.retain(|path| {
+        let name = path.file_prefix().unwrap_or_default().to_string_lossy();
+        suite_of_browser_file(&name) == suite && has_browser_file(run.builds.tier, &name)
+    });
     project.run(&mut run.node(project, files)?)
+}
+
+fn has_browser_file(tier: Tier, name: &str) -> bool {
+    if LONG_FILES.contains(&name) {
+        return tier.has_long_tests();
+    }
+    tier != Tier::Remaining || !(basic::NODE_FILES.contains(&name) || basic::CHROMIUM_FILES.contains(&name))
 }
 
 /// Returns the `*.test.mjs` files in `dir`, sorted.
@@ -321,13 +373,9 @@ pub(crate) fn node_test_files(project: &Project, dir: &str) -> Result<Vec<PathBu
 
 fn bench_smoke(project: &Project, run: &Run<'_>) -> Result<()> {
     let mut bench = project.command(project.target.join("debug/bench"));
-    bench.current_dir(project.root.join("tests")).env("CHROMIUM", chromium(project)?);
+    bench.current_dir(project.root.join("tests"));
     bench.args(
         "--seconds 0.2 --rounds 1 --log 0.1 --lite-topics 1000 --subscribers 50 --timers 1000 --steady 1".split(' '),
     );
     project.run(run.configure(&mut bench))
-}
-
-fn chromium(project: &Project) -> Result<String> {
-    Ok(Project::output(project.command("sh").args(["-c", tools::CHROMIUM_PROBE]))?.trim().to_owned())
 }
