@@ -80,6 +80,44 @@ fn node_that_lost_its_log_does_not_elect_a_leader_without_the_acknowledged_messa
 }
 
 #[test]
+fn node_that_lost_its_log_just_after_a_commit_waits_for_the_node_that_has_it() {
+    // This test covers guarantee DEL-6.
+    let mut group = Cluster::raft(3);
+    let leader = group.leader();
+    let (lagging, damaged) = ((leader + 1) % 3, (leader + 2) % 3);
+    let mut conn = group.node(leader).connect();
+    conn.create_topic("T", 1);
+    let mut send = || conn.send("T", 0, "", b"acknowledged").expect("response").expect("send succeeds");
+    for _ in 0..5 {
+        send();
+    }
+    wait_for_messages(&group, lagging, 5);
+    // The node records its commit index once a second, so the record will not include the next messages.
+    let dir = group.store(damaged);
+    wait_for("the commit index to be recorded", TIMEOUT, || {
+        let meta: Value = serde_json::from_slice(&fs::read(dir.join("config/replica.json")).ok()?).ok()?;
+        (meta["needsIndex"].as_u64()? >= 5).then_some(())
+    });
+    group.kill(lagging);
+    for _ in 0..30 {
+        send();
+    }
+    group.kill(damaged);
+    group.kill(leader);
+    fs::remove_dir_all(dir.join("commitlog")).expect("delete the log");
+
+    group.start(lagging);
+    group.start(damaged);
+    // The missing leader is reported after 5 s, which is several election timeouts.
+    wait_for("the old leader to be reported", TIMEOUT, || {
+        group.node(damaged).stderr().contains("a Raft peer is unreachable").then_some(())
+    });
+    group.start(leader);
+    assert_eq!(group.node(group.leader()).connect().max_offset("T", 0), 35, "the leader has every message");
+    (0..3).for_each(|id| wait_for_messages(&group, id, 35));
+}
+
+#[test]
 fn follower_that_lost_its_log_catches_up_in_an_idle_group() {
     let mut group = Cluster::raft(3);
     let leader = group.leader();
