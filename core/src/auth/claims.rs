@@ -174,7 +174,7 @@ impl Grants {
             })
         });
         if parsed.is_err() || !is_valid {
-            let names_rooms = |key| find(json, key).is_some_and(|raw| raw.starts_with('[') || raw.contains('/'));
+            let names_rooms = |key| find(json, key).is_some_and(|raw| raw.contains('/'));
             if !names_rooms("read") && !names_rooms("write") {
                 return Ok(Self { is_foreign: true, ..Self::default() });
             }

@@ -114,9 +114,9 @@ fn invalid_claims_are_refused_with_the_reason() {
         (json!({ "sub": "a\u{2}TAGS\u{1}b" }), "control characters"),
         (json!({ "sub": "a".repeat(256) }), "255 bytes"),
         (json!({ "padding": "a".repeat(13_000) }), "the limit is 16384"),
-        (json!({ "skylark": { "reed": [], "write": [] } }), "skylark claim is invalid"),
+        (json!({ "skylark": { "reed": [], "write": ["rooms/a"] } }), "skylark claim is invalid"),
         (json!({ "skylark": { "read": "rooms/a" } }), "skylark claim is invalid"),
-        (json!({ "skylark": { "read": ["rooms"] } }), "PARENT/NAME"),
+        (json!({ "skylark": { "read": ["rooms/a", "rooms"] } }), "PARENT/NAME"),
         (json!({ "skylark": { "write": ["rooms/*"] } }), "PARENT/NAME"),
         (json!({ "skylark": { "read": (0..257).map(|n| format!("r/{n}")).collect::<Vec<_>>() } }), "more than 256"),
     ] {
@@ -130,8 +130,14 @@ fn invalid_claims_are_refused_with_the_reason() {
 
 #[test]
 fn a_foreign_skylark_claim_is_accepted() {
-    for claim in [json!({ "plan": "pro" }), json!({ "read": true }), json!(["a"]), json!("pro"), json!(7), json!(true)]
-    {
+    for claim in [
+        json!({ "plan": "pro" }),
+        json!({ "read": true }),
+        json!(["a"]),
+        json!("pro"),
+        json!(7),
+        json!({ "read": ["reports"] }),
+    ] {
         let token = with_claims(&json!({ "skylark": claim }));
         assert!(verifier(SECRET, "").verify(token.as_bytes(), NOW).is_ok(), "{claim}");
     }
