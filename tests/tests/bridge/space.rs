@@ -59,7 +59,7 @@ fn pause_and_resume(center: &Cluster, broker: &Server, kind: &str) {
         let (group, status) = (groups.remove(index), run(&format!("status -n {namesrv}")));
         assert!(!status.status.success() && conn.min_offset("sales", 0) == 0, "{status:?}");
         for text in [&*json, &*String::from_utf8_lossy(&status.stdout)] {
-            assert!([&*broker.broker, group, "delete the group"].iter().all(|part| text.contains(part)), "{text}");
+            assert!([&*broker.broker, group, "skylark group delete"].iter().all(|part| text.contains(part)), "{text}");
         }
         if group == "office" {
             let end = conn.max_offset("sales", 0);

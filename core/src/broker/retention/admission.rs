@@ -222,9 +222,11 @@ impl<S: Store> Broker<S> {
             (None, Some(_)) => (
                 format!("consumer group [{group}] has not yet committed the oldest messages of topic [{topic}]"),
                 if *is_hold {
-                    format!("consume them, remove the group's attribute {HOLD_ATTRIBUTE}")
+                    format!(
+                        "consume them, remove the hold (`skylark group update '{group}' --attribute {HOLD_ATTRIBUTE}=`)"
+                    )
                 } else {
-                    "consume them, delete the group".into()
+                    format!("consume them, delete the group (`skylark group delete '{group}'`)")
                 },
             ),
             (_, None) => (
@@ -234,6 +236,6 @@ impl<S: Store> Broker<S> {
                 "wait for its delivery".into(),
             ),
         };
-        format!("{what}: {cause}; {release}, {add_space}, or set whenLogFull=dropOldest")
+        format!("{what}: {cause}; {release}, {add_space}, or set whenLogFull=dropOldest to discard them")
     }
 }
