@@ -148,6 +148,9 @@ fn is_literal<T: Schema>(Property { key, value, .. }: &Property) -> bool {
     if is_path(key) && T::has_key(key) {
         // Only quotes show where a path ends.
         !value.starts_with(QUOTES.map(|(open, _)| open))
+    } else if key == "tokenRole" && value.contains(char::is_whitespace) {
+        // A user name has no spaces, but the server checks this one only after it has read all settings.
+        false
     } else if let Some(setting) = find(T::SETTINGS, key) {
         setting.secret || (setting.set)(&mut T::defaults(), value).is_ok()
     } else {
@@ -329,6 +332,7 @@ mod tests {
             assert_eq!(parse_valid(line.as_bytes()), [("brokerName".into(), "a".into())], "{line}");
         }
         assert_eq!(parse_valid(b"storePathRootDir=\"/my data\" # SSD")[0].1, "/my data");
+        assert_eq!(parse_valid(b"tokenRole=web # pages")[0].1, "web");
         assert_eq!(parse_bytes::<BrokerSchema>(b"diskMaxUsedSpaceRatio=98 # high").settings[0].value, "95");
         assert!(parse_bytes::<BrokerSchema>(b"ACLENABLE=true # on").errors[0].contains("ACL 1.0"));
     }
