@@ -56,7 +56,7 @@ fn install_commands(has_target: impl Fn(&str) -> bool, has_program: impl Fn(&str
     for arch in ARCHITECTURES {
         if !has_program(&c_compiler(arch)) {
             packages.push(match arch {
-                ARCH => "musl-tools",
+                _ if arch == ARCH => "musl-tools",
                 "aarch64" => "gcc-aarch64-linux-gnu libc6-dev-arm64-cross",
                 _ => "gcc-x86-64-linux-gnu libc6-dev-amd64-cross",
             });

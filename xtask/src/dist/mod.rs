@@ -114,11 +114,11 @@ impl Release<'_> {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 
     #[test]
-    #[cfg(target_os = "linux")]
     fn archive_has_one_directory_and_a_checksum() {
         let dir = std::env::temp_dir().join(format!("xtask-dist-{}", std::process::id()));
         let project = Project::at(&dir);
