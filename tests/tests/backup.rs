@@ -1,10 +1,13 @@
 //! Tests the backup guide, the backup of a running Raft group, and the bootstrap of a new group from a store with Raft entries.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 use skylark_tests::{Cluster, Connection, Options, Server, TempDir, binary, wait_for};
 
@@ -86,6 +89,32 @@ fn commands_of_the_guide_restore_messages_and_users() {
     let restored = start("restored", "");
     assert!(run(&restored, "consume orders --from earliest --count 1").contains("apple"));
     assert!(run(&restored, "user list").contains("app"));
+}
+
+#[test]
+fn interrupted_import_can_be_repeated() {
+    let dir = TempDir::new();
+    let (archive, copy) = (dir.join("backup"), dir.join("copy"));
+    let server = Server::start(&dir, &Options::default());
+    server.create_topic("T", 1);
+    send(&mut server.connect(), 0);
+    assert!(server.stop().success());
+    skylark(&["store", "export", "--dir"], &[&dir.join("store"), &archive]);
+
+    let mut command = Command::new(binary());
+    command.args(["store", "import", "/dev/stdin", "--dir"]).arg(&copy);
+    let mut import = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("run skylark");
+    let (mut input, bytes) = (import.stdin.take().expect("stdin"), fs::read(&archive).expect("read the archive"));
+    let (head, tail) = bytes.split_at(bytes.len() - 1);
+    input.write_all(head).expect("write the archive");
+    wait_for("the import to write files", TIMEOUT, || dir.join("copy.import/commitlog").exists().then_some(()));
+    kill(Pid::from_raw(import.id() as i32), Signal::SIGINT).expect("interrupt the import");
+    let mut errors = BufReader::new(import.stderr.take().expect("stderr")).lines().map_while(Result::ok);
+    assert!(errors.any(|line| line.contains("the import")));
+    // The import may have stopped reading already.
+    drop(input.write_all(tail));
+    assert!(!import.wait().expect("wait for the import").success());
+    assert!(skylark(&["store", "import", "--dir"], &[&copy, &archive]).contains("imported 1 message"));
 }
 
 #[test]

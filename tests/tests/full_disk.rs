@@ -54,6 +54,9 @@ fn export_and_import_stay_below_the_disk_limit() {
     assert_refused("store export --online --dir data backup");
     assert!(run("store export --online --dir data ../backup").status.success());
     assert_refused("store import --dir copy ../backup");
+    fs::create_dir(disk.path().join("home")).expect("create a directory");
+    assert_refused("store import --dir home/copy ../backup");
+    assert!(String::from_utf8_lossy(&run("store import --dir . ../backup").stderr).contains("is a mount point"));
     set_limit("85");
     assert!(run("store export --online --dir data backup").status.success());
     fs::remove_file(disk.path().join("backup")).expect("remove the archive");

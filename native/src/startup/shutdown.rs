@@ -15,7 +15,7 @@ use crate::terminal::CommandError;
 /// Waits for a second shutdown signal, which forces an exit. Signals during the first 500 ms are ignored, because one
 /// Ctrl-C can arrive twice: a terminal or `timeout` signals the whole process group, and a parent process may also
 /// forward the signal.
-pub(super) async fn wait_for_forced_stop() -> Result<(), CommandError> {
+pub(crate) async fn wait_for_forced_stop() -> Result<(), CommandError> {
     tokio::time::sleep(Duration::from_millis(500)).await;
     wait_for_stop().await
 }

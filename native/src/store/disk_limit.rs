@@ -3,6 +3,7 @@
 //! That level depends on the broker's settings, so the broker records it in its store. A store without the record has
 //! the default level.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
 use std::io;
@@ -65,21 +66,23 @@ impl DiskGuard {
         Self::new(&existing_parent(archive), Some(store))
     }
 
-    /// Protects the stores around `store`. If there is none, the default limit applies to the new store.
+    /// Protects the stores around `store`. If there is none, the import must not take the disk past the default limit.
     pub fn for_import(store: &Path) -> Self {
         let dir = existing_parent(store);
         let mut guard = Self::new(&dir, None);
         if guard.limits.is_empty() {
             guard.add(store, dir);
+            guard.limits.retain(|limit| !limit.threshold.was_exceeded);
         }
         guard
     }
 
-    /// Finds the stores that contain `dir` or that are directly in it.
+    /// Finds the stores that contain `dir`, that are directly in it, or that a broker has open.
     fn new(dir: &Path, source: Option<&Path>) -> Self {
         let mut guard = Self::default();
         let children = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        for store in source.into_iter().chain(dir.ancestors()).map(Path::to_owned).chain(children) {
+        for store in source.into_iter().chain(dir.ancestors()).map(Path::to_owned).chain(children).chain(open_stores())
+        {
             let mut measured = ["commitlog", "consumequeue"].into_iter().map(|name| store.join(name));
             if let Some(shared) = measured.find(|measured| is_same_disk(measured, dir)) {
                 guard.add(&store, shared);
@@ -134,6 +137,17 @@ impl Threshold {
     }
 }
 
+/// Returns the stores whose log a process has mapped. Only Linux lists them, and only to root and the process's user.
+fn open_stores() -> BTreeSet<PathBuf> {
+    let mut stores = BTreeSet::new();
+    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        let maps = fs::read_to_string(process.path().join("maps")).unwrap_or_default();
+        let paths = maps.lines().filter_map(|line| line.get(line.find('/')?..line.rfind("/commitlog/")?));
+        stores.extend(paths.map(PathBuf::from));
+    }
+    stores
+}
+
 /// Returns the closest existing directory above `path`, without symbolic links.
 fn existing_parent(path: &Path) -> PathBuf {
     let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path)).unwrap_or_default();
@@ -167,7 +181,8 @@ impl fmt::Display for LimitExceeded {
             f,
             "not enough disk space: the disk of {} would be close to or above {}% full, where its broker deletes unread \
              messages or refuses new ones (diskSpaceCleanForciblyRatio, diskSpaceWarningLevelRatio); write to another \
-             disk, or free {} MiB. If no broker is running on this disk, you can pass --force and free the space afterward",
+             disk, or free {} MiB. If no broker is running on this disk, pass --force (without --online) and free \
+             the space afterward",
             self.store.display(),
             self.percent,
             self.missing.div_ceil(MIB)

@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
@@ -11,7 +12,7 @@ use skylark_core::record::DelayLevels;
 
 use crate::cli::args::paths;
 use crate::cli::{CommandError, escape, pluralize};
-use crate::startup::shutdown::ShutdownSignal;
+use crate::startup::shutdown::{ShutdownSignal, wait_for_forced_stop};
 use crate::store::archive::{Exported, Imported, TransferError, export, export_online, import, sync_parent_dir};
 use crate::store::disk_limit::DiskGuard;
 use crate::store::verify::{VerifyReport, verify};
@@ -89,6 +90,8 @@ impl StoreCommand {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         if let Command::Export { file, .. } = &self.command {
             tokio::spawn(remove_on_signal(ShutdownSignal::install()?, partial_path(file)));
+        } else if let Command::Import { .. } = &self.command {
+            tokio::spawn(cancel_import_on_signal(ShutdownSignal::install()?));
         }
         let work = || match self.command {
             Command::Export { store_dir, delay, online, force, file } => {
@@ -111,6 +114,29 @@ async fn remove_on_signal(mut signal: ShutdownSignal, partial: PathBuf) {
     let _ = fs::remove_file(partial);
     eprint_line!("skylark: the export was interrupted");
     std::process::exit(1);
+}
+
+static IS_IMPORT_CANCELED: AtomicBool = AtomicBool::new(false);
+
+/// Makes the import's next read fail after a signal, so that the import removes its staging directory.
+async fn cancel_import_on_signal(mut signal: ShutdownSignal) {
+    signal.wait().await;
+    IS_IMPORT_CANCELED.store(true, Ordering::Relaxed);
+    eprint_line!("stopping the import; press Ctrl-C again to exit without removing its files");
+    if wait_for_forced_stop().await.is_ok() {
+        std::process::exit(1);
+    }
+}
+
+struct CancelableFile(File);
+
+impl io::Read for CancelableFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if IS_IMPORT_CANCELED.load(Ordering::Relaxed) {
+            return Err(io::Error::other("the import was interrupted"));
+        }
+        self.0.read(buffer)
+    }
 }
 
 /// Returns the name that an archive has until it is complete.
@@ -204,7 +230,7 @@ fn open_for_export(
 }
 
 fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path, guard: DiskGuard) -> Result<(), CommandError> {
-    let mut file = File::open(path).map_err(|error| match error.kind() {
+    let mut file = File::open(path).map(CancelableFile).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => CommandError::Usage(format!("file not found: {}", path.display())),
         _ => CommandError::Failed(format!("cannot read {}: {error}", path.display())),
     })?;

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -51,6 +52,8 @@ pub enum TransferError {
     Archive(ArchiveError),
     /// The target directory is not empty.
     NotEmpty(PathBuf),
+    /// The target directory is a mount point, which a rename cannot replace.
+    MountPoint(PathBuf),
     /// The archive has this unsupported segment size, in bytes.
     Segment(u64),
     /// An I/O error on the archive file.
@@ -74,6 +77,11 @@ impl fmt::Display for TransferError {
         match self {
             Self::Open(error) => error.fmt(f),
             Self::Archive(error) => write!(f, "the file {error}"),
+            Self::MountPoint(path) => write!(
+                f,
+                "{} is a mount point, which an import cannot replace; pass a new directory inside it to --dir",
+                path.display()
+            ),
             Self::NotEmpty(path) => {
                 write!(
                     f,
@@ -334,6 +342,10 @@ pub fn import(
     // Remove any trailing slash, which would put the staging directory inside `dir`. Resolve symlinks, because a
     // directory cannot be renamed over one.
     let dir: &Path = &fs::canonicalize(dir).unwrap_or_else(|_| dir.components().collect());
+    let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
+    if device(dir).is_some_and(|own| dir.parent().and_then(device) != Some(own)) {
+        return Err(TransferError::MountPoint(dir.to_owned()));
+    }
     let mut staging = dir.as_os_str().to_owned();
     staging.push(".import");
     let staging = PathBuf::from(staging);
