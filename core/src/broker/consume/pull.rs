@@ -22,7 +22,7 @@ use crate::broker::produce::types::unavailable;
 use crate::broker::tables::subscription_groups::check_group_name;
 use crate::broker::tables::topics::{READ, RETRY};
 use crate::broker::{Broker, HandlerResult};
-use crate::ids::Call;
+use crate::ids::{Call, LogPos};
 use crate::planted::{Bug, planted};
 use crate::record::Record;
 use crate::store::consume_queue::OffsetRange;
@@ -317,7 +317,7 @@ impl<S: Store> Broker<S> {
         } else if max == 0 {
             let code = if offset == 0 { Code::PULL_NOT_FOUND } else { Code::PULL_OFFSET_MOVED };
             (code, "NO_MESSAGE_IN_QUEUE", 0, Vec::new())
-        } else if (0..min as i64).contains(&offset) && self.defers_gap_to_master(&pull.group) {
+        } else if (0..min as i64).contains(&offset) && self.defers_gap_to_master(&pull.group, self.log.start()) {
             (Code::PULL_RETRY_IMMEDIATELY, "OFFSET_TOO_SMALL", offset as u64, Vec::new())
         } else if offset < min as i64 {
             (Code::PULL_OFFSET_MOVED, "OFFSET_TOO_SMALL", min, Vec::new())
@@ -335,7 +335,13 @@ impl<S: Store> Broker<S> {
                 self.log.record_corruption(core::mem::take(&mut batch.corrupt));
             }
             match batch {
-                Ok(PullBatch { is_gap: true, next, .. }) => {
+                // Until the deletion has completed, a slave does not know whether its master has kept more.
+                Ok(PullBatch { deleted_end: Some(_), .. })
+                    if self.defers_gap_to_master(&pull.group, self.log.end()) =>
+                {
+                    (Code::PULL_RETRY_IMMEDIATELY, "OFFSET_TOO_SMALL", from, Vec::new())
+                }
+                Ok(PullBatch { deleted_end: Some(next), .. } | PullBatch { is_gap: true, next, .. }) => {
                     (Code::PULL_OFFSET_MOVED, "OFFSET_TOO_SMALL", next, Vec::new())
                 }
                 // The SQL92 filter rejected everything up to the end of the queue, so suspend the pull at the end.
@@ -396,9 +402,9 @@ impl<S: Store> Broker<S> {
     /// Returns whether a pull below this slave's minimum offset must go to the master, whose log may start earlier.
     ///
     /// Readers and tools get the gap instead, because they commit no offset and may be unable to switch brokers.
-    fn defers_gap_to_master(&self, group: &str) -> bool {
+    fn defers_gap_to_master(&self, group: &str, log_start: LogPos) -> bool {
         self.is_slave()
-            && self.replication.master.as_ref().is_some_and(|master| master.log_start < self.log.start())
+            && self.replication.master.as_ref().is_some_and(|master| master.log_start < log_start)
             && group != READER_GROUP
             && group != TOOLS_GROUP
     }

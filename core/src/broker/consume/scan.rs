@@ -42,12 +42,15 @@ pub(crate) struct PullBatch<L> {
     pub corrupt: Vec<CorruptRange>,
     /// Whether the scan found no message because those before `next` are no longer served.
     pub is_gap: bool,
+    /// The offset after the deleted records that precede `slices`. The store deletes segments before the broker raises
+    /// the queues' minimum offsets.
+    pub deleted_end: Option<QueueOffset>,
 }
 
 impl<L> PullBatch<L> {
     /// Returns a batch without messages that continues at `next`.
     pub fn empty(next: QueueOffset) -> Self {
-        Self { slices: Vec::new(), next, corrupt: Vec::new(), is_gap: false }
+        Self { slices: Vec::new(), next, corrupt: Vec::new(), is_gap: false, deleted_end: None }
     }
 }
 
@@ -114,11 +117,12 @@ impl<S: Store> Broker<S> {
                             work += cost;
                         }
                         ReadResult::Missing(missing) if batch.next == from => return Err(missing),
-                        ReadResult::Missing(_) => return Ok(batch),
+                        ReadResult::Trimmed if batch.slices.is_empty() => batch.deleted_end = Some(batch.next + 1),
+                        ReadResult::Missing(_) | ReadResult::Trimmed => return Ok(batch),
                         // Skip a corrupt record and report its range. The next match arm silently skips a record that
-                        // retention has deleted or that does not match its entry.
+                        // does not match its entry.
                         ReadResult::Corrupt => batch.corrupt.push(CorruptRange { at: unit.at, len: unit.size.into() }),
-                        ReadResult::Ready(_) | ReadResult::Trimmed => {}
+                        ReadResult::Ready(_) => {}
                     }
                 }
                 batch.next += 1;
