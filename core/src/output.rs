@@ -139,7 +139,7 @@ pub enum ServerEvent {
     RaftLogIncomplete {
         /// The index of the last local entry.
         last: u64,
-        /// The index of the entry that the node must get back.
+        /// The index that the log must at least reach again.
         required: u64,
     },
     /// This node or one of its peers cannot participate in the Raft group.

@@ -211,7 +211,8 @@ impl<S: Store> Broker<S> {
         let is_writer =
             if config.raft.enabled { saved.replica.is_none() && recovered.end > log_start } else { is_writer };
         #[cfg(feature = "raft")]
-        let node = config.raft.enabled.then(|| RaftNode::new(&config, saved.replica, seed, now.mono));
+        let node =
+            config.raft.enabled.then(|| RaftNode::new(&config, saved.replica, &recovered.report, seed, now.mono));
         let mut broker = Self {
             defaults: MessageDefaults {
                 default_properties: properties::encode([

@@ -181,7 +181,8 @@ impl<'a> TableMessage<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStatus {
     /// Whether the node has yet to join the Raft group, for example because it started with an empty store. Such a node
-    /// is requesting the status of its peers.
+    /// is requesting the status of its peers. A member that has lost log entries also sets this to request their status,
+    /// but its `members` are not empty.
     pub is_new: bool,
     /// Whether the node's log contains messages.
     pub has_log: bool,

@@ -7,6 +7,7 @@
 //! consumequeue/deleted.ends                     the last entry of each queue whose files were freed
 //! index/<17 digits>                             key index; full length, sparse, rebuilt if missing
 //! skylark/disk-limit                            the broker's disk usage limit, for exports and imports
+//! skylark/flushed                               how far a Raft node has flushed its log
 //! skylark/index                                 how far the key index is valid
 //! skylark/light/<20 digits>                     the light index; rebuilt if missing
 //! skylark/reserve                               space that the store frees when the disk is full
@@ -34,6 +35,7 @@ mod dir;
 pub mod disk_limit;
 #[cfg(all(test, feature = "server"))]
 pub(crate) mod faulty;
+mod flush_mark;
 pub mod fs;
 mod index;
 mod light;
@@ -80,6 +82,7 @@ use skylark_core::time::Unix;
 
 pub use dir::OpenError;
 use dir::{StoreDir, io as io_error};
+use flush_mark::FlushMark;
 use fs::{File, FileSystem};
 #[cfg(feature = "server")]
 pub use namesrv::NamesrvStore;
@@ -131,6 +134,8 @@ pub struct FileStore<F: FileSystem>(Arc<Shared<F>>);
 #[derive(Debug)]
 struct Shared<F: FileSystem> {
     log: segments::Segments<F>,
+    /// Only a Raft node has a flush mark.
+    mark: Option<FlushMark<F>>,
     units: Mutex<consume_queue::ConsumeQueueFiles<F>>,
     index: Mutex<index::KeyIndex<F>>,
     light: Mutex<light::LightFiles<F>>,
@@ -161,8 +166,10 @@ pub fn open<F: FileSystem>(
         .map_err(io_error("open the log in", &log_dir))?;
     // A Raft node must not claim entries that it has lost. Without the checkpoint, recovery finds the real end of the
     // log and rebuilds the queues, and the node then fetches the missing entries from the leader.
-    let checkpoint =
-        checkpoint.filter(|bytes| options.raft != Some(true) || !ends_before_checkpoint(&log, segment, bytes));
+    let is_raft_node = options.raft == Some(true);
+    let is_short =
+        is_raft_node && checkpoint.as_ref().is_some_and(|bytes| ends_before_checkpoint(&log, segment, bytes));
+    let checkpoint = checkpoint.filter(|_| !is_short);
     let queue_dir = dir.join("consumequeue");
     let mut units = consume_queue::ConsumeQueueFiles::new(files.clone(), queue_dir.clone(), dir.join("skylark/sums"))
         .after_crash(!store_dir.clean);
@@ -205,6 +212,9 @@ pub fn open<F: FileSystem>(
     let index = index::KeyIndex::new(files.clone(), dir.to_owned(), layout, info);
     light.flush().map_err(io_error("flush the light index in", &light_dir))?;
     persist_recovery(files, dir, &mut log, &mut units, &mut recovered, (checkpoint, index_flushed_at))?;
+    recovered.report.has_lost_tail = is_short;
+    let mark = if is_raft_node { FlushMark::open(files, dir, &mut recovered) } else { Ok(None) };
+    let mark = mark.map_err(io_error("update", &dir.join(flush_mark::NAME)))?;
     let corrupt = recovered.report.corrupt.iter().map(|d| d.at.0..d.at.0 + d.len).collect();
     log.on_recovered(recovered.end, recovered.report.scanned_from, corrupt);
     // Open the store even if the disk is full, so that existing messages can be read.
@@ -219,6 +229,7 @@ pub fn open<F: FileSystem>(
     }
     let shared = Arc::new(Shared {
         log,
+        mark,
         units: Mutex::new(units),
         index: Mutex::new(index),
         light: Mutex::new(light),
@@ -418,15 +429,15 @@ impl<F: FileSystem> FileStore<F> {
         let shared = &*self.0;
         match request {
             StoreRequest::Write { at, mut bytes, flushed } => {
-                let result = shared.unless_failed(|s| s.log.write(at, &mut bytes, flushed)).map(|()| Some(bytes));
+                let result = shared.unless_failed(|s| s.write_log(at, &mut bytes, flushed)).map(|()| Some(bytes));
                 StoreCompletion::Stored { kind: StoreRequestKind::Write(at), result: shared.fail_on_error(result) }
             }
             StoreRequest::Flush => {
-                let result = shared.unless_failed(|s| s.log.flush()).map(|()| None);
+                let result = shared.unless_failed(Shared::flush_log).map(|()| None);
                 StoreCompletion::Stored { kind: StoreRequestKind::Flush, result: shared.fail_on_error(result) }
             }
             StoreRequest::Truncate { from, to } => {
-                let result = shared.unless_failed(|s| s.log.truncate(from, to)).map(|()| None);
+                let result = shared.unless_failed(|s| s.truncate_log(from, to)).map(|()| None);
                 StoreCompletion::Stored { kind: StoreRequestKind::Truncate, result: shared.fail_on_error(result) }
             }
             StoreRequest::Repair { at, bytes } => {
@@ -536,6 +547,28 @@ impl<F: FileSystem> Shared<F> {
             ));
         }
         action(self).map_err(|e| store_error(&e))
+    }
+
+    fn write_log(&self, at: LogPos, batch: &mut Vec<u8>, flushed: LogPos) -> io::Result<()> {
+        self.log.write(at, batch, flushed)?;
+        if let Some(mark) = &self.mark {
+            mark.on_written(at, batch);
+        }
+        Ok(())
+    }
+
+    fn flush_log(&self) -> io::Result<()> {
+        match &self.mark {
+            Some(mark) => mark.flush(|| self.log.flush()),
+            None => self.log.flush(),
+        }
+    }
+
+    fn truncate_log(&self, from: LogPos, to: LogPos) -> io::Result<()> {
+        if let Some(mark) = &self.mark {
+            mark.truncate(to)?;
+        }
+        self.log.truncate(from, to)
     }
 
     fn preallocate(&self, end: LogPos) -> Result<(), StoreError> {

@@ -11,8 +11,8 @@ use skylark_core::output::Resync;
 
 use super::dir::OpenError;
 use super::fs::{self, File as _, FileSystem, ignore_not_found};
-use super::io_error;
 use super::segments::{parse_base, segment_name};
+use super::{flush_mark, io_error};
 
 /// Files that are derived from the log and become invalid when it is truncated.
 const DERIVED_FILES: [&str; 4] = ["checkpoint", "checkpoint.bak", "skylark/index", "timerwheel"];
@@ -43,6 +43,11 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
         if quarantine.is_none() && data.is_some_and(|(_, end)| base + end > new_end) {
             quarantine = Some(create_quarantine_dir(files, dir)?);
         }
+    }
+    // The mark must not outlive the data, or a Raft node would conclude that its disk has lost that data.
+    if fs::list(files, &dir.join("skylark"))?.iter().any(|entry| Path::new(flush_mark::NAME).ends_with(&entry.name)) {
+        files.remove(&dir.join(flush_mark::NAME))?;
+        files.sync_dir(&dir.join("skylark"))?;
     }
     for name in DERIVED_FILES {
         ignore_not_found(files.remove(&dir.join(name)))?;

@@ -137,6 +137,8 @@ pub struct RecoveryReport {
     pub rebuilt: bool,
     /// Whether a torn record was truncated from the end of the log.
     pub torn: bool,
+    /// Whether the backend of a Raft node knows that the log was once flushed beyond its current end.
+    pub has_lost_tail: bool,
     /// The corrupt ranges of the flushed log (STO-3), in log order, including those that were detected before this
     /// recovery.
     pub corrupt: Vec<CorruptRange>,

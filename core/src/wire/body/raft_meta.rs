@@ -23,6 +23,9 @@ pub struct RaftMeta {
     /// The term and index of a Raft entry that this node may have lost. Until the node has the entry again, it votes
     /// only for candidates that have it.
     pub min_vote_entry: (u64, u64),
+    /// Whether the node may have lost entries after `min_vote_entry`. It casts no vote until its peers have told it how
+    /// far the log may have reached.
+    pub has_lost_log: bool,
     /// Whether the node has skipped log entries, and still needs a snapshot of the tables (such as topics and consumer
     /// offsets). Until it has one, the node cannot become leader.
     pub lacks_tables: bool,
@@ -105,6 +108,7 @@ members!(RaftMeta, Self::default(), {
     vote = "vote",
     min_vote_entry.0 = "needsTerm",
     min_vote_entry.1 = "needsIndex",
+    has_lost_log = "lostLog",
     lacks_tables = "lacksTables",
     members = "members",
     empty_queues = "emptied",
@@ -163,6 +167,7 @@ mod tests {
             term: 7,
             vote: 2,
             min_vote_entry: (6, 900),
+            has_lost_log: true,
             lacks_tables: true,
             members,
             empty_queues,

@@ -65,7 +65,11 @@ pub fn export_online(
     let records = if saved.raft.is_some() { tail.entries } else { tail.all };
     let checkpointed = recovered.queues.topic_key(RAFT_TOPIC).map_or(0, |key| recovered.queues.next_offset(key, 0));
     let last_entry = records.last_entry.max(checkpointed);
-    if saved.raft.as_ref().is_some_and(|meta| meta.lacks_tables || last_entry < meta.min_vote_entry.1) {
+    if saved
+        .raft
+        .as_ref()
+        .is_some_and(|meta| meta.lacks_tables || meta.has_lost_log || last_entry < meta.min_vote_entry.1)
+    {
         return Err(TransferError::Lagging);
     }
     let header = Header { segment, first: recovered.first, end: records.end, light: recovered.light.is_used() };

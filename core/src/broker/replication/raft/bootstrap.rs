@@ -54,6 +54,7 @@ impl<S: Store> RaftContext<'_, S> {
             Ok(found) => found,
             Err(missing) => return self.node.missing.push(missing),
         };
+        self.check_log(newest);
         if !self.close_inherited_log(entries.end(), newest.0) {
             return;
         }
@@ -74,12 +75,13 @@ impl<S: Store> RaftContext<'_, S> {
             node.meta.min_vote_entry = newest;
             writer.mark_changed(Table::Replica);
         }
+        // A truncation erases the evidence of lost entries, so it must follow the save.
+        if writer.saved_version(Table::Replica) < writer.version(Table::Replica) {
+            return;
+        }
         let end = entries.end();
         if end < self.log.end() {
             self.log.truncate(end);
-            return;
-        }
-        if writer.saved_version(Table::Replica) < writer.version(Table::Replica) {
             return;
         }
         node.committed = entries.end_of(entries.commit_index);
@@ -165,13 +167,19 @@ impl<S: Store> RaftContext<'_, S> {
         }
     }
 
-    /// Sends this node's status to all peers while bootstrapping, or requests the next log chunk while catching up.
+    /// Requests the status of all peers while bootstrapping or after a loss of log entries. Requests the next log chunk
+    /// while catching up.
     pub(super) fn probe_peers(&mut self) {
         let (now, has_log) = (self.now.mono, self.has_log());
         let node = &mut *self.node;
         let frames = match &mut node.state {
             NodeState::Bootstrapping(_) => {
                 let frame = node.encode_frame(RaftPayload::Status(node.status(node.id, has_log, false)));
+                node.peers.0.keys().map(|id| (*id, frame.clone())).collect()
+            }
+            NodeState::Running(_) if node.meta.has_lost_log => {
+                let request = NodeStatus { is_new: true, ..node.status(node.id, true, false) };
+                let frame = node.encode_frame(RaftPayload::Status(request));
                 node.peers.0.keys().map(|id| (*id, frame.clone())).collect()
             }
             NodeState::CatchingUp(catch_up) if catch_up.last_received_at.plus_ms(CATCH_UP_TIMEOUT_MS) <= now => {
@@ -191,7 +199,7 @@ impl<S: Store> RaftContext<'_, S> {
 
     /// Handles a status message from a peer. If the peer is bootstrapping, responds with this node's status. If this
     /// node is bootstrapping, completes the bootstrap once enough peers have reported.
-    pub(super) fn on_peer_status(&mut self, from: u64, status: NodeStatus) {
+    pub(super) fn on_peer_status(&mut self, from: u64, mut status: NodeStatus) {
         let has_log = self.has_log();
         let node = &mut *self.node;
         if status.is_new {
@@ -212,6 +220,10 @@ impl<S: Store> RaftContext<'_, S> {
         } else if node.matched(from).is_some_and(|matched| status.last_entry.1 < matched) {
             // The peer has lost entries that it had acknowledged.
             node.reset_peer_progress(from);
+        }
+        status.is_new &= status.members.is_empty();
+        if node.meta.has_lost_log {
+            return self.learn_lost_entries(from, status);
         }
         let (NodeState::Bootstrapping(statuses), config) = (&mut node.state, &self.config.raft) else { return };
         statuses.insert(from, status);

@@ -53,7 +53,7 @@ impl<S: Store> RaftContext<'_, S> {
         }
         let meta_version = self.required_meta_version();
         let node = &mut *self.node;
-        let ReadyOutcome { flush_to, members_changed, changes, confirmed } = node.advance(meta_version);
+        let ReadyOutcome { flush_to, members_changed, changes, confirmed } = node.advance(meta_version, changed);
         // Each peer in `confirmed` was waiting for a quorum to confirm this node as leader, and the quorum has now done
         // so. Respond to these peers only if this node is still the leader.
         let is_leader = node.is_leader();

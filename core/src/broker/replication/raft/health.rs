@@ -116,6 +116,9 @@ impl<S: Store> Broker<S> {
             NodeState::Halted => Some("this node has stopped participating in its Raft group; see the broker's log"),
             NodeState::Bootstrapping(_) => Some("this node is waiting for its peers in order to join the Raft group"),
             NodeState::CatchingUp(_) => Some("this node is catching up with the Raft leader"),
+            _ if node.meta.has_lost_log => Some(
+                "this node has lost part of its log, and waits for a Raft leader or for all other nodes; start them",
+            ),
             _ if node.leader().is_none() => Some("this node knows of no Raft leader"),
             _ if node.is_leader() && node.meta.lacks_tables => {
                 Some("this node is waiting for a peer that has the tables")

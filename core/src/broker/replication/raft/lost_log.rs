@@ -1,9 +1,11 @@
-//! Detects that a node has lost committed entries, for example because its log files were deleted or zeroed.
+//! Keeps a node that has lost log entries from electing a leader that lacks them (DEL-6).
 //!
-//! About once a second, a node copies the term and index of its latest committed entry to `replica.json`, as
-//! `min_vote_entry`. If the node later restarts with a shorter log, it neither starts an election nor votes for a
-//! candidate that lacks that entry. This never blocks a valid leader, because every valid leader has all committed
-//! entries. The loss of entries that were committed within the last second goes undetected.
+//! A node has lost entries if its store reports a lost tail, or if its log ends before `min_vote_entry`, to which the
+//! node copies its latest committed entry about once a second. Neither tells which entries the node has acknowledged.
+//! Like an empty node, it therefore votes only after it has learned the last entry of a confirmed leader, or of every
+//! other node. It still knows its term and its vote, so it can follow a leader in the meantime.
+
+use alloc::collections::BTreeMap;
 
 use super::context::RaftContext;
 use super::storage::RaftStorage;
@@ -11,12 +13,55 @@ use crate::output::{Output, ServerEvent};
 use crate::store::table_writer::Version;
 use crate::store::{Store, Table};
 use crate::time::Instant;
-use crate::wire::raft_frame::RaftPayload;
+use crate::wire::raft_frame::{NodeStatus, RaftPayload};
 
 /// Minimum interval between two writes of the commit index to `replica.json`, in ms.
 const RECORD_INTERVAL_MS: u64 = 1000;
 
+/// The check for lost entries, which runs once after each restart.
+pub enum LogCheck {
+    Pending {
+        has_lost_tail: bool,
+    },
+    /// Holds the status of each peer that has responded, while the node does not know what it has lost.
+    Done(BTreeMap<u64, NodeStatus>),
+}
+
 impl<S: Store> RaftContext<'_, S> {
+    /// Checks for lost entries. `newest` is the term and index of the last entry in the recovered log.
+    pub(super) fn check_log(&mut self, newest: (u64, u64)) {
+        let node = &mut *self.node;
+        let LogCheck::Pending { has_lost_tail } = node.log_check else { return };
+        node.log_check = LogCheck::Done(BTreeMap::new());
+        // A node that is joining or catching up has a minimum entry that it has never stored.
+        let lacks_entries = newest < node.meta.min_vote_entry && !node.meta.lacks_tables;
+        let end = self.log.end();
+        let is_end_corrupt =
+            self.log.corrupt_ranges().last().is_some_and(|corrupt| corrupt.end() == end) && self.log.visible() < end;
+        if (has_lost_tail || lacks_entries || is_end_corrupt) && !node.is_new() && !node.peers.0.is_empty() {
+            node.meta.has_lost_log = true;
+            self.writer.mark_changed(Table::Replica);
+        }
+    }
+
+    /// Collects the status of a peer. Lets this node vote again once the responses cover every entry that it may have
+    /// helped to commit.
+    pub(super) fn learn_lost_entries(&mut self, from: u64, status: NodeStatus) {
+        let node = &mut *self.node;
+        let LogCheck::Done(statuses) = &mut node.log_check else { return };
+        let from_leader = status.is_leader.then_some(status.last_entry);
+        statuses.insert(from, status);
+        // The lost entries may have added members that this node does not know.
+        let from_all = statuses.values().max_by_key(|status| status.last_entry).filter(|newest| {
+            let mut members = newest.members.iter().chain(&node.meta.members);
+            members.all(|member| member.id == node.id || statuses.contains_key(&member.id))
+        });
+        if let Some(entry) = from_leader.or(from_all.map(|newest| newest.last_entry)) {
+            (node.meta.min_vote_entry, node.meta.has_lost_log) = (entry.max(node.meta.min_vote_entry), false);
+            self.writer.mark_changed(Table::Replica);
+        }
+    }
+
     /// Schedules a write of the latest committed entry to `replica.json`, if one is due.
     pub(super) fn record_commit(&mut self, now: Instant) {
         let (writer, node) = (&mut *self.writer, &mut *self.node);
@@ -44,8 +89,9 @@ impl<S: Store> RaftContext<'_, S> {
     pub(super) fn report_missing_entries(&mut self) {
         let node = &*self.node;
         let (last, required) = (node.entries().map(RaftStorage::last_term_index), node.meta.min_vote_entry);
-        if let Some((_, last)) = last.filter(|last| *last < required) {
-            self.out.push_back(Output::Event(ServerEvent::RaftLogIncomplete { last, required: required.1 }));
+        if let Some((_, last)) = last.filter(|last| *last < required || node.meta.has_lost_log) {
+            self.out
+                .push_back(Output::Event(ServerEvent::RaftLogIncomplete { last, required: required.1.max(last + 1) }));
         }
     }
 

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use super::generation::is_inherited;
 use super::health::LoggedStatus;
 use super::identity::Identity;
+use super::lost_log::LogCheck;
 use super::peers::{Peer, PeerMessage, Peers};
 use super::pending::LeaderState;
 use super::storage::{EntryMeta, RaftStorage, conf_state_of, decode_conf_change};
@@ -24,6 +25,7 @@ use crate::broker::config::BrokerConfig;
 use crate::ids::{Call, LogPos};
 use crate::planted::{Bug, planted};
 use crate::store::CacheMiss;
+use crate::store::recovery::RecoveryReport;
 use crate::store::table_writer::Version;
 use crate::time::Instant;
 use crate::wire::body::{LogKey, RaftMember, RaftMeta};
@@ -134,6 +136,7 @@ pub struct RaftNode {
     pub commit_record_version: Option<Version>,
     /// Earliest time at which the commit index is recorded again.
     pub record_commit_at: Instant,
+    pub log_check: LogCheck,
     pub peers: Peers,
     /// Raft entries from the leader that this node has already appended to its commit log. Each stays here until the
     /// `raft` crate returns it in a `Ready`.
@@ -213,7 +216,13 @@ impl core::fmt::Debug for RaftNode {
 
 impl RaftNode {
     /// Creates a node from its configuration and its saved state.
-    pub fn new(broker: &BrokerConfig, saved: Option<RaftMeta>, seed: u64, now: Instant) -> Self {
+    pub fn new(
+        broker: &BrokerConfig,
+        saved: Option<RaftMeta>,
+        report: &RecoveryReport,
+        seed: u64,
+        now: Instant,
+    ) -> Self {
         let (config, mut unused_key) = (&broker.raft, broker.raft.key_material);
         unused_key.0.iter_mut().zip(seed.to_be_bytes()).for_each(|(byte, seed)| *byte ^= seed);
         let mut meta = saved.unwrap_or_default();
@@ -232,6 +241,7 @@ impl RaftNode {
             meta,
             commit_record_version: None,
             record_commit_at: now,
+            log_check: LogCheck::Pending { has_lost_tail: report.has_lost_tail },
             peers: Peers::default(),
             staged: VecDeque::new(),
             deferred_message: None,
@@ -423,19 +433,21 @@ impl RaftNode {
     /// failed to elect a leader, because it may have the longest log.
     fn may_campaign(&self) -> bool {
         (!self.needs_snapshot() || self.leaderless_ticks >= YIELD_ELECTION_TIMEOUTS * self.election_ticks)
+            && !self.meta.has_lost_log
             && self.entries().is_none_or(|entries| entries.last_term_index() >= self.meta.min_vote_entry)
     }
 
     /// Passes a message to Raft, unless acting on it could lose committed entries. For example, a node that has lost
     /// entries drops the vote requests of candidates that also lack them.
     pub fn step(&mut self, mut message: Message) {
-        let (min_vote_entry, is_lagging) = (self.meta.min_vote_entry, self.is_lagging());
+        let may_vote = !self.meta.has_lost_log && (message.log_term, message.index) >= self.meta.min_vote_entry;
+        let is_lagging = self.is_lagging();
         let Some(raw) = self.raw_mut() else { return };
         let last = raw.raft.raft_log.last_index();
         match message.msg_type {
             // A node that lost log entries rejects candidates that lack those entries, and does not become leader.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
-                if (message.log_term, message.index) < min_vote_entry && !planted(Bug::EmptyMemberVotes) =>
+                if !may_vote && !planted(Bug::EmptyMemberVotes) =>
             {
                 return;
             }
@@ -497,18 +509,20 @@ impl RaftNode {
 
     /// Finishes processing the `raft` crate's current `Ready`, after the broker has appended its entries to the log.
     /// Outgoing Raft messages that depend on the term or vote wait until both are durable, that is, until version
-    /// `meta_version` of `replica.json` is saved.
-    pub fn advance(&mut self, meta_version: Version) -> ReadyOutcome {
+    /// `meta_version` of `replica.json` is saved. `meta_changed` tells whether this `Ready` changed either.
+    pub fn advance(&mut self, meta_version: Version, meta_changed: bool) -> ReadyOutcome {
         let empty =
             || ReadyOutcome { flush_to: LogPos(0), members_changed: false, changes: Vec::new(), confirmed: Vec::new() };
         let Some(mut ready) = self.ready.take() else { return empty() };
         let immediate = ready.take_messages();
         let peer_id = |state: &ReadState| state.request_ctx.last_chunk().map(|peer_id| u64::from_be_bytes(*peer_id));
         let confirmed = ready.take_read_states().iter().filter_map(peer_id).collect();
+        // A heartbeat response acknowledges no entry, so it depends only on the term.
+        let is_term_saved = !meta_changed && self.unpersisted.is_empty();
         let (heartbeats, messages): (Vec<_>, Vec<_>) = ready
             .take_persisted_messages()
             .into_iter()
-            .partition(|message| message.msg_type == MessageType::MsgHeartbeatResponse && self.unpersisted.is_empty());
+            .partition(|message| message.msg_type == MessageType::MsgHeartbeatResponse && is_term_saved);
         let (number, committed) = (ready.number(), ready.take_committed_entries());
         let NodeState::Running(raw) = &mut self.state else { return empty() };
         raw.advance_append_async(ready);
