@@ -28,6 +28,11 @@ pub enum BridgeEvent {
         /// The number of missing messages, or `None` if a lite topic expired, which leaves no count.
         count: Option<u64>,
     },
+    /// The source has deleted the messages before `offset`, and the lane has no record of them. They may be older than
+    /// the bridge, so they do not count as lost.
+    StartedLate { queue: SourceQueue, offset: u64 },
+    /// A destination without lanes has confirmed the messages before `offset`, but the lane cannot find their copies.
+    CopiesNotFound { queue: SourceQueue, offset: u64 },
     /// The source lost messages that were already copied. The lane continues at `offset`.
     SteppedBack { queue: SourceQueue, offset: u64 },
     /// An outward lane has left the log of `broker`, and continues in another one at `offset`.
@@ -38,7 +43,7 @@ pub enum BridgeEvent {
         /// Whether the lane could not ask the broker about unconfirmed sends.
         may_repeat: bool,
     },
-    /// An operator has retired or replaced a broker of a source topic.
+    /// An operator has retired or replaced a broker of a source topic, or the bridge has stopped waiting for it.
     SourceRetired { topic: String, broker: String },
     /// The bridge has stopped. This is the last event.
     Closed,
@@ -78,6 +83,14 @@ impl fmt::Display for BridgeEvent {
                 f,
                 "any messages from offset {offset} of {queue} are lost: the lite topic expired while the bridge was not reading it; check lite.topic.expiration"
             ),
+            Self::StartedLate { queue, offset } => write!(
+                f,
+                "starting at offset {offset} of {queue}: the earlier messages were deleted; if the destination needs them, increase the source's retention"
+            ),
+            Self::CopiesNotFound { queue, offset } => write!(
+                f,
+                "cannot find the copies of the messages before offset {offset} of {queue}, and assuming that they expired; if the destination lost them, rename the bridge to resend them"
+            ),
             Self::SteppedBack { queue, offset } => write!(
                 f,
                 "{queue} no longer has the last message that the bridge copied, as after a power failure, a restore or a migration; continuing at offset {offset}"
@@ -93,7 +106,7 @@ impl fmt::Display for BridgeEvent {
             }
             Self::SourceRetired { topic, broker } => write!(
                 f,
-                "broker '{broker}' was retired; any of its messages in topic '{topic}' that were neither copied nor migrated are lost"
+                "broker '{broker}' was retired, replaced, or absent for a week; any of its messages in topic '{topic}' that were neither copied nor migrated are lost"
             ),
             Self::Closed => f.write_str("the bridge has stopped"),
         }

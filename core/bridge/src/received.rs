@@ -18,6 +18,7 @@ use skylark_core::wire::response::Response;
 use crate::cluster::{Fault, Owner, Ticket};
 use crate::config::Side;
 use crate::context::Context;
+use crate::lane::Choice;
 use crate::position::{self, Position, mix_text};
 use crate::record::{Copier, SourceRecord};
 use crate::routes::ALL_BROKERS;
@@ -57,6 +58,8 @@ struct Cursor {
     index: u64,
     /// The local queue of the current lane's last message.
     destination: Option<i32>,
+    /// Whether the load is reading the lane's saved choice, because only markers are left, which name no queue.
+    reads_choice: bool,
     /// The positions in the current lane, and the origins of its messages.
     entries: VecDeque<(Position, Option<u64>)>,
 }
@@ -117,8 +120,12 @@ impl Received {
             this.remaining = Some(all).filter(|all| !all.is_empty());
         }
         let Some((address, broker)) = this.remaining.as_ref().and_then(|pairs| pairs.last()) else { return };
-        let (_, lane) = &names.lane(&cx.config.name, this.cursor.queue_id, mix_text(0, broker));
-        let read = LaneRequest::Read { topic: &names.destination, lane, from: this.cursor.index, max: MAX_READ };
+        let (topic, lane) = if this.cursor.reads_choice {
+            (&*cx.dead_letter_topic, names.choice_lane(&cx.config.name, this.cursor.queue_id, broker))
+        } else {
+            (&*names.destination, names.lane(&cx.config.name, this.cursor.queue_id, mix_text(0, broker)).1)
+        };
+        let read = LaneRequest::Read { topic, lane: &lane, from: this.cursor.index, max: MAX_READ };
         this.request = Some(local.send(cx.now, address, &Request::Lane(read), Owner::Received(names.index)));
     }
 
@@ -137,6 +144,10 @@ impl Received {
         let Some(last) = entries.last() else { return self.finish_lane() };
         let cursor = &mut self.cursor;
         (cursor.index, cursor.last_used_queue) = (last.index + 1, cursor.queue_id);
+        if cursor.reads_choice {
+            cursor.destination = Choice::parse(&last.position).and_then(|choice| choice.target).map(|to| to.queue_id);
+            return;
+        }
         for entry in &entries {
             cursor.destination = entry.queue_id.and_then(|id| i32::try_from(id).ok()).or(cursor.destination);
             let origin = position::origin(&entry.position).filter(|_| !entry.key.is_empty());
@@ -148,13 +159,18 @@ impl Received {
     fn finish_lane(&mut self) {
         let (Some(remaining), cursor) = (&mut self.remaining, &mut self.cursor) else { return };
         let Some((master, broker)) = remaining.last() else { return };
+        cursor.reads_choice = !cursor.reads_choice && cursor.destination.is_none() && !cursor.entries.is_empty();
+        cursor.index = 0;
+        if cursor.reads_choice {
+            return;
+        }
         self.destinations
             .extend(cursor.destination.take().map(|id| (broker.clone(), cursor.queue_id, master.clone(), id)));
         let runs = cursor.entries.make_contiguous().chunk_by(|a, b| a.0.run == b.0.run);
         let ends = runs.rev().flat_map(|run| [run[run.len() - 1].0, run[0].0]).take(MAX_ANCHORS);
         self.anchors.extend(ends.map(|position| (broker.clone(), cursor.queue_id, position)));
         self.origins.extend(cursor.entries.drain(..).filter_map(|(_, origin)| origin));
-        (cursor.queue_id, cursor.index) = (cursor.queue_id + 1, 0);
+        cursor.queue_id += 1;
         if cursor.queue_id > cursor.last_used_queue + MAX_EMPTY_LANES {
             *cursor = Cursor::default();
             remaining.pop();

@@ -1,8 +1,9 @@
 //! The brokers on which a bridge has seen a source topic. The list shows that queues are missing even if the
 //! NameServer does not report a broker that is down, because it is Apache's or has restarted.
 //!
-//! The saved form is `CLUSTER;ADDRESS,DAY[/REPLACED],NAME;...`, with hashes of the cluster's and each master's address.
-//! The day is `x` for a *former* broker, which the list keeps because its lanes show what the mapping has received.
+//! The saved form is `CLUSTER[;REPORTED];ADDRESS,DAY[/REPLACED],NAME;...`, with hashes of the cluster's and each
+//! master's address. The day is `x` for a *former* broker, which the list keeps because its lanes show what the mapping
+//! has received.
 
 use alloc::format;
 use alloc::string::String;
@@ -23,6 +24,8 @@ const RETIRED_DAYS: u64 = 7;
 pub struct Sources {
     cluster: u32,
     brokers: Map<String, Source>,
+    /// The newest [`Routes::replaced_at`] that needs no further report, or `None` before a new mapping's first route.
+    reported_at: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,13 +47,16 @@ struct Source {
 
 impl Sources {
     pub fn new(cluster: &str) -> Self {
-        Self { cluster: mix_text(0, cluster) as u32, brokers: Map::new() }
+        Self { cluster: mix_text(0, cluster) as u32, brokers: Map::new(), reported_at: None }
     }
 
     /// Adds the brokers of a saved list. [`Self::update`] must follow.
     pub fn restore(&mut self, text: &str) {
         let (mut entries, hash) = (text.split(';'), |text| u32::from_str_radix(text, 16).ok());
         let is_foreign = entries.next().and_then(hash) != Some(self.cluster);
+        if !text.is_empty() {
+            self.reported_at = Some(entries.clone().next().and_then(|at| at.parse().ok()).unwrap_or(0));
+        }
         for entry in entries {
             let mut parts = entry.splitn(3, ',');
             if let (Some(address), Some(day), Some(name)) = (parts.next().and_then(hash), parts.next(), parts.next()) {
@@ -94,6 +100,14 @@ impl Sources {
             // A broker that was only seen absent has no known address. The NameServer drops it when a new name takes that.
             source.is_former |= source.address == 0 && !is_listed && source.rank < newest;
         }
+        // The mapping may never have seen a replaced broker, or may know its successor under the same name.
+        let replaced = routes.replaced(topic);
+        for (name, at) in replaced {
+            if self.reported_at.is_some_and(|reported_at| reported_at < *at) && !retired.contains(name) {
+                retired.push(name.clone());
+            }
+        }
+        self.reported_at = Some(replaced.iter().map(|(_, at)| *at).fold(self.reported_at.unwrap_or(0), u64::max));
         for (name, address) in routes.masters().iter().filter(|_| !is_drain) {
             if self.brokers.get(name).is_none() {
                 self.brokers.values_mut().for_each(|it| it.is_former |= it.address == mix_text(0, address) as u32);
@@ -118,9 +132,13 @@ impl Sources {
         }
     }
 
-    pub fn retire_long_absent(&mut self, now: Unix) {
-        for source in self.brokers.values_mut() {
-            source.is_former |= source.absent_since.is_some_and(|since| day(now).saturating_sub(since) > RETIRED_DAYS);
+    /// Stops waiting for the brokers that have been absent for too long, and adds them to `retired`.
+    pub fn retire_long_absent(&mut self, now: Unix, retired: &mut Vec<String>) {
+        for (name, source) in &mut self.brokers {
+            let is_due = source.absent_since.is_some_and(|since| day(now).saturating_sub(since) > RETIRED_DAYS);
+            if is_due && !core::mem::replace(&mut source.is_former, true) {
+                retired.push(name.clone());
+            }
         }
     }
 
@@ -145,7 +163,10 @@ impl Sources {
 
     /// Encodes as many brokers as fit in a marker, the former ones last.
     pub fn encode(&self) -> String {
-        let mut text = format!("{:X}", self.cluster);
+        let mut text = match self.reported_at {
+            Some(at @ 1..) => format!("{:X};{at}", self.cluster),
+            _ => format!("{:X}", self.cluster),
+        };
         let select = |is_former| self.brokers.iter().filter(move |(_, source)| source.is_former == is_former);
         for (name, source) in select(false).chain(select(true)) {
             let day = source.absent_since.map(|day| format!("{day}")).unwrap_or_default();

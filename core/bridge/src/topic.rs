@@ -90,6 +90,12 @@ impl Names {
         (id, format!("{bridge}:{id:016X}"))
     }
 
+    /// Returns the name of the lane that stores a source queue's choice. It does not depend on a local broker's name.
+    pub fn choice_lane(&self, bridge: &str, queue_id: i32, broker: &str) -> String {
+        let broker = if self.side == Side::Remote { broker } else { "" };
+        format!("{bridge}:{:016X}:choice", mix_text(self.hash(bridge, queue_id), broker))
+    }
+
     pub fn hash(&self, bridge: &str, queue_id: i32) -> u64 {
         let source = self.mapping.source.to_string();
         [bridge, self.side.name(), &source, &self.destination].into_iter().fold(queue_id as u64, mix_text)
@@ -170,12 +176,12 @@ impl Topic {
         let (side, topic) = (self.names.side, &self.names.mapping.source.topic);
         let (routes, sources) = (&cx.clusters[side as usize].routes, &mut cx.sources[self.names.index]);
         let (Some(key), Some(_)) = (self.names.sources_key, routes.get(topic)) else { return };
-        let retired = sources.update(routes, topic, cx.config.drain, cx.now.wall).into_iter();
-        cx.events.extend(retired.map(|broker| BridgeEvent::SourceRetired { topic: topic.clone(), broker }));
+        let mut retired = sources.update(routes, topic, cx.config.drain, cx.now.wall);
         // A standalone bridge may be draining, which must not succeed merely because time has passed.
         if !cx.config.standalone {
-            sources.retire_long_absent(cx.now.wall);
+            sources.retire_long_absent(cx.now.wall, &mut retired);
         }
+        cx.events.extend(retired.into_iter().map(|broker| BridgeEvent::SourceRetired { topic: topic.clone(), broker }));
         // Another broker may now have the log of a broker that is gone.
         let gone: Vec<_> = sources.names().filter(|name| sources.is_gone(name)).cloned().collect();
         if side == Side::Remote && gone != self.gone && gone.len() < sources.names().count() {

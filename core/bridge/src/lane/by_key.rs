@@ -24,6 +24,7 @@ use super::resume::Found;
 use super::{Lane, Phase};
 use crate::cluster::Fault;
 use crate::context::Context;
+use crate::event::BridgeEvent;
 use crate::path::Path;
 use crate::position::{Position, parse_with_lane};
 use crate::record::SourceRecord;
@@ -207,6 +208,9 @@ impl Lane {
             // If no message has ever expired from the destination queue, the copies were lost.
             Awaits::DestinationStart if offset.is_some() => {
                 let is_lost = offset == Some(0) && search.has_index && self.placement.is_saved;
+                if !is_lost && core::mem::replace(&mut self.progress.assumed_offset, search.hint) != search.hint {
+                    cx.events.push_back(BridgeEvent::CopiesNotFound { queue: self.queue.clone(), offset: search.hint });
+                }
                 self.resume(cx, if is_lost { 0 } else { search.hint }, 0);
                 return Ok(());
             }
@@ -309,9 +313,9 @@ impl Lane {
             None if search.high > self.progress.start => {
                 search.high.saturating_sub(search.stride).max(self.progress.start)
             }
-            None if search.hint > search.end => return self.resume(cx, 0, 0),
+            // A destination that has lost the lane also lacks the deleted records, which a read from the start reports.
+            None if search.hint > search.end || self.has_lanes == Some(true) => return self.resume(cx, 0, 0),
             None if resume_at == search.hint => return self.resume(cx, resume_at, 0),
-            None if self.has_lanes == Some(true) => return self.resume(cx, 0, 0),
             // Acknowledged messages have no copy. The copies have expired, or one of the two sides has lost its data.
             None => {
                 let next = self.progress.last.map_or(Awaits::DestinationEnd, Awaits::LastRecord);

@@ -28,6 +28,7 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+pub use choice::Choice;
 pub use read::pull_request;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};

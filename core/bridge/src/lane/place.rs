@@ -315,7 +315,8 @@ impl Lane {
             self.phase = Phase::Waiting(Instant(0));
             return self.start(cx);
         };
-        let (topic, lane, writer) = (cx.dead_letter_topic.clone(), self.choice_lane(cx), cx.writer.clone());
+        let lane = self.names.choice_lane(&cx.config.name, self.queue.id, &self.queue.broker);
+        let (topic, writer) = (cx.dead_letter_topic.clone(), cx.writer.clone());
         let (topic, lane) = (&*topic, &*lane);
         let position = self.choice_for(broker).encode();
         let (side, request) = match step.action {
@@ -401,12 +402,6 @@ impl Lane {
         let (id, name) = self.names.lane(&cx.config.name, self.queue.id, origin);
         (self.placement.id, self.placement.name) =
             (id, if generation > 0 { format!("{name}:{generation}") } else { name });
-    }
-
-    /// Returns the name of the lane that stores the choice. It does not depend on a local broker's name.
-    fn choice_lane(&self, cx: &Context) -> String {
-        let broker = if self.queue.side == Side::Remote { &*self.queue.broker } else { "" };
-        format!("{}:{:016X}:choice", cx.config.name, mix_text(self.names.hash(&cx.config.name, self.queue.id), broker))
     }
 
     /// Returns the choice as it is saved on the local broker `saved_on`.

@@ -7,6 +7,8 @@
 //! restart, the source may have given that offset to another message.
 
 use alloc::format;
+use alloc::vec::Vec;
+use core::ops::Range;
 
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;
@@ -29,6 +31,8 @@ const RECOMMIT_MS: u64 = 60_000;
 const COMMIT_RETRY_MS: u64 = 2_000;
 /// The interval at which an outward lane that is not pulling measures its lag, in ms.
 const MEASURE_INTERVAL_MS: u64 = 1_000;
+/// The number of gaps that a lane remembers, so that it does not count them again when it starts over.
+const MAX_GAPS: usize = 64;
 
 #[derive(Debug, Default)]
 pub struct Progress {
@@ -44,10 +48,14 @@ pub struct Progress {
     has_bounds: bool,
     /// The store time of the record at `offset`, or of one shortly before it.
     pub oldest_at: Option<Unix>,
-    /// The source's first offset when the lane first saw it. Earlier messages are not the bridge's loss.
+    /// The source's first offset when the lane first saw it. Earlier messages do not count as lost.
     first_start: Option<u64>,
-    /// The end of the last gap that was counted.
-    lost_to: u64,
+    /// The most recent gaps that were counted.
+    gaps: Vec<Range<u64>>,
+    /// The offset in the last [`BridgeEvent::StartedLate`].
+    late_start: u64,
+    /// The offset in the last [`BridgeEvent::CopiesNotFound`].
+    pub assumed_offset: u64,
     /// The offset that the source's broker has, or that is being committed.
     committed: Option<u64>,
     commit: Option<Ticket>,
@@ -93,7 +101,8 @@ impl Progress {
 
     /// Records that the source's offsets may have been reused, so that earlier gaps say nothing about new ones.
     pub fn forget_losses(&mut self) {
-        self.lost_to = self.lost_to.min(self.start);
+        self.gaps.retain(|gap| gap.end <= self.start);
+        self.late_start = self.late_start.min(self.start);
         self.first_start = self.first_start.map(|first| first.min(self.start));
     }
 
@@ -246,14 +255,42 @@ impl Lane {
 
     /// Counts and reports the missing offsets `from..to`. `to` is `None` if the size of the gap is unknown.
     pub(super) fn record_gap(&mut self, cx: &mut Context, from: u64, to: Option<u64>) {
-        let progress = &mut self.progress;
-        let offset = progress.lost_to.max(if from == 0 { progress.first_start.unwrap_or(0) } else { from });
-        if to.map_or(offset > from, |to| to <= offset) {
+        let (mut offset, end) = (from, to.unwrap_or(from + 1));
+        if from == 0 {
+            offset = self.progress.first_start.unwrap_or(0).min(end);
+            self.record_late_start(cx, offset);
+        }
+        let (gaps, whole) = (&mut self.progress.gaps, offset..end);
+        if whole.is_empty() {
             return;
         }
-        let count = to.map(|to| to - offset);
-        progress.lost_to = to.unwrap_or(offset + 1);
-        self.counts.lost = self.counts.lost.saturating_add(count.unwrap_or(0));
-        cx.events.push_back(BridgeEvent::Gap { queue: self.queue.clone(), offset, count });
+        // A lane that starts over can find a gap that surrounds earlier ones.
+        while offset < end {
+            if let Some(known) = gaps.iter().find(|gap| gap.contains(&offset)) {
+                offset = known.end;
+                continue;
+            }
+            let next = gaps.iter().map(|gap| gap.start).filter(|start| offset < *start).fold(end, u64::min);
+            let count = to.map(|_| next - offset);
+            self.counts.lost = self.counts.lost.saturating_add(count.unwrap_or(0));
+            cx.events.push_back(BridgeEvent::Gap { queue: self.queue.clone(), offset, count });
+            offset = next;
+        }
+        gaps.retain(|gap| gap.start < whole.start || whole.end < gap.end);
+        if gaps.len() == MAX_GAPS {
+            gaps.remove(0);
+        }
+        gaps.push(whole);
+    }
+
+    /// Reports that a lane without a position starts at `offset`. Returns `false` if that was already reported.
+    pub(super) fn record_late_start(&mut self, cx: &mut Context, offset: u64) -> bool {
+        let is_new = self.progress.late_start < offset;
+        self.progress.late_start = self.progress.late_start.max(offset);
+        // A drain is asked to copy only what the source retains.
+        if is_new && !cx.config.drain {
+            cx.events.push_back(BridgeEvent::StartedLate { queue: self.queue.clone(), offset });
+        }
+        is_new
     }
 }

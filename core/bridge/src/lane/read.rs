@@ -4,7 +4,7 @@
 //! one response, and fills the rest of a range whose response was short with another pull. Records that arrive in order
 //! go from the response straight into a send. Other records are buffered.
 //!
-//! Invariant: records reach the writer in offset order, and every offset that the source skips is counted as lost.
+//! Invariant: records reach the writer in offset order, and every offset that the source skips is reported.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -334,9 +334,9 @@ impl Lane {
             let is_new = first.is_some_and(|first| properties::get(first.record.properties, LITE_FIRST).is_some());
             if from > 0 && from < missing_to && !(is_new && self.reader.was_caught_up) {
                 self.record_gap(cx, from, Some(missing_to).filter(|_| !is_new));
-            } else if start == Some(0) && !is_new && self.progress.has_seen_start() {
+            } else if start == Some(0) && !is_new && self.record_late_start(cx, missing_to) {
                 // The first offset of a lite topic is unknown, so only the last missing message is certain.
-                self.record_gap(cx, missing_to.saturating_sub(1), Some(missing_to));
+                self.counts.lost += u64::from(self.progress.has_seen_start());
             }
         } else {
             self.reader.lite_gap.get_or_insert(from);
