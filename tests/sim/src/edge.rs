@@ -12,6 +12,7 @@ mod end;
 mod faults;
 mod history;
 mod oracle;
+mod reports;
 mod topology;
 mod workload;
 
@@ -31,7 +32,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::codes::request::OPEN_LANE;
 use skylark_core::wire::names::HOLD_ATTRIBUTE;
 use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_core::wire::request::Request;
+use skylark_core::wire::request::{Lane, Request};
 pub use topology::{EdgeNode, STREAMS, edge_node, remote_site};
 pub use workload::{APPLICATION, Publication, Style};
 
@@ -59,12 +60,14 @@ pub struct Edges {
     /// The number of held messages that each broker's earlier incarnations reported as dropped.
     reported_drops: BTreeMap<usize, u64>,
     change: Option<Change>,
-    /// Whether the center's move has dead-lettered a message.
-    has_gaps: bool,
+    /// The topics in which the center's move has dead-lettered a message.
+    topics_with_gaps: BTreeSet<String>,
     /// The number of times that each broker of the center was renamed.
     renames: BTreeMap<usize, u64>,
-    /// The edge, source topic and queue of each lane that has reported that it may repeat messages.
-    reported_repeats: BTreeSet<(usize, String, i32)>,
+    /// The events that the bridge of each edge has logged.
+    events: BTreeMap<usize, Vec<BridgeEvent>>,
+    /// The number of times that each bridge, by node id, has had to resume a lane by key, for each destination topic.
+    key_searches: BTreeMap<(usize, String), usize>,
 }
 
 impl World {
@@ -247,8 +250,8 @@ impl World {
     fn on_bridge_event(&mut self, node: usize, event: &BridgeEvent) {
         let Some(status) = self.bridge_status(node).filter(|_| matches!(event, BridgeEvent::StatusChanged)) else {
             self.coverage.hit_if(matches!(event, BridgeEvent::Gap { .. }), "bridge reported a gap");
-            if let (BridgeEvent::Moved { queue, may_repeat: true, .. }, Some(edge)) = (event, self.bridge_on(node)) {
-                self.edges.reported_repeats.insert((edge, queue.topic.clone(), queue.id));
+            if let Some(edge) = self.bridge_on(node) {
+                self.edges.events.entry(edge).or_default().push(event.clone());
             }
             return self.log(|| format!("node {node}: {event}"));
         };
@@ -283,7 +286,10 @@ impl World {
             return None;
         }
         match request {
-            Request::Lane(_) => {
+            Request::Lane(lane) => {
+                if let Lane::Open { topic, .. } = lane {
+                    *self.edges.key_searches.entry((from, (*topic).into())).or_default() += 1;
+                }
                 self.cover("center has no lanes");
                 Some(Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, " request type not supported"))
             }

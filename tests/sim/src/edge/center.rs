@@ -227,11 +227,12 @@ impl World {
         let copies = &self.history(self.successor(EdgeNode::Broker)).records;
         let moved: BTreeSet<_> = copies.iter().map(|it| (it.number, it.topic.clone(), it.via.clone())).collect();
         let refused: BTreeSet<_> = copies.iter().filter(|it| is_dead_letter(&it.topic)).map(|it| it.number).collect();
-        self.edges.has_gaps = !refused.is_empty();
         for broker in self.brokers() {
             let History { records, lost, .. } = self.history(broker);
             records.retain(|it| !moved.contains(&(it.number, it.topic.clone(), it.via.clone())));
-            lost.extend(records.extract_if(.., |it| refused.contains(&it.number)));
+            let dead: Vec<_> = records.extract_if(.., |it| refused.contains(&it.number)).collect();
+            lost.extend_from_slice(&dead);
+            self.edges.topics_with_gaps.extend(dead.into_iter().map(|it| it.topic));
         }
         for edge in (0..self.plan.cluster.edges as usize).filter(|_| !keeps_address) {
             let bridge = edge_node(&self.plan.cluster, edge, EdgeNode::Bridge);
@@ -245,6 +246,12 @@ impl World {
         self.replicas(broker).into_iter().for_each(|node| self.discard(node));
         for record in &mut self.history(broker).records {
             record.expiry.get_or_insert(Expiry::WithoutHold);
+        }
+        self.follow_logs();
+        for edge in 0..self.plan.cluster.edges as usize {
+            let mappings = topology::hops(&self.plan.cluster, edge).iter().filter(|hop| !hop.is_outbound).count();
+            let history = self.history(edge_node(&self.plan.cluster, edge, EdgeNode::Broker));
+            history.predates_retirement = history.source_lists.len() >= mappings;
         }
     }
 

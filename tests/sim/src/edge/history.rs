@@ -50,7 +50,7 @@ pub enum Expiry {
 }
 
 /// The records of one broker.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct History {
     /// The records that are in the log or that retention deleted, in log order.
     pub records: Vec<Stored>,
@@ -60,6 +60,12 @@ pub struct History {
     pub carried_lanes: u64,
     /// The store IDs that a bridge has saved here. There are several if a fault has removed one from the log.
     pub(super) store_ids: BTreeSet<String>,
+    /// The lanes in which a bridge has saved the source brokers of a mapping.
+    pub(super) source_lists: BTreeSet<String>,
+    /// Whether the log has had such a list for every inbound mapping since before a broker left the center.
+    pub(super) predates_retirement: bool,
+    /// The number of recoveries that have changed the end of the log.
+    pub(super) truncations: usize,
     /// The position up to which the log has been read.
     end: u64,
     /// The size of a segment, in bytes.
@@ -68,7 +74,7 @@ pub struct History {
 
 impl History {
     pub(super) fn new(segment: u64) -> Self {
-        Self { records: Vec::new(), lost: Vec::new(), carried_lanes: 0, store_ids: BTreeSet::new(), end: 0, segment }
+        Self { segment, ..Self::default() }
     }
 
     /// Adds the records that were appended to the log since the last call and that start before `until`.
@@ -86,6 +92,7 @@ impl History {
                         self.carried_lanes += u64::from(is_carry_marker(&record));
                         let position = properties::get(record.properties, properties::BRIDGE_AT);
                         self.store_ids.extend(position.and_then(|text| text.strip_prefix("store ")).map(String::from));
+                        self.source_lists.extend(position.and_then(|text| source_list_lane(&record, text)));
                         self.records.extend(Stored::parse(&record));
                     }
                     ScanResult::Filler(_) => self.end = start + self.segment,
@@ -104,7 +111,8 @@ impl History {
 
     /// Reads the whole log again after a recovery. Returns whether the log has lost a record.
     pub(super) fn reconcile(&mut self, disk: &SimFs) -> bool {
-        self.end = segment_starts(disk).next().unwrap_or(0);
+        let old_end = std::mem::replace(&mut self.end, segment_starts(disk).next().unwrap_or(0));
+        self.source_lists.clear();
         let kept = self.records.partition_point(|record| record.position < self.end);
         let lost_before = self.lost.len();
         let identity = |record: &Stored| (record.position, record.time, record.number);
@@ -115,6 +123,10 @@ impl History {
             record.expiry = known.remove(&identity(record)).and_then(|known| known.expiry);
         }
         self.lost = known.into_values().collect();
+        if self.end != old_end {
+            self.truncations += 1;
+            self.predates_retirement = false;
+        }
         self.lost.len() > lost_before
     }
 }
@@ -129,6 +141,13 @@ pub(super) fn segment_starts(disk: &SimFs) -> impl Iterator<Item = u64> {
 /// it has the born time of an earlier entry.
 fn is_carry_marker(record: &Record<'_>) -> bool {
     record.topic == LANE_TOPIC && record.born_at < record.stored_at
+}
+
+/// Returns the lane of a marker whose `position` is a list of source brokers. Only such a list starts with a bare hash.
+fn source_list_lane(record: &Record<'_>, position: &str) -> Option<String> {
+    u32::from_str_radix(position.split(';').next()?, 16).ok()?;
+    let entry = properties::get(record.properties, properties::LANE_ENTRY)?;
+    Some(entry.trim_end_matches(|c: char| c.is_ascii_digit()).into())
 }
 
 impl Stored {

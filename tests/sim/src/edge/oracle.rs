@@ -11,6 +11,7 @@ use skylark_core::wire::reply::Positions;
 use skylark_core::wire::request::Request;
 
 use super::history::{Expiry, Stored, segment_starts};
+use super::reports::Report;
 use super::topology::{self, EdgeNode, Hop, MOVER, STREAMS, edge_node};
 use crate::coverage::Coverage;
 use crate::oracle::CheckResult;
@@ -21,9 +22,9 @@ const ADDED_PROPERTIES: usize = 1_000;
 
 /// A record, and where it is.
 #[derive(Clone, Copy, Debug)]
-struct Located<'a> {
-    broker: usize,
-    record: &'a Stored,
+pub(super) struct Located<'a> {
+    pub broker: usize,
+    pub record: &'a Stored,
     /// Whether a fault removed the record from the log.
     is_lost: bool,
 }
@@ -49,7 +50,7 @@ struct Crossing<'a> {
 /// The result of a comparison that found no permanent violation.
 #[derive(Default)]
 pub(super) struct Comparison {
-    /// Describes a message that a bridge still has to copy.
+    /// Describes a message that a bridge still has to copy, or to report as lost.
     pub missing: Option<String>,
     /// The number of held messages that each broker deleted before they were copied.
     dropped: BTreeMap<usize, u64>,
@@ -182,30 +183,74 @@ impl World {
             return Ok(());
         }
         let retained = crossing.sources.iter().filter(|source| !source.is_lost && source.record.expiry.is_none());
-        // An inbound mapping needs only one of the records that have the same origin.
-        let has_every_origin = !hop.is_outbound && crossing.received >= crossing.origins.max(1);
-        // Without lanes, a bridge resumes from its committed offset and cannot notice that the destination lost a copy.
-        if !has_every_origin && retained.count() > if hop.has_lanes { surviving } else { crossing.copies.len() } {
+        // An inbound mapping needs only one of the records that have the same origin. So does an outbound lane that has
+        // looked for its copies by origin, after an operator has replaced a broker.
+        let is_replaced = hop.to.0 == 0 && (self.edges.change.is_some() || !self.edges.renames.is_empty());
+        let has_every_origin = (!hop.is_outbound || is_replaced) && crossing.received >= crossing.origins.max(1);
+        let is_running = !self.edges.removed.contains(&hop.edge);
+        if !has_every_origin && retained.clone().count() > surviving {
             if is_dead {
                 return Err(("BRG-7", format!("{} dead-lettered {first}, which its destination accepts", hop.bridge)));
             }
-            if hop.is_outbound && crossing.copies.iter().any(|copy| copy.is_lost && self.is_leaving(copy.broker)) {
-                coverage.hit("message lost by a broker that then left the center");
-            } else if !self.edges.removed.contains(&hop.edge) {
+            if retained.filter(|source| !self.is_abandoned(hop, crossing, source)).count() <= surviving {
+                coverage.hit("bridge reported that it does not resend a confirmed message");
+            } else if is_running {
                 comparison.missing.get_or_insert_with(|| format!("{} has not copied {first}", hop.bridge));
             }
+            return Ok(());
         }
-        let expired = crossing.sources.iter().find(|source| source.record.expiry.is_some() && !source.is_lost);
-        let Some(expired) = expired.filter(|_| crossing.copies.is_empty()) else { return Ok(()) };
-        if !hop.is_outbound || expired.record.expiry == Some(Expiry::WithoutHold) {
-            coverage.hit("message without a hold expired before it was copied");
-        } else if self.plan.cluster.drop_oldest == 1 {
+        // A copy that lasted until the destination's own retention deleted it is not missing.
+        let has_arrived = crossing.copies.iter().any(|copy| !copy.is_lost || copy.record.expiry.is_some());
+        let mut deleted = crossing.sources.iter().filter(|source| source.record.expiry.is_some() && !source.is_lost);
+        let Some(expired) = deleted.clone().next().filter(|_| !has_arrived && !has_every_origin) else { return Ok(()) };
+        if crossing.copies.is_empty() && hop.is_outbound && expired.record.expiry == Some(Expiry::WithHold) {
+            if self.plan.cluster.drop_oldest == 0 {
+                return Err(("BRG-5", format!("retention deleted {expired} before {} copied it", hop.bridge)));
+            }
             coverage.hit("held message dropped");
             *comparison.dropped.entry(expired.broker).or_default() += 1;
-        } else {
-            return Err(("BRG-5", format!("retention deleted {expired} before {} copied it", hop.bridge)));
+            return Ok(());
+        }
+        coverage.hit_if(crossing.copies.is_empty(), "message without a hold expired before it was copied");
+        if let Some(point) = deleted.find_map(|source| self.account_for_deletion(hop, crossing, source)) {
+            coverage.hit(point);
+        } else if is_running && hop.bridge != MOVER {
+            // A move copies what the center retains. Each edge must report what it has missed.
+            let describe = || format!("{} has not reported the loss of {expired}", hop.bridge);
+            comparison.missing.get_or_insert_with(describe);
         }
         Ok(())
+    }
+
+    /// Returns whether a destination that the bridge cannot ask has lost a copy, and the bridge has reported the risk.
+    fn is_abandoned(&self, hop: &Hop, crossing: &Crossing<'_>, source: &Located<'_>) -> bool {
+        crossing.copies.iter().filter(|copy| copy.is_lost).any(|copy| {
+            self.is_leaving(copy.broker) && self.has_reported(hop, source, Report::LeftBehind)
+                || !hop.has_lanes && self.has_reported(hop, source, Report::NotFound)
+        })
+    }
+
+    /// Returns a coverage point if the bridge has reported that `source` was deleted, or cannot know that it is missing.
+    fn account_for_deletion(&self, hop: &Hop, crossing: &Crossing<'_>, source: &Located<'_>) -> Option<&'static str> {
+        if self.has_reported(hop, source, Report::Deleted) || self.is_abandoned(hop, crossing, source) {
+            return Some("bridge reported the offset of a lost message");
+        }
+        if self.nodes[source.broker].is_retired {
+            if self.has_reported_retirement(hop, source.broker) {
+                return Some("bridge reported the retirement of a lost message's broker");
+            }
+            let edge = self.edges.histories.get(&edge_node(&self.plan.cluster, hop.edge, EdgeNode::Broker));
+            return edge
+                .is_none_or(|it| !it.predates_retirement)
+                .then_some("message retired before its edge was set up");
+        }
+        // The bridge can compare its position only with a record that the source retains.
+        let Stored { topic, queue, offset, .. } = source.record;
+        let lost = &self.edges.histories[&source.broker].lost;
+        if lost.iter().any(|it| (&it.topic, it.queue, it.offset) == (topic, *queue, *offset)) {
+            return Some("message expired at a reused offset");
+        }
+        (!hop.has_lanes && !crossing.copies.is_empty()).then_some("center without lanes lost an expired message")
     }
 
     /// Checks that the destination has at most one copy of each source record.
@@ -227,18 +272,26 @@ impl World {
         if copies.len() <= sources && retained <= sources - resent {
             return Ok(());
         }
-        let is_migrated = copies.iter().any(|copy| copy.record.is_migrated);
-        let has_new_offsets = self.brokers().len() > 1 || self.edges.has_gaps;
-        if !hop.is_outbound && is_migrated && has_new_offsets && retained <= sources - resent {
+        let migrated = copies.iter().filter(|copy| copy.record.is_migrated).count();
+        let has_new_offsets = self.brokers().len() > 1 || self.edges.topics_with_gaps.contains(&hop.from.1);
+        // Each truncation of a source's log can make the bridge start over once.
+        let brokers = self.brokers_at(hop.from.0);
+        let truncations: usize =
+            brokers.iter().filter_map(|it| self.edges.histories.get(it)).map(|it| it.truncations).sum();
+        let is_bounded = retained <= sources - resent && copies.len() <= sources * (1 + truncations + migrated.min(1));
+        if !hop.is_outbound && migrated > 0 && has_new_offsets && is_bounded {
             coverage.hit("message repeated because a move changed its queue and its copy expired");
             return Ok(());
         }
-        let is_reported = self.edges.reported_repeats.contains(&(hop.edge, hop.from.1.clone(), source.record.queue));
+        let is_reported = crossing.sources.iter().any(|source| self.has_reported(hop, source, Report::MayRepeat));
         if is_reported && copies.iter().filter(|copy| !self.nodes[copy.broker].is_retired).count() <= sources {
             coverage.hit("message repeated after its broker was retired");
             return Ok(());
         }
-        if !hop.has_lanes {
+        // Each search by key can send a record once, and so can the search after a move.
+        let bridge = edge_node(&self.plan.cluster, hop.edge, EdgeNode::Bridge);
+        let searches = self.edges.key_searches.get(&(bridge, hop.to.1.clone())).copied().unwrap_or(0);
+        if !hop.has_lanes && copies.len() <= sources * (searches + usize::from(self.completed_move().is_some())) {
             coverage.hit("message repeated at a center without lanes");
             return Ok(());
         }
@@ -246,7 +299,7 @@ impl World {
         // deleted that copy, the bridge cannot tell what it has sent, and must send everything that the source retains.
         let has_lost_records =
             lost_sources.iter().any(|lost| (lost.broker, lost.record.queue) == (source.broker, source.record.queue));
-        if has_lost_records && retained <= sources - resent {
+        if has_lost_records && is_bounded {
             coverage.hit("message repeated because its source lost records and its copy expired");
             return Ok(());
         }
@@ -270,8 +323,11 @@ impl World {
                 continue;
             };
             let mut copies = crossing.copies.iter().filter(|copy| !copy.is_lost);
-            // A copy can be attributed to its source record only if there is one of each.
-            let (Some(copy), None, 1) = (copies.next(), copies.next(), crossing.sources.len()) else { continue };
+            // A copy can be attributed only to a sole source record, and only one log shows which copy came first.
+            let (Some(copy), 1) = (copies.next(), crossing.sources.len()) else { continue };
+            if copies.any(|other| (other.broker, other.record.queue) != (copy.broker, copy.record.queue)) {
+                continue;
+            }
             let queue = (source.broker, source.record.queue);
             let is_reused = !copied_offsets.insert((queue, source.record.offset));
             coverage.hit_if(is_reused, "bridge stepped back to a reused offset");
@@ -280,7 +336,7 @@ impl World {
                 |at: &Located<'_>| at.record.sender == self.successor(EdgeNode::Bridge) && self.brokers().len() > 1;
             // A copy that was not migrated has no place in the new queue.
             let is_left_behind = self.is_leaving(copy.broker) && self.completed_move().is_some();
-            if source.is_lost || is_merged(source) || is_left_behind {
+            if source.is_lost || is_merged(source) && !copy.record.is_migrated || is_left_behind {
                 continue;
             }
             if let Some(before) = previous.insert(queue, *copy)

@@ -185,3 +185,25 @@ fn move_resends_what_a_restored_center_lost_while_the_edge_was_offline() {
         assert_eq!((count("center moved"), count("message copied again after its destination lost it")), (1, 7));
     }
 }
+
+#[test]
+fn edge_reports_messages_that_expired_in_a_topic_that_it_has_never_read() {
+    let settings = "seconds 100 streams 2 retention 72";
+    let steps = "5000 offline 0 90000 0; 6000 publish 1 60 400001; 10000 age 0 720 0";
+    assert_eq!(run(settings, steps)("bridge reported the offset of a lost message"), 45);
+    // A move takes the offsets with it, whether or not it keeps the broker's name and the center's address.
+    for (successor, keeps_address) in [(1, 0), (1, 1), (2, 0), (2, 1)] {
+        let steps = format!("{steps}; 70000 move-center 0 0 {keeps_address}");
+        let count = run(&format!("{settings} successor {successor}"), &steps);
+        assert_eq!(count("bridge reported the retirement of a lost message's broker"), 45);
+    }
+}
+
+#[test]
+fn edge_reports_copies_that_it_cannot_find_at_a_center_without_lanes() {
+    // The center has deleted other messages of the queue, so the lost copies could have expired too.
+    let steps = "1000 publish 1 40 400000; 3000 publish 1 20 400000; 5000 publish 1 20 400000; 20000 backup 1 0 0;
+                 21000 publish 3 5 800; 40000 restore 1 500 0";
+    let count = run("seconds 100 center_cap 4 no_lanes 1", steps);
+    assert_eq!(count("bridge reported that it does not resend a confirmed message"), 5);
+}
