@@ -164,9 +164,14 @@ pub fn open<F: FileSystem>(
     let log_dir = dir.join("commitlog");
     let mut log = segments::Segments::open(files.clone(), log_dir.clone(), segment, &segment_starts, options.zero_fill)
         .map_err(io_error("open the log in", &log_dir))?;
+    let is_raft_node = options.raft == Some(true);
+    if let Some(CheckpointFile::Valid(saved, _)) =
+        checkpoint.as_deref().filter(|_| is_raft_node).map(Checkpoint::decode)
+    {
+        log.remove_unused_after_gap(saved.queues).map_err(io_error("remove unused segments in", &log_dir))?;
+    }
     // A Raft node must not claim entries that it has lost. Without the checkpoint, recovery finds the real end of the
     // log and rebuilds the queues, and the node then fetches the missing entries from the leader.
-    let is_raft_node = options.raft == Some(true);
     let is_short =
         is_raft_node && checkpoint.as_ref().is_some_and(|bytes| ends_before_checkpoint(&log, segment, bytes));
     let checkpoint = checkpoint.filter(|_| !is_short);
@@ -260,7 +265,11 @@ fn ends_before_checkpoint<F: FileSystem>(log: &segments::Segments<F>, segment: u
     } else if position.is_multiple_of(segment) {
         extent.end.0 + segment <= position
     } else {
-        extent.end.0 < position || log.load(LogPos(position - 1), &mut last_byte).is_ok() && last_byte == [0]
+        extent.end.0 < position
+            || match log.load(LogPos(position - 1), &mut last_byte) {
+                Ok(()) => last_byte == [0],
+                Err(error) => error.kind() == io::ErrorKind::NotFound,
+            }
     }
 }
 

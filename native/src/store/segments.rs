@@ -130,6 +130,26 @@ impl<F: FileSystem> Segments<F> {
         LogPos(first)..LogPos(end)
     }
 
+    /// If the segment that contains `at` is missing, removes the later segments, unless one of them starts with a record.
+    /// A preallocated segment could otherwise become the start of the log, as if retention had deleted the rest.
+    pub fn remove_unused_after_gap(&mut self, at: LogPos) -> io::Result<()> {
+        let (segments, gap) = (unpoison(self.files.get_mut()), at.0 / self.size);
+        if segments.range(gap..).next().is_none_or(|(index, _)| *index == gap) {
+            return Ok(());
+        }
+        let mut bytes = vec![0; MAX_RECORD_SIZE.min(self.size as usize)];
+        for (index, segment) in segments.range(gap..) {
+            fs::read_or_zeros(&segment.file, &mut bytes, 0)?;
+            if let ScanResult::Record(_) = record::scan(&bytes, LogPos(index * self.size)) {
+                return Ok(());
+            }
+        }
+        for index in segments.split_off(&gap).into_keys() {
+            self.fs.remove(&self.dir.join(segment_name(index * self.size)))?;
+        }
+        self.fs.sync_dir(&self.dir)
+    }
+
     /// Applies the result of recovery. The log ends at `end`. Records from `scanned_from` onward count as verified,
     /// except those in the `corrupt` ranges.
     pub fn on_recovered(&mut self, end: LogPos, scanned_from: LogPos, corrupt: Vec<Range<u64>>) {
