@@ -11,6 +11,7 @@ use core::ops::Range;
 
 use super::config::Role;
 use super::history::events::EventKind;
+use super::tables::topics::RETRY;
 use super::{Broker, HandlerResult};
 use crate::ids::{Call, LogPos, QueueOffset};
 use crate::output::{Output, ServerEvent};
@@ -51,8 +52,11 @@ impl<S: Store> Broker<S> {
         }
         let (offsets, topic, end) = (&self.tables.offsets, self.log.queues().topic_name(key), range.end as i64);
         let start = range.start.max(self.tables.deleted.first_offset(topic, id)) as i64;
-        let losses = offsets.groups_of_topic(topic).filter(|group| !is_system_group(group)).filter_map(|group| {
-            let first = offsets.get(group, topic, id).filter(|first| *first < end)?.max(start).min(end);
+        let groups = offsets.groups_of_topic(topic).filter(|group| !is_system_group(group));
+        let commits = groups.filter_map(|group| Some((group, offsets.get(group, topic, id)?)));
+        let commits = commits.chain(self.retry_group_without_offset(topic).map(|group| (group, 0)));
+        let losses = commits.filter_map(|(group, committed)| {
+            let first = committed.max(start).min(end);
             let messages = end - first - offsets.acknowledged_in(group, topic, id, first..end);
             let ranges = format!("queue {id} offsets {first}-{}", end - 1);
             (messages > 0).then(|| Loss { messages, ranges, ..Loss::new(cause, group, topic) })
@@ -60,6 +64,13 @@ impl<S: Store> Broker<S> {
         for loss in losses.collect::<Vec<_>>() {
             self.report_loss(loss);
         }
+    }
+
+    /// Returns the group that owns a retry topic without offsets. A group can have retries before its first commit.
+    pub(super) fn retry_group_without_offset<'a>(&self, topic: &'a str) -> Option<&'a str> {
+        let (group, offsets) = (topic.strip_prefix(RETRY)?, &self.tables.offsets);
+        let exists = self.tables.groups.get(group).is_some() || !offsets.topics(group).is_empty();
+        (exists && !is_system_group(group) && offsets.groups_of_topic(topic).next().is_none()).then_some(group)
     }
 
     /// Replaces the losses that the deletion in progress causes.

@@ -14,7 +14,6 @@ use crate::broker::consume::source::Source;
 use crate::broker::deferred::HOLDING_TOPICS;
 use crate::broker::log::PlannedDeletion;
 use crate::broker::tables::offsets::light::Backlog;
-use crate::broker::tables::topics::RETRY;
 use crate::ids::{LogPos, QueueOffset};
 use crate::record::{Record, properties};
 use crate::store::consume_queue::CqUnit;
@@ -151,10 +150,10 @@ impl<S: Store> Broker<S> {
                 sources.extend(unheld.map(|(name, _)| (Source::Light((&**name).into()), QueueOffset::MAX)));
                 add(group, topic, false, sources);
             }
-            // A group can have retries before it has an offset in its retry topic.
-            let retry = [RETRY, group].concat();
-            if offsets.groups_of_topic(&retry).next().is_none() && !is_forced {
-                add(group, &retry, false, self.held_queues(&retry));
+        }
+        for topic in self.tables.topics.iter().take_while(|_| has_groups && !is_forced).map(|topic| &*topic.name) {
+            if let Some(group) = self.retry_group_without_offset(topic) {
+                add(group, topic, false, self.held_queues(topic));
             }
         }
         // The scan starts with the last head, so an error names a hold rather than another group in the same segment.
