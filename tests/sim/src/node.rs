@@ -101,6 +101,10 @@ pub struct Node {
     pub paused_until: u64,
     /// Whether the node is down because of a power failure.
     pub powered_off: bool,
+    /// Whether the power has failed since the node last opened its store.
+    pub has_lost_power: bool,
+    /// Whether the simulator has ever destroyed the end of this Raft node's log.
+    pub has_lost_log: bool,
     /// Selects the kind of crash that `SimFs::crash_at` has scheduled: `true` for a power failure, and `false` for a
     /// process kill.
     pub crash_cuts_power: bool,
@@ -158,6 +162,8 @@ impl Node {
             set_back_ms: 0,
             paused_until: 0,
             powered_off: false,
+            has_lost_power: false,
+            has_lost_log: false,
             crash_cuts_power: false,
             disk_slowdown: 1,
             timer_at: u64::MAX,

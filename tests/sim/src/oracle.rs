@@ -171,6 +171,8 @@ struct BrokerModel {
     /// The latest known consumer offsets since the broker last started. Each comes from a consumer's commit or from the
     /// broker's response to an offset query.
     offsets: Offsets,
+    /// The time of the commit that added each key of `offsets`.
+    first_commits: BTreeMap<(String, QueuePosition), u64>,
     /// The history of each consumer offset, by consumer group and queue, oldest value first. Each commit appends the
     /// offset that it replaces. The oracle clears the history when the broker finishes saving its offset table.
     overwritten: BTreeMap<(String, QueuePosition), Vec<Option<i64>>>,

@@ -221,7 +221,7 @@ kinds! {
     /// name and disk but a new IP address. NameServers and Raft nodes move only if `hostnames` is set.
     Move "move",
     /// Kills Raft node `a`, zeroes the last `c` bytes of its log, and restarts it after `b` ms. If `c` is 0, deletes
-    /// the whole log. Waits up to 10 s for a moment at which the node can detect the loss and a peer has the data.
+    /// the whole log, and if `c % 4` is 1, the last segment. Waits up to 10 s until a peer has the data.
     LoseTail "lose-tail",
     /// Sends `b` messages to light queues of the broker with index `a`. `c / 16` selects the topic and the queues, and
     /// the low four bits of `c` are [`SendFlags`].

@@ -23,7 +23,8 @@ enum Fate {
     /// records those may take.
     Truncated,
     Corrupt,
-    /// Retention deleted it while the group had no offset in its topic.
+    /// Retention deleted it before the broker had an offset of the group in its topic, which is not the group's own
+    /// retry topic.
     Unsubscribed,
     Reported,
 }
@@ -49,6 +50,10 @@ pub(super) struct Ledger {
     /// By the start of the body, oldest first.
     copies: BTreeMap<Vec<u8>, Vec<StoredCopy>>,
     reported: Reports,
+    /// The part of the log that each node deleted last.
+    last_deletions: BTreeMap<usize, Range<u64>>,
+    /// The deletions whose losses a broker reported without counting them, by broker, topic and group.
+    uncounted: BTreeMap<(usize, String, String), Vec<Range<u64>>>,
 }
 
 /// The number of messages that were reported as lost, by broker, topic and group.
@@ -117,8 +122,18 @@ impl Oracle {
         }
     }
 
-    /// Records that the log of `broker` starts at `start`. `subscriptions` has each group and topic with a saved offset.
-    pub fn on_log_start(&mut self, broker: usize, start: u64, subscriptions: &[(String, String)]) {
+    /// Records that `node` deletes a part of the log of `broker`. `subscriptions` has each group and topic with an offset.
+    pub fn on_log_start(
+        &mut self,
+        broker: usize,
+        node: usize,
+        deleted: Range<u64>,
+        subscriptions: &[(String, String)],
+    ) {
+        let start = deleted.end;
+        if !deleted.is_empty() {
+            self.ledger.last_deletions.insert(node, deleted);
+        }
         let deletions = &self.brokers.entry(broker).or_default().deletions;
         for copy in self.ledger.copies_on(broker).filter(|copy| copy.range.start < start) {
             // The saved offsets can predate a group's deletion.
@@ -128,14 +143,18 @@ impl Oracle {
         }
     }
 
-    pub fn on_loss_reported(&mut self, broker: usize, loss: &Loss) {
+    pub fn on_loss_reported(&mut self, broker: usize, node: usize, loss: &Loss) {
         if let Some(at) = loss.ranges.strip_prefix("physical offset ").and_then(|at| at.parse::<u64>().ok()) {
             for copy in self.ledger.copies_on(broker).filter(|copy| copy.range.start == at) {
                 copy.fate = Some(Fate::Reported);
             }
         }
-        let count = self.ledger.reported.entry((broker, loss.topic.clone(), loss.group.clone())).or_default();
-        *count = count.saturating_add(if loss.is_minimum.is_some() { i64::MAX } else { loss.messages });
+        let key = (broker, loss.topic.clone(), loss.group.clone());
+        if loss.is_minimum.is_some() {
+            self.ledger.uncounted.entry(key).or_default().extend(self.ledger.last_deletions.get(&node).cloned());
+        } else {
+            *self.ledger.reported.entry(key).or_default() += loss.messages;
+        }
     }
 
     /// Records a request to delete the topic or group `name` on a broker whose log ends at `log_end`.
@@ -163,12 +182,21 @@ impl Oracle {
         });
         destroyed.or_else(|| {
             copies.find_map(|copy| {
-                if !copy.trimmed_for.as_ref()?.contains(group) && !copy.is_deferred {
-                    return Some(Fate::Unsubscribed);
-                }
-                let group = if copy.is_deferred { "" } else { group };
-                *reports.get_mut(&(copy.broker, copy.topic.clone(), group.into())).filter(|count| **count > 0)? -= 1;
-                Some(Fate::Reported)
+                let owners: &[&str] = match copy.trimmed_for.as_ref()? {
+                    _ if copy.is_deferred => &[""],
+                    groups if groups.contains(group) => &[group],
+                    // A deletion for disk usage reports a topic without offsets under no group.
+                    _ if copy.topic.strip_prefix("%RETRY%") == Some(group) => &[group, ""],
+                    _ => return Some(Fate::Unsubscribed),
+                };
+                owners.iter().find_map(|owner| {
+                    let key = (copy.broker, copy.topic.clone(), (*owner).to_owned());
+                    let mut uncounted = self.ledger.uncounted.get(&key).into_iter().flatten();
+                    if !uncounted.any(|deleted| deleted.contains(&copy.range.start)) {
+                        *reports.get_mut(&key).filter(|count| **count > 0)? -= 1;
+                    }
+                    Some(Fate::Reported)
+                })
             })
         })
     }

@@ -26,6 +26,7 @@ pub(super) struct Locks {
 /// The latest grant or renewal of a lock.
 #[derive(Debug)]
 struct Grant {
+    broker: usize,
     client: String,
     time: u64,
     is_released: bool,
@@ -51,19 +52,22 @@ impl Locks {
 }
 
 impl Oracle {
+    /// Records that a single broker continues with an empty disk or a backup, so that no record of its grants remains.
+    pub fn on_lock_file_lost(&mut self, broker: usize) {
+        self.locks.grants.retain(|_, grant| grant.broker != broker);
+    }
+
     /// Checks the locks that `reply` grants, if it is the response of `broker` to a lock request.
     pub fn check_lock_response<L>(&mut self, time: u64, broker: usize, call: &Call, reply: &Reply<L>) -> CheckResult {
         let request = self.locks.pending.remove(&(call.conn.0, call.opaque));
         let request = request.filter(|(arrived_at, _)| time <= arrived_at + REQUEST_TIMEOUT_US);
         let (Some((_, request)), Reply::Body(body)) = (request, reply) else { return Ok(()) };
-        // Outside a Raft group, grants from before a restart are not checked. For a Raft group, this time is always 0.
-        let started_at = self.broker(broker).started_at;
         for queue in locked_queues(body).unwrap_or_default().iter().filter(|queue| request.queues.contains(queue)) {
-            let grant = Grant { client: request.client_id.clone(), time, is_released: false };
+            let grant = Grant { broker, client: request.client_id.clone(), time, is_released: false };
             let previous = self.locks.grants.insert(lock_key(&request.group, queue), grant);
             let Some(previous) = previous.filter(|previous| previous.client != request.client_id) else { continue };
             self.coverage.hit_if(self.uses_raft, "queue lock changed holder in a Raft group");
-            if !previous.is_released && previous.time >= started_at && time < previous.time + LOCK_VALIDITY_US {
+            if !previous.is_released && time < previous.time + LOCK_VALIDITY_US {
                 let (client, holder, age_ms) = (&request.client_id, previous.client, (time - previous.time) / 1000);
                 return Err((
                     "ORD-4",

@@ -6,7 +6,22 @@ use skylark_core::wire::request::{Request, pull_flag};
 use super::{CheckResult, OffsetRequest, Oracle, QueuePosition};
 use crate::workload::{group_name, topic_name};
 
+/// Maximum time between retention's choice of the affected groups and the deletion, in microseconds.
+const RETENTION_RUN_US: u64 = 15_000_000;
+
 impl Oracle {
+    /// Returns each group and topic for which a master has held an offset since before its current retention run, even if
+    /// a full disk has kept it from saving the offset.
+    pub fn committing_groups(&self, time: u64, node: usize) -> Vec<(String, String)> {
+        let Some(broker) = self.brokers.get(&node).filter(|_| !self.uses_raft) else { return Vec::new() };
+        let commits = broker.first_commits.iter().filter(|(key, at)| {
+            let may_be_ignored = broker.maybe_overwritten.get(key).is_some_and(|before| before.contains(&None));
+            **at + RETENTION_RUN_US < time && broker.offsets.contains_key(key) && !may_be_ignored
+        });
+        let names = commits.map(|((group, queue), _)| (group.clone(), topic_name(queue.topic)));
+        names.filter(|(group, topic)| !self.was_deleted(node, group) && !self.was_deleted(node, topic)).collect()
+    }
+
     /// Returns the data that the oracle needs to check an offset query, an offset commit or a pull. Returns `None` for
     /// other requests.
     pub fn classify_request(&self, request: &Request<'_>) -> Option<OffsetRequest> {
@@ -61,6 +76,9 @@ impl Oracle {
             let broker = self.broker(node);
             let key = (name.clone(), queue);
             let before = broker.offsets.insert(key.clone(), *offset);
+            if before.is_none() {
+                broker.first_commits.insert(key.clone(), time);
+            }
             if may_be_ignored {
                 broker.maybe_overwritten.entry(key.clone()).or_default().push(before);
             }

@@ -45,6 +45,7 @@ impl World {
         if power {
             let seed = host.random.next();
             host.disk.power_loss(seed);
+            host.has_lost_power = true;
             if let Role::Slave { of } = host.role {
                 self.oracle.on_slave_power_loss(of);
             }
@@ -90,6 +91,7 @@ impl World {
                 self.kill(node, false, down);
                 self.nodes[node].disk = SimFs::new(self.nodes[node].random.next());
                 self.oracle.on_disk_replaced(node, &OffsetTable::default());
+                self.oracle.on_lock_file_lost(node);
             }
             _ => {}
         }
@@ -339,7 +341,7 @@ impl World {
                 self.cover("loss reported");
                 let broker =
                     if let Role::Slave { of } | Role::Member { of, .. } = self.nodes[node].role { of } else { node };
-                self.oracle.on_loss_reported(broker, loss);
+                self.oracle.on_loss_reported(broker, node, loss);
             }
             ServerEvent::DiskFull { .. } => self.cover("disk usage blocked sends"),
             // The slave cannot resume replication on its own. Simulate an operator who resets its log, so that it
@@ -447,6 +449,11 @@ impl World {
                 self.trace.record_event(self.time, "up", node, self.nodes[node].incarnation);
                 let report = &store.recovered.report;
                 self.log(|| format!("node {node} opened its store at {:?}: {report:?}", store.recovered.end));
+                let host = &mut self.nodes[node];
+                host.has_lost_power = false;
+                if report.has_lost_tail && !host.has_lost_log && !host.corrupted {
+                    self.record_violation("STO-3", format!("node {node} mistakes a crash for a loss of flushed data"));
+                }
                 self.coverage.hit_if(report.torn, "torn tail truncated");
                 self.coverage.hit_if(!report.corrupt.is_empty(), "corruption reported");
                 self.coverage.hit_if(report.rebuilt, "queues rebuilt");

@@ -1,13 +1,9 @@
 //! Destroys flushed log data of a Raft node, but leaves `config/replica.json` intact.
 //!
-//! A node can detect such a loss only up to the minimum entry that it has saved (see docs/internals/raft.md). The
-//! simulator therefore waits until that entry is the last entry of the node's log.
-
-use skylark_core::record::Record;
-use skylark_core::record::raft_marker::{RAFT_TOPIC, index};
+//! A tail that is zeroed during a power failure looks like an interrupted write (see docs/internals/raft.md), so the
+//! simulator deletes the whole last segment of such a node instead.
 
 use super::{Event, World};
-use crate::disk::SimFs;
 use crate::node::{self, STORE};
 
 /// Interval between attempts, in microseconds.
@@ -21,7 +17,8 @@ pub struct TailLoss {
     node: usize,
     /// The node's downtime, in microseconds.
     down: u64,
-    /// Number of bytes to zero at the end of the log, or 0 to delete the log.
+    /// Number of bytes to zero at the end of the log, or 0 to delete the log. One more than a multiple of 4 deletes the
+    /// last segment.
     bytes: u64,
     deadline: u64,
 }
@@ -43,7 +40,7 @@ impl World {
         }
         let disk = self.nodes[node].disk.clone();
         let Some((name, segment)) = node::log_segments(&disk).pop_last() else { return };
-        if !is_loss_detectable(&disk, &segment) || !self.has_complete_peer(of, node) {
+        if !self.has_complete_peer(of, node) {
             if self.time < deadline {
                 self.push(self.time + RETRY_US, Event::LoseTail(loss));
             }
@@ -52,9 +49,13 @@ impl World {
         self.log(|| format!("node {node} loses log data"));
         self.kill(node, false, down);
         disk.make_durable();
+        self.nodes[node].has_lost_log = true;
         if bytes == 0 {
             self.cover("Raft node's log deleted");
             disk.erase(&format!("{STORE}/commitlog"));
+        } else if bytes % 4 == 1 || self.nodes[node].has_lost_power {
+            self.cover("Raft node's last segment deleted");
+            disk.erase(&format!("{STORE}/commitlog/{name}"));
         } else {
             self.cover("Raft node's log tail zeroed");
             let (path, end) = (format!("{STORE}/commitlog/{name}"), segment.len() as u64);
@@ -62,16 +63,4 @@ impl World {
             disk.zero(&path, end.saturating_sub(bytes)..self.plan.cluster.segment << 10);
         }
     }
-}
-
-/// Returns whether the minimum entry that is saved on `disk` covers all entries up to the end of `last_segment`.
-fn is_loss_detectable(disk: &SimFs, mut last_segment: &[u8]) -> bool {
-    let mut last_index = None;
-    while let Ok((record, rest)) = Record::parse(last_segment) {
-        if record.topic == RAFT_TOPIC {
-            last_index = Some(index(record.queue_offset as u64));
-        }
-        last_segment = rest;
-    }
-    node::raft_meta(disk).is_some_and(|meta| Some(meta.min_vote_entry.1) == last_index)
 }

@@ -1,7 +1,9 @@
 //! Executes the operator's steps. Its requests reach a broker at once, and are not retried.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 
+use skylark::store::fs;
 use skylark_core::ids::{Call, ConnAddrs};
 use skylark_core::wire::request::{Admin, Body, Group, Request};
 use skylark_core::wire::types::TopicConfig;
@@ -35,6 +37,7 @@ impl World {
                 self.cover("backup restored");
                 self.replace_disk(broker, backup, b * 1000);
                 self.oracle.on_disk_replaced(broker, &node::offset_table(&self.nodes[broker].disk));
+                self.oracle.on_lock_file_lost(broker);
                 self.oracle.on_log_replaced(broker, &node::log_segments(&self.nodes[broker].disk));
             }
             (StepKind::Retire, _) => {
@@ -95,7 +98,14 @@ impl World {
         let saved = node::offset_table(&host.disk);
         // Deleting a topic removes its offsets, but the file keeps them until the next save.
         let entries = saved.entries.iter().filter(|entry| host.offsets_at_deletion.get(&entry.topic) != Some(&saved));
-        let subscriptions: Vec<_> = entries.map(|entry| (entry.group.clone(), entry.topic.clone())).collect();
-        self.oracle.on_log_start(self.logical_broker(node).unwrap_or(node), start, &subscriptions);
+        let mut subscriptions: Vec<_> = entries.map(|entry| (entry.group.clone(), entry.topic.clone())).collect();
+        // A promoted slave is down, and knows only what it has saved.
+        let mut deleted = 0..start;
+        if host.machine.is_some() {
+            let segments = fs::list(&host.disk, &Path::new(node::STORE).join("commitlog")).unwrap_or_default();
+            deleted.start = segments.iter().find_map(|segment| segment.name.parse().ok()).unwrap_or(0);
+            subscriptions.extend(self.oracle.committing_groups(self.time, node));
+        }
+        self.oracle.on_log_start(self.logical_broker(node).unwrap_or(node), node, deleted, &subscriptions);
     }
 }
