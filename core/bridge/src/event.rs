@@ -100,8 +100,7 @@ impl fmt::Display for BridgeEvent {
                     f,
                     "remote broker '{broker}' is read-only or replaced, so {queue} continues in another log at offset {offset}; earlier messages are not sent again, even if that broker has lost them"
                 )?;
-                let note =
-                    "; messages that the broker stored without confirming them repeat, unless they were migrated";
+                let note = "; messages that the broker stored without confirming them repeat, unless the bridge found their migrated copies";
                 f.write_str(if *may_repeat { note } else { "" })
             }
             Self::SourceRetired { topic, broker } => write!(

@@ -19,6 +19,8 @@ use crate::world::World;
 
 /// An upper bound on the size of the properties that a bridge and a broker add to a message, in bytes.
 const ADDED_PROPERTIES: usize = 1_000;
+/// The number of messages with one key that a broker examines when it looks for a copy.
+const MAX_CANDIDATES: usize = 256;
 
 /// A record, and where it is.
 #[derive(Clone, Copy, Debug)]
@@ -288,6 +290,10 @@ impl World {
             coverage.hit("message repeated after its broker was retired");
             return Ok(());
         }
+        if is_reported && migrated.max(copies.len() - migrated) <= sources && self.exceeds_key_limit(&hop.to.1) {
+            coverage.hit("message repeated after a move because too many messages share a key");
+            return Ok(());
+        }
         // Each search by key can send a record once, and so can the search after a move.
         let bridge = edge_node(&self.plan.cluster, hop.edge, EdgeNode::Bridge);
         let searches = self.edges.key_searches.get(&(bridge, hop.to.1.clone())).copied().unwrap_or(0);
@@ -304,6 +310,14 @@ impl World {
             return Ok(());
         }
         Err(("BRG-2", format!("{} copied {source} twice: {} and {}", hop.bridge, copies[0], copies[1])))
+    }
+
+    /// Returns whether the successor has more messages with one `UNIQ_KEY` in `topic`, or its parent, than it examines.
+    fn exceeds_key_limit(&self, topic: &str) -> bool {
+        let Some(history) = self.edges.histories.get(&self.successor(EdgeNode::Broker)) else { return false };
+        let (keys, parent) = (self.plan.cluster.keys, topic.split('/').next());
+        let records = || history.records.iter().filter(|it| it.topic.split('/').next() == parent);
+        (0..keys).any(|key| records().filter(|it| it.number % keys == key).count() > MAX_CANDIDATES)
     }
 
     /// Checks that the copies of each source queue are in one destination queue, in the order of their sources.
