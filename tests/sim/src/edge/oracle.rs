@@ -303,8 +303,10 @@ impl World {
         }
         // After the source has lost records, the bridge looks for the last copy that still matches. If the destination has
         // deleted that copy, the bridge cannot tell what it has sent, and must send everything that the source retains.
-        let has_lost_records =
-            lost_sources.iter().any(|lost| (lost.broker, lost.record.queue) == (source.broker, source.record.queue));
+        let has_lost_records = lost_sources.iter().any(|lost| {
+            let is_same_log = lost.broker == source.broker || source.record.is_migrated && self.is_leaving(lost.broker);
+            is_same_log && lost.record.queue == source.record.queue
+        });
         if has_lost_records && is_bounded {
             coverage.hit("message repeated because its source lost records and its copy expired");
             return Ok(());
