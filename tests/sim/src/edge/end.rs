@@ -2,7 +2,7 @@
 
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};
 
-use super::center::Phase;
+use super::center::{Goal, Phase};
 use super::oracle::Comparison;
 use super::topology::{self, EdgeNode, edge_node};
 use super::workload::{Publication, Style};
@@ -69,7 +69,10 @@ impl World {
         let is_waiting =
             topics.any(|it| it.source.contains('/') && it.error.is_some_and(|it| it.contains("skylark retire")));
         drop(topics);
-        if is_waiting {
+        // A shrink waits until the topics have its own stamps, which a newer stamp would prevent.
+        let is_shrinking =
+            self.edges.change.is_some_and(|it| matches!(it.goal, Goal::Shrink { .. }) && it.phase != Phase::Done);
+        if is_waiting && !is_shrinking {
             self.retire_former_names();
         }
     }
