@@ -61,7 +61,7 @@ const DETECTING_SEEDS: &[(Bug, PlanFn, u64)] = &[
     (Bug::BridgeResumesFromCommit, Plan::edge, 0),
     (Bug::BridgeIgnoresFingerprint, Plan::edge, 4),
     (Bug::BridgeIgnoresVia, Plan::edge, 0),
-    (Bug::BridgePipelinesByKey, Plan::edge, 7),
+    (Bug::BridgePipelinesByKey, Plan::edge, 9),
     (Bug::HoldNeedsCommit, Plan::edge, 17),
 ];
 

@@ -33,7 +33,7 @@ pub(super) async fn wait_for_limit<B>(
                 );
             }
             Err(error) => {
-                tracing::warn!("cannot watch the disk of broker {name}: {error}; make sure that it has enough space")
+                tracing::warn!("cannot watch the disk of broker {name}: {error}; make sure that it has enough space");
             }
         }
     }

@@ -8,7 +8,7 @@ use super::oracle::Located;
 use super::topology::Hop;
 use crate::world::World;
 
-/// What a report says about a range of offsets.
+/// The kind of report about a range of offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Report {
     /// The source has deleted the messages.
