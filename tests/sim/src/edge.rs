@@ -64,6 +64,8 @@ pub struct Edges {
     topics_with_gaps: BTreeSet<String>,
     /// The number of times that each broker of the center was renamed.
     renames: BTreeMap<usize, u64>,
+    /// The edge brokers whose `maxLogBytes` the operator has doubled.
+    doubled_caps: BTreeSet<usize>,
     /// The events that the bridge of each edge has logged.
     events: BTreeMap<usize, Vec<BridgeEvent>>,
     /// The number of times that each bridge, by node id, has had to resume a lane by key, for each destination topic.
@@ -188,6 +190,7 @@ impl World {
     fn log_cap(&self, node: usize) -> u64 {
         let cluster = &self.plan.cluster;
         let segments = if self.is_edge_broker(node) { cluster.cap } else { cluster.center_cap };
+        let segments = if self.edges.doubled_caps.contains(&node) { 2 * segments } else { segments };
         if self.is_successor(node) { 0 } else { segments * (cluster.segment << 10) }
     }
 

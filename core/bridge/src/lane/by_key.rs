@@ -88,6 +88,12 @@ impl Lane {
         let hint = self.progress.last.filter(|_| !is_by_origin).map(|position| position.offset + 1);
         let awaits = if hint.is_some() { Awaits::SourceStart } else { Awaits::Commit };
         let hint = hint.unwrap_or(0);
+        let mut masters = if is_by_origin { self.destination_masters(cx) } else { Vec::new() };
+        // A restarted NameServer lists no brokers, although the lane has reached its target.
+        if is_by_origin && masters.is_empty() {
+            let target = self.placement.choice.target.as_ref().map(|target| target.broker.clone());
+            masters.extend(target.zip(self.destination.clone()));
+        }
         let search = Search {
             awaits,
             hint,
@@ -98,7 +104,7 @@ impl Lane {
             probe: 0,
             stride: 1,
             has_index: false,
-            masters: if is_by_origin { self.destination_masters(cx) } else { Vec::new() },
+            masters,
             turn: 0,
         };
         self.request(cx, search, awaits);
@@ -191,6 +197,9 @@ impl Lane {
             Awaits::Copy(position) if response.is_success() || is_absent => {
                 let master = search.masters.get(core::mem::take(&mut search.turn)).filter(|_| !is_absent);
                 self.placement.heir = master.map(|(name, _)| name.clone()).or(self.placement.heir.take());
+                if let Some(((broker, _), queue_id)) = master.zip(offset) {
+                    self.placement.correct_queue(broker, queue_id);
+                }
                 search.has_index |= response.field("indexLastUpdateTimestamp").is_some_and(|time| time != "0");
                 if !is_absent && !search.masters.is_empty() || has_copy(response.body, (self.placement.id, position)) {
                     search.stride =

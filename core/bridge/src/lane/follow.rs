@@ -38,6 +38,10 @@ impl Lane {
         brokers.append(&mut others);
         brokers.retain(|(name, _)| !choice.peers.contains(&short_hash(name)));
         if !core::mem::replace(&mut self.placement.has_located, true) {
+            // An empty route may date from a restart, and would hide that these brokers have replaced the target.
+            if route(cx, Side::Remote, &self.names.mapping.destination.topic)?.brokers.is_empty() {
+                self.require_current_route(cx);
+            }
             self.take_step(cx, Step::locate(brokers));
             return Ok(true);
         }
@@ -45,7 +49,8 @@ impl Lane {
         let (new_name, at_address) =
             (routes.new_name(&target.broker), routes.name_at(|at| mix_text(0, at) == choice.address));
         let heir = brokers.iter().find(|(name, _)| new_name == Some(name) || at_address == Some(name));
-        let listed = &route(cx, Side::Remote, &self.names.mapping.destination.topic)?.queues;
+        let current = route(cx, Side::Remote, &self.names.mapping.destination.topic)?;
+        let listed = &current.queues;
         let is_down = listed.iter().any(|queues| queues.broker == target.broker);
         if self.is_replaced(cx) && !is_down {
             self.require_all_brokers(cx)?;
@@ -55,6 +60,10 @@ impl Lane {
         } else if let Some((name, _)) = heir {
             self.rename_target(cx, name);
         } else if choice.remote != mix_text(0, &cx.config.remote_label) && !is_down {
+            // Only the topic's brokers know whether they have replaced the target.
+            if let Some(absent) = listed.first().filter(|_| current.brokers.is_empty()) {
+                return Err(away(Side::Remote, &absent.broker));
+            }
             self.placement.choice.target = None;
         } else {
             self.placement.has_located = false;
@@ -74,10 +83,8 @@ impl Lane {
     /// Handles a remote broker without the entries that the lane may have written: it has lost them, or it is another
     /// log. Only a current route tells which.
     pub(super) fn on_entries_missing(&mut self, cx: &mut Context) {
-        let (routes, topic) = (&mut cx.cluster_mut(Side::Remote).routes, &self.names.mapping.destination.topic);
         if self.placement.stale_routes.take().is_none() {
-            routes.refresh(topic);
-            self.placement.stale_routes = Some(routes.count(topic));
+            self.require_current_route(cx);
             return self.restart(Instant(0));
         }
         if let Err(Blocked::Fault(fault)) = self.require_all_brokers(cx) {
@@ -85,7 +92,22 @@ impl Lane {
         }
         let handover = if self.is_replaced(cx) { Handover::Replaced } else { Handover::Unknown };
         self.placement.handover = self.placement.handover.max(Some(handover));
-        if self.destination_masters(cx).is_empty() { self.resume(cx, 0, 0) } else { self.search_by_key(cx) }
+        self.search_by_key(cx);
+    }
+
+    /// Makes the lane wait for a new route of its remote topic before it connects.
+    pub(super) fn require_current_route(&mut self, cx: &mut Context) {
+        let (routes, topic) = (&mut cx.cluster_mut(Side::Remote).routes, &self.names.mapping.destination.topic);
+        routes.refresh(topic);
+        self.placement.stale_routes = Some(routes.count(topic));
+    }
+
+    pub(super) fn await_current_route(&self, cx: &Context) -> Result<(), Blocked> {
+        let (routes, topic) = (&cx.cluster(Side::Remote).routes, &self.names.mapping.destination.topic);
+        if self.placement.stale_routes == Some(routes.count(topic)) {
+            return Err(Blocked::Pending(routes.fault(topic).cloned()));
+        }
+        Ok(())
     }
 
     /// Fails if the target was replaced and a broker is down that may have the migrated copies.

@@ -16,6 +16,7 @@ use skylark_core::wire::body::lane::{LaneState, decode_entries};
 use skylark_core::wire::body::placement::{is_absent, lite_broker};
 use skylark_core::wire::body::{QueueData, TopicRoute};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::lane::MAX_READ;
 use skylark_core::wire::request::{Lane as LaneRequest, Request};
 use skylark_core::wire::response::Response;
 
@@ -49,10 +50,12 @@ pub struct Placement {
     pub heir: Option<String>,
     /// The queue ID that the lane had in the log that it has just left.
     pub former_queue: Option<i32>,
-    /// The number of the destination's routes that had arrived when the lane found its entries missing.
+    /// The number of the destination's routes that had arrived when the lane asked for a current one.
     pub stale_routes: Option<u64>,
     /// Whether the current attempt has looked for the target's log under other names.
     pub has_located: bool,
+    /// Whether the target's queue comes from a survey. A lane that has lost its saved choice may have used another one.
+    pub is_queue_unverified: bool,
     /// The target to use unless a survey finds the lane on another broker.
     candidate: Option<Target>,
     /// Whether the choice has yet to be saved.
@@ -82,6 +85,8 @@ enum Action {
     Survey,
     /// Does the same for a target that the route omits.
     Locate,
+    /// Reads the target's entries from this index, for the queue of the last message.
+    FindQueue(u64),
     /// Gets the end of the lane of the saved choice.
     PrepareSave,
     /// Saves the choice at this index.
@@ -102,6 +107,14 @@ impl Step {
 }
 
 impl Placement {
+    /// Replaces an unverified queue with the one in which `broker` has an earlier copy.
+    pub fn correct_queue(&mut self, broker: &str, queue_id: u64) {
+        let target = self.choice.target.as_mut().filter(|it| self.is_queue_unverified && it.broker == broker);
+        if let Some(target) = target.filter(|it| queue_id < self.queue_count as u64 && queue_id != it.queue_id as u64) {
+            (target.queue_id, self.is_dirty) = (queue_id as i32, true);
+        }
+    }
+
     /// Makes the next attempt save a choice that could not be saved before, and look for its log again.
     pub fn on_failure(&mut self) {
         (self.stale_routes, self.has_located) = (None, false);
@@ -174,9 +187,7 @@ impl Lane {
     fn connect(&mut self, cx: &mut Context, target: &Target, source_queues: i32) -> Result<(), Blocked> {
         let names = self.names.clone();
         let (side, topic) = (names.side.other(), &names.mapping.destination.topic);
-        if self.placement.stale_routes == Some(cx.cluster(side).routes.count(topic)) {
-            return Err(Blocked::Pending(cx.cluster(side).routes.fault(topic).cloned()));
-        }
+        self.await_current_route(cx)?;
         let queues = queues_on(route(cx, side, topic)?, &target.broker).cloned();
         if queues.is_none() && side == Side::Remote && self.follow_log(cx, target)? {
             return Ok(());
@@ -234,7 +245,8 @@ impl Lane {
 
     /// Picks a destination by hash, and checks the other brokers of the topic for entries of the lane.
     fn survey(&mut self, cx: &mut Context, source_queues: i32) -> Result<(), Blocked> {
-        let (side, destination) = (self.queue.side.other(), &self.names.mapping.destination);
+        let names = self.names.clone();
+        let (side, destination) = (self.queue.side.other(), &names.mapping.destination);
         let existing = route(cx, side, &destination.topic)?.clone();
         if let Some(broker) = existing.brokers.iter().find(|broker| broker.master().is_none()) {
             return Err(away(side, &broker.name));
@@ -250,6 +262,13 @@ impl Lane {
         self.placement.may_create_topic = candidates.is_empty();
         if self.placement.may_create_topic {
             cx.cluster_mut(side).routes.track(TEMPLATE_TOPIC);
+            // The topic's empty route may date from a restart, so it must be newer than the template's.
+            if side == Side::Remote && !route(cx, side, TEMPLATE_TOPIC)?.brokers.is_empty() {
+                if self.placement.stale_routes.is_none() {
+                    self.require_current_route(cx);
+                }
+                self.await_current_route(cx)?;
+            }
             let template = route(cx, side, TEMPLATE_TOPIC)?;
             home = lite_broker(template);
             candidates.clone_from(&template.queues);
@@ -290,6 +309,19 @@ impl Lane {
         Ok(())
     }
 
+    /// Starts to verify the queue of a lane that has `end` entries. Returns `false` if that is unnecessary.
+    pub(super) fn verify_queue(&mut self, cx: &mut Context, end: u64) -> bool {
+        let target = self.placement.choice.target.as_ref().filter(|_| self.placement.is_queue_unverified && end > 0);
+        let side = self.queue.side.other();
+        let Some(broker) = target.and_then(|it| Some((it.broker.clone(), master(cx, side, &it.broker).ok()?))) else {
+            self.placement.is_queue_unverified = false;
+            return false;
+        };
+        let action = Action::FindQueue(end.saturating_sub(MAX_READ.into()));
+        self.take_step(cx, Step { action, brokers: Vec::from([broker]) });
+        true
+    }
+
     /// Sends the step's request to its first broker, or finishes the step if no broker is left.
     pub(super) fn take_step(&mut self, cx: &mut Context, step: Step) {
         let Some((broker, address)) = step.brokers.first() else {
@@ -303,13 +335,16 @@ impl Lane {
                     let (routes, choice) = (&cx.cluster(self.queue.side.other()).routes, &mut self.placement.choice);
                     let target = self.placement.candidate.take().filter(|it| routes.master(&it.broker).is_some());
                     (choice.target, choice.replaced_at, choice.peers) = (target, 0, Vec::new());
-                    // A restored edge may have lost the choice under which it sent to a replaced log.
-                    let replaced = cx.cluster(Side::Remote).routes.replaced(&self.names.mapping.destination.topic);
-                    self.placement.may_have_sent |= choice.generation == 0 && !replaced.is_empty();
-                    self.placement.is_dirty = true;
+                    // A restored edge may have lost the choice under which it left a replaced or read-only log.
+                    let topic = &self.names.mapping.destination.topic;
+                    let is_shrinking = routes.get(topic).is_some_and(|route| !route.queues.iter().all(is_writable));
+                    let has_changed = is_shrinking || !routes.replaced(topic).is_empty();
+                    self.placement.may_have_sent |= choice.generation == 0 && has_changed;
+                    (self.placement.is_dirty, self.placement.is_queue_unverified) = (true, true);
                     self.record_destination(cx);
                 }
                 Action::Locate => {}
+                Action::FindQueue(_) => self.placement.is_queue_unverified = false,
                 Action::PrepareSave | Action::Save(_) => self.placement.is_dirty = false,
             }
             self.phase = Phase::Waiting(Instant(0));
@@ -323,6 +358,10 @@ impl Lane {
             Action::Survey | Action::Locate => {
                 let (topic, lane) = (&*self.names.destination, &*self.placement.name);
                 (self.queue.side.other(), LaneRequest::Read { topic, lane, from: 0, max: 1 })
+            }
+            Action::FindQueue(from) => {
+                let (topic, lane) = (&*self.names.destination, &*self.placement.name);
+                (self.queue.side.other(), LaneRequest::Read { topic, lane, from, max: MAX_READ })
             }
             Action::Save(end) => (Side::Local, LaneRequest::Mark { topic, lane, end, position: &position }),
             _ => (Side::Local, LaneRequest::Open { topic, lane, writer: &writer, durable: true }),
@@ -369,6 +408,12 @@ impl Lane {
                     step.brokers.truncate(1);
                 }
             }
+            (Code::SUCCESS, Action::FindQueue(_)) => {
+                let entries = decode_entries(response.body).map_err(|_| self.malformed("invalid lane entries"))?;
+                if let Some(queue_id) = entries.iter().rev().find_map(|entry| entry.queue_id) {
+                    self.placement.correct_queue(&broker, queue_id.into());
+                }
+            }
             (Code::SUCCESS, Action::PrepareSave) => {
                 step.action = Action::Save(state()?.end);
                 self.take_step(cx, step);
@@ -380,7 +425,7 @@ impl Lane {
             {
                 self.placement.is_deferred = true;
             }
-            (_, Action::Survey | Action::Locate) => {
+            (_, Action::Survey | Action::Locate | Action::FindQueue(_)) => {
                 let request = format!("cannot look for the lane on {} broker '{broker}'", self.queue.side.other());
                 return Err(Fault::refused(&request, response, "the bridge needs Pub on the destination topic"));
             }

@@ -97,6 +97,9 @@ impl Lane {
             return Ok(());
         }
         self.placement.may_have_sent = last.is_some();
+        if self.verify_queue(cx, state.end) {
+            return Ok(());
+        }
         if self.record_destination(cx) {
             self.restart(Instant(0));
             return Ok(());

@@ -88,7 +88,8 @@ impl<S: Store> Broker<S> {
         })
     }
 
-    /// Handles `FIND_COPY`. The caller need not have permission to read the topic, so the response has no message.
+    /// Handles `FIND_COPY`. The caller need not have permission to read the topic, so the response has no message, but
+    /// only the copy's queue ID, in the field `offset`.
     pub(crate) fn find_copy(
         &mut self,
         call: Call,
@@ -168,7 +169,8 @@ impl<S: Store> Broker<S> {
                 _ => continue,
             };
             if query.copy.is_some() {
-                return Ok(Some(Reply::Done));
+                let copy = Record::parse(slice.as_ref());
+                return Ok(Some(copy.map_or(Reply::Done, |(copy, _)| Reply::Offset(copy.queue_id.into()))));
             }
             bytes += slice.as_ref().len();
             if bytes > MAX_RESULT_BYTES && !slices.is_empty() {

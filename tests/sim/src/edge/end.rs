@@ -49,6 +49,7 @@ impl World {
                 return Ok(Comparison::default());
             }
             self.retire_former_homes();
+            self.raise_lane_limits();
             self.follow_logs();
             let mut comparison = self.compare_histories()?;
             let missing = comparison.missing.take().map(|description| ("BRG-1", description));
@@ -74,6 +75,22 @@ impl World {
             self.edges.change.is_some_and(|it| matches!(it.goal, Goal::Shrink { .. }) && it.phase != Phase::Done);
         if is_waiting && !is_shrinking {
             self.retire_former_names();
+        }
+    }
+
+    /// Follows a bridge's advice, once, if a change of the center has added more lanes than the edge's small cap allows.
+    fn raise_lane_limits(&mut self) {
+        for edge in self.active_edges().collect::<Vec<_>>() {
+            let [bridge, broker] =
+                [EdgeNode::Bridge, EdgeNode::Broker].map(|it| edge_node(&self.plan.cluster, edge, it));
+            let mut errors = self.bridge_status(bridge).into_iter().flat_map(|it| it.topics).filter_map(|it| it.error);
+            let has_new_names = self.edges.change.is_some() || !self.edges.renames.is_empty();
+            if has_new_names
+                && errors.any(|error| error.contains("durable lanes; raise maxLogBytes"))
+                && self.edges.doubled_caps.insert(broker)
+            {
+                self.kill(broker, false, 0);
+            }
         }
     }
 

@@ -355,6 +355,13 @@ impl World {
             if source.is_lost || is_merged(source) && !copy.record.is_migrated || is_left_behind {
                 continue;
             }
+            // A restore can bring back a message that the bridge has reported as deleted, and has therefore passed.
+            if self.edges.histories[&source.broker].truncations > 0
+                && source.record.expiry.is_some()
+                && self.has_reported(hop, source, Report::Deleted)
+            {
+                continue;
+            }
             if let Some(before) = previous.insert(queue, *copy)
                 && (!self.is_leaving(before.broker) || self.is_leaving(copy.broker))
                 && (!is_merged(&before) || is_merged(copy))

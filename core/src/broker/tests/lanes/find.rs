@@ -26,7 +26,7 @@ fn find_matches_the_key_the_lite_topic_the_bridge_and_the_origin() {
     ] {
         let find = Lane::Find { topic, lite, key, via, origin };
         let reply = world.request(Request::Lane(find)).expect("a response");
-        assert_eq!((reply.code(), reply == Reply::Done), (code, code == Code::SUCCESS), "{find:?}");
+        assert_eq!((reply.code(), reply == Reply::Offset(0)), (code, code == Code::SUCCESS), "{find:?}");
     }
 }
 
