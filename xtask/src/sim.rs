@@ -69,7 +69,8 @@ pub(crate) fn build_checked(project: &Project, name: &str) -> Result<PathBuf> {
 
 /// Runs the simulator with `args`.
 pub(crate) fn simulate(project: &Project, args: &[&str]) -> Result<()> {
-    project.run(project.command(build_checked(project, "skylark-sim")?).args(args))
+    // Returning memory to the system between seeds takes a tenth of the time.
+    project.run(project.command(build_checked(project, "skylark-sim")?).args(args).env("MIMALLOC_PURGE_DELAY", "-1"))
 }
 
 /// Runs the simulator's own tests, optionally with the detection of every planted bug.

@@ -53,7 +53,11 @@ impl World {
                 self.nodes[node].stopping.get_or_insert(self.time + down);
                 self.with(node, Machine::stop);
             }
-            StepKind::Pause => self.nodes[node].paused_until = self.time + down,
+            StepKind::Pause => {
+                // The events of an earlier pause must stay ahead of later ones, or a connection would reorder its bytes.
+                self.resume(node);
+                self.nodes[node].paused_until = self.time + down;
+            }
             StepKind::Reset => self.reset_connections(node),
             StepKind::HalfOpen => self.make_half_open(node, c == 1),
             StepKind::Move => self.move_host(node, down),
