@@ -244,6 +244,8 @@ impl Routes {
         let Some(lookup) = self.lookups.get_mut(topic) else { return };
         // The backoff also spaces the lookups that failing lanes ask for.
         lookup.backoff.fail(now, self.side.max_retry_ms());
+        // Brokers report the replaced logs, so a route without brokers does not retract them.
+        let replaced = if route.brokers.is_empty() { lookup.replaced.clone() } else { replaced };
         if lookup.route.as_ref() != Some(&route) || lookup.replaced != replaced {
             (self.has_changed, self.changed_at) = (true, now);
         }
