@@ -137,13 +137,13 @@ impl Threshold {
     }
 }
 
-/// Returns the stores whose log a process has mapped. Only Linux lists them, and only to root and the process's user.
+/// Returns the stores whose lock file is open. Only Linux lists them, and only to root and the process's user.
 fn open_stores() -> BTreeSet<PathBuf> {
     let mut stores = BTreeSet::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let maps = fs::read_to_string(process.path().join("maps")).unwrap_or_default();
-        let paths = maps.lines().filter_map(|line| line.get(line.find('/')?..line.rfind("/commitlog/")?));
-        stores.extend(paths.map(PathBuf::from));
+        let descriptors = fs::read_dir(process.path().join("fd")).into_iter().flatten().flatten();
+        let locks = descriptors.filter_map(|fd| fs::read_link(fd.path()).ok()).filter(|path| path.ends_with("lock"));
+        stores.extend(locks.filter_map(|lock| lock.parent().map(Path::to_owned)));
     }
     stores
 }
