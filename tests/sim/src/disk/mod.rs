@@ -172,7 +172,9 @@ impl SimFs {
     pub fn kill(&self) {
         let mut guard = self.state();
         let state = &mut *guard;
-        let linked: BTreeSet<u64> = state.names.values().chain(state.durable_names.values()).copied().collect();
+        let mut linked: BTreeSet<u64> = state.names.values().chain(state.durable_names.values()).copied().collect();
+        // A later power failure can keep a file's unflushed creation and lose its removal.
+        linked.extend(state.changes.iter().map(|change| change.inode));
         state.inodes.retain(|number, _| linked.contains(number));
         for inode in state.inodes.values_mut() {
             let dirty = &inode.dirty;
