@@ -1,7 +1,7 @@
 //! The basic tier, which is what `cargo xtask test` runs without arguments.
 //!
 //! Invariant: its tests need only Rust, a C compiler and Node.js. They run without root, on Linux and macOS, and use the
-//! builds of `cargo xtask play`. Each suite here runs a part of the suite with the same name in [`suites`].
+//! builds of `cargo xtask play`. Each suite here runs a part of the suite with the same name in [`mod@suites`].
 
 use super::Build;
 use super::suites::{self, Run, Schedule, Suite, suite};
