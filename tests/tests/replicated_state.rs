@@ -1,9 +1,11 @@
 //! Tests with real processes that users, settings and delivery progress survive failovers and crashes.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use skylark_tests::{Cluster, Connection, Options, Server, TempDir, wait_for};
+use skylark_tests::{Cluster, Connection, Options, Server, TempDir, binary, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const UPDATE_BROKER_CONFIG: i32 = 25;
@@ -67,6 +69,80 @@ fn users_and_settings_survive_a_crash_of_all_nodes_and_reach_a_replaced_disk() {
     group.settings = "mappedFileSizeCommitLog=262144\nmaxTopics=88\n".into();
     group.start(0);
     assert!(has_setting(&group, 0, "maxTopics=88"), "an edit of the configuration file ends the override");
+}
+
+fn start_standalone(dir: &TempDir, settings: &str) -> Server {
+    fs::write(dir.join("broker.conf"), settings).expect("write the file");
+    let mut command = Server::command(&dir.join("store"), &Options::default());
+    Server::run(dir, command.arg("--config").arg(dir.join("broker.conf")))
+}
+
+fn setting(server: &Server, key: &str) -> String {
+    let all = call(&mut server.connect(), GET_BROKER_CONFIG, &[], "");
+    all.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).expect("a known key").into()
+}
+
+fn copy_through_archive(from: &Path, to: &Path) {
+    let archive = from.with_extension("skylark");
+    for (action, dir) in [("export", from), ("import", to)] {
+        let output = Command::new(binary()).args(["store", action, "--dir"]).args([dir, &archive]).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    }
+}
+
+#[test]
+fn runtime_setting_lasts_until_the_configuration_is_edited() {
+    let dir = TempDir::new();
+    let server = start_standalone(&dir, "fileReservedTime=0");
+    assert!(!dir.join("store/config/settings.json").exists());
+    call(&mut server.connect(), UPDATE_BROKER_CONFIG, &[], "fileReservedTime=720\nmaxMessageSize=1M");
+    server.kill();
+    for (configured, expected) in [(0, "720"), (48, "48"), (0, "0")] {
+        let server = start_standalone(&dir, &format!("fileReservedTime={configured}"));
+        assert_eq!(setting(&server, "fileReservedTime"), expected);
+        assert_eq!(setting(&server, "maxMessageSize"), "1048576");
+        assert!(server.stop().success());
+    }
+    let server = start_standalone(&dir, "fileReservedTime=0");
+    call(&mut server.connect(), UPDATE_BROKER_CONFIG, &[], "fileReservedTime=720");
+    assert_eq!(setting(&server, "fileReservedTime"), "720");
+}
+
+#[test]
+fn runtime_setting_survives_a_restore_a_conversion_to_raft_and_an_upgrade() {
+    let dir = TempDir::new();
+    let server = start_standalone(&dir, "maxGroups=50");
+    server.create_topic("T", 1);
+    server.connect().send("T", 0, "", b"x").expect("response").expect("send succeeds");
+    call(&mut server.connect(), UPDATE_BROKER_CONFIG, &[], "fileReservedTime=720\nmaxGroups=60");
+    let settings = format!("maxGroups=70\nmappedFileSizeCommitLog={}\n", setting(&server, "mappedFileSizeCommitLog"));
+    assert!(server.stop().success());
+
+    let mut group = Cluster::builder().raft(3).settings(&settings).start_namesrv();
+    copy_through_archive(&dir.join("store"), &group.dir.join("n0"));
+    group.start_all();
+    let wait_for_all = |line| {
+        wait_for("all nodes to have the setting", TIMEOUT, || {
+            (0..3).all(|id| has_setting(&group, id, line)).then_some(())
+        });
+    };
+    wait_for_all("fileReservedTime=720");
+    call(&mut connect(&group, group.leader()), UPDATE_BROKER_CONFIG, &[], "fileReservedTime=721");
+    wait_for_all("fileReservedTime=721");
+    wait_for_all("maxGroups=70");
+
+    // A node of an earlier release has the values only in replica.json.
+    (0..3).rev().for_each(|id| group.stop(id));
+    for file in fs::read_dir(group.dir.join("n0/config")).expect("list the tables").flatten() {
+        if file.file_name().to_string_lossy().starts_with("settings.json") {
+            fs::remove_file(file.path()).expect("remove the table");
+        }
+    }
+    let restored = TempDir::new();
+    copy_through_archive(&group.dir.join("n0"), &restored.join("store"));
+    assert_eq!(setting(&start_standalone(&restored, ""), "fileReservedTime"), "721");
+    group.start(0);
+    assert!(has_setting(&group, 0, "fileReservedTime=721"));
 }
 
 /// Sends 20 delayed and 20 timer messages to a new topic, and waits until they are delivered.

@@ -48,6 +48,7 @@ use super::tables::edges::Edges;
 use super::tables::offsets::ConsumerOffsets;
 use super::tables::recent_topics::RecentTopics;
 use super::tables::request_modes::RequestModes;
+use super::tables::settings::RuntimeSettings;
 use super::tables::subscription_groups::SubscriptionGroups;
 use super::tables::topics::Topics;
 use super::tables::{SavedTables, Tables};
@@ -105,6 +106,7 @@ pub(super) struct MessageDefaults {
 /// The sans-I/O state machine of one broker.
 pub struct Broker<S: Store> {
     pub(super) config: BrokerConfig,
+    pub(super) settings: RuntimeSettings,
     /// The current time, as passed in with the most recent request, timeout or other event.
     pub(super) now: Now,
     pub(super) log: Log<S, PendingAck<S::LogSlice>>,
@@ -166,6 +168,7 @@ impl<S: Store> Broker<S> {
         seed: u64,
         now: Now,
     ) -> Self {
+        let (settings, settings_changed) = RuntimeSettings::restore(&mut saved, &mut config);
         config.segment_size = Some(recovered.segment);
         recovered.light.set_seed(seed);
         (recovered.dedup.seed, recovered.dedup.evicted) = (seed, 0);
@@ -239,6 +242,7 @@ impl<S: Store> Broker<S> {
             retention: RetentionState::new(recovered.end.0.saturating_sub(log_start.0)),
             log: Log::new(&config, store, recovered, now),
             config,
+            settings,
             now,
             tables: Tables {
                 topics,
@@ -278,6 +282,10 @@ impl<S: Store> Broker<S> {
         if broker.recent_topics.is_used {
             broker.writer.mark_changed(Table::Topics);
         }
+        if settings_changed {
+            broker.writer.mark_changed(Table::Settings);
+        }
+        broker.announce_settings(broker.settings.keys_in_force());
         if deleted_changed {
             broker.writer.mark_changed(Table::DeletedTopics);
         }

@@ -181,6 +181,8 @@ pub enum Table {
     Losses,
     /// `config/edges.json` (Skylark only): the last report of each edge.
     Edges,
+    /// `config/settings.json` (Skylark only): the settings that were changed at runtime.
+    Settings,
     /// `checkpoint`: 4096 bytes that start with Apache RocketMQ's five 64-bit fields. Records the log position up to
     /// which the ConsumeQueue files are valid.
     Checkpoint,
@@ -190,7 +192,7 @@ pub enum Table {
 
 impl Table {
     /// All variants, in declaration order.
-    pub const VARIANTS: [Self; 15] = [
+    pub const VARIANTS: [Self; 16] = [
         Self::DeletedTopics,
         Self::Topics,
         Self::RecentTopics,
@@ -204,6 +206,7 @@ impl Table {
         Self::QueueLocks,
         Self::Losses,
         Self::Edges,
+        Self::Settings,
         Self::Checkpoint,
         Self::KvConfig,
     ];
@@ -247,6 +250,7 @@ impl Table {
             Self::QueueLocks => "config/queueLocks.json",
             Self::Losses => "config/losses.json",
             Self::Edges => "config/edges.json",
+            Self::Settings => "config/settings.json",
             Self::Checkpoint => "checkpoint",
             Self::KvConfig => "config/kvConfig.json",
         }

@@ -9,6 +9,7 @@ pub mod delete_topic;
 pub mod query;
 pub mod reset_offset;
 pub mod runtime_info;
+pub mod runtime_settings;
 pub mod subscription_groups;
 pub mod tag_scan;
 pub mod topics;
@@ -25,7 +26,6 @@ use super::settings::SETTINGS;
 use super::tables::topics::{REPLY_TOPIC, is_system};
 use super::{Broker, HandlerResult, bad_body, not_supported};
 use crate::ids::Call;
-use crate::output::{Output, ServerEvent};
 use crate::settings;
 use crate::store::consume_queue::{CqUnit, OffsetRange, TopicKey};
 use crate::store::{Store, Table};
@@ -73,17 +73,14 @@ impl<S: Store> Broker<S> {
                 self.replicate_request(call, &crate::wire::request::Request::Admin(request))
             }
             Admin::UpdateConfig { properties } => {
-                let changed = settings::update(SETTINGS, &mut self.config, properties.0)?;
-                self.statistics.config_changes += changed.len() as i64;
-                if !changed.is_empty() {
-                    self.out.push_back(Output::Event(ServerEvent::SettingsChanged { keys: changed }));
-                }
-                Ok(Some(Reply::Done))
+                self.change_settings(properties.0)?;
+                self.reply_when_durable(call, Table::Settings)
             }
             Admin::Config => {
                 let version =
                     DataVersion { state_version: 0, timestamp: now.wall.0, counter: self.statistics.config_changes };
-                let fields = alloc::vec![("version", String::from_utf8_lossy(&version.encode()).into_owned())];
+                let version = String::from_utf8_lossy(&version.encode()).into_owned();
+                let fields = alloc::vec![("version", version), ("sources", self.settings.sources())];
                 let body = settings::to_properties(SETTINGS, &self.config);
                 Ok(Some(Reply::Generic(GenericResponse { code: Code::SUCCESS, fields, body, slices: Vec::new() })))
             }

@@ -11,6 +11,7 @@ pub mod offsets;
 pub mod persist;
 pub mod recent_topics;
 pub mod request_modes;
+pub mod settings;
 pub mod subscription_groups;
 pub mod topic_attributes;
 pub mod topics;
@@ -34,6 +35,7 @@ use crate::wire::body::edge::EdgeList;
 use crate::wire::body::locks::LockTable;
 use crate::wire::body::losses::LossTable;
 use crate::wire::body::pop::ModeTable;
+use crate::wire::body::settings::SettingTable;
 use crate::wire::body::{DelayTable, GroupTable, OffsetTable, TopicConfigTable};
 
 /// The tables of a running broker.
@@ -67,6 +69,7 @@ pub struct SavedTables {
     pub(super) locks: LockTable,
     pub(super) losses: LossTable,
     pub(super) edges: EdgeList,
+    settings: SettingTable,
     /// Users and their ACL policies.
     pub users: Users,
     /// Whether a table file was corrupt, so that its content is outdated or missing.
@@ -102,6 +105,7 @@ impl SavedTables {
             Table::QueueLocks => self.locks = LockTable::decode(bytes)?,
             Table::Losses => self.losses = LossTable::decode(bytes)?,
             Table::Edges => self.edges = EdgeList::decode(bytes)?,
+            Table::Settings => self.settings = SettingTable::decode(bytes)?,
             Table::Checkpoint | Table::KvConfig => {}
         }
         Ok(())

@@ -22,7 +22,7 @@ use crate::wire::reply::Reply;
 const EDGES_INTERVAL_MS: u64 = 30_000;
 
 /// The tables that a Raft node derives from its log.
-pub const REPLICATED_TABLES: [Table; 9] = [
+pub const REPLICATED_TABLES: [Table; 10] = [
     Table::DeletedTopics,
     Table::Topics,
     Table::ConsumerOffsets,
@@ -31,6 +31,7 @@ pub const REPLICATED_TABLES: [Table; 9] = [
     Table::RequestModes,
     Table::Users,
     Table::Edges,
+    Table::Settings,
     Table::Replica,
 ];
 
@@ -129,6 +130,7 @@ impl<S: Store> Broker<S> {
             Table::QueueLocks => immediate(self.lock_table().to_file()),
             Table::Losses => immediate(self.losses.table.encode()),
             Table::Edges => (tables.edges.encode(None), LogPos(0), EDGES_INTERVAL_MS),
+            Table::Settings => immediate(self.settings.table.encode()),
             Table::Users => immediate(tables.access.users().to_file()),
             Table::ConsumerOffsets => {
                 (tables.offsets.table(self.now, version as i64).to_file(), tables.offsets.required_flush_pos, interval)

@@ -390,7 +390,6 @@ fn connections_statistics_queue_entries_and_settings_are_reported() {
     assert!(world.admin_text(Admin::Config).contains("maxMessageSize=4194304\n"));
     assert_eq!(world.admin_reply(Admin::UpdateConfig { properties: Body(b"maxMessageSize=1024") }), Reply::Done);
     assert!(world.admin_text(Admin::Config).contains("maxMessageSize=1024\n"));
-    // The change is not persisted, so the broker must emit an event that records it in the server log.
     assert!(world.events.contains(&crate::output::ServerEvent::SettingsChanged { keys: vec!["maxMessageSize"] }));
     // This test covers guarantee SEC-2.
     let path = Admin::UpdateConfig { properties: Body(b"storePathRootDir=/etc") };

@@ -30,6 +30,7 @@ pub mod raft_meta;
 pub mod register;
 pub mod retry_policy;
 pub mod route;
+pub mod settings;
 pub mod tables;
 pub mod topics;
 
@@ -46,7 +47,7 @@ pub use consume_stats::{ConsumeOffset, ConsumeStats, queue_offsets};
 pub use consumers::{LockRequest, locked_queues, topic_groups};
 pub use kv::KeyValues;
 #[cfg(feature = "raft")]
-pub use raft_meta::{EmptyQueue, LogKey, RaftMember, RaftMeta, SettingOverride};
+pub use raft_meta::{EmptyQueue, LogKey, RaftMember, RaftMeta};
 pub use route::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 pub use tables::{DelayTable, GroupConfig, GroupTable, OffsetTable};
 pub use topics::{MessageQueue, QueueStats, TopicConfigTable, TopicStats, topic_configs};

@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::object::{codecs, members, objects, write_nonempty};
+use super::settings::SettingOverride;
 use super::try_push;
 use crate::wire::WireError;
 use crate::wire::id::{base64, from_base64};
@@ -41,7 +42,7 @@ pub struct RaftMeta {
     pub tables_outdated: bool,
     /// The keys that encrypt the users in the log.
     pub keys: Vec<LogKey>,
-    /// The settings that admin requests have changed for the whole group.
+    /// A copy of `settings.json` for earlier releases, which keep the runtime settings only here.
     pub settings: Vec<SettingOverride>,
 }
 
@@ -56,16 +57,6 @@ impl core::fmt::Debug for LogKey {
 }
 
 objects! {
-    /// A setting that an admin request has changed.
-    SettingOverride {
-        key: String = "key",
-        value: String = "value",
-        /// The index of the leader's last entry at the time of the change.
-        version: u64 = "version",
-        /// The value in this node's startup configuration at the time of the change.
-        configured: String = "configured",
-    }
-
     /// A queue whose messages have all been deleted.
     EmptyQueue {
         topic: String = "topic",

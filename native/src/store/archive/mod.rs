@@ -30,6 +30,7 @@ use skylark_core::store::{StoreError, Table, UnitRun};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::RaftMeta;
 use skylark_core::wire::body::TopicConfigTable;
+use skylark_core::wire::body::settings::SettingTable;
 
 pub use self::online::export_online;
 use super::dir::{OpenError, StoreDir};
@@ -245,6 +246,13 @@ fn read_tables(
         saved.raft = RaftMeta::decode(bytes).ok();
         saved.raft.is_some()
     })?;
+    // A Raft node of an earlier release has its runtime settings only in `replica.json`.
+    let file = saved.archived.iter().find(|(table, _)| *table == Table::Settings);
+    let mut settings = file.and_then(|(_, bytes)| SettingTable::decode(bytes).ok()).unwrap_or_default();
+    if saved.raft.as_ref().is_some_and(|meta| settings.merge(&meta.settings)) {
+        saved.archived.retain(|(table, _)| *table != Table::Settings);
+        saved.archived.push((Table::Settings, settings.encode()));
+    }
     Ok(saved)
 }
 

@@ -22,7 +22,10 @@ impl<S: Store> Broker<S> {
             match change {
                 Change::SnapshotStart => self.start_snapshot(term),
                 Change::SnapshotEnd => self.finish_snapshot(),
-                Change::Setting { key, value, version } => self.apply_setting(key, value, version),
+                Change::Setting { key, value, version } => {
+                    let changed = self.apply_setting(key, &value, version);
+                    self.announce_settings(changed.into_iter().collect());
+                }
                 Change::Lock { queue, client, held } => self.apply_lock(&queue, &client, held),
                 Change::DelayLevel(index, next) => self.deferred.progress.advance_level(index, next),
                 Change::TimerMark(mark) => {

@@ -22,7 +22,6 @@ impl<S: Store> Broker<S> {
         if let Some(mut raft) = self.raft().filter(|raft| !raft.node.is_new()) {
             raft.forget_locks();
         }
-        self.restore_settings();
         let watermarks = WatermarkSet::WRITTEN;
         self.log.set_visibility(if planted(Bug::ShowBeforeMajority) {
             watermarks

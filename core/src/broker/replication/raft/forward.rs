@@ -57,7 +57,7 @@ impl<S: Store> Broker<S> {
     /// Makes the change on the leader. `caller` is the connection that must stay open for the response.
     fn execute_on_leader(&mut self, request: &Request<'_>, caller: Option<ConnId>) -> Result<(), Refusal> {
         match request {
-            Request::Admin(Admin::UpdateConfig { properties }) => self.propose_settings(properties.0),
+            Request::Admin(Admin::UpdateConfig { properties }) => self.change_settings(properties.0),
             Request::Auth(request) => self.change_user(request, caller),
             _ => Err(not_supported(request.code())),
         }

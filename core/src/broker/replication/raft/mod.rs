@@ -27,7 +27,6 @@ pub mod metadata;
 pub mod node;
 pub mod peers;
 pub mod pending;
-pub mod runtime_settings;
 pub mod settings;
 pub mod snapshot;
 pub mod status;

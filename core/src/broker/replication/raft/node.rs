@@ -160,8 +160,6 @@ pub struct RaftNode {
     pub forwarded: Vec<ForwardedRequest>,
     /// The key that this node introduces if it needs one and knows none.
     pub unused_key: LogKey,
-    /// The configuration before any change at runtime.
-    pub startup_config: Box<BrokerConfig>,
     /// The time from which this node's lock table is complete. See `raft::locks`.
     pub locks_known_at: Instant,
     /// Set while the broker serves as the master.
@@ -254,7 +252,6 @@ impl RaftNode {
             missing: Vec::new(),
             forwarded: Vec::new(),
             unused_key,
-            startup_config: Box::new(broker.clone()),
             locks_known_at: now,
             serving: None,
             tick_at: now,

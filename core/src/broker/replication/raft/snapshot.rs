@@ -23,7 +23,8 @@ use crate::broker::tables::topics::Topics;
 use crate::planted::{Bug, planted};
 use crate::store::{Store, Table};
 use crate::time::Instant;
-use crate::wire::body::{GroupTable, SettingOverride};
+use crate::wire::body::GroupTable;
+use crate::wire::body::settings::SettingOverride;
 use crate::wire::raft_frame::{RaftPayload, TableMessage};
 
 /// Interval between a node's requests for a snapshot, in ms.
@@ -92,7 +93,9 @@ impl<S: Store> Broker<S> {
         };
         (leader.snapshot_index, leader.propose_at) = (next_index, self.now.mono);
         leader.mark_all(&self.tables);
-        for SettingOverride { key, value, version, .. } in node.meta.settings.iter().cloned() {
+        // A new node cannot tell that its configuration was edited after a change, so it must not get an ended override.
+        let in_force = self.settings.table.settings.iter().filter(|change| change.is_in_force());
+        for SettingOverride { key, value, version, .. } in in_force.cloned() {
             leader.put_if_absent(Row::Setting(key.clone()), Change::Setting { key, value, version });
         }
         // A node derives its delivery progress from the records in the log. Records from Apache RocketMQ or from store
