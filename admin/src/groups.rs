@@ -6,11 +6,10 @@ use serde_json::{Value, json};
 use skylark_core::wire::body::pop::{ConsumeMode, RequestMode};
 use skylark_core::wire::body::{ConsumeStats, GroupConfig, GroupTable, TopicList, queue_offsets};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::{Admin, Body, Group, Pop, Request};
 
 use super::{CommandError, CommandOutput, Invocation, Transport, pluralize, signed_attributes};
-
-const RETRY_PREFIX: &str = "%RETRY%";
 
 /// Returns the broker given by `-b`, or else the masters that host the consumer group's retry topic.
 async fn brokers(cmd: &Invocation<impl Transport>, group: &str) -> Result<Vec<(String, String)>, CommandError> {

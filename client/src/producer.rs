@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skylark_core::client::{
-    AdminRequest, Client, ClientError, ErrorKind, Message, MessageQueue, OutgoingMessage, SendId, SendOptions,
-    SendResult, SendStatus,
+    AdminRequest, Client, ClientError, ErrorKind, LaneStep, Message, MessageQueue, OutgoingMessage, SendId,
+    SendOptions, SendResult, SendStatus,
 };
 use skylark_core::time::Now;
 use skylark_core::wire::body::QueueData;
+use skylark_core::wire::body::placement::WRITE;
 use skylark_core::wire::codes::Code;
 use tokio::sync::oneshot;
 
@@ -67,7 +68,7 @@ impl Producer {
     }
 
     /// Sends a message to the queue that `choose` selects from the topic's sorted writable queues. A failed send is not
-    /// retried on another queue.
+    /// retried on another queue. The list keeps the queues of a broker that is down, so that a choice stays stable.
     ///
     /// ```no_run
     /// # use skylark_client::{ClientError, OutgoingMessage, Producer};
@@ -86,26 +87,24 @@ impl Producer {
         choose: impl FnOnce(&[MessageQueue]) -> &MessageQueue,
     ) -> Result<SendResult, ClientError> {
         let accepted = self.accept()?;
-        let cached = self.handle.shared.inspect(|state| state.machine.writable(&message.topic).to_vec());
-        let queues = if cached.is_empty() { self.queues_or_default(&message.topic).await? } else { cached };
+        // Selecting a queue loads the route as a send does, and sends nothing.
+        let select = |machine: &mut Client, now| {
+            let probe = OutgoingMessage::new(&*message.topic, "-");
+            machine.lane_step(now, &self.group, probe, &SendOptions::default(), LaneStep::Select)
+        };
+        let cached = || self.handle.shared.inspect(|state| state.machine.writable(&message.topic).to_vec());
+        let mut queues = cached();
         if queues.is_empty() {
-            let reason = format!("topic '{}' has no writable queue; check its permission", message.topic);
+            self.execute_send(accepted.clone(), select).await?;
+            queues = cached();
+        }
+        if queues.is_empty() {
+            let reason =
+                format!("topic '{}' has a broker that is down, whose queues are unknown; start it", message.topic);
             return Err(ClientError { kind: ErrorKind::NoRoute, message: reason });
         }
         let options = SendOptions { queue: Some(choose(&queues).clone()), ..SendOptions::default() };
         Ok(self.send_one(accepted, message, &options).await?.0)
-    }
-
-    /// Returns a topic's writable queues. If the topic does not exist, returns the queues that automatic topic creation
-    /// would give it.
-    async fn queues_or_default(&self, topic: &str) -> Result<Vec<MessageQueue>, ClientError> {
-        let error = match self.queues(topic).await {
-            Err(error) if error.kind == ErrorKind::Refused(Code::TOPIC_NOT_EXIST) => error,
-            result => return result,
-        };
-        let template = self.queues("TBW102").await.map_err(|_| error)?;
-        let queues = template.into_iter().filter(|queue| queue.id < 4);
-        Ok(queues.map(|queue| MessageQueue { topic: topic.into(), ..queue }).collect())
     }
 
     /// Sends messages of one topic in one request, so that either all are stored in order or none is. The exception is
@@ -155,7 +154,7 @@ impl Producer {
             let (topic, broker): (Arc<str>, Arc<str>) = (Arc::from(topic), Arc::from(&*data.broker));
             (0..data.write_queues).map(move |id| MessageQueue { topic: topic.clone(), broker: broker.clone(), id })
         };
-        let mut queues: Vec<_> = route.queues.iter().filter(|data| data.perm & 2 != 0).flat_map(expand).collect();
+        let mut queues: Vec<_> = route.queues.iter().filter(|data| data.perm & WRITE != 0).flat_map(expand).collect();
         queues.sort();
         Ok(queues)
     }

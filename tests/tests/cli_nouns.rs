@@ -3,6 +3,7 @@
 
 pub mod dead_letters;
 mod grpc;
+mod keys;
 mod lite;
 
 use std::io::Write as _;
@@ -227,7 +228,7 @@ pub fn check_groups(cli: Cli<'_>) {
 fn check_brokers_can_differ(cli: Cli<'_>) {
     cli.text("topic create uneven --queues 3 --broker broker-a");
     assert_eq!(column(&cli.json("topic update uneven --order true")["brokers"], "broker"), ["broker-a"]);
-    cli.text("topic create uneven");
+    cli.text("topic create uneven --queues 8 --order false --broker broker-b");
     cli.wait_until("topic describe uneven", "/brokers/1/readQueues", 8);
     cli.text("topic update uneven --perm w");
     let brokers = &cli.json("topic describe uneven")["brokers"];

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, lite_broker};
+use skylark_core::wire::body::placement::{WRITE, is_state_attribute, lite_broker, master_of};
 use skylark_core::wire::body::{
     BrokerData, QueueStats, TopicConfigTable, TopicRoute, TopicStats, topic_configs, topic_groups,
 };
@@ -66,13 +66,13 @@ impl TopicChange {
     }
 }
 
-fn is_lite(config: &TopicConfig) -> bool {
+pub(super) fn is_lite(config: &TopicConfig) -> bool {
     config.attributes.iter().any(|(name, value)| name == "message.type" && value == "LITE")
 }
 
 /// Removes the attributes that record state, which are not settings.
 fn settings_of(mut config: TopicConfig) -> TopicConfig {
-    config.attributes.retain(|(name, _)| name != LITE_SINCE && name != REPLACED_BROKERS);
+    config.attributes.retain(|(name, value)| !is_state_attribute(name, value));
     config
 }
 
@@ -110,14 +110,19 @@ impl<L: Transport> Cluster<L> {
         states.await.into_iter().filter_map(|(_, state)| state).collect()
     }
 
-    /// Returns the lag of each consumer group in a topic.
-    pub async fn topic_lag(&self, topic: &str) -> BTreeMap<String, u64> {
+    /// Returns the consumer groups that subscribe to a topic or have offsets in it.
+    pub(super) async fn topic_groups(&self, topic: &str) -> BTreeSet<String> {
         let request = Request::Admin(Admin::TopicGroups { topic });
         let groups = self.on_each(async |broker| Ok(topic_groups(&self.request(broker, &request).await?.body)?));
         let mut names = BTreeSet::new();
         names.extend(groups.await.into_iter().flat_map(|(_, groups)| groups));
+        names
+    }
+
+    /// Returns the lag of each consumer group in a topic.
+    pub async fn topic_lag(&self, topic: &str) -> BTreeMap<String, u64> {
         let mut lag = BTreeMap::new();
-        for group in names {
+        for group in self.topic_groups(topic).await {
             // Apache's broker 5.3.3 lists a topic's own name among its groups.
             if group == topic && !self.group(&group).await.exists() {
                 continue;
@@ -128,7 +133,9 @@ impl<L: Transport> Cluster<L> {
         lag
     }
 
-    /// Computes the effect of `change` on each broker. A broker without the topic is left out unless `create` is set.
+    /// Computes the effect of `change` on each broker. A broker without the topic is left out unless `create` is set,
+    /// and then starts with the settings that the topic has elsewhere.
+    ///
     /// A topic of type LITE is created on one broker only, and is never added to another.
     pub async fn plan_topic_change(&self, topic: &str, change: &TopicChange, create: bool) -> Vec<TopicUpdate> {
         let updates = self.on_each(async |broker| {
@@ -153,10 +160,38 @@ impl<L: Transport> Cluster<L> {
             Ok(Some(TopicUpdate { broker: broker.clone(), before, after, removed_queues }))
         });
         let mut updates: Vec<_> = updates.await.into_iter().filter_map(|(_, update)| update).collect();
+        if updates.iter().any(|update| update.before.is_none())
+            && let Some(config) = self.existing_config(topic).await
+        {
+            for update in updates.iter_mut().filter(|update| update.before.is_none()) {
+                update.after = change.apply(&config);
+            }
+        }
         if updates.iter().any(|update| is_lite(&update.after)) {
             self.place_lite_topic(topic, &mut updates).await;
         }
         updates
+    }
+
+    /// Returns a topic's settings on the first broker of its route, preferring one on which it is writable.
+    async fn existing_config(&self, topic: &str) -> Option<TopicConfig> {
+        let mut route = merged_route(&self.cmd, &self.cmd.namesrvs, topic).await;
+        let is_foreign = |it: &BrokerData| self.cmd.get("clusterName").is_some_and(|cluster| it.cluster != cluster);
+        route.queues.retain(|queues| !route.brokers.iter().any(|it| it.name == queues.broker && is_foreign(it)));
+        let mut unreadable = None;
+        for queues in route.queues.iter().filter(|queues| queues.perm & WRITE != 0).chain(&route.queues) {
+            if let Some(address) = master_of(&route, &queues.broker) {
+                match self.topic_config(&Broker { name: queues.broker.clone(), address: address.into() }, topic).await {
+                    Ok(Some(config)) => return Some(config),
+                    Ok(None) => continue,
+                    Err(_) => {}
+                }
+            }
+            unreadable = Some(&queues.broker);
+        }
+        let broker = unreadable?;
+        self.cmd.note(format!("warning: cannot read the settings of {topic} on {broker}, so they were not copied"));
+        None
     }
 
     /// Keeps the updates that leave a topic of type LITE on one broker.

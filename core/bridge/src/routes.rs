@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use skylark_core::sorted::Map;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
+pub use skylark_core::wire::body::placement::{READ, WRITE};
 use skylark_core::wire::body::{ClusterInfo, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::response::Response;
@@ -23,8 +24,6 @@ use crate::config::Side;
 pub const ALL_BROKERS: &str = "";
 /// The topic whose route lists the brokers that create topics on the first send.
 pub const TEMPLATE_TOPIC: &str = "TBW102";
-pub const READ: i32 = 4;
-pub const WRITE: i32 = 2;
 /// The interval between refreshes of the local routes, in ms.
 const LOCAL_REFRESH_MS: u64 = 10_000;
 /// A remote refresh takes a new connection, which costs kilobytes. Its interval is the time for which the routes have

@@ -9,10 +9,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message;
 use skylark_core::broker::view::TopicView;
-use skylark_core::wire::body::placement::{is_absent, lite_broker};
+use skylark_core::wire::body::placement::{is_absent, key_queues, lite_broker};
 use skylark_core::wire::body::{BrokerData, QueueData, TopicRoute};
 
 use crate::{Code, Host, Method, Status};
+
+/// The lowest ID of a placeholder for a queue whose broker has no master. It exceeds every real queue ID.
+pub(crate) const PLACEHOLDER_QUEUE: i32 = 1 << 16;
 
 /// A topic's queues under one broker name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +38,8 @@ pub(crate) struct Placement {
     pub(crate) shards: Vec<Shard>,
     /// The broker that holds the topic's lite topics. It has no shard while it is down.
     pub(crate) lite_broker: Option<String>,
+    /// The other brokers that have a share of the message groups but no master, with their numbers of write queues.
+    pub(crate) unavailable: Vec<(String, i32)>,
 }
 
 impl Placement {
@@ -68,6 +73,12 @@ impl Placement {
                 perm: queues.perm,
             })
         });
+        let mut unavailable = Vec::new();
+        if let Some(route) = route {
+            let is_down = |broker: &str| broker != name && master_of(&route.brokers, broker).is_none();
+            let shares = key_queues(route).into_iter().filter(|(broker, _)| is_down(broker));
+            unavailable.extend(shares.map(|(broker, count)| (broker.into(), count)));
+        }
         let (own, mut shards): (Vec<_>, Vec<_>) = listed.partition(|shard| shard.broker == name);
         if let Some(TopicView { read_queues, write_queues, perm, .. }) = local {
             // The route also reflects `brokerPermission` and `wipeWritePerm`.
@@ -82,12 +93,17 @@ impl Placement {
             });
         }
         shards.sort_unstable_by(|a, b| a.broker.cmp(&b.broker));
-        Self { local, shards, lite_broker }
+        Self { local, shards, lite_broker, unavailable }
     }
 
     /// Returns the shard that holds the topic's lite topics, unless its broker is down.
     pub(crate) fn lite_shard(&self) -> Option<&Shard> {
         self.shards.iter().find(|shard| Some(&shard.broker) == self.lite_broker.as_ref())
+    }
+
+    /// Fails if only absent brokers have the topic, which must then not be created on this one.
+    pub(crate) fn check_not_absent(&self, topic: &str) -> Result<(), Status> {
+        if self.shards.is_empty() && self.lite_broker.is_some() { Err(no_master(topic)) } else { Ok(()) }
     }
 
     /// Forwards a call to the first master of the topic that responds.

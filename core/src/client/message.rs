@@ -15,6 +15,7 @@ use crate::ids::LogPos;
 use crate::record::{properties, sys_flag};
 use crate::time::Unix;
 use crate::wire::light::{is_light, is_valid_lite_name};
+pub(super) use crate::wire::names::RETRY_PREFIX;
 use crate::wire::names::{BROKER_ONLY, is_name_char};
 
 /// One queue of a topic. Queues are ordered by topic, broker name and ID, which is the order that all members of a
@@ -382,7 +383,6 @@ pub(super) const RETRY_TOPIC: &str = "RETRY_TOPIC";
 pub(super) const ORIGIN_MESSAGE_ID: &str = "ORIGIN_MESSAGE_ID";
 pub(super) const RECONSUME_TIME: &str = "RECONSUME_TIME";
 pub(super) const MAX_RECONSUME_TIMES: &str = "MAX_RECONSUME_TIMES";
-pub(super) const RETRY_PREFIX: &str = "%RETRY%";
 /// The property that tells the broker that a message is a half message.
 pub(super) const TRAN_MSG: &str = "TRAN_MSG";
 pub(super) const PGROUP: &str = "PGROUP";

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use super::error::{ClientError, ErrorKind, no_namesrv};
 use super::message::MessageQueue;
 use super::namesrv::Attempt;
+use super::producer::no_master;
 use super::route_table::{DEFAULT_TOPIC, route_topic};
 use super::{Client, Purpose, refused};
 use crate::time::Now;
@@ -22,9 +23,9 @@ use crate::wire::request::Request;
 use crate::wire::response::Response;
 
 impl Client {
-    /// Returns a topic's writable queues, sorted. Empty while the route is unknown.
+    /// Returns a topic's write queues, sorted, including those of brokers that are down. Empty while they are unknown.
     pub fn writable(&self, topic: &str) -> &[MessageQueue] {
-        self.routes.topics.get(topic).map_or(&[], |topic| &topic.write)
+        self.routes.topics.get(topic).map_or(&[], |topic| &topic.keys)
     }
 
     /// Requests a topic's route, unless a request is already in flight.
@@ -65,7 +66,7 @@ impl Client {
     ) {
         if response.code == Code::SUCCESS {
             match placement::decode_route(response.body) {
-                Ok(route) => self.on_route_found(now, &topic, &route, default),
+                Ok(route) => self.on_route_found(now, &topic, (&route, response.body), default),
                 Err(cause) => {
                     let message = format!("malformed route for topic '{topic}' from the NameServer: {cause}");
                     self.on_route_failed(
@@ -81,10 +82,21 @@ impl Client {
         }
         let entry = self.routes.topic(&topic);
         entry.has_response = true;
-        if (entry.lite_broker.is_none() || entry.from_default)
-            && let Some(route) = placement::decode_remark(response.remark)
-        {
-            entry.lite_broker = placement::lite_broker(&route).map(Arc::from);
+        if let Some(broker) = placement::decode_remark(response.remark).as_ref().and_then(placement::lite_broker) {
+            if entry.lite_broker.is_none() || entry.from_default {
+                entry.lite_broker = Some(Arc::from(broker));
+            }
+            // The topic exists, so a send must not create it on another broker.
+            if entry.from_default {
+                entry.write.clear();
+            }
+            let error = no_master(&topic, Some(broker));
+            if entry.write.is_empty() {
+                for id in core::mem::take(&mut entry.waiting) {
+                    self.on_send_failed(now, id, error.clone(), false);
+                }
+            }
+            return self.on_route_missing(now, &topic, &ClientError { kind: ErrorKind::NoRoute, ..error });
         }
         if response.code == Code::TOPIC_NOT_EXIST && !default && entry.write.is_empty() && !entry.waiting.is_empty() {
             // A send is waiting for a topic that does not exist. Use the route of the default topic (`TBW102`): the
@@ -125,14 +137,17 @@ impl Client {
         self.on_route_missing(now, &topic, &no_namesrv(error));
     }
 
-    fn on_route_found(&mut self, now: Now, topic: &Arc<str>, route: &TopicRoute, default: bool) {
+    fn on_route_found(&mut self, now: Now, topic: &Arc<str>, (route, body): (&TopicRoute, &[u8]), default: bool) {
         let sources = self.read_sources();
+        let entry = self.routes.topic(topic);
+        let keys = if entry.from_default { Vec::new() } else { core::mem::take(&mut entry.keys) };
         let changed = self.routes.update(topic, route, default);
         let entry = self.routes.topic(topic);
-        entry.in_flight = false;
+        entry.keep_keys(now.mono, keys, route, body);
+        (entry.in_flight, entry.checked_at) = (false, Some(now.wall));
         entry.has_response = true;
         let waiting = core::mem::take(&mut entry.waiting);
-        if entry.write.is_empty() && route.is_headless() {
+        if entry.write.is_empty() && (route.is_headless() || !entry.keys.is_empty()) {
             // Retry the sends, because a new master may be elected soon, as in a Raft group.
             let message =
                 format!("no master broker is available for topic '{topic}'; start a master, or promote a slave");
@@ -164,7 +179,7 @@ impl Client {
 
     fn on_route_missing(&mut self, now: Now, topic: &Arc<str>, error: &ClientError) {
         let entry = self.routes.topic(topic);
-        entry.in_flight = false;
+        (entry.in_flight, entry.checked_at) = (false, Some(now.wall));
         entry.error = Some(error.clone());
         let usable = !entry.write.is_empty();
         for id in core::mem::take(&mut entry.waiting) {

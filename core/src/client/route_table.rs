@@ -14,7 +14,7 @@ use super::SendId;
 use super::error::ClientError;
 use super::message::MessageQueue;
 use crate::sorted::{self, Map, Set};
-use crate::time::Instant;
+use crate::time::{Instant, Unix};
 use crate::wire::body::{TopicRoute, placement};
 use crate::wire::light::LiteTopic;
 
@@ -23,8 +23,8 @@ pub(super) const DEFAULT_TOPIC: &str = "TBW102";
 /// Number of queues that a producer requests for an automatically created topic.
 pub(super) const DEFAULT_QUEUES: i32 = 4;
 
-const READ: i32 = 4;
-const WRITE: i32 = 2;
+/// Time for which a broker keeps its keys after a NameServer has dropped it without reporting it as absent, in ms.
+const MISSING_BROKER_MS: u64 = 120_000;
 
 /// The addresses of the master and slaves that share one broker name, keyed by broker ID. ID 0 is the master.
 pub(super) type Addresses = Map<i64, String>;
@@ -33,7 +33,14 @@ pub(super) type Addresses = Map<i64, String>;
 pub(super) struct CachedRoute {
     /// The writable queues, sorted. Empty until a route is known.
     pub(super) write: Vec<MessageQueue>,
-    /// A copy of the writable queues (`write`), taken at the last send with a sharding key. If the queues have changed
+    /// The queues that share the sharding keys, sorted: `write`, and those of brokers that have no master. Empty if they
+    /// are unknown.
+    pub(super) keys: Vec<MessageQueue>,
+    /// When a route last confirmed `keys`.
+    keys_confirmed_at: Option<Instant>,
+    /// When the last route request ended. This is wall time, which also advances while the host is suspended.
+    pub(super) checked_at: Option<Unix>,
+    /// A copy of `keys`, taken at the last send with a sharding key. If the queues have changed
     /// since, the same key may now select another queue.
     pub(super) keyed: Vec<MessageQueue>,
     /// The readable queues, sorted.
@@ -61,6 +68,26 @@ pub(super) struct CachedRoute {
 }
 
 impl CachedRoute {
+    /// Restores the `previous` key queues if a new route, decoded from `body`, only omits some of their brokers. Apache's
+    /// NameServer, an earlier release, and one that has restarted do not know the queues of a broker that is down.
+    pub(super) fn keep_keys(&mut self, now: Instant, previous: Vec<MessageQueue>, route: &TopicRoute, body: &[u8]) {
+        let is_listed = |queue: &&MessageQueue| self.brokers.contains(&queue.broker);
+        let is_subset = !self.keys.is_empty() && previous.iter().filter(is_listed).eq(&self.keys);
+        if placement::unknown_share(route).is_some() {
+            self.keys = if is_subset { previous } else { Vec::new() };
+        } else if is_subset
+            && self.keys_confirmed_at.is_some_and(|at| now.ms_since(at) < MISSING_BROKER_MS)
+            && previous
+                .iter()
+                .find(|queue| !is_listed(queue))
+                .is_some_and(|it| !placement::is_replaced(body, &it.broker))
+        {
+            self.keys = previous;
+        } else {
+            self.keys_confirmed_at = Some(now);
+        }
+    }
+
     /// Returns the writable queues on one broker.
     pub(super) fn write_queues_on(&self, broker: Option<&Arc<str>>) -> &[MessageQueue] {
         let start = self.write.partition_point(|queue| Some(&queue.broker) < broker);
@@ -109,27 +136,20 @@ impl Routes {
                 id,
             }));
         };
-        let (mut read, mut write) = (Vec::new(), Vec::new());
+        let (mut read, mut write, mut keys) = (Vec::new(), Vec::new(), Vec::new());
         for data in &route.queues {
-            if data.perm & READ != 0 {
+            if data.perm & placement::READ != 0 {
                 add(&mut read, &data.broker, limit(data.read_queues));
             }
-            if data.perm & WRITE != 0 && self.master(&data.broker).is_some() {
-                add(&mut write, &data.broker, if from_default { limit(data.read_queues) } else { data.write_queues });
-            }
         }
-        if let Some(conf) = route.order_conf.as_deref().filter(|conf| !conf.is_empty()) {
-            // An ordered topic's write queues come from its configuration (`broker:n;broker:n`), regardless of the
-            // brokers' state.
-            write.clear();
-            for (broker, n) in conf.split(';').filter_map(|part| part.split_once(':')) {
-                add(&mut write, broker, n.trim().parse().unwrap_or(0));
+        for (broker, count) in placement::key_queues(route) {
+            add(&mut keys, broker, limit(count));
+            if placement::master_of(route, broker).is_some() {
+                add(&mut write, broker, limit(count));
             }
         }
         sorted::sort(&mut read);
         read.dedup();
-        sorted::sort(&mut write);
-        write.dedup();
         let (previous, listed) = (self.topic(name).lite_broker.take(), placement::lite_broker(route));
         let is_missing = previous.as_deref().is_some_and(|previous| {
             let is_renamed =
@@ -147,6 +167,7 @@ impl Routes {
         topic.dedup_brokers = placement::dedup_brokers(route).map(Arc::from).collect();
         topic.read = read;
         topic.write = write;
+        topic.keys = keys;
         topic.brokers = brokers;
         topic.from_default = from_default;
         topic.error = None;
@@ -286,6 +307,7 @@ mod tests {
         assert!(!routes.update(&Arc::from("T"), &route, false), "an identical route is not a change");
         let topic = &routes.topics["T"];
         assert_eq!(names(&topic.write), ["T/b/0", "T/b/1"], "a is read-only, s has no master");
+        assert_eq!(names(&topic.keys), ["T/b/0", "T/b/1", "T/s/0"]);
         assert_eq!(names(&topic.read), ["T/a/0", "T/a/1", "T/b/0", "T/s/0"]);
         assert_eq!(routes.brokers_of("T"), ["a:1", "b:1", "s:2"]);
         assert_eq!(routes.pull_address("a", 1), Some(("a:2", false)));
@@ -307,7 +329,8 @@ mod tests {
             order_conf: Some("a:2;b:1".to_string()),
         };
         routes.update(&Arc::from("T"), &route, false);
-        assert_eq!(names(&routes.topics["T"].write), ["T/a/0", "T/a/1", "T/b/0"]);
+        assert_eq!(names(&routes.topics["T"].keys), ["T/a/0", "T/a/1", "T/b/0"]);
+        assert_eq!(names(&routes.topics["T"].write), ["T/a/0", "T/a/1"]);
     }
 
     #[test]

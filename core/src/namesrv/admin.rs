@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use super::config::SETTINGS;
-use super::routes::WRITE;
 use super::{HandlerResult, NameServer};
 use crate::auth::AccessControl;
 use crate::ids::{Call, LogPos};
@@ -14,6 +13,7 @@ use crate::output::{Output, ServerEvent};
 use crate::settings;
 use crate::store::{StoreRequest, Table};
 use crate::time::Now;
+use crate::wire::body::placement::WRITE;
 use crate::wire::body::{KeyValues, TopicList, TopicRoute, encode_topics};
 use crate::wire::codes::Code;
 use crate::wire::reply::{GenericResponse, Refusal, Reply};

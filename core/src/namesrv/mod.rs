@@ -261,11 +261,13 @@ impl NameServer {
         if self.config.order_in_routes {
             route.order_conf = self.kv.get(kv::ORDER, topic).map(String::from);
         }
+        let key_queues = if zone.is_none() { self.routes.pin_keys(topic, &mut route, &absent) } else { None };
         let mut replaced = self.routes.replaced_brokers(topic);
         if self.config.has_sole_broker {
             replaced += crate::wire::body::placement::SOLE_BROKER;
         }
-        Ok(Some(Reply::Body(route.encode_with_placement(standard_json && zone.is_none(), &absent, home, &replaced))))
+        let standard = standard_json && zone.is_none();
+        Ok(Some(Reply::Body(route.encode_with_placement(standard, &absent, key_queues.as_deref(), home, &replaced))))
     }
 
     fn cluster_info(&self, conn: ConnId) -> Vec<u8> {

@@ -8,7 +8,9 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::departed::Departed;
-use crate::wire::body::placement::{REPLACED_BROKERS, format_replaced, merge_replaced};
+use crate::wire::body::placement::{
+    REPLACED_BROKERS, WRITE, format_key_queues, format_replaced, key_queues, master_of, merge_replaced,
+};
 use crate::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
@@ -79,8 +81,10 @@ pub struct RouteOptions<'a> {
 pub struct Routes {
     brokers: BTreeMap<String, Broker>,
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
-    /// The topics of each broker name that has left the routes, until its master registers again.
-    absent: BTreeMap<String, BTreeSet<String>>,
+    /// The queues, by topic, of each broker name that has left the routes, until its master registers again.
+    absent: BTreeMap<String, BTreeMap<String, QueueData>>,
+    /// The topics that have the type FIFO or the `order` flag, by registered or absent broker.
+    ordered: BTreeMap<String, BTreeSet<String>>,
     /// The registered or absent brokers whose master does not report its lite topics.
     legacy: BTreeSet<String>,
     /// The attribute [`REPLACED_BROKERS`] by broker and topic. An absent broker's values remain, so that its retirement
@@ -137,6 +141,7 @@ impl Routes {
         if new.id == 0 || has_lowest_id && broker.acting_master.is_some() {
             self.update_replaced(new, delete_missing || new.is_full == Some(true));
             if delete_missing {
+                self.ordered.remove(&new.name);
                 let names: BTreeSet<&str> = new.topics.iter().map(|topic| &*topic.name).collect();
                 self.topics.retain(|topic, queues| {
                     if !names.contains(&**topic) {
@@ -146,6 +151,12 @@ impl Routes {
                 });
             }
             for topic in &new.topics {
+                if topic.order || topic.attributes.iter().any(|(name, value)| name == "message.type" && value == "FIFO")
+                {
+                    self.ordered.entry(new.name.clone()).or_default().insert(topic.name.clone());
+                } else if let Some(ordered) = self.ordered.get_mut(&new.name) {
+                    ordered.remove(&topic.name);
+                }
                 let queues = self.topics.entry(topic.name.clone()).or_default();
                 if is_first || changed || !queues.contains_key(&new.name) {
                     let write = if acting { !WRITE } else { !0 };
@@ -268,12 +279,12 @@ impl Routes {
         if removed_names.is_empty() && masterless.is_empty() {
             return removed;
         }
-        let mut absent_count: usize = self.absent.values().map(BTreeSet::len).sum();
+        let mut absent_count: usize = self.absent.values().map(BTreeMap::len).sum();
+        let mut left = Vec::new();
         self.topics.retain(|topic, queues| {
             queues.retain(|name, data| {
-                // The default topic's route places new topics, which no absent broker has.
-                if removed_names.contains(name) && topic != "TBW102" && absent_count < super::MAX_TOPICS {
-                    self.absent.entry(name.clone()).or_default().insert(topic.clone());
+                if removed_names.contains(name) && absent_count < super::MAX_TOPICS {
+                    left.push((topic.clone(), data.clone()));
                     absent_count += 1;
                 }
                 if masterless.contains(name) {
@@ -283,12 +294,50 @@ impl Routes {
             });
             !queues.is_empty()
         });
+        for (topic, queues) in left {
+            self.set_absent(&queues.broker.clone(), &topic, Some(queues));
+        }
         removed
+    }
+
+    /// Records or forgets the queues that `broker` has in `topic`. They count only while the topic's route lacks the
+    /// broker, and last until its master registers or it is no longer listed as departed.
+    pub fn set_absent(&mut self, broker: &str, topic: &str, queues: Option<QueueData>) {
+        // The default topic's route places new topics, which no absent broker has.
+        if let Some(queues) = queues.filter(|_| topic != "TBW102") {
+            self.absent.entry(broker.into()).or_default().insert(topic.into(), queues);
+        } else if let Some(topics) = self.absent.get_mut(broker) {
+            topics.remove(topic);
+        }
+    }
+
+    /// Returns the member `keyQueues` of a route with `absent` brokers, if their queues are known.
+    ///
+    /// Apache's Java client skips the queues of a broker without a master unless `orderTopicConf` lists them. That also
+    /// affects its sends without a key, so only an ordered topic gets the member.
+    pub(super) fn pin_keys(&self, topic: &str, route: &mut TopicRoute, absent: &[&str]) -> Option<String> {
+        if route.order_conf.is_some() || absent.is_empty() && !route.is_headless() {
+            return None;
+        }
+        let mut whole = TopicRoute { queues: route.queues.clone(), ..TopicRoute::default() };
+        for name in absent {
+            whole.queues.push(self.absent.get(*name)?.get(topic)?.clone());
+        }
+        let shares = key_queues(&whole);
+        let text = format_key_queues(&shares);
+        if shares.len() > 1
+            && shares.iter().any(|(name, _)| master_of(route, name).is_none())
+            && self.ordered.values().any(|topics| topics.contains(topic))
+        {
+            route.order_conf = Some(text.clone());
+        }
+        (!absent.is_empty()).then_some(text)
     }
 
     /// Returns the brokers that had `topic` when they left the routes, sorted by name.
     pub fn absent_brokers(&self, topic: &str) -> Vec<&str> {
-        let absent = self.absent.iter().filter(|(name, topics)| topics.contains(topic) && !self.is_listed(topic, name));
+        let absent =
+            self.absent.iter().filter(|(name, topics)| topics.contains_key(topic) && !self.is_listed(topic, name));
         absent.map(|(name, _)| name.as_str()).collect()
     }
 
@@ -303,7 +352,7 @@ impl Routes {
 
     /// Returns the first broker by name that has `topic` and does not report its lite topics.
     pub(super) fn first_legacy_broker(&self, topic: &str) -> Option<&str> {
-        let had_topic = |name: &str| self.absent.get(name).is_some_and(|topics| topics.contains(topic));
+        let had_topic = |name: &str| self.absent.get(name).is_some_and(|topics| topics.contains_key(topic));
         self.legacy.iter().map(String::as_str).find(|name| self.is_listed(topic, name) || had_topic(name))
     }
 
@@ -311,6 +360,7 @@ impl Routes {
     pub(super) fn prune_absent(&mut self, departed: &Departed) {
         self.absent.retain(|name, _| self.brokers.contains_key(name) || departed.has_name(name));
         self.replaced.retain(|name, _| self.brokers.contains_key(name) || self.absent.contains_key(name));
+        self.ordered.retain(|name, _| self.brokers.contains_key(name) || self.absent.contains_key(name));
         if self.legacy.len() > self.brokers.len() + self.absent.len() {
             self.legacy.retain(|name| self.brokers.contains_key(name) || self.absent.contains_key(name));
         }
@@ -398,6 +448,9 @@ impl Routes {
         for (_, values) in self.replaced.iter_mut().filter(|(name, _)| !is_kept(name)) {
             values.remove(topic);
         }
+        for (_, topics) in self.ordered.iter_mut().filter(|(name, _)| !is_kept(name)) {
+            topics.remove(topic);
+        }
         let Some(queues) = self.topics.get_mut(topic) else { return };
         queues.retain(|name, _| is_kept(name));
         if queues.is_empty() {
@@ -446,8 +499,6 @@ impl Routes {
     }
 }
 
-/// The `perm` bit that allows producers to write.
-pub const WRITE: i32 = 2;
 /// Prefix of the system topics that brokers with the same name use to synchronize membership.
 const SYNC_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 

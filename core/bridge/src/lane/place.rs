@@ -259,6 +259,13 @@ impl Lane {
         }
         let mut candidates = existing.queues.clone();
         candidates.retain(|queues| !is_absent(&existing, &queues.broker));
+        // A migration keeps each queue's broker and ID, so that a key's new messages follow its backlog. Many edges with
+        // one default name must not crowd the center's broker of that name.
+        let is_migration = cx.config.standalone && (side == Side::Local || sources.len() > 1);
+        let absent = existing.queues.iter().find(|queues| is_absent(&existing, &queues.broker));
+        if let Some(absent) = absent.filter(|_| candidates.is_empty() || is_migration) {
+            return Err(away(side, &absent.broker));
+        }
         self.placement.may_create_topic = candidates.is_empty();
         if self.placement.may_create_topic {
             cx.cluster_mut(side).routes.track(TEMPLATE_TOPIC);
@@ -278,9 +285,6 @@ impl Lane {
         }
         candidates.retain(|queues| is_writable(queues) && (!is_lite || home == Some(&queues.broker)));
         let spread = mix_text(self.placement.choice.origin, &cx.config.name) >> 1;
-        // A migration keeps each queue's broker and ID, so that a key's new messages follow its backlog. Many edges with
-        // one default name must not crowd the center's broker of that name.
-        let is_migration = cx.config.standalone && (side == Side::Local || sources.len() > 1);
         let is_own = |queues: &QueueData| queues.broker == self.queue.broker;
         // Producers sort brokers by name, so equally many brokers correspond in that order.
         let rank = if sources.len() == candidates.len() { &sources } else { &candidates }.iter().position(is_own);

@@ -12,6 +12,7 @@ use skylark_core::time::Unix;
 
 use super::outbound::message_type;
 use super::{BORN_HOST, PRIORITY, TRACE_CONTEXT, is_reserved};
+use crate::placement::PLACEHOLDER_QUEUE;
 use crate::proto::{Encoding, Message, MessageType, SystemProperties};
 use crate::{Code, Status, validate};
 
@@ -50,6 +51,9 @@ impl Draft {
         for text in [&mut system.tag, &mut system.message_group, &mut system.lite_topic, &mut system.trace_context] {
             text.take_if(|text| text.is_empty());
         }
+        let is_placeholder = system.message_group.is_some() && system.queue_id >= PLACEHOLDER_QUEUE;
+        let unavailable = "the broker of this message group has no master or Raft leader; retry later";
+        require(!is_placeholder, Code::HaNotAvailable, unavailable)?;
         let body = plain_body(message.body, system.body_encoding(), limits.max_body)?;
         let is_transactional = system.message_type() == MessageType::Transaction;
         let mut text = String::with_capacity(check_size(&message.user_properties, &system)? + 160);

@@ -75,6 +75,9 @@ async fn prepare_topic(host: &impl Host, drafts: &[Draft]) -> Result<TopicView, 
         topic
     } else {
         permit()?;
+        if let Ok(placement) = Placement::of(host, name).await {
+            placement.check_not_absent(name)?;
+        }
         host.create_topic(name)?;
         find().ok_or_else(|| {
             let message = format!("topic [{name}] does not exist; create it with: skylark topic create {name}");

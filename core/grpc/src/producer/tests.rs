@@ -154,6 +154,19 @@ fn a_lite_send_does_not_create_a_parent_that_another_broker_has() {
 }
 
 #[test]
+fn sends_for_an_absent_broker_are_refused() {
+    let host = TestHost::new();
+    let route = decode_route(br#"{"absentBrokers":["other"]}"#).unwrap();
+    host.world.borrow_mut().routes.insert("pinned".into(), Arc::new(route));
+    assert_eq!(code(&host, [message("pinned", "id", PLAIN)]), Code::HaNotAvailable);
+    let to_placeholder: Edit = |system| {
+        FIFO(system);
+        system.queue_id = crate::placement::PLACEHOLDER_QUEUE;
+    };
+    assert_eq!(code(&host, [message("new", "id", to_placeholder)]), Code::HaNotAvailable);
+}
+
+#[test]
 fn only_the_recorded_home_accepts_the_first_lite_send() {
     let host = with_topic(BrokerConfig { name: "m".into(), ..BrokerConfig::default() });
     for (other, home, expected) in [("z", "z", Code::HaNotAvailable), ("a", "m", Code::Ok)] {

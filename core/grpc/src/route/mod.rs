@@ -11,19 +11,16 @@ use alloc::vec::Vec;
 
 use skylark_core::broker::view::TopicType;
 use skylark_core::wire::body::ClusterInfo;
+use skylark_core::wire::body::placement::{READ, WRITE};
 use skylark_core::wire::request::{ProducerRequest, Request};
 
-use self::endpoints::Caller;
-use crate::placement::{Placement, Shard, no_master};
+use self::endpoints::{Caller, Failover};
+use crate::placement::{PLACEHOLDER_QUEUE, Placement, Shard, no_master};
 use crate::proto::{
     Assignment, Broker, MessageQueue, MessageType, Permission, QueryAssignmentRequest, QueryAssignmentResponse,
     QueryRouteRequest, QueryRouteResponse, Resource,
 };
 use crate::{Code, Host, Method, Status, validate};
-
-/// The permission bits of a topic.
-const WRITE: i32 = 2;
-const READ: i32 = 4;
 
 /// Returns a topic's queues. A missing topic is created if a send would create it, because clients cannot start, let
 /// alone send, without a route.
@@ -91,6 +88,7 @@ async fn create_topic(host: &impl Host, topic: &str) -> Result<Placement, Status
         if !placement.shards.is_empty() {
             return Ok(placement);
         }
+        placement.check_not_absent(topic)?;
     }
     host.create_topic(topic)?;
     Ok(Placement::with_route(host, topic, None))
@@ -117,7 +115,28 @@ fn route(
             accept_message_types: accepted.iter().map(|&kind| kind.into()).collect(),
         }));
     }
+    // A front door chooses the broker itself.
+    if accepted == [MessageType::Fifo] && caller.failover != Failover::FrontDoor {
+        add_placeholders(&mut queues, placement);
+    }
     queues
+}
+
+/// Fills the positions of the queues whose broker has no master, because a client maps a message group to a position.
+///
+/// A client cannot start with a dead endpoint, so a placeholder leads to a running broker, which refuses its queue ID.
+fn add_placeholders(queues: &mut Vec<MessageQueue>, placement: &Placement) {
+    let Some(template) = queues.first().cloned() else { return };
+    for (name, count) in &placement.unavailable {
+        let at = queues.partition_point(|queue| queue.broker.as_ref().is_some_and(|broker| broker.name < *name));
+        let placeholder = |id| MessageQueue {
+            id: PLACEHOLDER_QUEUE + id,
+            permission: Permission::Write.into(),
+            broker: template.broker.clone().map(|broker| Broker { name: name.clone(), ..broker }),
+            ..template.clone()
+        };
+        queues.splice(at..at, (0..PLACEHOLDER_QUEUE.min(*count)).map(placeholder));
+    }
 }
 
 fn assignments(

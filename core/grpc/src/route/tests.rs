@@ -50,6 +50,16 @@ fn only_a_single_broker_repeats_the_endpoint_of_a_direct_call() {
 }
 
 #[test]
+fn fifo_route_keeps_the_positions_of_brokers_without_a_master() {
+    let mut route = listed(&[("b", 0, "10.0.0.2:1"), ("c", 1, "10.0.0.3:1")]);
+    route.order_conf = Some("a:2;b:1;c:1".into());
+    let fifo = queues(&route, TopicView { message_type: Some(TopicType::Fifo), ..TOPIC }, None);
+    assert!(fifo.iter().map(|queue| queue.id >= PLACEHOLDER_QUEUE).eq([true, true, false, true]));
+    assert_eq!(addresses(fifo), ["10.0.0.2:1"; 4]);
+    assert_eq!(queues(&route, TOPIC, None).len(), 1);
+}
+
+#[test]
 fn remote_client_does_not_get_this_brokers_loopback_address() {
     let route = listed(&[("a", 0, "10.0.0.1:1"), ("b", 0, "127.0.0.1:2")]);
     assert_eq!(addresses(queues(&route, TOPIC, Some("mq:80"))), ["10.0.0.1:1", "mq:2"]);

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use crate::auth::Actions;
 use crate::broker::history::events::EventKind;
 use crate::broker::metrics::counters::rate;
+use crate::broker::produce::moving_keys;
 use crate::broker::replication::ha::divergence::RECORD_CORRUPT;
 use crate::broker::tables::topics::{self, REPLY_TOPIC, Topic, plain_config};
 use crate::broker::{Broker, HandlerResult};
@@ -106,7 +107,8 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn update_topic(&mut self, now: Now, call: Call, config: TopicConfig) -> HandlerResult<S::LogSlice> {
-        let config = self.tables.topics.validate_update(&self.config, config)?;
+        let mut config = self.tables.topics.validate_update(&self.config, config)?;
+        moving_keys::set_deadline(&mut config, now.wall);
         self.set_topic(now, config);
         self.wait_for_topic(now, call, true);
         Ok(None)

@@ -2,6 +2,7 @@
 
 mod dedup;
 pub mod light;
+pub mod moving_keys;
 mod priority;
 pub mod recall;
 pub mod request_reply;

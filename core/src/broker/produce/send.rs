@@ -425,6 +425,9 @@ impl<S: Store> Broker<S> {
             );
             return Err(Refusal::new(Code::NO_PERMISSION, remark));
         }
+        if self.now.wall.0 < rules.keys_moving_until {
+            self.check_moving_keys(send)?;
+        }
         if rules.is_lite && !has_lite {
             return Err(lite_required(send.topic));
         }

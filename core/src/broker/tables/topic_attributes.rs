@@ -8,7 +8,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::sorted::sort;
-use crate::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, format_replaced, merge_replaced, parse_replaced};
+use crate::wire::body::placement::{
+    KEYS_MOVING, LITE_SINCE, PAUSED, REPLACED_BROKERS, format_replaced, merge_replaced, parse_replaced,
+};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
@@ -28,10 +30,11 @@ enum Values {
         max: i64,
     },
     ReplacedBrokers,
+    KeyQueues,
 }
 
 /// The supported attributes. Java: `TopicAttributes`.
-const ATTRIBUTES: [(&str, Values); 7] = [
+const ATTRIBUTES: [(&str, Values); 8] = [
     (
         MESSAGE_TYPE,
         Values::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY", "MIXED"]),
@@ -42,6 +45,7 @@ const ATTRIBUTES: [(&str, Values); 7] = [
     (LITE_EXPIRATION, Values::Duration { unit: "minutes", max: 30 * 24 * 60 }),
     (DEDUP, Values::OneOf(&["true", "false"])),
     (REPLACED_BROKERS, Values::ReplacedBrokers),
+    (KEYS_MOVING, Values::KeyQueues),
 ];
 
 /// The kind of messages that a topic is for: its attribute `message.type`.
@@ -98,6 +102,8 @@ pub struct TopicPolicy {
     pub has_lite_since: bool,
     /// Whether every send with a message ID is idempotent.
     pub dedup: bool,
+    /// The time until which [`KEYS_MOVING`] restricts keyed sends, in Unix ms, or 0.
+    pub keys_moving_until: i64,
 }
 
 impl TopicPolicy {
@@ -113,6 +119,10 @@ impl TopicPolicy {
             reserve_ms: duration(RESERVE_TIME, 60 * MINUTE_MS),
             has_lite_since: get(LITE_SINCE).is_some(),
             dedup: get(DEDUP) == Some("true"),
+            keys_moving_until: match get(KEYS_MOVING) {
+                Some(PAUSED) => i64::MAX,
+                value => value.and_then(|value| value.split_once('@')?.1.parse().ok()).unwrap_or(0),
+            },
         }
     }
 
@@ -173,6 +183,8 @@ fn check_attribute(name: &str, value: &str) -> Result<(), String> {
         Values::Duration { max, .. } if value.parse().is_ok_and(|count| (-1..=max).contains(&count)) => return Ok(()),
         Values::ReplacedBrokers if value.split(';').all(|entry| parse_replaced(entry).is_some()) => return Ok(()),
         Values::ReplacedBrokers => "NAME@UNIX_MS entries, separated by semicolons".into(),
+        Values::KeyQueues if value == PAUSED || value.contains(':') => return Ok(()),
+        Values::KeyQueues => PAUSED.into(),
         Values::OneOf(values) => values.join(", "),
         Values::Duration { unit, max: i64::MAX } => format!("a whole number of {unit}, or -1 for no limit"),
         Values::Duration { unit, max } => format!("1 to {max} {unit}, or -1 for no limit"),
@@ -193,6 +205,7 @@ mod tests {
         let changes = attributes(&[(MESSAGE_TYPE, "LITE"), (RESERVE_TIME, "2"), (LITE_EXPIRATION, "43200")]);
         let policy = TopicPolicy::of(&apply_changes(&[], &changes).expect("valid attributes"));
         let expected = TopicPolicy {
+            keys_moving_until: 0,
             message_type: Some(TopicType::Lite),
             lite_expiration_ms: Some(2_592_000_000),
             reserve_ms: Some(7_200_000),

@@ -34,10 +34,7 @@ pub use crate::wire::names::RETRY_PREFIX as RETRY;
 /// Prefix of a consumer group's dead-letter topic.
 pub const DLQ: &str = "%DLQ%";
 
-/// Bit of `perm`: consumers may read.
-pub const READ: i32 = 4;
-/// Bit of `perm`: producers may write.
-pub const WRITE: i32 = 2;
+pub use crate::wire::body::placement::{READ, WRITE};
 /// Bit of `perm`: the topic can be a template for automatic topic creation.
 pub const INHERIT: i32 = 1;
 
@@ -70,6 +67,8 @@ pub struct SendRules {
     pub is_priority: bool,
     /// Whether every send with a message ID is idempotent.
     pub dedup: bool,
+    /// See [`TopicPolicy::keys_moving_until`].
+    pub keys_moving_until: i64,
     /// The exclusive upper bound for the queue id in a send request.
     pub queues: i32,
     /// The number of queues from which the broker chooses when a send request names no queue.
@@ -87,6 +86,7 @@ impl SendRules {
             is_lite: policy.is_lite(),
             is_priority: policy.is_priority(),
             dedup: policy.dedup,
+            keys_moving_until: policy.keys_moving_until,
             queues: write_queues.max(read_queues),
             write_queues: write_queues.max(1) as u32,
         }

@@ -39,7 +39,7 @@ use crate::record::unique_key::UniqueKeys;
 use crate::record::{batch, java_hash, sys_flag};
 use crate::sorted::{Map, Set};
 use crate::time::{Instant, Now, Unix};
-use crate::wire::body::placement::dedup_broker;
+use crate::wire::body::placement::{MAX_KEY_ROUTE_AGE_MS, dedup_broker};
 use crate::wire::request::{Attempt, Request, SendMessage};
 use lane::LaneStep;
 use lite::LiteTarget;
@@ -531,17 +531,21 @@ impl Client {
             topic.has_lite_sends = true;
             by_hash(topic.write_queues_on(topic.lite_broker.as_ref()), lite.hash).cloned()
         } else if let Some(hash) = send.hash {
-            // Sharding keys move while a broker is down, so a repeat could miss the first attempt.
-            let is_down = |broker: &&Arc<str>| topic.write_queues_on(Some(broker)).is_empty();
-            if let Some(broker) = send.dedup_hash.and_then(|_| topic.dedup_brokers.iter().find(is_down)) {
-                let error = no_master(broker);
-                return self.on_send_failed(now, id, error, false);
+            let is_recent = topic.checked_at.is_some_and(|at| now.wall.0 - at.0 < MAX_KEY_ROUTE_AGE_MS);
+            let queue = select_by_key(topic, hash, &mut self.events);
+            let broker = queue.as_ref().map(|queue| &queue.broker);
+            let is_down = topic.write_queues_on(broker).is_empty();
+            if is_down && !topic.write.is_empty() {
+                // The broker may have returned, so the send waits for one more route before it fails.
+                if send.error.replace(no_master(&send.topic, broker.map(|name| &**name))).is_some() {
+                    return self.fail_send(now, id);
+                }
             }
-            select_by_key(topic, hash, &mut self.events)
+            queue.filter(|_| is_recent && !is_down)
         } else if let Some((broker, until)) = send.required_broker(topic, now.mono) {
             let Some(queue) = by_hash(topic.write_queues_on(Some(broker)), send.dedup_hash.unwrap_or(id.0 as i32))
             else {
-                let error = no_master(broker);
+                let error = no_master(&send.topic, Some(broker));
                 return self.on_send_failed(now, id, error, false);
             };
             attempt_deadline = until;
@@ -617,10 +621,7 @@ impl Client {
                 "broker '{}' has no master available for topic '{topic}'; use a queue on another broker",
                 queue.broker
             );
-            // A lane cannot move to another broker, so its next attempt needs the new master.
-            if send.step.is_some() {
-                self.refresh_route_throttled(now, &topic);
-            }
+            self.refresh_route_throttled(now, &topic);
             return self.finish_send(now, id, Err(ClientError::new(ErrorKind::NoBroker, reason)));
         }
         if let Some(broker) = entry.lite_broker.as_ref().filter(|_| send.lite.is_some() && !entry.write.is_empty()) {
@@ -632,9 +633,11 @@ impl Client {
     }
 }
 
-fn no_master(broker: &str) -> ClientError {
+/// Returns the error for a request that only one broker can serve. `broker` is `None` if its name is unknown.
+pub(super) fn no_master(topic: &str, broker: Option<&str>) -> ClientError {
+    let broker = broker.map_or_else(|| "a broker".into(), |name| format!("broker '{name}'"));
     let reason = format!(
-        "broker '{broker}', which may already have this message, has no writable master; retry later, or run `skylark status --forget {broker}` if it will not return"
+        "{broker} of topic '{topic}' has no writable master, and no other broker can take its place; retry later, or run `skylark retire` if it will not return"
     );
     ClientError::new(ErrorKind::NoBroker, reason)
 }

@@ -9,6 +9,7 @@ use crate::client::{ConsumerId, Event};
 use crate::record::java_hash;
 use crate::sorted::Map;
 use crate::time::Instant;
+use crate::wire::body::placement::queue_index;
 
 /// Time for which a broker is avoided after a failed send, in ms.
 const FAILURE_AVOID_MS: u64 = 10_000;
@@ -77,19 +78,19 @@ pub(crate) fn sharding_hash(message: &OutgoingMessage) -> Option<i32> {
 /// Selects the queue for a sharding key's hash. Emits [`Event::Assigned`] if the topic's queues changed since the last
 /// send with a sharding key, because keys may then map to different queues.
 pub(crate) fn select_by_key(topic: &mut CachedRoute, hash: i32, events: &mut VecDeque<Event>) -> Option<MessageQueue> {
-    let queue = by_hash(&topic.write, hash)?.clone();
-    if topic.keyed != topic.write {
+    let queue = by_hash(&topic.keys, hash)?.clone();
+    if topic.keyed != topic.keys {
         if !topic.keyed.is_empty() {
-            events.push_back(Event::Assigned { consumer: ConsumerId::KEYS, queues: topic.write.clone() });
+            events.push_back(Event::Assigned { consumer: ConsumerId::KEYS, queues: topic.keys.clone() });
         }
-        topic.keyed.clone_from(&topic.write);
+        topic.keyed.clone_from(&topic.keys);
     }
     Some(queue)
 }
 
-/// Maps a hash to a queue in the same way as Java's `SelectMessageQueueByHash`.
+/// Maps a hash to a queue.
 pub(super) fn by_hash(queues: &[MessageQueue], hash: i32) -> Option<&MessageQueue> {
-    queues.get(hash.checked_rem(queues.len() as i32)?.unsigned_abs() as usize)
+    queues.get(queue_index(hash, queues.len() as i32) as usize)
 }
 
 #[cfg(test)]

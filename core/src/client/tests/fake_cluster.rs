@@ -150,6 +150,7 @@ impl Cluster {
                 Some(route) => Reply::Body(route.encode_with_placement(
                     true,
                     &[],
+                    None,
                     self.brokers.first().map(|(name, _)| &**name),
                     "",
                 )),

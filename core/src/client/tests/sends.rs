@@ -53,6 +53,24 @@ fn queue_change_is_reported_for_sends_by_key() {
 }
 
 #[test]
+fn broker_that_the_namesrv_omits_keeps_its_keys_for_a_while() {
+    let mut world = World::new(&["a", "b"]).topic("T", 1);
+    let send = |world: &mut World, key: &str| {
+        let (now, message) = (world.time(), OutgoingMessage::new("T", "x").by(key));
+        let id = world.client.send(now, "p", message, &SendOptions::default()).unwrap();
+        world.run();
+        world.sent(id).map_or("-".into(), |sent| sent[0].queue.broker.clone())
+    };
+    let brokers = |world: &mut World| ["0", "1"].map(|key| send(world, key)).concat();
+    assert_eq!(brokers(&mut world), "ab");
+    world.cluster.brokers.pop();
+    world.advance(31_000);
+    assert_eq!(brokers(&mut world), "a-");
+    world.advance(120_000);
+    assert_eq!(brokers(&mut world), "aa");
+}
+
+#[test]
 fn sends_are_round_robin_across_brokers() {
     let mut world = World::new(&["a", "b"]).topic("T", 2);
     for _ in 0..8 {

@@ -1,10 +1,13 @@
-//! The placement of lite topics and deduplication keys, and the *absent brokers* of a route: those that had the topic when
-//! they went down.
+//! The placement of sharding keys, lite topics and deduplication keys, and the *absent brokers* of a route: those that
+//! had the topic when they went down. A broker keeps its share of each while it is absent or has no master.
 //!
 //! A Skylark NameServer adds the members `absentBrokers` and `liteBroker` to a route, which other clients ignore. If the
 //! topic has only absent brokers, their list ends the remark of `TOPIC_NOT_EXIST`, and starts with the home of the lite
 //! topics. [`TopicRoute`] is a public type that cannot gain a field, so a decoded route shows an absent broker as an
 //! empty entry of `queues` that `brokers` lacks, and the home as a bit of `sys_flag`.
+//!
+//! While a broker is absent, the member `keyQueues` lists all [`key_queues`] in the syntax of `orderTopicConf`. A decoded
+//! route has it in `order_conf`.
 //!
 //! The member `replacedBrokers` merges the attribute [`REPLACED_BROKERS`] of the topic's brokers, in the same syntax.
 
@@ -15,6 +18,19 @@ use alloc::vec::Vec;
 use super::{QueueData, TopicRoute, try_push};
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
+
+/// Bit of `perm`: consumers may read.
+pub const READ: i32 = 4;
+/// Bit of `perm`: producers may write.
+pub const WRITE: i32 = 2;
+
+/// The topic attribute that keeps sharding keys in order while their queues change. It is either [`PAUSED`], or the new
+/// [`key_queues`], to which the broker appends `@` and the time in Unix ms until which it enforces them.
+pub const KEYS_MOVING: &str = "keys.moving";
+/// The value of [`KEYS_MOVING`] with which a broker refuses all keyed sends.
+pub const PAUSED: &str = "paused";
+/// The age of a route above which a client refreshes it before a keyed send, in ms.
+pub const MAX_KEY_ROUTE_AGE_MS: i64 = 40_000;
 
 /// The topic attribute in which a broker records when it accepted the parent's first lite topic, in Unix ms. The value
 /// is 0 if an earlier release accepted it.
@@ -35,9 +51,77 @@ pub const SOLE_BROKER: &str = ";*";
 
 pub(super) const REPLACED_KEY: &str = "replacedBrokers";
 pub(super) const HOME_KEY: &str = "liteBroker";
+pub(super) const KEY_QUEUES_KEY: &str = "keyQueues";
 const HOME_FLAG: i32 = 1 << 30;
 pub(super) const ABSENT_KEY: &str = "absentBrokers";
 const ABSENT_REMARK: &str = ". These brokers had the topic and are down: ";
+
+/// Returns whether a topic attribute records one broker's state, so that tools must neither copy nor compare it.
+pub fn is_state_attribute(name: &str, value: &str) -> bool {
+    name == LITE_SINCE || name == REPLACED_BROKERS || name == KEYS_MOVING && value != PAUSED
+}
+
+/// Returns the brokers that share a topic's sharding keys, sorted by name, each with its number of write queues. The list
+/// is incomplete if there is an [`unknown_share`].
+pub fn key_queues(route: &TopicRoute) -> Vec<(&str, i32)> {
+    let conf = route.order_conf.as_deref().unwrap_or_default();
+    let mut shares = parse_key_queues(conf);
+    for queues in route.queues.iter().filter(|queues| conf.is_empty() && queues.perm & WRITE != 0) {
+        add_share(&mut shares, &queues.broker, queues.write_queues);
+    }
+    shares
+}
+
+/// Returns an absent broker whose write queues the NameServer did not report. No key can be placed without them.
+pub fn unknown_share(route: &TopicRoute) -> Option<&str> {
+    route.queues.iter().map(|queues| &*queues.broker).find(|name| route.order_conf.is_none() && is_absent(route, name))
+}
+
+/// Parses [`key_queues`] from the syntax of `orderTopicConf`, such as `broker-a:4;broker-b:4`.
+pub fn parse_key_queues(text: &str) -> Vec<(&str, i32)> {
+    let mut shares = Vec::new();
+    for (broker, count) in text.split(';').filter_map(|part| part.split_once(':')) {
+        add_share(&mut shares, broker, count.trim().parse().unwrap_or(0));
+    }
+    shares
+}
+
+fn add_share<'a>(shares: &mut Vec<(&'a str, i32)>, broker: &'a str, count: i32) {
+    if let (Err(at), 1..) = (shares.binary_search_by(|(other, _)| (*other).cmp(broker)), count) {
+        shares.insert(at, (broker, count));
+    }
+}
+
+/// The inverse of [`parse_key_queues`].
+pub fn format_key_queues(shares: &[(&str, i32)]) -> String {
+    let mut text = String::new();
+    for (broker, count) in shares {
+        text.extend([if text.is_empty() { "" } else { ";" }, &format!("{broker}:{count}")]);
+    }
+    text
+}
+
+/// Maps the Java hash of a key to one of `count` queues, like Java's `SelectMessageQueueByHash`.
+pub fn queue_index(hash: i32, count: i32) -> i32 {
+    (hash % count.max(1)).abs()
+}
+
+/// Returns the broker and the queue ID for the Java hash of a key.
+pub fn key_queue<'a>(shares: &[(&'a str, i32)], hash: i32) -> Option<(&'a str, i32)> {
+    let mut index = queue_index(hash, shares.iter().fold(0, |total, (_, count)| count.saturating_add(total)));
+    for &(broker, count) in shares {
+        if index < count {
+            return Some((broker, index));
+        }
+        index -= count;
+    }
+    None
+}
+
+/// Returns the address of a broker's master, unless the broker is absent or has none.
+pub fn master_of<'a>(route: &'a TopicRoute, broker: &str) -> Option<&'a str> {
+    route.brokers.iter().find(|data| data.name == broker)?.master()
+}
 
 /// Returns the broker that holds a parent's lite topics, even if it is absent: the recorded home, or else the first by
 /// name.
@@ -53,9 +137,12 @@ pub fn recorded_home(route: &TopicRoute) -> Option<&str> {
 /// Returns the brokers that share a topic's deduplication keys. A broker that is down keeps its share, because it may have
 /// the first attempt of a send.
 pub fn dedup_brokers(route: &TopicRoute) -> impl Iterator<Item = &str> {
-    const WRITE: i32 = 2;
-    let has_share =
-        |queues: &&QueueData| queues.perm & WRITE != 0 && queues.write_queues > 0 || is_absent(route, &queues.broker);
+    let was_writable =
+        |broker: &str| route.order_conf.is_none() || key_queues(route).iter().any(|(name, _)| *name == broker);
+    let has_share = move |queues: &&QueueData| {
+        queues.perm & WRITE != 0 && queues.write_queues > 0
+            || is_absent(route, &queues.broker) && was_writable(&queues.broker)
+    };
     route.queues.iter().filter(has_share).map(|queues| &*queues.broker)
 }
 
@@ -83,6 +170,7 @@ pub fn decode_route(body: &[u8]) -> Result<TopicRoute, WireError> {
     let mut home = String::new();
     Reader::new(body).object(|r, key| match &*key {
         ABSENT_KEY => read_absent(r, &mut route),
+        KEY_QUEUES_KEY => r.string().map(|queues| route.order_conf = Some(queues)),
         HOME_KEY => r.string().map(|name| home = name),
         _ => r.skip(),
     })?;
@@ -123,6 +211,11 @@ pub fn replaced_brokers(route_body: &[u8]) -> Vec<(String, u64)> {
 /// Returns whether a route's broker is the only one that its cluster can have.
 pub fn has_sole_broker(route_body: &[u8]) -> bool {
     replaced_text(route_body).ends_with(SOLE_BROKER)
+}
+
+/// Returns whether a route lists `broker` as replaced.
+pub fn is_replaced(route_body: &[u8], broker: &str) -> bool {
+    replaced_text(route_body).split(';').any(|entry| entry.strip_prefix(broker).is_some_and(|it| it.starts_with('@')))
 }
 
 fn replaced_text(route_body: &[u8]) -> String {

@@ -135,13 +135,14 @@ impl TopicRoute {
     /// Encodes the route as JSON. With `standard`, broker ids are quoted. Otherwise they are unquoted, as older peers
     /// expect.
     pub fn encode(&self, standard: bool) -> Vec<u8> {
-        self.encode_with_placement(standard, &[], None, "")
+        self.encode_with_placement(standard, &[], None, None, "")
     }
 
     pub(crate) fn encode_with_placement(
         &self,
         standard: bool,
         absent: &[&str],
+        key_queues: Option<&str>,
         home: Option<&str>,
         replaced: &str,
     ) -> Vec<u8> {
@@ -151,6 +152,9 @@ impl TopicRoute {
             }
             o.list("brokerDatas", &self.brokers, |out, b| json::object(out, |o| b.write(o, standard)));
             o.object("filterServerTable", |_| {});
+            if let Some(queues) = key_queues {
+                o.str(super::placement::KEY_QUEUES_KEY, queues);
+            }
             if let Some(home) = home {
                 o.str(super::placement::HOME_KEY, home);
             }

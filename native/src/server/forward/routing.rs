@@ -5,18 +5,17 @@
 //!
 //! Invariant: a request that reads or changes one broker's queue is refused if its broker is ambiguous.
 
-use skylark_core::wire::body::placement::dedup_brokers;
+use skylark_core::wire::body::placement::key_queues;
 use skylark_core::wire::codes::{Code, Language, VERSION, request as rc};
 use skylark_core::wire::frame::Frame;
 use skylark_core::wire::json::Reader;
+use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::Request;
 
 use super::Forwarder;
 use super::directory::DEFAULT_TOPIC;
 use super::handshake::{Parsed, text};
-
-const RETRY_PREFIX: &str = "%RETRY%";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Server {
@@ -192,9 +191,8 @@ async fn place_send(door: &Forwarder, frame: &Frame<'_>) -> Result<Option<String
     let Request::Send(send) = Request::decode(frame)? else { return Err(unavailable("the request is not a send")) };
     for (topic, queue) in [(send.topic, send.queue_id.max(0)), (DEFAULT_TOPIC, 0)] {
         let Some(route) = door.directory.route(topic).await.map_err(unavailable)? else { continue };
-        let has_queue = |name: &&str| route.queues.iter().any(|it| it.broker == *name && queue < it.write_queues);
-        let mut names: Vec<&str> = dedup_brokers(&route).filter(has_queue).collect();
-        names.sort_unstable();
+        let shares = key_queues(&route).into_iter();
+        let names: Vec<&str> = shares.filter(|(_, count)| queue < *count).map(|(name, _)| name).collect();
         let name = names.get(queue as usize % names.len().max(1)).copied();
         return Ok(name.or(route.queues.first().map(|it| &*it.broker)).map(Into::into));
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skylark_admin::operator::{is_system_group, is_system_topic};
 use skylark_bridge::{MAX_LANES, Mapping};
 use skylark_core::record::properties::{self, BRIDGE_VIA};
-use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS};
+use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, is_state_attribute};
 use skylark_core::wire::body::pop::RequestMode;
 use skylark_core::wire::body::{BrokerData, GroupConfig};
 use skylark_core::wire::light::{LiteTopic, is_light};
@@ -403,7 +403,7 @@ fn place(Migration { source, destination, .. }: &Migration, layout: &Layout) -> 
         values(layout, "message.type").contains("LITE") || has_lite_topics(layout) && brokers.len() < layout.len();
     let configs = layout.values().take(if needs_one { 1 } else { brokers.len() }).map(|old| {
         let mut new = TopicConfig { write_queues: old.read_queues, perm: old.perm | READ_WRITE, ..old.clone() };
-        new.attributes.retain(|(key, _)| key != LITE_SINCE && key != REPLACED_BROKERS);
+        new.attributes.retain(|(key, value)| !is_state_attribute(key, value));
         new
     });
     brokers.into_iter().cloned().zip(configs).collect()

@@ -6,6 +6,7 @@ use skylark_admin::operator::{TopicChange, TopicUpdate};
 use skylark_admin::unreadable_queues_warning;
 use skylark_core::wire::types::TopicConfig;
 
+use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm, total_messages};
 use crate::cli::args::name::TopicName;
 use crate::cli::args::time::parse_duration;
@@ -51,6 +52,8 @@ pub(super) struct Change {
     /// Set an attribute, such as message.type=FIFO, or remove it with `NAME=`; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attribute: Vec<(String, String)>,
+    #[command(flatten)]
+    keys: KeepOrder,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -173,13 +176,14 @@ impl Change {
                 pluralize(after.read_queues, "read queue")
             )));
         }
+        self.keys.warn(cluster, &plan).await;
         if let Some(effect) = shrink_effect(&plan) {
             confirmation.ask(&format!("This removes {effect} from topic {topic}."), topic)?;
         }
         if confirmation.dry_run {
             return Ok(plan);
         }
-        let updates = cluster.update_topic(plan).await;
+        let updates = self.keys.apply(&self.scope, cluster, vec![plan]).await?;
         let removed = updates.iter().flat_map(|update| update.removed_queues.iter().copied());
         print_notes(unreadable_queues_warning(topic, removed).into_iter().collect());
         Ok(updates)

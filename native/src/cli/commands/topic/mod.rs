@@ -1,6 +1,8 @@
-//! `skylark topic`: lists, creates, inspects, updates and deletes topics.
+//! `skylark topic`: lists, creates, inspects, updates, extends and deletes topics.
 
 mod change;
+mod extend;
+mod keep_order;
 mod lite;
 mod show;
 
@@ -43,6 +45,9 @@ enum TopicCommand {
         after_help = "Examples:\n  skylark topic update orders --queues 16\n  skylark topic update orders --perm r --broker broker-a"
     )]
     Update(change::Change),
+    /// Add topics to a broker, with the settings that they have on the others. Lite topics stay where they are.
+    #[command(after_help = "Example:\n  skylark topic extend --all --broker broker-b --keep-order")]
+    Extend(extend::Extend),
     /// Delete a topic with its messages and consumer offsets. Asks for confirmation.
     #[command(after_help = "Example:\n  skylark topic delete orders --dry-run")]
     Delete(change::Delete),
@@ -57,6 +62,7 @@ impl Topic {
             TopicCommand::Stats(show) => show.stats().await,
             TopicCommand::Lite(lite) => lite.run().await,
             TopicCommand::Update(change) => change.update().await,
+            TopicCommand::Extend(extend) => extend.run().await,
             TopicCommand::Delete(delete) => delete.run().await,
         }
     }

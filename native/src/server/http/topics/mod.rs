@@ -30,7 +30,7 @@ use skylark_core::broker::{Broker, Role};
 use skylark_core::namesrv::NameServer;
 use skylark_core::output::ServerEvent;
 use skylark_core::wire::body::TopicRoute;
-use skylark_core::wire::body::placement::{decode_remark, decode_route};
+use skylark_core::wire::body::placement::{decode_remark, decode_route, master_of, queue_index};
 use skylark_core::wire::reply::Reply;
 use tokio::sync::watch;
 
@@ -193,7 +193,7 @@ async fn locate(
 ) -> Result<(TopicRoute, String), ApiError> {
     let access = Access::of(target, operation);
     let mut route = lookup(session, &target.topic).await;
-    if matches!(access, Access::Lite) {
+    if !matches!(access, Access::Read(_)) {
         route = route.or_else(|error| decode_remark(&error.message).ok_or(error));
     }
     if matches!(operation, Operation::Send(_)) && route.as_ref().is_err_and(ApiError::is_not_found) {
@@ -243,6 +243,7 @@ struct LocalState {
     is_master: bool,
     /// The numbers of read queues and write queues, if the topic exists on this broker.
     queues: Option<(i32, i32)>,
+    is_moving_keys: bool,
 }
 
 impl BrokerTopics {
@@ -263,9 +264,10 @@ impl BrokerTopics {
     }
 
     fn local_state(&self, topic: &str) -> LocalState {
-        self.engine.with_machine(|broker, _| LocalState {
+        self.engine.with_machine(|broker, now| LocalState {
             is_master: broker.config().role != Role::Slave,
             queues: broker.topic_config(topic).map(|config| (config.read_queues, config.write_queues)),
+            is_moving_keys: broker.is_moving_keys(now.wall, topic),
         })
     }
 
@@ -279,7 +281,7 @@ impl BrokerTopics {
         local: LocalState,
         mut max_age: Duration,
     ) -> Result<i32, ApiError> {
-        if local.queues.is_none() {
+        if local.is_moving_keys && matches!(access, Access::Keyed(_)) || local.queues.is_none() {
             max_age = FRESH_ROUTE_TTL;
         } else if local.is_master && matches!(access, Access::AnyQueue) {
             return Ok(-1);
@@ -306,15 +308,19 @@ impl BrokerTopics {
         access: Access<'_>,
         local: LocalState,
     ) -> Result<i32, ApiError> {
-        let Some(route) =
-            route.filter(|route| !route.brokers.is_empty() || matches!(access, Access::Lite | Access::Idempotent(_)))
-        else {
+        let applies = |route: &&TopicRoute| match access {
+            _ if !route.brokers.is_empty() => true,
+            Access::Lite | Access::Idempotent(_) => true,
+            Access::AnyQueue | Access::Keyed(_) => route.queues.iter().any(|queues| queues.broker != self.name),
+            Access::Read(_) => false,
+        };
+        let Some(route) = route.filter(applies) else {
             // No NameServer lists the topic, so it is on this broker or nowhere.
             return match access {
                 _ if !local.is_master => Err(ApiError::not_master()),
                 Access::Read(Some(name)) if name != self.name => Err(placement::not_on_broker(&target.topic, name)),
-                Access::Keyed { hash, .. } => {
-                    Ok(placement::queue_of(hash, local.queues.map_or(send::DEFAULT_QUEUES, |(_, write)| write)))
+                Access::Keyed(hash) => {
+                    Ok(queue_index(hash, local.queues.map_or(send::DEFAULT_QUEUES, |(_, write)| write)))
                 }
                 _ => Ok(-1),
             };
@@ -330,7 +336,7 @@ impl BrokerTopics {
         // Until the NameServers learn of a new leader, the route may still name this node.
         let own_address = self.engine.with_machine(|broker, _| broker.config().advertise.clone());
         let own_address = own_address.unwrap_or_else(|| peer.addrs().local.to_string());
-        if placement::master_of(route, &broker) == Some(&own_address) {
+        if master_of(route, &broker) == Some(&own_address) {
             return Err(ApiError::not_master());
         }
         Err(placement::redirect(route, &broker, peer, target))

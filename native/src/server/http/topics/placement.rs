@@ -1,18 +1,14 @@
 //! Chooses the broker for a request from its topic's route, in the same way as the client libraries.
 
-use std::collections::BTreeMap;
-
 use hyper::StatusCode;
 use skylark_core::wire::body::TopicRoute;
-use skylark_core::wire::body::placement::{dedup_broker, dedup_brokers, is_absent, lite_broker};
+use skylark_core::wire::body::placement::{
+    READ, dedup_broker, dedup_brokers, is_absent, key_queue, key_queues, lite_broker, master_of, unknown_share,
+};
 
 use super::error::ApiError;
 use super::params::{Operation, SendParams, Target};
 use crate::server::http::peer::Peer;
-
-/// The permission bits of a route's queues.
-const WRITE: i32 = 2;
-const READ: i32 = 4;
 
 /// The part of a request that decides which broker serves it.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +18,7 @@ pub(super) enum Access<'a> {
     /// A send that any writable broker can store.
     AnyQueue,
     /// A send with the hash of its ordering key.
-    Keyed { hash: i32, is_idempotent: bool },
+    Keyed(i32),
     /// A send with the hash of its idempotency key.
     Idempotent(i32),
     /// A stream of a whole topic, or of its part on the named broker.
@@ -39,8 +35,7 @@ impl<'a> Access<'a> {
 
     pub(super) fn send(target: &Target, params: &SendParams) -> Self {
         let unordered = params.dedup_hash.map_or(Self::AnyQueue, Self::Idempotent);
-        let keyed = |hash| Self::Keyed { hash, is_idempotent: params.dedup_hash.is_some() };
-        if target.lite.is_some() { Self::Lite } else { params.order_hash.map_or(unordered, keyed) }
+        if target.lite.is_some() { Self::Lite } else { params.order_hash.map_or(unordered, Self::Keyed) }
     }
 
     pub(super) fn stream(target: &Target, broker: Option<&'a str>) -> Self {
@@ -63,14 +58,16 @@ pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread
     names.sort_unstable();
     let choice = match access {
         Access::Lite => lite_broker(route).map(any_queue),
-        Access::AnyQueue => write_queue(route, spread).map(|choice| any_queue(&choice.broker)),
-        Access::Keyed { hash, is_idempotent } => {
-            // Ordering keys move while a broker is down, so a repeat could miss the first attempt.
-            let down = dedup_brokers(route).find(|broker| is_idempotent && master_of(route, broker).is_none());
-            if let Some(broker) = down {
+        Access::AnyQueue => {
+            let mut shares = key_queues(route);
+            shares.retain(|(broker, _)| master_of(route, broker).is_some());
+            key_queue(&shares, spread).map(|(broker, _)| broker).or(unknown_share(route)).map(any_queue)
+        }
+        Access::Keyed(hash) => {
+            if let Some(broker) = unknown_share(route) {
                 return Err(no_master(broker));
             }
-            write_queue(route, hash)
+            key_queue(&key_queues(route), hash).map(|(broker, queue)| Choice { broker: broker.into(), queue })
         }
         Access::Idempotent(hash) => dedup_broker(dedup_brokers(route), hash).map(any_queue),
         Access::Read(Some(name)) if names.contains(&name) => Some(any_queue(name)),
@@ -92,34 +89,6 @@ pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread
     choice.ok_or_else(|| {
         ApiError::unavailable(format!("topic [{topic}] has no writable master; check its permission, or retry later"))
     })
-}
-
-/// Maps a hash to one of the route's write queues, which are sorted by broker name and queue id.
-fn write_queue(route: &TopicRoute, hash: i32) -> Option<Choice> {
-    let counts: BTreeMap<&str, i32> = if let Some(conf) = route.order_conf.as_deref().filter(|conf| !conf.is_empty()) {
-        let brokers = conf.split(';').filter_map(|part| part.split_once(':'));
-        brokers.map(|(broker, count)| (broker, count.trim().parse().unwrap_or(0).max(0))).collect()
-    } else {
-        let writable = route.queues.iter().filter(|q| q.perm & WRITE != 0 && master_of(route, &q.broker).is_some());
-        writable.map(|queues| (queues.broker.as_str(), queues.write_queues.max(0))).collect()
-    };
-    let mut queue = queue_of(hash, counts.values().fold(0, |total, count| count.saturating_add(total)));
-    for (broker, count) in counts {
-        if queue < count {
-            return Some(Choice { broker: broker.into(), queue });
-        }
-        queue -= count;
-    }
-    None
-}
-
-/// Maps a hash to one of `count` queues, like Java's `SelectMessageQueueByHash`.
-pub(super) fn queue_of(hash: i32, count: i32) -> i32 {
-    (hash % count.max(1)).abs()
-}
-
-pub(super) fn master_of<'a>(route: &'a TopicRoute, broker: &str) -> Option<&'a str> {
-    route.brokers.iter().find(|data| data.name == broker)?.master()
 }
 
 /// Returns the redirect to the master of `broker`, or an error if it has none.
@@ -175,17 +144,14 @@ mod tests {
 
     #[test]
     fn ordering_key_selects_the_same_queue_as_a_client() {
-        for (hash, broker, queue) in [(0, "a", 0), (1, "a", 1), (6, "b", 0), (-7, "b", 1), (i32::MIN, "a", 0)] {
-            assert_eq!(
-                chosen(&route(), Access::Keyed { hash, is_idempotent: false }),
-                (broker.into(), queue),
-                "{hash}"
-            );
+        for (hash, broker, queue) in [(0, "a", 0), (1, "a", 1), (8, "b", 0), (-5, "c", 1), (i32::MIN, "b", 0)] {
+            assert_eq!(chosen(&route(), Access::Keyed(hash)), (broker.into(), queue), "{hash}");
         }
         let ordered = TopicRoute { order_conf: Some("c:1;b:3".into()), ..route() };
-        assert_eq!(chosen(&ordered, Access::Keyed { hash: 3, is_idempotent: false }), ("c".into(), 0));
-        let repeat = choose(&route(), "t", Access::Keyed { hash: 0, is_idempotent: true }, 0);
-        assert_eq!(repeat.expect_err("c may have the first attempt").status, 503);
+        assert_eq!(chosen(&ordered, Access::Keyed(3)), ("c".into(), 0));
+        let mut incomplete = route();
+        incomplete.brokers.pop();
+        assert_eq!(choose(&incomplete, "t", Access::Keyed(0), 0).expect_err("c's share is unknown").status, 503);
     }
 
     #[test]
