@@ -98,10 +98,7 @@ pub(super) async fn update_broker_config(cmd: &Invocation<impl Transport>) -> Re
         }
     }
     fan_out.finish(&format!("updateBrokerConfig {key}"), &reached)?;
-    Ok(CommandOutput::Done(format!(
-        "set {key} to {value} on {}; outside a Raft group, the change lasts until the next restart",
-        pluralize(reached.len(), "broker")
-    )))
+    Ok(CommandOutput::Done(format!("set {key} to {value} on {}", pluralize(reached.len(), "broker"))))
 }
 
 pub(super) async fn ha_status(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {

@@ -12,8 +12,8 @@ use skylark_core::wire::sign::{self, Credentials};
 use crate::CommandError;
 
 /// Response header fields that admin commands read. A response contains at most one of them.
-const FIELDS: [&str; 7] =
-    ["wipeTopicCount", "addTopicCount", "value", "nextBeginOffset", "offset", "timestamp", TUNNELED];
+const FIELDS: [&str; 8] =
+    ["wipeTopicCount", "addTopicCount", "value", "nextBeginOffset", "offset", "timestamp", "sources", TUNNELED];
 
 /// Carries request frames to servers.
 pub trait Transport {

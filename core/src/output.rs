@@ -167,7 +167,7 @@ pub enum ServerEvent {
         /// The broker's address.
         address: String,
     },
-    /// An admin request changed settings. The changes apply until the server stops.
+    /// An admin request changed settings, or a starting broker restored such changes.
     SettingsChanged { keys: Vec<&'static str> },
     /// A topic was created.
     TopicCreated { topic: String },

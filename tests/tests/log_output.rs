@@ -91,9 +91,12 @@ impl Redirected {
             assert_eq!(self.child.try_wait().expect("poll the server"), None);
             Connection::connect(self.broker).ok()
         });
-        for value in 100..100 + count {
-            let setting = format!("{key}={value}");
-            assert_eq!(conn.call(UPDATE_BROKER_CONFIG, &[], setting.as_bytes()).expect("a response").code, 0);
+        // The changes of one batch share a save of the settings.
+        for batch in Vec::from_iter(100..100 + count).chunks(500) {
+            for value in batch {
+                conn.start_call(UPDATE_BROKER_CONFIG, &[], format!("{key}={value}").as_bytes()).expect("send");
+            }
+            assert!(batch.iter().all(|_| conn.read_response().expect("a response").code == 0));
         }
     }
 

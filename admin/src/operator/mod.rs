@@ -6,7 +6,9 @@
 //!
 //! Invariant: every server that is missing from a result is listed in [`Cluster::failures`].
 
+mod broker_settings;
 mod dead_letters;
+mod differences;
 mod edges;
 mod group;
 mod group_settings;
@@ -15,13 +17,16 @@ mod messages;
 mod replace;
 mod resend;
 mod resend_bridged;
+mod servers;
 mod topic;
 mod user;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+pub use broker_settings::BrokerSetting;
 pub use dead_letters::{DeadLetter, DeadLetterQueue, RESEND_LOG, Selection, original_topic};
+pub use differences::{Comparison, Difference, ObjectKind};
 pub use edges::EdgeState;
 use futures::future::{FutureExt as _, LocalBoxFuture};
 pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
@@ -29,6 +34,7 @@ pub use group_settings::GroupUpdate;
 pub use messages::parse_records;
 pub use replace::{Retirement, stamp_brokers};
 pub use resend::{ConsumerMode, ResendProgress, Unrecorded};
+pub use servers::{Server, ServerRole};
 use skylark_core::wire::body::{BrokerData, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RETRY_PREFIX;

@@ -71,7 +71,7 @@ fn is_lite(config: &TopicConfig) -> bool {
 }
 
 /// Removes the attributes that record state, which are not settings.
-fn settings_of(mut config: TopicConfig) -> TopicConfig {
+pub(super) fn settings_of(mut config: TopicConfig) -> TopicConfig {
     config.attributes.retain(|(name, _)| name != LITE_SINCE && name != REPLACED_BROKERS);
     config
 }

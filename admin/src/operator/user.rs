@@ -112,34 +112,48 @@ fn permissions(acl: &Value) -> Vec<Permission> {
     permissions
 }
 
+/// Returns one user or all users of a server.
+pub(super) async fn read_users(
+    cmd: &Invocation<impl Transport>,
+    address: &str,
+    name: Option<&str>,
+) -> Result<Vec<User>> {
+    let users = objects(&cmd.request(address, &Request::Auth(Auth::ListUsers { filter: name })).await?)?;
+    let acls =
+        objects(&cmd.request(address, &Request::Auth(Auth::ListAcls { subjects: name, resources: None })).await?)?;
+    let users = users.iter().filter(|user| name.is_none_or(|name| user["username"] == name)).map(|user| {
+        let has = |key: &str, value: &str| user[key].as_str().is_some_and(|is| is.eq_ignore_ascii_case(value));
+        let name = user["username"].as_str().unwrap_or_default();
+        let subject = format!("User:{name}");
+        User {
+            name: name.into(),
+            is_super: has("userType", "Super"),
+            is_enabled: !has("userStatus", "disable"),
+            permissions: acls.iter().find(|acl| acl["subject"] == subject).map(permissions).unwrap_or_default(),
+        }
+    });
+    Ok(users.collect())
+}
+
+/// Records that `server` has `users`, and keeps `variants` sorted by name.
+pub(super) fn add_variants(variants: &mut Vec<(User, Vec<String>)>, users: Vec<User>, server: &str) {
+    for user in users {
+        match variants.iter_mut().find(|(known, _)| *known == user) {
+            Some((_, servers)) => servers.push(server.into()),
+            None => variants.push((user, vec![server.into()])),
+        }
+    }
+    variants.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+}
+
 impl<L: Transport> Cluster<L> {
     /// Returns one user or all users, sorted by name, each with the names of the brokers that have it. A user that
     /// differs between brokers appears once per variant.
     pub async fn users(&self, name: Option<&str>) -> Vec<(User, Vec<String>)> {
-        let by_broker = self.on_each(async |broker| {
-            let users = objects(&self.request(broker, &Request::Auth(Auth::ListUsers { filter: name })).await?)?;
-            let request = Request::Auth(Auth::ListAcls { subjects: name, resources: None });
-            Ok((users, objects(&self.request(broker, &request).await?)?))
-        });
-        let mut variants: Vec<(User, Vec<String>)> = Vec::new();
-        for (broker, (users, acls)) in by_broker.await {
-            for user in users.iter().filter(|user| name.is_none_or(|name| user["username"] == name)) {
-                let has = |key: &str, value: &str| user[key].as_str().is_some_and(|is| is.eq_ignore_ascii_case(value));
-                let name = user["username"].as_str().unwrap_or_default();
-                let acl = acls.iter().find(|acl| acl["subject"] == format!("User:{name}"));
-                let user = User {
-                    name: name.into(),
-                    is_super: has("userType", "Super"),
-                    is_enabled: !has("userStatus", "disable"),
-                    permissions: acl.map(permissions).unwrap_or_default(),
-                };
-                match variants.iter_mut().find(|(known, _)| *known == user) {
-                    Some((_, brokers)) => brokers.push(broker.name.clone()),
-                    None => variants.push((user, vec![broker.name.clone()])),
-                }
-            }
+        let mut variants = Vec::new();
+        for (broker, users) in self.on_each(async |broker| read_users(&self.cmd, &broker.address, name).await).await {
+            add_variants(&mut variants, users, &broker.name);
         }
-        variants.sort_by(|a, b| a.0.name.cmp(&b.0.name));
         variants
     }
 

@@ -312,7 +312,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::User(user) => user.run().await,
             Command::Token(token) => token.run(),
             Command::Admin(admin) => admin.run().await,
-            Command::Config(config) => config.run(),
+            Command::Config(config) => config.run().await,
             Command::Store(store) => store.run().await,
             Command::Bench(bench) => bench.run().await,
             Command::Completions(completions) => completions.run(),

@@ -48,7 +48,7 @@ pub(super) fn log_event(event: &ServerEvent) {
         ServerEvent::BrokerDown { broker, address } => info!(%broker, %address, "broker unregistered"),
         ServerEvent::SettingsChanged { keys } => warn!(
             settings = keys.join(", "),
-            "settings were changed by an admin request; add them to the configuration file to make them permanent"
+            "runtime settings override the configuration; a broker keeps them across restarts, but a NameServer does not"
         ),
         ServerEvent::TopicCreated { topic } => info!(%topic, "topic created"),
         ServerEvent::QueuesUnreadable { topic, queues, messages } => warn!(

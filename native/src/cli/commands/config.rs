@@ -3,13 +3,16 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use serde_json::json;
 use skylark_core::auth::AuthConfig;
 use skylark_core::broker::BrokerConfig;
 use skylark_core::namesrv::NamesrvConfig;
 
+use super::scope::{BrokerFilter, Scope, broker_names};
 use crate::cli::args::paths;
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::{AnyBrokerSchema, NamesrvSchema, Schema};
+use crate::cli::table::Table;
 use crate::cli::{CommandError, print_line};
 use crate::server::replication_port::check_port_conflict;
 use crate::tls::{Acceptor, Connector};
@@ -37,7 +40,12 @@ enum Command {
         #[arg(value_parser = paths::parser())]
         file: PathBuf,
     },
-    /// Show a broker's effective settings and the source of each value.
+    /// Show the settings of running brokers, and the source of each value: default, configuration or runtime.
+    #[command(
+        after_help = "Examples:\n  skylark config describe\n  skylark config describe fileReservedTime --broker 10.0.0.4:10911"
+    )]
+    Describe(Box<Describe>),
+    /// Show the settings that a broker would start with, before runtime changes, and the source of each value.
     #[command(after_help = "Example:\n  skylark config show --config broker.conf --flush sync")]
     Show(SettingsArgs<AnyBrokerSchema>),
     /// Show a NameServer's effective settings and the source of each value.
@@ -45,14 +53,48 @@ enum Command {
     ShowNamesrv(SettingsArgs<NamesrvSchema>),
 }
 
+#[derive(Debug, Args)]
+struct Describe {
+    /// Show only these settings.
+    #[arg(value_name = "KEY")]
+    keys: Vec<String>,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
 impl Config {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
         match self.command {
             Command::Check { namesrv: false, file } => check::<AnyBrokerSchema>(file, check_broker),
             Command::Check { namesrv: true, file } => check::<NamesrvSchema>(file, check_namesrv),
+            Command::Describe(describe) => describe.run().await,
             Command::Show(settings) => show(&settings),
             Command::ShowNamesrv(settings) => show(&settings),
         }
+    }
+}
+
+impl Describe {
+    async fn run(self) -> Result<(), CommandError> {
+        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let mut settings = cluster.broker_settings().await;
+        let is_unknown = |key: &&String| !settings.is_empty() && settings.iter().all(|setting| setting.key != **key);
+        if let Some(key) = self.keys.iter().find(is_unknown) {
+            return Err(CommandError::Usage(format!(
+                "no broker has the setting {key:?}; omit it to list all settings"
+            )));
+        }
+        settings.retain(|setting| self.keys.is_empty() || self.keys.contains(&setting.key));
+        let (mut table, mut rows) = (Table::new(&["BROKER", "SETTING", "SOURCE", "VALUE"]), Vec::new());
+        for it in &settings {
+            table.row([&it.broker, &it.key, &it.source, &it.value].map(Into::into));
+            rows.push(json!({ "broker": it.broker, "key": it.key, "value": it.value, "source": it.source }));
+        }
+        self.scope.report(&cluster, json!({ "settings": rows, "brokers": broker_names(&cluster) }), || {
+            table.print();
+        })
     }
 }
 
@@ -115,6 +157,8 @@ fn show<T: Schema>(settings: &SettingsArgs<T>) -> Result<(), CommandError> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
     use crate::store::faulty::TempDir;
 
@@ -124,7 +168,7 @@ mod tests {
         let dir = TempDir::new();
         let file = dir.0.join("server.conf");
         std::fs::write(&file, text).expect("writes the file");
-        Config { command: Command::Check { namesrv, file } }.run()
+        Config { command: Command::Check { namesrv, file } }.run().now_or_never().expect("the check does not wait")
     }
 
     #[test]

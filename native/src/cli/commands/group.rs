@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
-use skylark_admin::operator::{DeadLetterQueue, GroupState, GroupUpdate, QueueLag, QueueReset, merge_attributes};
+use skylark_admin::operator::{
+    DeadLetterQueue, Difference, GroupState, GroupUpdate, QueueLag, QueueReset, merge_attributes,
+};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::lite::LiteLag;
 use skylark_core::wire::light::LiteTopic;
@@ -342,6 +344,7 @@ impl Describe {
         json["brokers"] = json!(broker_names(&cluster));
         json["settings"] = settings.collect();
         json["attributes"] = json!(attributes(&group));
+        json["differences"] = group.differences(&broker_names(&cluster)).iter().map(Difference::to_json).collect();
         json["subscriptions"] = json!(group.subscriptions);
         json["conflict"] = json!(group.conflict);
         json["clients"] =
@@ -379,15 +382,21 @@ fn attributes(group: &GroupState) -> BTreeMap<&str, &str> {
     group.configs.values().flat_map(|config| &config.attributes).map(|(name, value)| (&**name, &**value)).collect()
 }
 
-/// Formats one setting of a group. If the brokers disagree, lists the value on each of them.
-fn setting(group: &GroupState, format: fn(&GroupConfig) -> String) -> Option<String> {
-    let mut values: BTreeSet<String> = group.configs.values().map(format).collect();
-    if values.len() <= 1 {
-        return values.pop_first();
+/// Formats one setting of a group. If the brokers disagree, lists the value on each of them. A broker without the group
+/// would create it with the defaults.
+fn setting(cluster: &Cluster, group: &GroupState, format: fn(&GroupConfig) -> String) -> Option<String> {
+    let (brokers, defaults) = (broker_names(cluster), GroupConfig::new(&group.name));
+    let value = |broker: &&str| format(group.configs.get(*broker).unwrap_or(&defaults));
+    let first = format(group.configs.values().next()?);
+    if brokers.iter().all(|broker| value(broker) == first) {
+        return Some(first);
     }
-    let values: Vec<_> =
-        group.configs.iter().map(|(broker, config)| format!("{} on {broker}", format(config))).collect();
-    Some(values.join("; "))
+    Some(brokers.iter().map(|broker| format!("{} on {broker}", value(broker))).collect::<Vec<_>>().join("; "))
+}
+
+fn format_attributes(config: &GroupConfig) -> String {
+    let attributes: Vec<_> = config.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if attributes.is_empty() { "none".into() } else { attributes.join(" ") }
 }
 
 fn in_flight(queue: &QueueLag) -> i64 {
@@ -424,12 +433,14 @@ fn print_group(cluster: &Cluster, group: &GroupState, dead_letters: &[DeadLetter
     summary.field("Lag", lag);
     summary.field("Dead letters", pending_dead_letters(dead_letters, &group.name).to_string());
     summary.field("Brokers", join(broker_names(cluster)));
-    summary.field("Orderly", setting(group, |config| config.orderly.to_string()));
-    summary.field("Max retries", setting(group, |config| config.retry_max.to_string()));
-    summary.field("Retry policy", setting(group, |config| format_retry_policy(&config.retry_policy)));
-    let attributes: Vec<_> = attributes(group).into_iter().map(|(name, value)| format!("{name}={value}")).collect();
-    if !attributes.is_empty() {
-        summary.field("Attributes", attributes.join(" "));
+    summary.field("Orderly", setting(cluster, group, |config| config.orderly.to_string()));
+    summary.field("Max retries", setting(cluster, group, |config| config.retry_max.to_string()));
+    summary.field("Retry policy", setting(cluster, group, |config| format_retry_policy(&config.retry_policy)));
+    if !attributes(group).is_empty() {
+        summary.field("Attributes", setting(cluster, group, format_attributes));
+    }
+    if let Some(names) = join(group.differences(&broker_names(cluster)).iter().map(|it| &*it.property)) {
+        summary.field("Differs in", Cell::from(names).tone(Tone::Warning));
     }
     summary.print();
     let mut members = Table::new(&["CLIENT", "ADDRESS", "LANGUAGE"]);

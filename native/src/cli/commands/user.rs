@@ -261,13 +261,21 @@ fn users_json(users: &[(operator::User, Vec<String>)]) -> Value {
 
 async fn list(scope: &Scope) -> Result<(), CommandError> {
     let cluster = scope.discover(&[], None).await?;
-    let users = cluster.users(None).await;
-    scope.report(&cluster, json!({ "users": users_json(&users), "brokers": broker_names(&cluster) }), || {
-        let mut table = Table::new(&["USER", "TYPE", "STATUS", "PERMISSIONS", "BROKERS"]);
-        for (user, brokers) in &users {
-            let tone = if brokers.len() < cluster.brokers().len() { Tone::Warning } else { Tone::Plain };
-            let brokers = Cell::from(brokers.join(", ")).tone(tone);
-            table.row([(&user.name).into(), kind(user).into(), status(user), user.permissions.len().into(), brokers]);
+    let mut users = cluster.users(None).await;
+    let masters = broker_names(&cluster);
+    let others = if masters.is_empty() { Vec::new() } else { cluster.add_other_users(&mut users).await? };
+    let all: Vec<_> = masters.iter().copied().chain(others.iter().map(String::as_str)).collect();
+    let mut json = json!({ "users": users_json(&users), "brokers": masters, "servers": all });
+    for (user, (_, servers)) in json["users"].as_array_mut().into_iter().flatten().zip(&users) {
+        user["brokers"] = servers.iter().map(String::as_str).filter(|server| masters.contains(server)).collect();
+        user["servers"] = json!(servers);
+    }
+    scope.report(&cluster, json, || {
+        let mut table = Table::new(&["USER", "TYPE", "STATUS", "PERMISSIONS", "SERVERS"]);
+        for (user, servers) in &users {
+            let tone = if servers.len() < all.len() { Tone::Warning } else { Tone::Plain };
+            let servers = Cell::from(servers.join(", ")).tone(tone);
+            table.row([(&user.name).into(), kind(user).into(), status(user), user.permissions.len().into(), servers]);
         }
         table.print();
     })
@@ -364,6 +372,13 @@ impl Delete {
             return Err(not_found(&cluster, "user", name));
         }
         self.target.refuse_lockout(&cluster).await?;
+        let servers = cluster.servers_with_initial_user(name).await?.join(", ");
+        if !servers.is_empty() {
+            print_notes(vec![format!(
+                "warning: {name} is the initAuthenticationUser of {servers}. In a cluster without a catalog, a restart \
+                 recreates the user with its original password; remove that setting, or disable the user instead"
+            )]);
+        }
         let permissions = users.iter().map(|(user, _)| user.permissions.len()).max().unwrap_or(0);
         let brokers: usize = users.iter().map(|(_, brokers)| brokers.len()).sum();
         let effect =

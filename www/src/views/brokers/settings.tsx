@@ -137,7 +137,7 @@ function EditSetting(props: {
       onSubmit={save}
       onClose={props.onClose}
     >
-      <Field label={s().value} hint={props.isRaft ? s().replicated : s().temporary}>
+      <Field label={s().value} hint={props.isRaft ? s().replicated : s().local}>
         {(control) => <input {...control} value={value()} onInput={(event) => setValue(event.currentTarget.value)} />}
       </Field>
       <Diff changes={[{ label: key, before, after: value() }]} />

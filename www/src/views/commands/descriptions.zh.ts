@@ -4,7 +4,7 @@ export const zhCommands: Readonly<Record<string, string>> = {
   clusterList: "列出 Broker 及其版本、吞吐量和磁盘使用率",
   brokerStatus: "查看 Broker 的运行时统计",
   getBrokerConfig: "查看 Broker 配置",
-  updateBrokerConfig: "动态修改 Broker 的一项配置；非 Raft 组的修改在重启后失效",
+  updateBrokerConfig: "动态修改 Broker 的一项配置；修改在重启后仍然保留",
   haStatus: "查看 Master 的复制状态和副本落后情况",
   addMember: "向 Raft 组添加节点；先在 Leader 上执行，再启动该节点",
   removeMember: "从 Raft 组移除永久故障的节点；在 Leader 上执行",

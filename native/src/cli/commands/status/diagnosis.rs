@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::bridges;
 use super::probe::Failure;
 use super::replication::{self, RaftGroup};
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
+use super::{bridges, differences};
 use crate::cli::pluralize;
 
 /// The state of a cluster, from best to worst.
@@ -49,7 +49,7 @@ impl Problem {
         Self { health: Health::Degraded, kind, subject: subject.to_owned(), message, remedy: remedy.into() }
     }
 
-    fn with_health(self, health: Health) -> Self {
+    pub(super) fn with_health(self, health: Health) -> Self {
         Self { health, ..self }
     }
 }
@@ -59,6 +59,8 @@ pub(super) struct Diagnosis {
     pub raft_groups: Vec<RaftGroup>,
     /// The worst problems come first.
     pub problems: Vec<Problem>,
+    /// The findings that a healthy cluster can have.
+    pub notes: Vec<Problem>,
 }
 
 pub(super) fn diagnose(survey: &Survey, expected_names: &[String]) -> Diagnosis {
@@ -84,8 +86,12 @@ pub(super) fn diagnose(survey: &Survey, expected_names: &[String]) -> Diagnosis 
         }
     }
     bridges::check(survey, &mut problems);
+    for (cluster, comparison) in &survey.comparisons {
+        differences::check(cluster, comparison, &mut problems);
+    }
+    let notes = problems.extract_if(.., |problem| problem.health == Health::Healthy).collect();
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.health));
-    Diagnosis { health: problems.first().map_or(Health::Healthy, |worst| worst.health), raft_groups, problems }
+    Diagnosis { health: problems.first().map_or(Health::Healthy, |worst| worst.health), raft_groups, problems, notes }
 }
 
 fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
@@ -130,7 +136,7 @@ fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
 }
 
 /// Joins the first three items, and counts the rest.
-fn abbreviate(items: &[String]) -> String {
+pub(super) fn abbreviate(items: &[String]) -> String {
     match items.split_at_checked(3) {
         Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
         _ => items.join(", "),

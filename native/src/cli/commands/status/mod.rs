@@ -1,6 +1,6 @@
 //! `skylark status`: reports the health of a whole cluster.
 //!
-//! `survey` asks the servers, `diagnosis`, `replication` and `bridges` turn their responses into a list of problems,
+//! `survey` asks the servers, `diagnosis`, `replication`, `differences` and `bridges` find the problems,
 //! `summary` totals the lag and the dead letters, and `output` prints the result.
 //!
 //! Invariant: without `--acknowledge` or `--forget`, the command changes nothing. In particular, it never asks for one
@@ -8,6 +8,7 @@
 
 pub(super) mod bridges;
 mod diagnosis;
+mod differences;
 mod output;
 mod probe;
 mod replication;

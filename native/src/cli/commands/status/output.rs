@@ -1,9 +1,10 @@
 //! Formats the status as tables or as JSON.
 
 use serde_json::{Value, json};
+use skylark_admin::operator::Difference;
 
 use super::bridges;
-use super::diagnosis::{Diagnosis, Health, accepts_writes, is_disk_full, is_disk_nearly_full};
+use super::diagnosis::{Diagnosis, Health, Problem, accepts_writes, is_disk_full, is_disk_nearly_full};
 use super::probe::Failure;
 use super::replication::{Member, RaftGroup, lag_bytes, member_id};
 use super::summary::{GroupTotals, Summary};
@@ -36,6 +37,11 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
     let is_checked = |name: &str| survey.sets.iter().any(|set| set.name == name && set.responding().next().is_some());
     for (name, reason) in summary.omitted.iter().filter(|(name, _)| is_checked(name)) {
         print_line(&escape::line(&format!("Cannot read the topics and groups of broker {name}: {reason}")));
+        print_line("");
+    }
+    for note in &diagnosis.notes {
+        print_line(&escape::line(&format!("Note: {}", note.message)));
+        print_line(&escape::line(&format!("  Remedy: {}", note.remedy)));
         print_line("");
     }
     let health = tone(diagnosis.health).paint(diagnosis.health.name());
@@ -185,7 +191,8 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
             "members": members.collect::<Value>(),
         })
     });
-    let problems = diagnosis.problems.iter().map(|problem| {
+    let differences = survey.comparisons.values().flat_map(|comparison| &comparison.differences);
+    let problem = |problem: &Problem| {
         json!({
             "status": problem.health.name(),
             "kind": problem.kind,
@@ -193,7 +200,7 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
             "message": problem.message,
             "remedy": problem.remedy,
         })
-    });
+    };
     let ranked = |figure: fn(&GroupTotals) -> u64| {
         let (total, top) = summary.rank(figure);
         let top = top.into_iter().map(|(group, messages)| json!({ "group": group, "messages": messages }));
@@ -215,6 +222,8 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
             "deadLetters": ranked(|group| group.dead_letters),
             "omitted": omitted.collect::<Value>(),
         },
-        "problems": problems.collect::<Value>(),
+        "problems": diagnosis.problems.iter().map(problem).collect::<Value>(),
+        "notes": diagnosis.notes.iter().map(problem).collect::<Value>(),
+        "differences": differences.map(Difference::to_json).collect::<Value>(),
     })
 }

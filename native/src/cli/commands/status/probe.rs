@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use skylark_admin::{AdminResponse, Transport};
+use skylark_admin::{AdminResponse, Invocation, Transport};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::Credentials;
@@ -55,6 +55,12 @@ impl Prober {
         Self { tls, credentials, timeout }
     }
 
+    /// Returns an invocation for the operations of the admin library that take addresses.
+    pub(super) fn invocation(&self) -> Invocation<impl Transport> {
+        let transport = TimedTransport { timeout: self.timeout, error: Cell::default() };
+        Invocation::new(transport, Vec::new(), self.credentials.clone())
+    }
+
     /// Sends a request and returns its successful response.
     pub(super) async fn request(&self, address: &str, request: Request<'_>) -> Result<AdminResponse, Failure> {
         let transport = TimedTransport { timeout: self.timeout, error: Cell::default() };
@@ -90,7 +96,7 @@ impl Prober {
     }
 }
 
-/// The admin transport with a shorter timeout, for one request.
+/// The admin transport with a shorter timeout.
 struct TimedTransport {
     timeout: Duration,
     /// The cause of a failed exchange, without the advice that the admin library appends.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::Value;
-use skylark_admin::operator::EdgeState;
+use skylark_admin::operator::{Comparison, EdgeState};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
 use skylark_core::wire::body::edge::{Edge, EdgeList};
@@ -16,6 +16,7 @@ use skylark_core::wire::body::losses::{Loss, LossTable};
 use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute, placement};
 use skylark_core::wire::request::{Admin, BridgeRequest, Namesrv as NamesrvRequest, Request};
 
+use super::differences;
 use super::probe::{Failure, Prober};
 
 /// Time for a registration that is in progress to reach every NameServer.
@@ -28,6 +29,8 @@ pub(super) struct Survey {
     pub namesrvs: Vec<Namesrv>,
     /// Sorted by cluster and name.
     pub sets: Vec<ReplicaSet>,
+    /// The differences between the servers, by cluster.
+    pub comparisons: BTreeMap<String, Comparison>,
 }
 
 pub(super) struct Namesrv {
@@ -107,7 +110,8 @@ pub(super) async fn collect(prober: &Prober, namesrvs: &str) -> Survey {
         ReplicaSet { cluster: cluster.clone(), name: name.clone(), brokers, is_route_read_only }
     });
     let sets = join_all(sets).await;
-    Survey { namesrvs, sets }
+    let comparisons = differences::collect(prober, &namesrvs, &sets).await;
+    Survey { namesrvs, sets, comparisons }
 }
 
 async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {

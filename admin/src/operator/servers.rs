@@ -1,0 +1,121 @@
+//! Finds every server of a cluster, including the replicas and NameServers, and reads the users that each one has.
+
+use serde_json::Value;
+use skylark_core::wire::request::{Admin, Namesrv, Request};
+
+use super::user::{add_variants, read_users};
+use super::{Cluster, Result, User, join_all};
+use crate::cluster::properties;
+use crate::fan_out::FanOut;
+use crate::{Invocation, Transport};
+
+#[derive(Clone, Debug)]
+pub struct Server {
+    /// The name that messages use for the server.
+    pub name: String,
+    pub address: String,
+    pub role: ServerRole,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerRole {
+    /// A master or a Raft leader.
+    Master,
+    /// A slave or a Raft follower.
+    Replica,
+    Namesrv,
+    /// A NameServer that also has the users and permissions of other clusters.
+    SharedNamesrv,
+}
+
+/// The users of a server that has authentication enabled.
+pub(super) struct ServerUsers {
+    pub users: Result<Vec<User>>,
+    pub has_authorization: bool,
+}
+
+impl Server {
+    pub fn broker(name: &str, id: i64, address: &str) -> Self {
+        let (name, role) = if id == 0 {
+            (name.into(), ServerRole::Master)
+        } else {
+            (format!("{name} replica {id}"), ServerRole::Replica)
+        };
+        Self { name, address: address.into(), role }
+    }
+
+    pub fn namesrv(address: &str, is_shared: bool) -> Self {
+        let role = if is_shared { ServerRole::SharedNamesrv } else { ServerRole::Namesrv };
+        Self { name: format!("NameServer {address}"), address: address.into(), role }
+    }
+
+    /// Returns `None` if the server has no authentication, or gets its users from a Raft leader.
+    pub(super) async fn users(&self, cmd: &Invocation<impl Transport>) -> Option<ServerUsers> {
+        let settings = match self.settings(cmd).await {
+            Ok(settings) => settings,
+            Err(error) => return Some(ServerUsers { users: Err(error), has_authorization: false }),
+        };
+        // Only Skylark has `haSlaves`. Apache's DLedger groups do not replicate users.
+        let is_raft = settings["enableDLegerCommitLog"] == "true" && settings["haSlaves"].is_string();
+        if settings["authenticationEnabled"] != "true" || is_raft && self.role == ServerRole::Replica {
+            return None;
+        }
+        let users = read_users(cmd, &self.address, None).await;
+        Some(ServerUsers { users, has_authorization: settings["authorizationEnabled"] == "true" })
+    }
+
+    async fn settings(&self, cmd: &Invocation<impl Transport>) -> Result<Value> {
+        let request = match self.role {
+            ServerRole::Master | ServerRole::Replica => Request::Admin(Admin::Config),
+            ServerRole::Namesrv | ServerRole::SharedNamesrv => Request::Namesrv(Namesrv::Config),
+        };
+        Ok(properties(&cmd.request(&self.address, &request).await?.text()).into())
+    }
+}
+
+impl<L: Transport> Cluster<L> {
+    /// Returns the cluster's registered brokers, including replicas, and then the NameServers that respond.
+    pub async fn servers(&self) -> Result<Vec<Server>> {
+        let (mut fan_out, mut servers, mut is_shared) = (FanOut::default(), Vec::new(), false);
+        for broker in fan_out.registered_brokers(&self.cmd).await? {
+            if self.cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster) {
+                servers.extend(broker.addresses.iter().map(|(id, address)| Server::broker(&broker.name, *id, address)));
+            } else {
+                is_shared = true;
+            }
+        }
+        servers.extend(fan_out.namesrvs.iter().map(|address| Server::namesrv(address, is_shared)));
+        Ok(servers)
+    }
+
+    /// Adds the users of slaves and NameServers to the result of [`Self::users`], and returns the names of those servers.
+    /// A server that cannot be read causes a warning.
+    pub async fn add_other_users(&self, variants: &mut Vec<(User, Vec<String>)>) -> Result<Vec<String>> {
+        let (mut servers, mut names) = (self.servers().await?, Vec::new());
+        servers.retain(|server| server.role != ServerRole::Master);
+        for (server, found) in servers.iter().zip(join_all(servers.iter().map(|it| it.users(&self.cmd))).await) {
+            match found.map(|found| found.users) {
+                Some(Ok(mut users)) => {
+                    if server.role == ServerRole::SharedNamesrv {
+                        users.retain(|user| variants.iter().any(|(known, _)| known.name == user.name));
+                    }
+                    add_variants(variants, users, &server.name);
+                    names.push(server.name.clone());
+                }
+                Some(Err(error)) => {
+                    self.cmd.note(format!("warning: the users of {} are unknown: {error}", server.name));
+                }
+                None => {}
+            }
+        }
+        Ok(names)
+    }
+
+    /// Returns the names of the responding servers whose `initAuthenticationUser` is `user`.
+    pub async fn servers_with_initial_user(&self, user: &str) -> Result<Vec<String>> {
+        let servers = self.servers().await?;
+        let settings = join_all(servers.iter().map(|server| server.settings(&self.cmd))).await;
+        let known = servers.into_iter().zip(settings).filter_map(|(server, all)| Some((server.name, all.ok()?)));
+        Ok(known.filter(|(_, all)| all["initAuthenticationUser"] == user).map(|(name, _)| name).collect())
+    }
+}

@@ -1,0 +1,93 @@
+//! Reports servers that disagree on users, topics or consumer groups.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skylark_admin::CommandError::Refused;
+use skylark_admin::operator::{Comparison, ObjectKind, Server};
+use skylark_core::wire::codes::Code;
+
+use super::diagnosis::{Health, Problem, abbreviate};
+use super::probe::Prober;
+use super::survey::{Namesrv, ReplicaSet};
+use crate::cli::pluralize;
+
+/// Time for a change that is in progress to reach every server.
+const CHANGE_DELAY: Duration = Duration::from_millis(500);
+/// The number of differences of one kind that are printed. The JSON output lists all.
+const MAX_LISTED: usize = 5;
+const REMEDY: &str = "to keep all servers the same, run: skylark catalog create";
+
+/// Compares the responding servers of each cluster. The diagnosis reports the other servers.
+pub(super) async fn collect(
+    prober: &Prober,
+    namesrvs: &[Namesrv],
+    sets: &[ReplicaSet],
+) -> BTreeMap<String, Comparison> {
+    let mut clusters: BTreeMap<&str, Vec<Server>> = BTreeMap::new();
+    for set in sets {
+        let brokers = set.responding().map(|(broker, _)| Server::broker(&set.name, broker.id, &broker.address));
+        clusters.entry(&set.cluster).or_default().extend(brokers);
+    }
+    let (invocation, is_shared, mut comparisons) = (prober.invocation(), clusters.len() > 1, BTreeMap::new());
+    for (cluster, mut servers) in clusters {
+        let namesrvs = namesrvs.iter().filter(|namesrv| namesrv.brokers.is_ok());
+        servers.extend(namesrvs.map(|namesrv| Server::namesrv(&namesrv.address, is_shared)));
+        let mut comparison = invocation.compare(&servers).await;
+        if comparison.differences.iter().any(|difference| difference.is_fault) {
+            tokio::time::sleep(CHANGE_DELAY).await;
+            comparison = invocation.compare(&servers).await;
+        }
+        comparisons.insert(cluster.into(), comparison);
+    }
+    comparisons
+}
+
+pub(super) fn check(cluster: &str, comparison: &Comparison, problems: &mut Vec<Problem>) {
+    check_missing_users(comparison, problems);
+    for (object, kind) in
+        [(ObjectKind::User, "users-differ"), (ObjectKind::Topic, "topics-differ"), (ObjectKind::Group, "groups-differ")]
+    {
+        for (is_fault, health) in [(true, Health::Degraded), (false, Health::Healthy)] {
+            let found = comparison.differences.iter().filter(|it| (it.kind, it.is_fault) == (object, is_fault));
+            let mut found = found.filter(|difference| difference.missing_on().is_none());
+            let mut lines: Vec<_> = found.by_ref().take(MAX_LISTED).map(ToString::to_string).collect();
+            if let rest @ 1.. = found.count() {
+                lines.push(format!("--json lists {rest} more"));
+            }
+            if !lines.is_empty() {
+                problems.push(Problem::degraded(kind, cluster, lines.join("; "), REMEDY).with_health(health));
+            }
+        }
+        problems.extend(not_compared(cluster, comparison, object));
+    }
+}
+
+fn check_missing_users(comparison: &Comparison, problems: &mut Vec<Problem>) {
+    let mut by_server: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for difference in &comparison.differences {
+        for server in difference.missing_on().unwrap_or_default() {
+            by_server.entry(server).or_default().push(difference.name.clone());
+        }
+    }
+    for (server, users) in by_server {
+        let count = pluralize(users.len(), "user");
+        let message = format!("{server} lacks {count} that another server has: {}", abbreviate(&users));
+        problems.push(Problem::degraded("users-missing", server, message, REMEDY));
+    }
+}
+
+/// Returns a note, not a problem, because the other checks need no permission on the NameServers.
+fn not_compared(cluster: &str, comparison: &Comparison, object: ObjectKind) -> Option<Problem> {
+    let failures = || comparison.unknown.iter().filter(|(kind, _)| *kind == object).map(|(_, failure)| failure);
+    let error = &failures().next()?.error;
+    let servers: Vec<_> = failures().map(|failure| failure.server.clone()).collect();
+    let message = format!("the {}s of {} are unknown, and may differ: {error}", object.noun(), abbreviate(&servers));
+    let remedy = match error {
+        Refused(Code::NO_PERMISSION, _) => {
+            "run the command as a user with the Get permission on the cluster on every server"
+        }
+        _ => "repeat the command with a longer --timeout",
+    };
+    Some(Problem::degraded("not-compared", cluster, message, remedy).with_health(Health::Healthy))
+}
