@@ -141,6 +141,15 @@ impl Session {
         self.verified = auth.authenticated;
     }
 
+    /// Returns the frames whose signature [`Self::authenticate`] has just refused.
+    pub fn refused_signatures<'a>(&'a self, buf: &'a [u8]) -> impl Iterator<Item = (Frame<'a>, &'a Refusal)> {
+        let results = self.auth.iter().filter(|auth| auth.token.is_none()).flat_map(|auth| &auth.principals);
+        results.enumerate().filter_map(|(index, result)| {
+            let refusal = result.as_ref().err()?;
+            Some((self.frames.get(index, buf)?, refusal))
+        })
+    }
+
     /// Returns the unverified token at which [`Self::authenticate`] has paused.
     pub fn pending_token<'a>(&'a self, buf: &'a [u8]) -> Option<&'a [u8]> {
         self.frames.get(self.auth.as_ref()?.principals.len(), buf).map(|frame| frame.body())

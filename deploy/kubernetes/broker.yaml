@@ -51,8 +51,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A graceful shutdown takes at most 30 s.
-      terminationGracePeriodSeconds: 40
+      # The preStop hook takes 30 s, and a graceful shutdown at most another 30 s.
+      terminationGracePeriodSeconds: 70
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -123,12 +123,17 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {scheme: HTTPS, port: broker, path: /readyz}
+            # The front door works without NameServers, so losing them must not remove the pod from its Service.
+            httpGet: {scheme: HTTPS, port: broker, path: "/readyz?registered=once"}
             # Give clients and DNS caches 30 s to learn a pod's new role and IP address before the next pod is replaced.
             # Kubernetes before 1.34 ignores minReadySeconds for parallel pods.
             initialDelaySeconds: 35
             periodSeconds: 2
             timeoutSeconds: 2
+          lifecycle:
+            # The load balancer sends new connections to this pod's node until its own health check fails.
+            preStop:
+              exec: {command: [sleep, "30"]}
           resources:
             requests: {cpu: 500m, memory: 1Gi}
           securityContext:

@@ -285,3 +285,40 @@ tests:
             exp_annotations:
               summary: "Messages were deleted before edge shop copied them. Run `skylark edge describe shop`."
       - {alertname: SkylarkEdgeLostMessages, eval_time: 25m, exp_alerts: []}
+
+  # Broker a has lost one node, b is entirely down, and r was removed from the scrape configuration.
+  - interval: 1m
+    input_series:
+      - {series: 'skylark_master{cluster="c",node_id="a",instance="a0"}', values: 1x60}
+      - {series: 'skylark_master{cluster="c",node_id="a",instance="a1"}', values: 0x9 stale}
+      - {series: 'skylark_master{cluster="c",node_id="b",instance="b0"}', values: 1x9 stale}
+      - {series: 'skylark_master{cluster="c",node_id="r",instance="r0"}', values: 1x9 stale}
+      - {series: 'up{job="skylark-broker",instance="a1"}', values: 1x9 0x50}
+      - {series: 'up{job="skylark-broker",instance="b0"}', values: 1x9 0x50}
+    alert_rule_test:
+      - {alertname: SkylarkNoMaster, eval_time: 9m, exp_alerts: []}
+      - alertname: SkylarkNoMaster
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, node_id: b}
+            exp_annotations:
+              summary: "b has no master and accepts no sends. Start the missing nodes, or promote a slave."
+
+  - interval: 1m
+    input_series:
+      - {series: 'skylark_refused_sign_ins_total{instance="b0",reason="unknown_user"}', values: 0x9 1+1x20}
+      - {series: 'skylark_refused_sign_ins_total{instance="b0",reason="bad_signature"}', values: 0 1x30}
+      - {series: 'skylark_refused_sign_ins_total{instance="b0",reason="no_credentials"}', values: 0+9x30}
+      - {series: 'skylark_refused_sign_ins_total{instance="b0",reason="token"}', values: 0+1x30}
+      - {series: 'skylark_tokens_total{instance="b0",result="accepted"}', values: 0+10x9 90x20}
+    alert_rule_test:
+      - {alertname: SkylarkSignInsRefused, eval_time: 9m, exp_alerts: []}
+      - alertname: SkylarkSignInsRefused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b0, reason: unknown_user}
+            exp_annotations:
+              summary: "b0 keeps refusing sign-ins (unknown_user). Read its log, and run `skylark status`."
+          - exp_labels: {severity: warning, instance: b0, reason: token}
+            exp_annotations:
+              summary: "b0 keeps refusing sign-ins (token). Read its log, and run `skylark status`."

@@ -16,8 +16,12 @@ groups:
         annotations:
           summary: "No broker reports metrics. Check the brokers and the scrape configuration."
 
+      # A broker that is down reports nothing, so its last sample supplies its name.
       - alert: SkylarkNoMaster
-        expr: max by (cluster, node_id) (skylark_master) == 0
+        expr: |
+          max by (cluster, node_id) (
+            skylark_master or (0 * last_over_time(skylark_master[1d]) and on (instance) up{job=~"skylark.*"} == 0)
+          ) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -85,6 +89,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Over 5% of the sends to {{ $labels.node_id }} fail. The dashboard shows the response codes."
+
+      # Some expired tokens and requests without credentials are normal on a public port.
+      - alert: SkylarkSignInsRefused
+        expr: |
+          sum by (instance, reason) (rate(skylark_refused_sign_ins_total{reason!~"no_credentials|token"}[2m])) > 0
+          or sum by (instance, reason) (rate(skylark_refused_sign_ins_total{reason="token"}[2m]))
+            > on (instance) group_left sum by (instance) (rate(skylark_tokens_total{result="accepted"}[2m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing sign-ins ({{ $labels.reason }}). Read its log, and run `skylark status`."
 
       # Only masters count, because a replica's offsets can be outdated.
       - alert: SkylarkConsumerLagging

@@ -22,7 +22,7 @@ use crate::server::engine::Engine;
 use crate::server::http::HttpRouter;
 use crate::server::listen::Listener;
 use crate::server::mailbox::{Mailbox, Outbound};
-use crate::server::traits::{Admission, Machine, ServerMachine, StoreExecutor};
+use crate::server::traits::{Admission, Machine, Registration, ServerMachine, StoreExecutor};
 use crate::tls;
 
 /// A minimal state machine for tests. It handles requests as follows:
@@ -109,7 +109,7 @@ impl ServerMachine for TestMachine {
     fn max_connections(&self) -> usize {
         usize::MAX
     }
-    fn unready_reason(&self, _: Now) -> Option<&'static str> {
+    fn unready_reason(&self, _: Now, _: Registration) -> Option<&'static str> {
         self.stopping.then_some("shutting down")
     }
 }

@@ -1,8 +1,9 @@
 //! Tests `/readyz` of NameServers and brokers, and their recovery after a change of the CA.
 
+use std::process::Command;
 use std::time::Duration;
 
-use skylark_tests::{Cluster, TempDir, reserve_address, wait_for, write_certificates};
+use skylark_tests::{Cluster, Server, TempDir, binary, reserve_address, wait_for, write_certificates};
 
 use crate::front_door::USERS;
 use crate::http_topics::client::get;
@@ -19,6 +20,27 @@ fn namesrv_is_not_ready_without_routes() {
     assert_eq!(get(&cluster.namesrv.namesrv, "/readyz", &[]).status, 503);
     cluster.start(0);
     wait_for_status(&cluster.namesrv.namesrv, 200);
+}
+
+#[test]
+fn kubernetes_probe_needs_only_one_registration() {
+    const PATH: &str = "/readyz?registered=once";
+    assert!(include_str!("../../deploy/kubernetes/broker.yaml").contains(PATH));
+    let (dir, address) = (TempDir::new(), reserve_address("127.0.0.1"));
+    let broker = reserve_address("127.0.0.1");
+    let start = |role, listen: &str, settings: &str| {
+        Server::run(
+            &dir,
+            Server::configured(Command::new(binary()), &dir, role, role, settings).args(["--listen", listen]),
+        )
+    };
+    let _broker = start("broker", &broker, &format!("namesrvAddr={address}"));
+    assert_eq!(get(&broker, PATH, &[]).status, 503);
+    let namesrv = start("namesrv", &address, "");
+    wait_for_status(&broker, 200);
+    namesrv.kill();
+    wait_for_status(&broker, 503);
+    assert_eq!(get(&broker, PATH, &[]).status, 200);
 }
 
 #[test]

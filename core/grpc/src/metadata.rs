@@ -37,6 +37,18 @@ pub struct Metadata {
 }
 
 impl Metadata {
+    /// Returns the access key that the call claims to be signed with.
+    pub fn access_key(&self) -> Option<&str> {
+        // Go and C++ append a region and a service name to the access key.
+        self.auth_parameter("Credential")?.split('/').next().filter(|key| !key.is_empty())
+    }
+
+    fn auth_parameter(&self, name: &str) -> Option<&str> {
+        let (_scheme, parameters) = self.authorization.trim().split_once(' ')?;
+        let mut pairs = parameters.split(',').filter_map(|pair| pair.split_once('='));
+        pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim())
+    }
+
     /// Collects the known headers. Names must be lowercase, as HTTP/2 requires.
     pub fn from_headers<'a>(headers: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Result<Self, GrpcError> {
         let mut metadata = Self::default();
@@ -99,17 +111,10 @@ pub fn identify(access: &AccessControl, metadata: &Metadata) -> Result<Principal
         return Ok(Principal::Anonymous);
     }
     let unauthorized = |message| Status::new(Code::Unauthorized, message);
-    let parameter = |name: &str| {
-        let (_scheme, parameters) = metadata.authorization.trim().split_once(' ')?;
-        let mut pairs = parameters.split(',').filter_map(|pair| pair.split_once('='));
-        pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim())
-    };
-    // Go and C++ append a region and a service name to the access key.
-    let access_key = parameter("Credential").and_then(|credential| credential.split('/').next());
-    let access_key = access_key.filter(|key| !key.is_empty()).ok_or_else(|| {
+    let access_key = metadata.access_key().ok_or_else(|| {
         unauthorized("authentication is enabled, but the call has no credentials; set an access key and a secret key")
     })?;
-    let signature = parameter("Signature").and_then(parse_signature).ok_or_else(|| {
+    let signature = metadata.auth_parameter("Signature").and_then(parse_signature).ok_or_else(|| {
         unauthorized("the authorization header has no valid signature; send an HMAC-SHA1 as 40 hexadecimal digits")
     })?;
     Ok(access.identify_by_mac(access_key, metadata.date_time.as_bytes(), &signature)?)

@@ -15,6 +15,7 @@ use skylark_core::wire::reply::Refusal;
 use crate::clock::Clock;
 use crate::jwt::Verifier;
 use crate::server::budget::Reservation;
+use crate::server::sign_ins::{Protocol, Reason, SignIn};
 
 /// A connection without a valid token is closed after this many refused tokens.
 const MAX_REFUSED_TOKENS: u8 = 8;
@@ -75,7 +76,11 @@ impl SharedAcl {
     }
 
     /// Verifies a token, and checks that it is not revoked. Waits for a reload of the key set if the key is unknown.
-    pub async fn verify_token(&self, token: &[u8]) -> Result<Token, Refusal> {
+    pub(crate) async fn verify_token(&self, token: &[u8], sign_in: SignIn) -> Result<Token, Refusal> {
+        self.check_token(token).await.inspect_err(|refusal| sign_in.refuse(Reason::Token, &refusal.remark))
+    }
+
+    async fn check_token(&self, token: &[u8]) -> Result<Token, Refusal> {
         let (Some(verifier), Some(access)) = (&self.verifier, self.access()) else { return Err(tokens_disabled()) };
         let token = token.trim_ascii();
         verifier.load_key_for(token).await;
@@ -125,6 +130,9 @@ impl ConnAcl {
         }
         if let Some(access) = &self.access {
             session.authenticate(access, self.peer_ip, self.operator, frames);
+            for (frame, refusal) in session.refused_signatures(frames) {
+                SignIn(Protocol::Remoting, self.peer_ip).refuse_frame(&frame, refusal);
+            }
         }
     }
 
@@ -139,7 +147,8 @@ impl ConnAcl {
         if self.refused_tokens >= MAX_REFUSED_TOKENS {
             return false;
         }
-        let verified = self.shared.verify_token(session.pending_token(frames).unwrap_or_default()).await;
+        let sign_in = SignIn(Protocol::Remoting, self.peer_ip);
+        let verified = self.shared.verify_token(session.pending_token(frames).unwrap_or_default(), sign_in).await;
         let result = verified.and_then(|token| {
             session.check_token(&token)?;
             self.shared.admit_subject(&token, reservation).map(|()| token)

@@ -30,8 +30,8 @@ use crate::server::budget::Budgets;
 use crate::server::conn::Connection;
 use crate::server::mailbox::{Mailbox, Outbound};
 use crate::server::peer_handshake::PeerSecurity;
-use crate::server::traits::{Admission, ServerMachine, StoreExecutor};
-use crate::server::{acl, process_metrics};
+use crate::server::traits::{Admission, Registration, ServerMachine, StoreExecutor};
+use crate::server::{acl, process_metrics, sign_ins};
 use crate::tls::{self, Connector};
 
 /// Maximum number of outputs (such as responses and storage requests) that the engine takes from the state machine
@@ -326,9 +326,9 @@ impl<M: ServerMachine> Engine<M> {
     }
 
     /// Returns the body of the `/readyz` response, and whether the server is ready.
-    pub(crate) fn readiness(&self) -> (String, bool) {
+    pub(crate) fn readiness(&self, registration: Registration) -> (String, bool) {
         let machine = &self.lock().machine;
-        let reason = machine.unready_reason(self.clock().now());
+        let reason = machine.unready_reason(self.clock().now(), registration);
         (format!("{}\n{}", reason.unwrap_or("ok"), machine.readiness_details()), reason.is_none())
     }
 
@@ -346,7 +346,7 @@ impl<M: ServerMachine> Engine<M> {
             tokio::task::yield_now().await;
         }
         let process = process_metrics::metrics(self.budgets.connections());
-        let text: Arc<str> = (metrics.text() + &process + &acl::token_metrics()).into();
+        let text: Arc<str> = (metrics.text() + &process + &acl::token_metrics() + &sign_ins::metrics()).into();
         *cache = Some((tokio::time::Instant::now(), Arc::clone(&text)));
         text
     }

@@ -16,5 +16,6 @@ pub(crate) mod process_metrics;
 pub(super) mod replication_port;
 pub(crate) mod reserved_port;
 mod session;
+pub(crate) mod sign_ins;
 pub mod traits;
 pub(super) mod write_buffer;

@@ -23,6 +23,7 @@ use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::server::sign_ins::{self, Protocol, Reason};
 use crate::tls::{Acceptor, Connector, Socket, TlsError};
 
 /// The first byte of every handshake frame. In an envelope, this byte is a protocol version, so a release that has no
@@ -162,6 +163,7 @@ impl PeerAcceptor {
             transcript.is_valid(Role::Dialer, secret, proof).then_some(secret)
         });
         let Some(secret) = secret else {
+            sign_ins::count(Protocol::Raft, Reason::BadSignature);
             // The empty proof lets the peer log the cause too.
             let _ = write_frame(&mut socket, &[]).await;
             return Err(io::Error::other(WRONG_CREDENTIALS));

@@ -18,10 +18,19 @@ use crate::store::{FileStore, NamesrvStore};
 
 pub use skylark_core::machine::{Admission, Machine};
 
+/// The registration with a NameServer that a broker needs to count as ready.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum Registration {
+    #[default]
+    Current,
+    /// Any registration since the broker started.
+    Once,
+}
+
 /// A state machine that runs as a server and reports readiness and metrics.
 pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
     /// Returns the reason the server is not ready, or `None` if it is ready.
-    fn unready_reason(&self, _: Now) -> Option<&'static str> {
+    fn unready_reason(&self, _: Now, _: Registration) -> Option<&'static str> {
         None
     }
     /// Returns the maximum number of connections.
@@ -71,8 +80,11 @@ where
     S: Store + Send + 'static,
     S::LogSlice: Send + 'static,
 {
-    fn unready_reason(&self, _: Now) -> Option<&'static str> {
-        Broker::unhealthy_reason(self)
+    fn unready_reason(&self, _: Now, registration: Registration) -> Option<&'static str> {
+        match registration {
+            Registration::Once if self.has_ever_registered() => self.local_fault(),
+            _ => self.unhealthy_reason(),
+        }
     }
     fn max_connections(&self) -> usize {
         self.config().max_connections
@@ -95,7 +107,7 @@ where
 }
 
 impl ServerMachine for NameServer {
-    fn unready_reason(&self, now: Now) -> Option<&'static str> {
+    fn unready_reason(&self, now: Now, _: Registration) -> Option<&'static str> {
         NameServer::unready_reason(self, now)
     }
     fn max_connections(&self) -> usize {

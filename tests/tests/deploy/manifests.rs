@@ -121,6 +121,13 @@ pub fn kubernetes(dir: &TempDir) -> Vec<Container> {
         let template = &spec["template"]["spec"];
         assert_eq!(template["containers"][0]["readinessProbe"]["initialDelaySeconds"], 35);
         assert_eq!(template["topologySpreadConstraints"][0]["nodeTaintsPolicy"], "Honor");
+        let is_balanced =
+            |it: &Value| it["spec"]["type"] == "LoadBalancer" && it["spec"]["selector"] == service["selector"];
+        if objects.iter().any(is_balanced) {
+            // The grace period covers the hook and a shutdown of 30 s.
+            assert_eq!(strings(&template["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]), ["sleep", "30"]);
+            assert!(template["terminationGracePeriodSeconds"].as_u64() > Some(60));
+        }
         let ordinals = 0..spec["replicas"].as_u64().expect("replicas");
         pods.extend(ordinals.map(|ordinal| pod(dir, set, text(&kustomization["namespace"]), ordinal)));
     }

@@ -193,13 +193,23 @@ impl<S: Store> Broker<S> {
     /// Returns why the broker has permanently stopped accepting messages, or `None` if it is healthy. Transient
     /// conditions, such as a full disk, are not reported.
     pub fn unhealthy_reason(&self) -> Option<&'static str> {
+        self.local_fault().or_else(|| {
+            let is_listed = self.is_registered() || self.config.namesrvs.is_empty();
+            (!is_listed).then_some("the broker is not registered with a NameServer; see the broker's log")
+        })
+    }
+
+    /// Returns whether a NameServer has listed the broker at any time since it started.
+    pub fn has_ever_registered(&self) -> bool {
+        self.links.namesrvs.iter().any(|namesrv| namesrv.has_registered)
+    }
+
+    /// Like [`Self::unhealthy_reason`], but ignores the NameServers.
+    pub fn local_fault(&self) -> Option<&'static str> {
         match () {
             () if self.stopping => Some("the broker is shutting down"),
             () if self.log.has_failed() => Some("the store failed; see the broker's log"),
-            () => self.log.store().shortage().or_else(|| self.raft_unready_reason()).or_else(|| {
-                let is_listed = self.is_registered() || self.config.namesrvs.is_empty();
-                (!is_listed).then_some("the broker is not registered with a NameServer; see the broker's log")
-            }),
+            () => self.log.store().shortage().or_else(|| self.raft_unready_reason()),
         }
     }
 

@@ -45,6 +45,8 @@ pub struct NamesrvLink {
     /// The topic table version that the NameServer has, or `None` before the first full registration on this
     /// connection.
     pub registered_version: Option<i64>,
+    /// Whether a registration has succeeded on this or an earlier connection.
+    pub has_registered: bool,
     /// Time at which the broker next sends its whole topic table to this NameServer.
     pub register_at: Instant,
 }
@@ -58,6 +60,7 @@ impl NamesrvLink {
             backoff_ms: REDIAL_MS.0,
             pending: None,
             registered_version: None,
+            has_registered: false,
             register_at: now.mono,
         }
     }
@@ -72,6 +75,7 @@ impl NamesrvLink {
     /// Records a successful registration and resets the backoff.
     pub fn on_registered(&mut self, version: i64) {
         (self.registered_version, self.backoff_ms) = (Some(version), REDIAL_MS.0);
+        self.has_registered = true;
     }
 
     pub fn conn(&self) -> Option<ConnId> {

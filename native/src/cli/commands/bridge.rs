@@ -19,6 +19,7 @@ use crate::cli::{ClusterArgs, CommandError, pluralize, print_line};
 use crate::server::http::site::Monitored;
 use crate::server::listen::Listener;
 use crate::server::process_metrics;
+use crate::server::traits::Registration;
 use crate::startup::shutdown::ShutdownSignal;
 
 /// Options for `skylark bridge`.
@@ -156,7 +157,7 @@ async fn record_replaced(scope: &Scope, bridge: &RunningBridge) -> Result<(), Co
 }
 
 impl Monitored for RunningBridge {
-    fn readiness(&self) -> (String, bool) {
+    fn readiness(&self, _: Registration) -> (String, bool) {
         let state = self.status().topics.iter().map(|topic| topic.state).max().unwrap_or_default();
         (format!("{}\n", if state.is_up() { "ok" } else { state.name() }), state.is_up())
     }

@@ -15,6 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::Client;
 use crate::server::accept::Accepted;
 use crate::server::acl::SharedAcl;
+use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
 
 /// A parsed copy of a frame. Parsing changes the bytes, so only the original can be forwarded.
@@ -101,7 +102,9 @@ pub(crate) async fn accept_introduction(accepted: &mut Accepted, acl: &SharedAcl
     let request = Parsed::new(&std::mem::take(&mut accepted.bytes))?;
     let frame = request.frame();
     let is_server = acl.access().is_none_or(|access| {
-        access.identify(&frame, false).is_ok_and(|principal| principal != Principal::Anonymous)
+        let sign_in = SignIn(Protocol::Remoting, accepted.source.addrs.peer.ip());
+        let principal = access.identify(&frame, false).inspect_err(|refusal| sign_in.refuse_frame(&frame, refusal));
+        principal.is_ok_and(|principal| principal != Principal::Anonymous)
             && text(&frame, ACCESS_KEY).is_some_and(|key| access.peer_secret(key).is_some())
     });
     let client = text(&frame, "client").and_then(|address| address.parse().ok()).filter(|_| is_server);

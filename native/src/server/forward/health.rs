@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, join_all};
 use super::directory::{FRESH_ROUTE_TTL, ROUTE_TTL};
 use super::{Client, Forwarder};
 use crate::server::http::site::Monitored;
+use crate::server::traits::Registration;
 
 /// Whether the front door can forward.
 #[derive(Default)]
@@ -30,7 +31,7 @@ impl Health {
 }
 
 impl Monitored for Arc<Health> {
-    fn readiness(&self) -> (String, bool) {
+    fn readiness(&self, _: Registration) -> (String, bool) {
         let is_ready = self.0.load(Ordering::Relaxed);
         (if is_ready { "ok\n" } else { "the front door reaches no server; see the broker's log\n" }.into(), is_ready)
     }

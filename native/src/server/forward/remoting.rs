@@ -32,6 +32,7 @@ use super::{Client, Forwarder};
 use crate::server::accept::Accepted;
 use crate::server::acl::SharedAcl;
 use crate::server::budget::{AUTH_TIMEOUT, Reservation, frame_timeout};
+use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
 
 /// Reading pauses while a server has this many of the client's requests.
@@ -250,11 +251,12 @@ impl Session {
     }
 
     async fn authenticate(&mut self, frame: &Frame<'_>) -> Result<(), Refusal> {
+        let sign_in = SignIn(Protocol::Remoting, self.client.address.ip());
         if frame.code() == rc::AUTHENTICATE {
-            return self.acl.admit_subject(&self.acl.verify_token(frame.body()).await?, &mut self.reservation);
+            return self.acl.admit_subject(&self.acl.verify_token(frame.body(), sign_in).await?, &mut self.reservation);
         }
-        let principal = self.acl.access().map(|access| access.identify(frame, self.client.is_operator)).transpose()?;
-        if principal != Some(Principal::Anonymous) {
+        let principal = self.acl.access().map(|access| access.identify(frame, self.client.is_operator)).transpose();
+        if principal.inspect_err(|refusal| sign_in.refuse_frame(frame, refusal))? != Some(Principal::Anonymous) {
             self.reservation.mark_established();
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use skylark_core::auth::Principal;
 use skylark_core::broker::view::BrokerView as _;
-use skylark_grpc::{GrpcCode, GrpcError, Host as _, Metadata, Method, Status, identify};
+use skylark_grpc::{GrpcCode, GrpcError, Host as _, Method, Status, identify};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
@@ -18,6 +18,7 @@ use super::session::ActiveCall;
 use super::stream::{Reset, Stream, Writer};
 use super::{Grpc, GrpcBroker, front_door, proxy, telemetry};
 use crate::server::acl::SharedAcl;
+use crate::server::sign_ins::{Protocol, SignIn};
 
 /// Serves one call. The future runs in the connection's task, and ends soon after the stream is reset.
 pub(super) async fn serve(grpc: &Grpc, peer: &Arc<Peer>, mut stream: Stream) {
@@ -47,7 +48,7 @@ pub(super) async fn serve(grpc: &Grpc, peer: &Arc<Peer>, mut stream: Stream) {
 
 /// Authenticates a call, and rejects it if that fails.
 async fn admit(acl: &SharedAcl, peer: &Peer, stream: &mut Stream) -> Option<Principal> {
-    let result = authenticate(acl, &stream.metadata);
+    let result = authenticate(acl, peer, stream);
     match &result {
         Ok(_) => peer.mark_established(),
         Err(status) => reject(stream, status.clone()).await,
@@ -86,10 +87,17 @@ async fn serve_broker(broker: &Arc<GrpcBroker>, peer: &Arc<Peer>, stream: &mut S
     writer.respond(skylark_grpc::unary(&host, method, message).await);
 }
 
-fn authenticate(acl: &SharedAcl, metadata: &Metadata) -> Result<Principal, Status> {
+fn authenticate(acl: &SharedAcl, peer: &Peer, stream: &Stream) -> Result<Principal, Status> {
+    let metadata = &stream.metadata;
     metadata.check_client_id()?;
     let access = acl.is_enabled().then(|| acl.access()).flatten();
-    access.map_or(Ok(Principal::Anonymous), |access| identify(&access, metadata))
+    access.map_or(Ok(Principal::Anonymous), |access| identify(&access, metadata)).inspect_err(|status| {
+        // The Go client probes each server with an unsigned heartbeat.
+        if metadata.access_key().is_some() || !matches!(stream.method, Method::Heartbeat) {
+            let sign_in = SignIn(Protocol::Grpc, peer.source.of_request(&stream.headers).addrs.peer.ip());
+            sign_in.refuse_user(metadata.access_key().unwrap_or_default(), &status.message);
+        }
+    })
 }
 
 /// Answers a call that has no session. Only a small request is read, and only if the response depends on it.

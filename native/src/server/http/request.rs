@@ -6,6 +6,8 @@ use hyper::header::{
 use hyper::{Method, Request};
 use percent_encoding::percent_decode_str;
 
+use crate::server::traits::Registration;
+
 /// The headers with which a reverse proxy reports its client.
 const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 
@@ -18,6 +20,8 @@ pub(crate) struct RequestHead {
     pub(super) token: Option<String>,
     /// The `to` query parameter: the server that a browser client wants to reach through a relay.
     pub(super) to: Option<String>,
+    /// The `registered` query parameter of `/readyz`.
+    pub(super) registration: Registration,
     pub(super) host: Option<String>,
     pub(super) origin: Option<String>,
     /// Whether the request has a `Sec-Fetch-*` header, which shows that it comes from a browser. `Sec-Fetch-Mode` does
@@ -58,6 +62,11 @@ impl RequestHead {
             path: request.uri().path().into(),
             token: parameter("token=").map(Into::into),
             to: parameter("to=").map(|to| percent_decode_str(to).decode_utf8_lossy().into_owned()),
+            registration: if parameter("registered=") == Some("once") {
+                Registration::Once
+            } else {
+                Registration::Current
+            },
             host: text(HOST.as_str()).map(|host| host.to_ascii_lowercase()),
             origin: text(ORIGIN.as_str()).map(|origin| origin.to_ascii_lowercase()),
             has_fetch_metadata: headers.keys().any(is_metadata),

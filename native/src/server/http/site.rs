@@ -16,7 +16,8 @@ use super::topics::{self, Topics};
 use super::{HttpRouter, Route};
 use crate::server::budget::{Budgets, frame_timeout};
 use crate::server::engine::Engine;
-use crate::server::traits::ServerMachine;
+use crate::server::sign_ins::{self, Protocol, Reason, SignIn};
+use crate::server::traits::{Registration, ServerMachine};
 
 /// A connection must hold this permit to send a `/metrics` response that exceeds its memory budget, which happens with
 /// thousands of consumer groups. Only one such response is in flight at a time.
@@ -25,14 +26,14 @@ static LARGE_RESPONSE_PERMIT: Semaphore = Semaphore::const_new(1);
 /// The source of a server's `/readyz` and `/metrics` responses.
 pub(crate) trait Monitored: Send + Sync {
     /// Returns the body of the `/readyz` response, and whether the server is ready.
-    fn readiness(&self) -> (String, bool);
+    fn readiness(&self, registration: Registration) -> (String, bool);
     /// Returns the metrics in Prometheus text format.
     fn metrics(&self) -> BoxFuture<'_, Arc<str>>;
 }
 
 impl<M: ServerMachine> Monitored for Arc<Engine<M>> {
-    fn readiness(&self) -> (String, bool) {
-        Engine::readiness(self)
+    fn readiness(&self, registration: Registration) -> (String, bool) {
+        Engine::readiness(self, registration)
     }
 
     fn metrics(&self) -> BoxFuture<'_, Arc<str>> {
@@ -42,12 +43,14 @@ impl<M: ServerMachine> Monitored for Arc<Engine<M>> {
 
 /// A gateway's only state is its connections.
 impl Monitored for Arc<Budgets> {
-    fn readiness(&self) -> (String, bool) {
+    fn readiness(&self, _: Registration) -> (String, bool) {
         ("ok\n".into(), true)
     }
 
     fn metrics(&self) -> BoxFuture<'_, Arc<str>> {
-        Box::pin(std::future::ready(format!("skylark_connections {}\n", self.connections()).into()))
+        Box::pin(std::future::ready(
+            format!("skylark_connections {}\n{}", self.connections(), sign_ins::metrics()).into(),
+        ))
     }
 }
 
@@ -88,6 +91,11 @@ impl Site {
     }
 
     async fn serve_route(&self, peer: &Arc<Peer>, head: RequestHead) -> Response {
+        if head.upgrade_key.is_some() && head.token.as_ref().is_some_and(|token| !self.router.is_operator_token(token))
+        {
+            let cause = "the access token is wrong; use the URL that the server printed";
+            SignIn(Protocol::Http, peer.addrs().peer.ip()).refuse(Reason::Token, cause);
+        }
         let response = match self.router.route(&head, peer.addrs().local) {
             Route::Response(response) => response,
             Route::File(response, len) => peer.charge(len).map_or_else(
@@ -101,7 +109,7 @@ impl Site {
                 text(StatusCode::SERVICE_UNAVAILABLE, "the key set (tokenJwks) is not loaded; see the server's log")
             }
             Route::Readiness => {
-                let (body, is_ready) = self.server.readiness();
+                let (body, is_ready) = self.server.readiness(head.registration);
                 plain(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, body.into())
             }
             Route::Metrics => self.metrics(peer).await,

@@ -26,6 +26,7 @@ use crate::server::acl::SharedAcl;
 use crate::server::http::HttpRouter;
 use crate::server::http::peer::Peer;
 use crate::server::http::request::RequestHead;
+use crate::server::sign_ins::{Protocol, SignIn};
 
 /// The sender of a request.
 #[derive(Clone)]
@@ -50,14 +51,19 @@ impl Caller {
         headers: &HeaderMap,
     ) -> Result<Self, ApiError> {
         let caller = Self::anonymous(router, peer);
+        let sign_in = SignIn(Protocol::Http, caller.ip);
+        let unusable = |error| {
+            sign_in.refuse_without_credentials();
+            error
+        };
         let mut values = headers.get_all(AUTHORIZATION).iter();
         let header = match (values.next(), values.next()) {
             (Some(header), None) => header.to_str().unwrap_or_default(),
             (Some(_), Some(_)) => return Err(ApiError::bad_request("the request has two Authorization headers")),
             (None, _) if peer.source().is_operator => return Ok(Self { principal: Principal::Operator, ..caller }),
-            (None, _) if router.acl.is_enabled() => return Err(missing_credentials()),
+            (None, _) if router.acl.is_enabled() => return Err(unusable(missing_credentials())),
             (None, _) if head.is_from_browser() || router.is_proxied(head, peer.addrs().local) => {
-                return Err(needs_operator_token());
+                return Err(unusable(needs_operator_token()));
             }
             (None, _) => return Ok(caller),
         };
@@ -67,21 +73,22 @@ impl Caller {
             let principal = if router.acl.is_enabled() { Principal::Operator } else { Principal::Anonymous };
             return Ok(Self { principal, ..caller });
         }
-        let access = router.acl.access().ok_or_else(needs_operator_token)?;
+        let access = router.acl.access().ok_or_else(|| unusable(needs_operator_token()))?;
         if is_bearer {
             return caller.with_token(value, peer).await;
         }
         if !scheme.eq_ignore_ascii_case("Basic") {
-            return Err(missing_credentials());
+            return Err(unusable(missing_credentials()));
         }
         if !peer.is_private() {
-            return Err(ApiError::unauthorized("Basic authentication sends the secret key in plaintext; use https://"));
+            let message = "Basic authentication sends the secret key in plaintext; use https://";
+            return Err(unusable(ApiError::unauthorized(message)));
         }
-        Ok(Self { principal: identify_user(&access, value)?, ..caller })
+        Ok(Self { principal: identify_user(&access, value, sign_in)?, ..caller })
     }
 
     async fn with_token(self, token: &str, peer: &Peer) -> Result<Self, ApiError> {
-        let verified = self.acl.verify_token(token.as_bytes()).await;
+        let verified = self.acl.verify_token(token.as_bytes(), SignIn(Protocol::Http, self.ip)).await;
         let token = verified.map_err(|refusal| {
             if refusal.remark.ends_with(KEYS_NOT_LOADED) {
                 ApiError::unavailable(refusal.remark)
@@ -107,16 +114,20 @@ impl Caller {
 }
 
 /// Verifies Basic credentials. They sign a request, which is then verified like that of a remoting client.
-fn identify_user(access: &AccessControl, encoded: &str) -> Result<Principal, ApiError> {
-    let invalid = || ApiError::unauthorized("invalid Basic credentials; pass a user's ACCESS_KEY:SECRET_KEY in Base64");
+fn identify_user(access: &AccessControl, encoded: &str, sign_in: SignIn) -> Result<Principal, ApiError> {
+    let invalid = || {
+        sign_in.refuse_without_credentials();
+        ApiError::unauthorized("invalid Basic credentials; pass a user's ACCESS_KEY:SECRET_KEY in Base64")
+    };
     let text = STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(invalid)?;
     let (access_key, secret) = text.split_once(':').ok_or_else(invalid)?;
     let mut bytes =
         sign::request(&Request::BrokerInfo, RequestId(0), false, Some(&Credentials::new(access_key, secret)));
     let mut frames = Frames::new();
     frames.split(&mut bytes, MAX_FRAME).map_err(|_| invalid())?;
+    let frame = frames.get(0, &bytes).ok_or_else(invalid)?;
     // The refusal is not passed on, because it would quote a secret that was sent as the user name.
-    match access.identify(&frames.get(0, &bytes).ok_or_else(invalid)?, false) {
+    match access.identify(&frame, false).inspect_err(|refusal| sign_in.refuse_frame(&frame, refusal)) {
         Ok(Principal::Anonymous) | Err(_) => Err(ApiError::unauthorized(
             "the access key or secret key is wrong, or the user is disabled; check with `skylark user list`",
         )),
