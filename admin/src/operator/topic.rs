@@ -71,7 +71,7 @@ pub(super) fn is_lite(config: &TopicConfig) -> bool {
 }
 
 /// Removes the attributes that record state, which are not settings.
-fn settings_of(mut config: TopicConfig) -> TopicConfig {
+pub(super) fn settings_of(mut config: TopicConfig) -> TopicConfig {
     config.attributes.retain(|(name, value)| !is_state_attribute(name, value));
     config
 }
