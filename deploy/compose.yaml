@@ -27,6 +27,7 @@ x-broker: &broker
 x-broker-settings: &broker-settings
   NAMESRV_ADDR: namesrv-0:9876;namesrv-1:9876
   SKYLARK_BROKER_NAME: broker-a
+  SKYLARK_CREATE_CATALOG: "true"
   SKYLARK_ENABLE_DLEGER_COMMIT_LOG: "true"
   SKYLARK_D_LEGER_GROUP: broker-a
   SKYLARK_D_LEGER_PEERS: n0-broker-0:40911;n1-broker-1:40911;n2-broker-2:40911

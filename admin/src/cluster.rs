@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 
-use super::fan_out::{FanOut, Target};
+use super::fan_out::{FanOut, Scope, Target};
 use super::{CommandError, CommandOutput, Invocation, Transport, pluralize};
 
 async fn runtime_info(cmd: &Invocation<impl Transport>, address: &str) -> Result<Map<String, Value>, CommandError> {
@@ -91,13 +91,14 @@ pub(super) async fn update_broker_config(cmd: &Invocation<impl Transport>) -> Re
     let text = format!("{key}={value}\n");
     let request = Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) });
     let (mut fan_out, mut reached) = (FanOut::to_brokers(cmd).await?, Vec::new());
+    fan_out.use_catalog(cmd, Scope::Settings).await?;
     for Target { name, address } in std::mem::take(&mut fan_out.targets) {
-        match cmd.send_change(&address, &request).await {
-            Ok(_) => reached.push(name),
+        match fan_out.send(cmd, &address, &request).await {
+            Ok(()) => reached.push(name),
             Err(error) => fan_out.miss(name, error),
         }
     }
-    fan_out.finish(&format!("updateBrokerConfig {key}"), &reached)?;
+    fan_out.finish(cmd, &format!("updateBrokerConfig {key}"), &mut reached).await?;
     Ok(CommandOutput::Done(format!("set {key} to {value} on {}", pluralize(reached.len(), "broker"))))
 }
 

@@ -1,19 +1,22 @@
-//! Applies a change to every server that keeps its own copy of users, ACLs or settings.
+//! Applies a change of users, ACLs or settings to every server.
 //!
-//! A master does not replicate this state to its slaves, and NameServers are independent of each other, so each of them
-//! is a target. A Raft group replicates the state, so only its leader is a target.
+//! The owner of the catalog makes the change for all servers that follow it. Every other master, slave, Raft leader and
+//! NameServer gets the request itself, as those of Apache RocketMQ and of earlier releases must.
 //!
 //! Invariant: a failure on one server does not keep the change from the others, and the command then fails with an
 //! error that names every server that it missed.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 use skylark_core::sorted::sort;
+use skylark_core::wire::body::catalog::{CatalogStatus, Kind};
 use skylark_core::wire::body::{BrokerData, ClusterInfo};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, Auth, Namesrv, Request};
 
+use crate::catalog::CatalogView;
 use crate::cluster::properties;
 use crate::{CommandError, Invocation, Transport, no_brokers, pluralize};
 
@@ -22,6 +25,17 @@ pub(crate) struct Target {
     /// The name that messages use for the server.
     pub name: String,
     pub address: String,
+}
+
+/// What a change affects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope<'a> {
+    Settings,
+    User,
+    /// A change that only locks out a user or a subject, and so must work without the catalog's owner.
+    Lockout,
+    /// A change that is computed from this user's current permissions.
+    Permissions(&'a str),
 }
 
 /// The servers that a change must reach.
@@ -36,6 +50,13 @@ pub(crate) struct FanOut {
     pub namesrvs: Vec<String>,
     /// The NameServers that did not respond or refused the request.
     pub failed_namesrvs: Vec<(String, CommandError)>,
+    catalog: Option<CatalogView>,
+    /// The addresses of the targets that change the catalog.
+    writers: Vec<String>,
+    /// The servers that get the change from the catalog.
+    followers: Vec<Target>,
+    /// The catalog's version after the change.
+    version: Cell<Option<i64>>,
 }
 
 impl FanOut {
@@ -54,6 +75,9 @@ impl FanOut {
         }
         let master = |broker: &BrokerData| Some((broker.master()?.to_owned(), broker.cluster.clone()));
         fan_out.other_masters = others.iter().filter_map(master).collect();
+        if !cmd.dry_run {
+            fan_out.catalog = cmd.find_catalog(&selected, &fan_out.namesrvs).await;
+        }
         for broker in &selected {
             fan_out.add_replicas(cmd, broker).await;
         }
@@ -173,14 +197,98 @@ impl FanOut {
         }
     }
 
+    /// Replaces the targets that follow the catalog by its owner. Servers that are down are then no longer missed.
+    pub(crate) async fn use_catalog(
+        &mut self,
+        cmd: &Invocation<impl Transport>,
+        scope: Scope<'_>,
+    ) -> Result<(), CommandError> {
+        let covers = |status: &CatalogStatus| status.shares_users || scope == Scope::Settings;
+        let Some(view) = self.catalog.clone().filter(|view| covers(&view.status)) else { return Ok(()) };
+        let (mut following, mut unreachable) = (Vec::new(), Vec::new());
+        for Target { address, .. } in &self.targets {
+            match cmd.catalog_status(address, &view.cluster, None).await {
+                Ok(status) if status.stamp.head.id == view.status.stamp.head.id && covers(&status) => {
+                    // The owner must know the server's own changes before it changes them.
+                    if status.pending > 0 && view.owner_address().is_ok() {
+                        _ = cmd.catalog_status(address, &view.cluster, Some(0)).await;
+                    }
+                    following.push(address.clone());
+                }
+                Err(CommandError::Failed(_)) => unreachable.push(address.clone()),
+                // The owner refuses the caller or runs an earlier release, which the plain request reveals.
+                _ if view.owner_address() == Ok(address) => return Ok(()),
+                _ => {}
+            }
+        }
+        if let Scope::Permissions(user) = scope
+            && let Ok(rows) = cmd.catalog_rows(&view, Some((Kind::User, user))).await
+            && rows.iter().any(|row| row.overrides().next().is_some())
+        {
+            return Ok(());
+        }
+        let is_following = |address: &&str| following.iter().any(|known| known == address);
+        if let Some(owner) = view.master(view.owner()).filter(is_following) {
+            self.writers.push(owner.into());
+            // A NameServer keeps a deleted user that another cluster may have.
+            let is_shared = |target: &Target| !self.other_masters.is_empty() && target.name.starts_with("NameServer ");
+            let is_follower = |target: &mut Target| {
+                target.address != owner && following.contains(&target.address) && !is_shared(target)
+            };
+            self.followers = self.targets.extract_if(.., is_follower).collect();
+        } else {
+            self.writers
+                .extend(view.brokers.iter().filter_map(BrokerData::master).filter(is_following).map(String::from));
+            if scope != Scope::Lockout || self.writers.is_empty() {
+                return Err(view.owner_down());
+            }
+        }
+        let is_member = |name: &str| {
+            name.starts_with("NameServer ") || view.members().any(|member| name.split(' ').any(|word| word == member))
+        };
+        let down =
+            self.targets.extract_if(.., |target| unreachable.contains(&target.address) && is_member(&target.name));
+        let missed = self.missed.extract_if(.., |(name, _)| is_member(name)).map(|(name, _)| name);
+        for name in down.map(|target| target.name).chain(missed) {
+            cmd.note_catch_up(&name);
+        }
+        Ok(())
+    }
+
+    /// Sends one request of the change to a target.
+    pub(crate) async fn send(
+        &self,
+        cmd: &Invocation<impl Transport>,
+        address: &str,
+        request: &Request<'_>,
+    ) -> Result<(), CommandError> {
+        if self.writers.iter().any(|writer| writer == address) {
+            self.version.set(Some(cmd.change_catalog(address, request).await?));
+            return Ok(());
+        }
+        cmd.send_change(address, request).await.map(drop)
+    }
+
     /// Records that the change did not reach the server `name`.
     pub(crate) fn miss(&mut self, name: String, error: CommandError) {
         self.missed.push((name, error));
     }
 
-    /// Returns an error that names the missed servers, if there are any. `change` describes the change, and `reached`
-    /// names the servers that have it.
-    pub(crate) fn finish(mut self, change: &str, reached: &[String]) -> Result<(), CommandError> {
+    /// Waits for the followers of the catalog, and adds them to `reached`, the servers that have the change. Returns an
+    /// error that names the missed servers, if there are any. `change` describes the change.
+    pub(crate) async fn finish(
+        mut self,
+        cmd: &Invocation<impl Transport>,
+        change: &str,
+        reached: &mut Vec<String>,
+    ) -> Result<(), CommandError> {
+        if let Some(view) = self.catalog.as_ref().filter(|view| reached.iter().any(|name| name == view.owner())) {
+            for Target { name, address } in &self.followers {
+                if cmd.await_catalog(name, address, &view.cluster, self.version.get().unwrap_or(0)).await {
+                    reached.push(name.clone());
+                }
+            }
+        }
         if reached.is_empty() && self.missed.len() == 1 {
             return Err(self.missed.remove(0).1);
         }

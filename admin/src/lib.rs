@@ -7,6 +7,7 @@
 //! Invariant: every request that modifies state goes through `Invocation::send_change`, so a dry run sends none of
 //! them.
 
+mod catalog;
 mod cluster;
 mod commands;
 mod fan_out;
@@ -24,6 +25,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+pub use catalog::CatalogView;
 pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
 pub use fan_out::expected_slaves;
 use serde_json::{Map, Value, json};

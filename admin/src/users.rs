@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use skylark_core::wire::request::{Auth, Body, Request};
 use skylark_core::wire::sign::Credentials;
 
-use super::fan_out::{FanOut, Target};
+use super::fan_out::{FanOut, Scope, Target};
 use super::transport::Isolated;
 use super::{CommandError, CommandOutput, Invocation, Transport, send_request};
 
@@ -75,10 +75,13 @@ pub(crate) async fn change_servers(cmd: &Invocation<impl Transport>, name: &str)
         )),
         None => fan_out.add_namesrvs(cmd, username).await,
     }
+    let only_disables = name == "updateUser" && user.0.eq_ignore_ascii_case(br#"{"userStatus":"disable"}"#);
+    let is_lockout = only_disables || matches!(name, "deleteUser" | "disconnectUser");
+    fan_out.use_catalog(cmd, if is_lockout { Scope::Lockout } else { Scope::User }).await?;
     let (mut reached, mut unneeded) = (Vec::new(), Vec::new());
     let mut targets = std::mem::take(&mut fan_out.targets).into_iter();
     while let Some(Target { name, address }) = targets.next() {
-        match apply(cmd, &address, &requests).await {
+        match apply(cmd, &fan_out, &address, &requests).await {
             Outcome::Done => reached.push(name),
             Outcome::Unneeded(error) => unneeded.push((name, error)),
             Outcome::Failed(error) => fan_out.miss(name, error),
@@ -99,7 +102,7 @@ pub(crate) async fn change_servers(cmd: &Invocation<impl Transport>, name: &str)
             cmd.note(format!("left {name} unchanged: {error}"));
         }
     }
-    fan_out.finish(&format!("{name} {target}"), &reached)?;
+    fan_out.finish(cmd, &format!("{name} {target}"), &mut reached).await?;
     Ok(reached)
 }
 
@@ -119,9 +122,9 @@ pub(crate) async fn cluster_with_user(
 }
 
 /// Sends the requests of one change to one server. Refusals are recognized by Apache's wording, which Skylark shares.
-async fn apply(cmd: &Invocation<impl Transport>, address: &str, requests: &[Auth<'_>]) -> Outcome {
+async fn apply(cmd: &Invocation<impl Transport>, fan_out: &FanOut, address: &str, requests: &[Auth<'_>]) -> Outcome {
     for request in requests {
-        let Err(error) = cmd.send_change(address, &Request::Auth(*request)).await else { continue };
+        let Err(error) = fan_out.send(cmd, address, &Request::Auth(*request)).await else { continue };
         let has_remark = |remark: &str| error.to_string().contains(remark);
         return match request {
             _ if cmd.get("brokerAddr").is_some() => Outcome::Failed(error),

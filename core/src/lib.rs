@@ -22,6 +22,8 @@ pub mod allocate;
 pub mod auth;
 #[cfg(feature = "server")]
 pub mod broker;
+#[cfg(feature = "server")]
+pub mod catalog;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod ids;

@@ -169,6 +169,13 @@ pub enum ServerEvent {
     },
     /// An admin request changed settings, or a starting broker restored such changes.
     SettingsChanged { keys: Vec<&'static str> },
+    /// A broker got its first copy of the catalog, or the catalog has a new owner.
+    CatalogOwner { id: String, epoch: i64, owner: String },
+    /// A broker cannot exchange the catalog with a NameServer, or cannot apply one of its changes.
+    CatalogFailed {
+        /// The cause and the remedy.
+        reason: String,
+    },
     /// A topic was created.
     TopicCreated { topic: String },
     /// A consumer group cannot be served, or its retry topic cannot be created.

@@ -90,6 +90,9 @@ spec:
               value: broker.$(NAMESPACE).svc
             - name: NAMESRV_ADDR
               value: namesrv-0.namesrv.$(NAMESPACE).svc:9876;namesrv-1.namesrv.$(NAMESPACE).svc:9876
+            # Omit this from the manifest of a second group.
+            - name: SKYLARK_CREATE_CATALOG
+              value: "true"
             - name: SKYLARK_BROKER_NAME
               value: broker-a
             - name: SKYLARK_ENABLE_DLEGER_COMMIT_LOG

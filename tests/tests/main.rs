@@ -9,6 +9,7 @@ mod admin;
 mod backup;
 mod bridge;
 mod cases;
+mod catalog;
 mod cli_apache;
 mod cli_bench;
 mod cli_completions;

@@ -211,7 +211,7 @@ fn the_first_lite_message_raises_the_format_version_before_it_is_acknowledged() 
 
 /// Unpacks a golden archive into `tmp`. Modification times are not restored, because retention would otherwise
 /// delete the segments as expired.
-fn unpack(archive: &str, tmp: &TempDir) {
+pub fn unpack(archive: &str, tmp: &TempDir) {
     let unpacked = Command::new("tar").arg("-xzmf").arg(golden(archive)).arg("-C").arg(tmp.path()).status();
     assert!(unpacked.is_ok_and(|status| status.success()), "tar cannot unpack the store");
 }

@@ -25,6 +25,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("record", 2),
     ("settings", 2),
     ("auth", 3),
+    ("catalog", 4),
     ("store", 3),
     ("output", 4),
     ("session", 5),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
+use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::lite::LiteGroupInfo;
 use skylark_core::wire::body::{ConsumeOffset, ConsumeStats, GroupConfig, GroupTable, QueueStats, queue_offsets};
 use skylark_core::wire::codes::Code;
@@ -360,8 +361,12 @@ impl<L: Transport> Cluster<L> {
     /// Deletes a group with its offsets, retries and dead letters. The group itself goes last, so that an incomplete
     /// deletion can be repeated.
     pub async fn delete_group(&self, group: &str) {
-        self.delete_topics(&[&format!("{RETRY_PREFIX}{group}"), &format!("{DLQ_PREFIX}{group}")]).await;
         let request = Request::Group(Group::Delete { group, clean_offset: true });
+        if !self.delete_on_absent(Kind::Group, group, &request).await {
+            return;
+        }
+        self.delete_topics(&[&format!("{RETRY_PREFIX}{group}"), &format!("{DLQ_PREFIX}{group}")]).await;
+
         self.on_each(async |broker| self.change(broker, &request).await).await;
     }
 }

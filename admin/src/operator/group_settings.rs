@@ -2,8 +2,10 @@
 //! a change starts from that broker's current settings.
 
 use skylark_core::wire::body::GroupConfig;
+use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::request::{Body, Group, Request};
 
+use super::catalog::CATALOG;
 use super::{Broker, Cluster, Result, changed_attributes};
 use crate::{Transport, signed_attributes};
 
@@ -28,6 +30,9 @@ impl<L: Transport> Cluster<L> {
         let find =
             async |broker: &Broker| Ok(self.group_configs(broker).await?.into_iter().find(|at| at.name == group));
         let configs = self.on_each(find).await;
+        if let Some(view) = self.shared_catalog().await {
+            self.record(CATALOG, view.owner_address());
+        }
         let template = configs.iter().find_map(|(_, config)| config.clone()).unwrap_or_else(|| GroupConfig::new(group));
         let updates = configs.into_iter().filter(|(_, before)| create || before.is_some()).map(|(broker, before)| {
             let mut after = before.as_ref().unwrap_or(&template).clone();
@@ -45,6 +50,10 @@ impl<L: Transport> Cluster<L> {
         };
         self.on_each(apply).await;
         updates.retain(|update| !self.has_failed(&update.broker));
+        if let Some(first) = updates.first().filter(|_| self.failures.borrow().is_empty()) {
+            let values = updates.iter().map(|update| (&update.broker, Text::from_bytes(&update.after.encode())));
+            self.define(Kind::Group, &first.after.name, values.collect()).await;
+        }
         updates
     }
 

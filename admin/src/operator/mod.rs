@@ -7,6 +7,7 @@
 //! Invariant: every server that is missing from a result is listed in [`Cluster::failures`].
 
 mod broker_settings;
+mod catalog;
 mod dead_letters;
 mod differences;
 mod edges;
@@ -26,6 +27,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 pub use broker_settings::BrokerSetting;
+pub use catalog::CatalogCopy;
 pub use dead_letters::{DeadLetter, DeadLetterQueue, RESEND_LOG, Selection, original_topic};
 pub use differences::{Comparison, Difference, ObjectKind};
 pub use edges::EdgeState;
@@ -37,6 +39,7 @@ pub use move_keys::{KeyMove, has_paused_keys};
 pub use replace::{Retirement, stamp_brokers};
 pub use resend::{ConsumerMode, ResendProgress, Unrecorded};
 pub use servers::{Server, ServerRole};
+use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::{BrokerData, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RETRY_PREFIX;
@@ -56,6 +59,7 @@ type Result<T> = std::result::Result<T, CommandError>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     pub name: String,
+    /// Empty for a broker that is down, and gets a change from the catalog.
     pub address: String,
 }
 
@@ -73,6 +77,11 @@ pub struct Cluster<L> {
     failures: RefCell<Vec<Failure>>,
     /// The home of the lite topics, if the brokers were found from a topic's route.
     lite_home: Option<String>,
+    /// All registered brokers of the cluster, and the NameServers that listed them.
+    registered: Vec<BrokerData>,
+    namesrvs: Vec<String>,
+    /// Whether the caller selected no brokers.
+    is_whole: bool,
 }
 
 impl<L: Transport> Cluster<L> {
@@ -86,6 +95,7 @@ impl<L: Transport> Cluster<L> {
             cmd.note(format!("NameServer {address} is unavailable, so the other NameServers were used: {error}"));
         }
         registered.retain(|broker| cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster));
+        let all = registered.clone();
         let is_named = |broker: &BrokerData, name: &String| broker.name == *name || broker.master() == Some(name);
         let (mut brokers, mut lite_home) = (Vec::new(), None);
         for name in selected.iter().filter(|name| !registered.iter().any(|broker| is_named(broker, name))) {
@@ -114,12 +124,28 @@ impl<L: Transport> Cluster<L> {
                 failures.push(Failure { server: broker.name, error: CommandError::Failed(reason.into()) });
             }
         }
-        Ok(Self { cmd, brokers, failures: failures.into(), lite_home })
+        Ok(Self {
+            cmd,
+            brokers,
+            failures: failures.into(),
+            lite_home,
+            registered: all,
+            namesrvs: fan_out.namesrvs,
+            is_whole: selected.is_empty(),
+        })
     }
 
     /// Uses brokers that an earlier [`Self::discover`] found.
     pub fn with_brokers(cmd: Invocation<L>, brokers: Vec<Broker>) -> Self {
-        Self { cmd, brokers, failures: RefCell::default(), lite_home: None }
+        Self {
+            cmd,
+            brokers,
+            failures: RefCell::default(),
+            lite_home: None,
+            registered: Vec::new(),
+            namesrvs: Vec::new(),
+            is_whole: false,
+        }
     }
 
     /// Returns the selected brokers that have not failed.
@@ -197,7 +223,10 @@ impl<L: Transport> Cluster<L> {
     /// that broker still has the topics.
     pub async fn delete_topics(&self, topics: &[&str]) {
         for topic in topics {
-            self.on_each(async |broker| self.change(broker, &Request::Admin(Admin::DeleteTopic { topic })).await).await;
+            let request = Request::Admin(Admin::DeleteTopic { topic });
+            if self.delete_on_absent(Kind::Topic, topic, &request).await {
+                self.on_each(async |broker| self.change(broker, &request).await).await;
+            }
         }
         if !self.failures.borrow().is_empty() {
             return;

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skylark_core::wire::body::placement::{WRITE, is_state_attribute, lite_broker, master_of};
+use skylark_core::wire::body::catalog::{Kind, Text};
+use skylark_core::wire::body::placement::{WRITE, is_absent, is_state_attribute, lite_broker, master_of};
 use skylark_core::wire::body::{
     BrokerData, QueueStats, TopicConfigTable, TopicRoute, TopicStats, topic_configs, topic_groups,
 };
@@ -11,6 +12,7 @@ use skylark_core::wire::names::BROKER_ONLY;
 use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::types::TopicConfig;
 
+use super::catalog::CATALOG;
 use super::{
     Broker, Cluster, DLQ_PREFIX, RESEND_LOG, RETRY_PREFIX, Result, changed_attributes, merge_attributes, merged_route,
 };
@@ -170,6 +172,7 @@ impl<L: Transport> Cluster<L> {
         if updates.iter().any(|update| is_lite(&update.after)) {
             self.place_lite_topic(topic, &mut updates).await;
         }
+        self.plan_for_absent(topic, change, create, &mut updates).await;
         updates
     }
 
@@ -208,6 +211,32 @@ impl<L: Transport> Cluster<L> {
         }
     }
 
+    /// Adds the updates of the brokers that have the topic and are down, or records that the change cannot reach them.
+    async fn plan_for_absent(&self, topic: &str, change: &TopicChange, create: bool, updates: &mut Vec<TopicUpdate>) {
+        let refuse = |broker: &str, reason: &str| self.record::<()>(broker, Err(CommandError::Failed(reason.into())));
+        let Some(view) = self.shared_catalog().await else {
+            if self.is_whole && !create {
+                let route = merged_route(&self.cmd, &self.namesrvs, topic).await;
+                for queues in route.queues.iter().filter(|queues| is_absent(&route, &queues.broker)) {
+                    refuse(
+                        &queues.broker,
+                        "it has the topic and is down; start it, or retire it with `skylark retire`",
+                    );
+                }
+            }
+            return;
+        };
+        for (broker, value) in self.absent_hosts(&view, Kind::Topic, topic).await {
+            let Some(before) = value.to_topic() else { continue };
+            let after = change.apply(&before);
+            if after.read_queues < before.read_queues {
+                refuse(&broker.name, "it is down, so the messages in the removed queues cannot be counted; start it");
+            } else if after != before && self.record(CATALOG, view.owner_address()).is_some() {
+                updates.push(TopicUpdate { broker, before: Some(before), after, removed_queues: Vec::new() });
+            }
+        }
+    }
+
     /// Applies planned updates, and returns those that succeeded.
     pub async fn update_topic(&self, mut updates: Vec<TopicUpdate>) -> Vec<TopicUpdate> {
         let apply = async |broker: &Broker| {
@@ -220,6 +249,12 @@ impl<L: Transport> Cluster<L> {
         };
         self.on_each(apply).await;
         updates.retain(|update| !self.has_failed(&update.broker));
+        if let Some(absent) = updates.iter().find(|update| update.broker.address.is_empty()) {
+            let values = updates.iter().map(|update| (&update.broker, Text::from_topic(&update.after)));
+            if !self.define(Kind::Topic, &absent.after.name, values.collect()).await {
+                updates.retain(|update| !update.broker.address.is_empty());
+            }
+        }
         updates
     }
 

@@ -8,7 +8,7 @@ use skylark_core::sorted::sort;
 use skylark_core::wire::request::{Auth, Body, Request};
 
 use super::{Cluster, Result};
-use crate::fan_out::{FanOut, Target};
+use crate::fan_out::{FanOut, Scope, Target};
 use crate::users::{change_servers, cluster_with_user};
 use crate::{AdminResponse, CommandError, Invocation, Transport};
 
@@ -209,9 +209,10 @@ impl<L: Transport> Invocation<L> {
             )),
             None => fan_out.add_namesrvs(self, user).await,
         }
+        fan_out.use_catalog(self, Scope::Permissions(user)).await?;
         let (mut reached, mut has_changed) = (Vec::new(), false);
         for Target { name, address } in std::mem::take(&mut fan_out.targets) {
-            match self.change_server_permissions(&address, user, resources, change).await {
+            match self.change_server_permissions(&fan_out, &address, user, resources, change).await {
                 Ok(changed) => {
                     has_changed |= changed;
                     reached.push(name);
@@ -219,7 +220,7 @@ impl<L: Transport> Invocation<L> {
                 Err(error) => fan_out.miss(name, error),
             }
         }
-        fan_out.finish(&format!("the change of the permissions of {user}"), &reached)?;
+        fan_out.finish(self, &format!("the change of the permissions of {user}"), &mut reached).await?;
         if is_revocation && !has_changed {
             return Err(CommandError::Failed(format!(
                 "user {user} has no such permission on {}; list the permissions with `skylark user describe {user}`",
@@ -232,6 +233,7 @@ impl<L: Transport> Invocation<L> {
     /// Returns whether the server's entries changed.
     async fn change_server_permissions(
         &self,
+        fan_out: &FanOut,
         address: &str,
         user: &str,
         resources: &[String],
@@ -257,7 +259,7 @@ impl<L: Transport> Invocation<L> {
                 Some(body) => Auth::CreateAcl { subject, policies: Body(body.as_bytes()) },
                 None => Auth::DeleteAcl { subject, kind: None, resource: Some(resource) },
             };
-            self.send_change(address, &Request::Auth(request)).await?;
+            fan_out.send(self, address, &Request::Auth(request)).await?;
         }
         Ok(!changes.is_empty())
     }

@@ -117,7 +117,7 @@ impl AuthConfig {
         if self.authorization && !self.authentication {
             return Err("authorizationEnabled requires authentication; set authenticationEnabled too".into());
         }
-        if self.authentication && self.initial_user.is_none() && users == 0 {
+        if self.authentication && self.initial_user.is_none() && self.inner.is_none() && users == 0 {
             let example = r#"{"username":"NAME","password":"SECRET"}"#;
             return Err(format!(
                 "authenticationEnabled is set but no user exists; set initAuthenticationUser={example}"

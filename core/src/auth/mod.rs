@@ -44,6 +44,7 @@ pub use users::Users;
 
 use crate::record::properties;
 use crate::time::Unix;
+use crate::wire::body::catalog::Text;
 use crate::wire::codes::{Code, request};
 use crate::wire::frame::Frame;
 use crate::wire::light::{LiteTopic, is_light};
@@ -90,11 +91,21 @@ pub struct AccessControl {
 
 impl AccessControl {
     /// Creates the access control state, and adds the configured initial super user if that user does not exist.
-    pub fn new(config: AuthConfig, cluster: &str, mut users: Users) -> Self {
-        if let Some(initial_user) = &config.initial_user {
-            users.ensure_super(initial_user);
-        }
+    pub fn new(config: AuthConfig, cluster: &str, users: Users) -> Self {
+        let mut access = Self::with_users(config, cluster, users);
+        access.add_initial_user(&|_| false);
+        access
+    }
+
+    /// Creates the access control state with exactly these users.
+    pub fn with_users(config: AuthConfig, cluster: &str, users: Users) -> Self {
         Self { config, cluster: cluster.into(), users }
+    }
+
+    pub(crate) fn add_initial_user(&mut self, is_deleted: &dyn Fn(&str) -> bool) {
+        if let Some(user) = self.config.initial_user.as_ref().filter(|user| !is_deleted(&user.access_key)) {
+            self.users.ensure_super(user);
+        }
     }
 
     /// Returns whether authentication is enabled.
@@ -137,8 +148,18 @@ impl AccessControl {
         Ok(body)
     }
 
+    /// Applies an update to one user of the catalog, and returns the result. A repeated update succeeds.
+    pub fn change_value(&self, user: Option<&Text>, request: &Auth<'_>, now: Unix) -> Result<Option<Text>, Refusal> {
+        let name = Users::changed_by(request).unwrap_or_default();
+        let mut access =
+            Arc::new(Self { config: self.config.clone(), cluster: String::new(), users: Users::from_value(user) });
+        if !access.users.is_repeat(request) {
+            Self::handle(&mut access, request, now)?;
+        }
+        access.users.value(name).map(|value| self.users.check_capacity(name).map(|()| value)).transpose()
+    }
+
     /// Replaces the user `name` with the one in `source`, or removes the user if `source` has none.
-    #[cfg(feature = "raft")]
     pub fn copy_user(access: &mut Arc<Self>, name: &str, source: &Users) {
         Arc::make_mut(access).users.copy_from(name, source);
     }

@@ -26,7 +26,7 @@ use crate::wire::reply::Refusal;
 #[cfg(feature = "grpc")]
 use crate::wire::request::Delivery;
 use crate::wire::request::{
-    Admin, Auth, BridgeRequest, Group, Lite, Namesrv, Pop, ProducerRequest, Request, SendMessage,
+    Admin, Auth, BridgeRequest, CatalogRequest, Group, Lite, Namesrv, Pop, ProducerRequest, Request, SendMessage,
 };
 
 const PUB: Actions = Actions::PUB;
@@ -50,6 +50,9 @@ pub(super) fn requires_super_user(request: &Request<'_>) -> bool {
     match request {
         Request::RegisterBroker(_)
         | Request::UnregisterBroker { .. }
+        | Request::Catalog(
+            CatalogRequest::Sync { .. } | CatalogRequest::Unify { .. } | CatalogRequest::Assign { .. },
+        )
         | Request::Namesrv(Namesrv::Heartbeat { .. } | Namesrv::QueryVersion { .. } | Namesrv::RegisterTopic { .. }) => {
             true
         }
@@ -167,6 +170,7 @@ pub(super) fn check_request(
         Request::RemoveMember { .. } | Request::AddMember { .. } => {
             require(Resource(ResourceKind::Cluster, cluster), UPDATE)
         }
+        Request::Catalog(request) => check_catalog(request, cluster, require),
         Request::Namesrv(request) => check_namesrv(request, cluster, require),
         Request::Admin(request) => check_admin(request, cluster, require),
         Request::Group(request) => check_group(request, cluster, require),
@@ -214,6 +218,25 @@ fn original_topic<'a>(topic: &'a str, group: &str) -> &'a str {
 
 fn group(name: &str) -> Resource<'_> {
     Resource(ResourceKind::Group, Resource::topic(name).group().unwrap_or(name))
+}
+
+fn check_catalog(
+    request: &CatalogRequest<'_>,
+    cluster: &str,
+    require: &mut dyn FnMut(Resource<'_>, Actions) -> Result,
+) -> Result {
+    match *request {
+        // Whoever makes a change must find the owner, which then checks the permissions for that change.
+        CatalogRequest::Status { .. } | CatalogRequest::Change { .. } | CatalogRequest::Define { .. } => Ok(()),
+        CatalogRequest::Rows { kind: "topic", name: Some(name) } => {
+            require(Resource::topic(name), GET.or(CREATE).or(DELETE))
+        }
+        CatalogRequest::Rows { kind: "group", name: Some(name) } => require(group(name), GET.or(DELETE)),
+        CatalogRequest::Rows { .. } => require(Resource(ResourceKind::Cluster, cluster), GET),
+        CatalogRequest::Sync { .. } | CatalogRequest::Unify { .. } | CatalogRequest::Assign { .. } => {
+            require(Resource(ResourceKind::Cluster, cluster), UPDATE)
+        }
+    }
 }
 
 fn check_namesrv(

@@ -14,6 +14,7 @@ use super::pattern::Pattern;
 use super::policy::{Policies, invalid, is_default};
 use crate::time::Unix;
 use crate::wire::WireError;
+use crate::wire::body::catalog::Text;
 use crate::wire::codes::Code;
 use crate::wire::json::{self, Object, Reader};
 use crate::wire::reply::Refusal;
@@ -136,6 +137,10 @@ impl Users {
 
     /// Encodes the users file, including all passwords.
     pub fn to_file(&self) -> Vec<u8> {
+        json::pretty(&self.encode())
+    }
+
+    fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         json::object(&mut out, |o| {
             o.list("users", &self.0, |out, (name, user)| {
@@ -148,7 +153,43 @@ impl Users {
                 });
             });
         });
-        json::pretty(&out)
+        out
+    }
+
+    /// Returns a user as the catalog stores it, including the password.
+    pub fn value(&self, name: &str) -> Option<Text> {
+        self.only(name).map(|user| Text::from_bytes(&user.encode()))
+    }
+
+    /// Returns a table with the user in a value of the catalog, or an empty table.
+    pub fn from_value(value: Option<&Text>) -> Self {
+        value.and_then(|value| Self::decode(value.0.as_bytes()).ok()).unwrap_or_default()
+    }
+
+    /// Returns `user` with the lockouts of `by`: its deletion, its disabling and its disconnected subjects.
+    pub fn restrict(user: Option<&Text>, by: Option<&Text>) -> Option<Text> {
+        let (mut users, (_, by)) = (Self::from_value(user), Self::from_value(by).0.pop()?);
+        let user = Arc::make_mut(&mut users.0.first_mut()?.1);
+        user.enabled &= by.enabled;
+        for (subject, at) in &by.disconnects {
+            user.disconnects.entry(subject.clone()).and_modify(|known| *known = (*known).max(*at)).or_insert(*at);
+        }
+        if let Some(latest) = user.disconnects.values().copied().max() {
+            user.expire_disconnects(latest);
+        }
+        Some(Text::from_bytes(&users.encode()))
+    }
+
+    pub fn is_super(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|user| user.is_super)
+    }
+
+    /// Checks that the table has the user `name`, or room for it.
+    pub fn check_capacity(&self, name: &str) -> Result<(), Refusal> {
+        if self.0.len() >= MAX_USERS && self.get(name).is_none() {
+            return Err(invalid(format!("the limit of {MAX_USERS} users is reached; delete a user first")));
+        }
+        Ok(())
     }
 
     pub fn len(&self) -> usize {
@@ -181,28 +222,26 @@ impl Users {
     }
 
     /// Returns the usernames in ascending order.
-    #[cfg(feature = "raft")]
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(name, _)| &**name)
     }
 
     /// Returns a table that contains only the user `name`, or `None` if there is no such user.
-    #[cfg(feature = "raft")]
     pub fn only(&self, name: &str) -> Option<Self> {
         Some(Self(self.0.get(self.position(name).ok()?).cloned().into_iter().collect()))
     }
 
     /// Replaces the user `name` with the one in `source`, or removes the user if `source` has none.
-    #[cfg(feature = "raft")]
     pub(super) fn copy_from(&mut self, name: &str, source: &Self) {
         match source.get(name) {
+            // A larger table could not be read back.
+            Some(_) if self.check_capacity(name).is_err() => {}
             Some(user) => self.set(name, user.clone()),
             None => self.0.retain(|(existing, _)| **existing != *name),
         }
     }
 
     /// Returns the name of the user that `request` changes, or `None` if the request is a query.
-    #[cfg(feature = "raft")]
     pub fn changed_by<'a>(request: &Auth<'a>) -> Option<&'a str> {
         match *request {
             Auth::CreateUser { name, .. }
@@ -217,7 +256,6 @@ impl Users {
     }
 
     /// Returns whether `request` would fail only because it has already taken effect.
-    #[cfg(feature = "raft")]
     pub fn is_repeat(&self, request: &Auth<'_>) -> bool {
         let Some(existing) = Self::changed_by(request).and_then(|name| self.get(name)) else { return false };
         match *request {
@@ -259,9 +297,7 @@ impl Users {
                         "password can not be blank: a new user needs a password, even when the user is copied from another server",
                     ));
                 }
-                if self.0.len() >= MAX_USERS {
-                    return Err(invalid(format!("the limit of {MAX_USERS} users is reached; delete a user first")));
-                }
+                self.check_capacity(name)?;
                 let mut user = User::new("");
                 spec.apply(&mut user)?;
                 self.set(name, user);
@@ -350,7 +386,7 @@ impl User {
 
     fn disconnect(&mut self, subject: &str, now: Unix) -> Result<(), Refusal> {
         Subject::check_id(subject).map_err(|rule| invalid(format!("the subject {rule}")))?;
-        self.disconnects.retain(|_, at| now - *at <= MAX_LIFETIME_MS + LEEWAY_MS);
+        self.expire_disconnects(now);
         let at = self.disconnects.entry(subject.into()).or_insert(now);
         *at = now.max(*at);
         if self.disconnects.len() > MAX_DISCONNECTS {
@@ -359,6 +395,10 @@ impl User {
             )));
         }
         Ok(())
+    }
+
+    fn expire_disconnects(&mut self, now: Unix) {
+        self.disconnects.retain(|_, at| now - *at <= MAX_LIFETIME_MS + LEEWAY_MS);
     }
 
     fn write(&self, o: &mut Object<'_>, name: &str, password: &str) {

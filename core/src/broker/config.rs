@@ -156,6 +156,10 @@ pub struct BrokerConfig {
     /// Whether slaves serve reads and the master redirects lagging consumers to them. Apache RocketMQ setting: `slaveReadEnable`
     /// (default false). Default: true.
     pub slave_read: bool,
+    /// Whether the broker exchanges the catalog with its NameServers. The native driver sets this.
+    pub follows_catalog: bool,
+    /// Whether the broker creates a catalog, as its owner, if the cluster has none.
+    pub creates_catalog: bool,
     /// The broker address that is written into records and message ids: the advertised address if it is an IP address,
     /// otherwise the first bound address.
     pub host: SocketAddr,
@@ -346,6 +350,8 @@ impl Default for BrokerConfig {
             slave_timeout: 3000,
             max_gap: 256 << 20,
             slave_read: true,
+            follows_catalog: false,
+            creates_catalog: false,
             host: SocketAddr::from((Ipv4Addr::LOCALHOST, 10911)),
             listen_ip: Ipv4Addr::LOCALHOST.into(),
             listen_port: 10911,

@@ -15,6 +15,7 @@ use alloc::sync::Arc;
 use core::net::SocketAddr;
 
 use super::bridge_status::reports::BridgeReports;
+use super::catalog::CatalogState;
 use super::clients::Clients;
 use super::config::{BrokerConfig, Role};
 use super::consume::failure::ErrorSlots;
@@ -53,6 +54,7 @@ use super::tables::subscription_groups::SubscriptionGroups;
 use super::tables::topics::Topics;
 use super::tables::{SavedTables, Tables};
 use crate::auth::{AccessControl, Principal};
+use crate::catalog::Catalog;
 use crate::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
 use crate::machine::{Admission, Machine, Never};
 use crate::output::Output;
@@ -64,6 +66,7 @@ use crate::store::table_writer::{TableVersions, TableWriter};
 use crate::store::{Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
 use crate::time::{Instant, Now, earliest};
 use crate::wire::WireError;
+use crate::wire::body::catalog::Holder;
 use crate::wire::codes::Code;
 use crate::wire::ha::{HAS_REPLICATION, ReplicationFrame};
 use crate::wire::reply::{Refusal, Reply};
@@ -134,6 +137,7 @@ pub struct Broker<S: Store> {
     pub(super) deliveries: super::consume::delivery::GrpcDeliveries,
     pub(super) parked: ParkedRequests<Continuation<S>>,
     pub(super) links: NamesrvLinks,
+    pub(super) catalog: CatalogState,
     pub(super) replication: Replication,
     pub(super) defaults: MessageDefaults,
     pub(super) statistics: Statistics,
@@ -182,7 +186,7 @@ impl<S: Store> Broker<S> {
         deleted.positions().for_each(|(topic, at)| recovered.light.delete_parent(topic, at));
         recovered.light.sweep();
         let saved_user_count = saved.users.len();
-        let access = AccessControl::new(config.auth.clone(), &config.cluster, saved.users);
+        let access = AccessControl::with_users(config.auth.clone(), &config.cluster, saved.users);
         let timer_cursor = saved.timer.map_or(0, |checkpoint| checkpoint.queue_offset);
         let mut progress = DeliveryProgress::restore(&saved.delays);
         if !recovered.report.corrupt.is_empty() && config.role != Role::Slave && !config.raft.enabled {
@@ -229,6 +233,7 @@ impl<S: Store> Broker<S> {
                 light: LightBuffers::default(),
             },
             links: NamesrvLinks::new(&config.namesrvs, now),
+            catalog: CatalogState::new(seed),
             replication: Replication {
                 slaves: Slaves::default(),
                 master: (HAS_REPLICATION && config.role == Role::Slave && !config.raft.enabled)
@@ -252,6 +257,8 @@ impl<S: Store> Broker<S> {
                 edges: Edges::restore(saved.edges),
                 deleted,
                 access: Arc::new(access),
+                catalog: Catalog::default(),
+                holder: Holder::default(),
             },
             writer: TableWriter::default(),
             recent_topics,
@@ -275,6 +282,7 @@ impl<S: Store> Broker<S> {
             stopping: false,
             out: VecDeque::new(),
         };
+        broker.restore_catalog(&saved.catalog, saved.is_outdated);
         broker.publish_access_control();
         if broker.tables.access.users().len() != saved_user_count {
             broker.writer.mark_changed(Table::Users);
@@ -391,7 +399,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Runs everything that follows from a change of the log, in a fixed order: Raft, the dispatch to consumers and
-    /// producers, master-slave replication, the delivery of deferred messages, the renewal of lanes, and retention. Every
+    /// producers, master-slave replication, the delivery of deferred messages, lane renewal, retention and the catalog. Every
     /// input that can move a watermark ends with this call. A request that only appends does not: its write is pending.
     pub(super) fn advance(&mut self) {
         let now = self.now;
@@ -407,6 +415,7 @@ impl<S: Store> Broker<S> {
         self.deliver_due(now);
         self.drive_lanes(now);
         self.drive_retention(now);
+        self.drive_catalog();
     }
 
     /// Queues the next event or storage request, if any. This function is not inlined, so that `poll_output` stays
@@ -695,6 +704,7 @@ impl<S: Store> Machine for Broker<S> {
             self.deferred.timer.flush_deadline().filter(|_| can_deliver),
             delivery_deadline,
             self.register_deadline(),
+            self.catalog.deadline(),
             self.forwarded_deadline(),
             self.slaves_deadline(),
             self.fetch_deadline(),
@@ -774,6 +784,7 @@ impl<S: Store> Broker<S> {
             #[cfg(feature = "grpc")]
             Request::Delivery(request) => self.handle_delivery_request(now, call, request),
             Request::Bridge(request) => self.handle_bridge_request(call, request),
+            Request::Catalog(request) => self.handle_catalog_request(call, request),
             Request::Auth(request) => self.handle_auth_request(call, &request),
             #[cfg(feature = "raft")]
             Request::RemoveMember { member } => self.remove_member(call, member),

@@ -19,6 +19,7 @@
 //! | `clients` | connected clients, their groups, queue locks, quotas |
 //! | `replication` | master-slave replication and Raft |
 //! | `registration` | NameServer connections |
+//! | `catalog` | this broker's part in the cluster's catalog |
 //! | `admin` | requests from admin tools |
 //! | [`metrics`] | counters and Prometheus metrics |
 //! | `history` | an hour of traffic and lag samples, and recent events |
@@ -28,6 +29,7 @@
 
 mod admin;
 mod bridge_status;
+mod catalog;
 mod clients;
 pub mod config;
 mod consume;

@@ -42,6 +42,7 @@ settings_with_tls! {
     "inSyncReplicas" "" fixed in_sync_replicas = number(1..=9), "Number of replicas, including the master, that must have a message before a SYNC_MASTER acknowledges it.";
     "slaveTimeout" "" live slave_timeout = number(100..=HOURS), "Time that a send waits for replication before it returns FLUSH_SLAVE_TIMEOUT, in ms.";
     "haMaxGapNotInSync" "" live max_gap = bytes(1 << 10..=1 << 40), "Replication lag, in bytes, at which a slave counts as out of sync. If too few slaves are in sync, a send to a SYNC_MASTER returns SLAVE_NOT_AVAILABLE.";
+    "createCatalog" "" fixed creates_catalog = boolean(), "If the cluster has no catalog, create one that this broker name owns, as `skylark catalog create` does. Set it for only one broker name.";
     "slaveReadEnable" "" live slave_read = boolean(), "Allow consumers to read from slaves, and redirect lagging consumers to a slave.";
     #[cfg(feature = "raft")]
     "enableDLegerCommitLog" "" fixed raft.enabled = boolean(), "Enable Raft replication with automatic master election.";

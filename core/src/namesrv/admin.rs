@@ -118,9 +118,7 @@ impl NameServer {
                     let reason = format!("broker {} is registered; stop all its replicas first", broker.escape_debug());
                     return Err(Refusal::new(Code::ILLEGAL_OPERATION, reason));
                 }
-                self.departed.remove_name(broker);
-                self.routes.prune_absent(&self.departed);
-                self.remove_homes(broker, &|_, _| true);
+                self.forget_broker(broker);
                 self.reply_when_persisted(call)
             }
             Namesrv::Members { cluster, name } => {
@@ -132,6 +130,13 @@ impl NameServer {
                 Err(Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, reason))
             }
         }
+    }
+
+    pub(super) fn forget_broker(&mut self, broker: &str) {
+        self.departed.remove_name(broker);
+        self.routes.set_member(broker, false);
+        self.routes.prune_absent(&self.departed);
+        self.remove_homes(broker, &|_, _| true);
     }
 
     fn topic_list<'a>(&self, topics: impl Iterator<Item = &'a str>) -> HandlerResult {
@@ -173,6 +178,10 @@ impl NameServer {
             let reason = "authentication is disabled on this NameServer; send the request to a broker, or set authenticationEnabled=true";
             return Err(Refusal::new(Code::ILLEGAL_OPERATION, reason));
         }
+        // A tool that sends a change to each server can be slower than the catalog.
+        if self.catalogs.exists() && self.access.users().is_repeat(request) {
+            return Ok(Some(Reply::Done));
+        }
         if let Some(body) = AccessControl::handle(&mut self.access, request, self.now.wall)? {
             return Ok(Some(Reply::Body(body)));
         }
@@ -205,7 +214,7 @@ fn not_found(remark: &str) -> Refusal {
     Refusal::new(Code::QUERY_NOT_FOUND, remark)
 }
 
-fn invalid_body(kind: &str, error: &crate::wire::WireError) -> Refusal {
+pub(super) fn invalid_body(kind: &str, error: &crate::wire::WireError) -> Refusal {
     let reason = format!("invalid {kind} in the request body: {error}");
     Refusal::new(Code::SYSTEM_ERROR, reason)
 }

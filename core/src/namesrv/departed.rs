@@ -31,7 +31,7 @@ pub(super) enum Reason {
 /// The identity under which a broker is registered.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
-    cluster: String,
+    pub cluster: String,
     pub name: String,
     pub id: i64,
     /// The ID with which a replacement of this broker registers. `None` for a Raft leader that this NameServer has never

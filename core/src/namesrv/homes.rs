@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use super::NameServer;
 use crate::output::{Output, ServerEvent};
 use crate::store::Table;
+use crate::wire::body::catalog::Row;
 use crate::wire::body::placement::{HOMES, LITE_SINCE, parse_home};
 use crate::wire::types::RegisterBroker;
 
@@ -49,6 +50,25 @@ impl NameServer {
             if is_home && self.kv.put(HOMES, topic, &format!("{since}:{}", broker.name)).is_ok() {
                 self.table_writer.mark_changed(Table::KvConfig);
             }
+        }
+    }
+
+    /// Takes a parent's home from the catalog if that broker is down. A registered broker reports its homes itself.
+    pub(super) fn apply_homes(&mut self, row: &Row) {
+        let hosts = || row.hosts().filter_map(|(broker, since)| Some((since.0.parse::<i64>().ok()?, broker)));
+        let known = self.kv.get(HOMES, &row.name).and_then(parse_home);
+        // Without an entry, the broker may just not have reported the home yet.
+        let is_outdated = known.is_some_and(|home| {
+            !self.routes.has_broker(home.1) && row.entry(home.1).is_some() && hosts().all(|host| host != home)
+        });
+        let first = hosts().min().filter(|first| {
+            is_outdated || !self.routes.has_broker(first.1) && known.is_none_or(|known| *first < known)
+        });
+        if is_outdated {
+            self.remove_home(&row.name);
+        }
+        if first.is_some_and(|(since, home)| self.kv.put(HOMES, &row.name, &format!("{since}:{home}")).is_ok()) {
+            self.table_writer.mark_changed(Table::KvConfig);
         }
     }
 

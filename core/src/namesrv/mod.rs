@@ -4,13 +4,14 @@
 //!
 //! Like the broker, the NameServer is a sans-I/O state machine. This file handles connections, timeouts, registration
 //! and route requests. The route tables are in `routes`, the KV config in `kv`, the settings in `config`, name
-//! conflicts in `names`, former brokers in `departed`, the homes of lite topics in `homes`, and admin requests
-//! in `admin`.
+//! conflicts in `names`, former brokers in `departed`, the homes of lite topics in `homes`, the catalog in
+//! `catalog`, and admin requests in `admin`.
 //!
 //! Invariants: a registration lasts no longer than the connection that it arrived on, and a route lists only live
 //! brokers.
 
 mod admin;
+mod catalog;
 pub mod config;
 mod departed;
 mod homes;
@@ -34,6 +35,7 @@ use names::NameConflict;
 use routes::{RemovedBroker, RouteOptions, Routes};
 
 use crate::auth::{AccessControl, Users};
+use crate::catalog::HAS_CATALOG;
 use crate::ids::{Call, ConnAddrs, ConnId, RequestId};
 use crate::machine::{Admission, Machine, Never, NoSlice};
 use crate::output::{Output, ServerEvent};
@@ -75,6 +77,7 @@ pub struct NameServer {
     routes: Routes,
     live: BTreeMap<String, LiveBroker>,
     departed: Departed,
+    catalogs: catalog::Catalogs,
     /// Name conflicts, keyed by the address of the rejected broker. Beyond [`MAX_BROKERS`] entries, conflicting
     /// registrations are still rejected but not recorded.
     conflicts: BTreeMap<String, NameConflict>,
@@ -103,6 +106,7 @@ impl NameServer {
             routes: Routes::default(),
             live: BTreeMap::new(),
             departed: Departed::default(),
+            catalogs: catalog::Catalogs::default(),
             conflicts: BTreeMap::new(),
             probes: BTreeMap::new(),
             conn_addrs: BTreeMap::new(),
@@ -360,6 +364,7 @@ impl Machine for NameServer {
     fn handle_closed(&mut self, now: Now, conn: ConnId) {
         self.conn_addrs.remove(&conn);
         self.probes.remove(&conn);
+        self.catalogs.on_closed(conn);
         self.remove_brokers_if(now, Reason::Disconnected, |live| live.conn == conn);
     }
 
@@ -379,6 +384,7 @@ impl Machine for NameServer {
             }
             Request::TopicList => Err(admin::disabled("enableAllTopicList")),
             Request::Namesrv(request) => self.handle_admin(now, call, request),
+            Request::Catalog(request) if HAS_CATALOG => self.handle_catalog_request(call, *request),
             Request::Auth(request) => self.handle_auth(call, request),
             other => Err(Refusal::new(
                 Code::REQUEST_CODE_NOT_SUPPORTED,
@@ -411,6 +417,10 @@ impl Machine for NameServer {
             self.departed.expire(now.mono);
             self.routes.prune_absent(&self.departed);
             self.conflicts.retain(|_, conflict| now.mono < conflict.expires_at);
+            self.repeat_reports();
+        }
+        if HAS_CATALOG {
+            self.finish_catalog_waiters();
         }
     }
 
@@ -420,6 +430,6 @@ impl Machine for NameServer {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let save = self.table_writer.deadline(true).filter(|_| self.config.persistent);
-        save.into_iter().chain([self.next_scan_at]).min()
+        save.into_iter().chain([self.next_scan_at]).chain(self.catalogs.deadline()).min()
     }
 }

@@ -8,13 +8,14 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::departed::Departed;
+use crate::wire::body::catalog::{Entry, Row, Text};
 use crate::wire::body::placement::{
     REPLACED_BROKERS, WRITE, format_key_queues, format_replaced, key_queues, master_of, merge_replaced,
 };
 use crate::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
-use crate::wire::types::{DataVersion, RegisterBroker};
+use crate::wire::types::{DataVersion, RegisterBroker, TopicConfig};
 
 #[derive(Debug)]
 struct Broker {
@@ -87,6 +88,8 @@ pub struct Routes {
     ordered: BTreeMap<String, BTreeSet<String>>,
     /// The registered or absent brokers whose master does not report its lite topics.
     legacy: BTreeSet<String>,
+    /// The brokers that have topics according to a catalog. They count as absent for as long as they are down.
+    members: BTreeSet<String>,
     /// The attribute [`REPLACED_BROKERS`] by broker and topic. An absent broker's values remain, so that its retirement
     /// can pass them on to the other brokers.
     replaced: BTreeMap<String, BTreeMap<String, String>>,
@@ -151,28 +154,25 @@ impl Routes {
                 });
             }
             for topic in &new.topics {
-                if topic.order || topic.attributes.iter().any(|(name, value)| name == "message.type" && value == "FIFO")
-                {
-                    self.ordered.entry(new.name.clone()).or_default().insert(topic.name.clone());
-                } else if let Some(ordered) = self.ordered.get_mut(&new.name) {
-                    ordered.remove(&topic.name);
-                }
+                self.record_order(&new.name, topic);
                 let queues = self.topics.entry(topic.name.clone()).or_default();
                 if is_first || changed || !queues.contains_key(&new.name) {
                     let write = if acting { !WRITE } else { !0 };
-                    let data = QueueData {
-                        broker: new.name.clone(),
-                        read_queues: topic.read_queues,
-                        write_queues: topic.write_queues,
-                        perm: topic.perm & write,
-                        sys_flag: topic.sys_flag,
-                    };
+                    let data = QueueData { perm: topic.perm & write, ..queue_data(&new.name, topic) };
                     queues.insert(new.name.clone(), data);
                 }
             }
         }
         let master = self.brokers.get(&new.name).and_then(|b| b.addresses.get(&0)).filter(|_| new.id != 0);
         Ok(RegisterResult { master: master.map(|m| m.address.clone()), ha: master.map(|m| m.ha.clone()), is_min })
+    }
+
+    fn record_order(&mut self, broker: &str, topic: &TopicConfig) {
+        if topic.order || topic.attributes.iter().any(|(name, value)| name == "message.type" && value == "FIFO") {
+            self.ordered.entry(broker.into()).or_default().insert(topic.name.clone());
+        } else if let Some(ordered) = self.ordered.get_mut(broker) {
+            ordered.remove(&topic.name);
+        }
     }
 
     fn update_replaced(&mut self, broker: &RegisterBroker, is_full: bool) {
@@ -346,6 +346,26 @@ impl Routes {
         self.topics.get(topic).is_some_and(|queues| queues.contains_key(broker))
     }
 
+    pub(super) fn set_member(&mut self, broker: &str, is_member: bool) {
+        if is_member {
+            self.members.insert(broker.into());
+        } else {
+            self.members.remove(broker);
+        }
+    }
+
+    /// Takes from a topic's row the queues of the brokers that have no registered master.
+    pub(super) fn apply_topic(&mut self, row: &Row) {
+        for Entry { broker, .. } in &row.entries {
+            if self.holder(broker, 0).is_some() {
+                continue;
+            }
+            let config = row.value(broker).and_then(Text::to_topic);
+            config.as_ref().inspect(|config| self.record_order(broker, config));
+            self.set_absent(broker, &row.name, config.map(|config| queue_data(broker, &config)));
+        }
+    }
+
     pub(super) fn has_broker(&self, name: &str) -> bool {
         self.brokers.contains_key(name)
     }
@@ -358,7 +378,9 @@ impl Routes {
 
     /// Forgets the absent brokers that have no registered replica and are no longer listed as departed.
     pub(super) fn prune_absent(&mut self, departed: &Departed) {
-        self.absent.retain(|name, _| self.brokers.contains_key(name) || departed.has_name(name));
+        self.absent.retain(|name, _| {
+            self.brokers.contains_key(name) || departed.has_name(name) || self.members.contains(name)
+        });
         self.replaced.retain(|name, _| self.brokers.contains_key(name) || self.absent.contains_key(name));
         self.ordered.retain(|name, _| self.brokers.contains_key(name) || self.absent.contains_key(name));
         if self.legacy.len() > self.brokers.len() + self.absent.len() {
@@ -497,6 +519,11 @@ impl Routes {
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
+}
+
+fn queue_data(broker: &str, topic: &TopicConfig) -> QueueData {
+    let TopicConfig { read_queues, write_queues, perm, sys_flag, .. } = *topic;
+    QueueData { broker: broker.into(), read_queues, write_queues, perm, sys_flag }
 }
 
 /// Prefix of the system topics that brokers with the same name use to synchronize membership.

@@ -183,6 +183,8 @@ pub enum Table {
     Edges,
     /// `config/settings.json` (Skylark only): the settings that were changed at runtime.
     Settings,
+    /// `config/catalog.json` (Skylark only): a copy of the catalog. It is saved after the tables that it changes.
+    Catalog,
     /// `checkpoint`: 4096 bytes that start with Apache RocketMQ's five 64-bit fields. Records the log position up to
     /// which the ConsumeQueue files are valid.
     Checkpoint,
@@ -192,7 +194,7 @@ pub enum Table {
 
 impl Table {
     /// All variants, in declaration order.
-    pub const VARIANTS: [Self; 16] = [
+    pub const VARIANTS: [Self; 17] = [
         Self::DeletedTopics,
         Self::Topics,
         Self::RecentTopics,
@@ -207,6 +209,7 @@ impl Table {
         Self::Losses,
         Self::Edges,
         Self::Settings,
+        Self::Catalog,
         Self::Checkpoint,
         Self::KvConfig,
     ];
@@ -214,7 +217,8 @@ impl Table {
     pub const BROKER_TABLES: &'static [Self] = Self::VARIANTS.split_at(Self::KvConfig as usize).0;
 
     /// Returns whether the table is included in an exported archive. Tables that describe one store's local state, and
-    /// tables with secrets (SEC-13), are excluded. An export merges the recent topics into the topic table.
+    /// tables with secrets (SEC-13), are excluded. An export merges the recent topics into the topic table, and removes the
+    /// users from the catalog.
     pub const fn is_archived(self) -> bool {
         !matches!(
             self,
@@ -251,11 +255,21 @@ impl Table {
             Self::Losses => "config/losses.json",
             Self::Edges => "config/edges.json",
             Self::Settings => "config/settings.json",
+            Self::Catalog => "config/catalog.json",
             Self::Checkpoint => "checkpoint",
             Self::KvConfig => "config/kvConfig.json",
         }
     }
 }
+
+// The table writer indexes its slots by variant.
+const _: () = {
+    let mut at = 0;
+    while at < Table::VARIANTS.len() {
+        assert!(Table::VARIANTS[at] as usize == at);
+        at += 1;
+    }
+};
 
 /// Identifies a request, so that its completion can be routed to the component that issued it. At most one request of
 /// each kind is in flight, except for writes.

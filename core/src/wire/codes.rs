@@ -220,6 +220,13 @@ requests! {
     LIST_EDGES = 190_020, "Skylark", "", Supported, "get the health and the last report of each edge";
     FORGET_EDGE = 190_021, "Skylark", "", Supported, "remove a retired edge from a broker's list";
     FIND_COPY = 190_022, "Skylark", "", Supported, "ask whether a topic has a bridge's copy of a message";
+    SYNC_CATALOG = 190_023, "Skylark", "", Supported, "exchange the catalog between a broker and a NameServer";
+    GET_CATALOG_STATUS = 190_024, "Skylark", "", Supported, "get the owner and the version of a server's catalog";
+    GET_CATALOG_ROWS = 190_025, "Skylark", "", Supported, "get one item of the catalog, or the items with overrides";
+    CHANGE_CATALOG = 190_026, "Skylark", "", Supported, "change a user or a setting, or delete a topic or group, in the whole cluster";
+    DEFINE_IN_CATALOG = 190_027, "Skylark", "", Supported, "set the definition of a topic or group";
+    UNIFY_IN_CATALOG = 190_028, "Skylark", "", Supported, "give all brokers one broker's user, group or setting";
+    ASSIGN_CATALOG = 190_029, "Skylark", "", Supported, "make a broker the owner or a follower of a catalog";
     POP_MESSAGE = 200_050, "client", "5.0", Supported, "receive (pop) messages and hide them from other consumers until a timeout";
     ACK_MESSAGE = 200_051, "client", "5.0", Supported, "acknowledge a popped message";
     PEEK_MESSAGE = 200_052, "mqadmin, proxy", "5.0", Supported, "read messages without consuming them";

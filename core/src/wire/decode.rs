@@ -270,6 +270,9 @@ impl<'a> Request<'a> {
                         return Ok(request);
                     }
                 }
+                if let Some(request) = super::request::CatalogRequest::decode(frame)? {
+                    return Ok(Self::Catalog(request));
+                }
                 #[cfg(feature = "grpc")]
                 if let Some(request) = super::request::Delivery::decode(frame)? {
                     return Ok(Self::Delivery(request));

@@ -355,6 +355,7 @@ impl Request<'_> {
             Self::Delivery(family) => family.code(),
             Self::Lane(family) => family.code(),
             Self::Bridge(family) => family.code(),
+            Self::Catalog(family) => family.code(),
             Self::Auth(family) => family.code(),
             #[cfg(feature = "raft")]
             Self::RemoveMember { .. } => REMOVE_MEMBER,
@@ -490,11 +491,18 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
         #[cfg(feature = "all-requests")]
         Request::Bridge(family) => body = family.write(&mut w),
         #[cfg(feature = "all-requests")]
+        Request::Catalog(family) => body = family.write(&mut w),
+        #[cfg(feature = "all-requests")]
         Request::Auth(family) => body = family.write(&mut w),
         #[cfg(not(feature = "all-requests"))]
         Request::Group(Group::Lock { queues } | Group::Unlock { queues }) => body = queues.0,
         #[cfg(not(feature = "all-requests"))]
-        Request::Namesrv(_) | Request::Admin(_) | Request::Group(_) | Request::Auth(_) | Request::Bridge(_) => {}
+        Request::Namesrv(_)
+        | Request::Admin(_)
+        | Request::Group(_)
+        | Request::Auth(_)
+        | Request::Bridge(_)
+        | Request::Catalog(_) => {}
         Request::TopicConfigs
         | Request::BrokerInfo
         | Request::DeleteExpired

@@ -53,6 +53,19 @@ impl Secret {
         &self.text
     }
 
+    /// Derives `N` bytes for one `purpose` from the secret and `data`.
+    pub fn derive<const N: usize>(&self, purpose: &str, data: &[u8]) -> [u8; N] {
+        // A signature is a MAC of bytes that a client can influence, so the purpose is the key of this first step.
+        let extracted = Self::new(purpose).mac.chain_update(&self.text).finalize().into_bytes();
+        let mac = Hmac::<Sha1>::new_from_slice(&extracted).unwrap_or_else(|_| self.mac.clone());
+        let mut out = [0; N];
+        for (counter, chunk) in (1u8..).zip(out.chunks_mut(20)) {
+            let block = mac.clone().chain_update(data).chain_update([counter]).finalize().into_bytes();
+            chunk.copy_from_slice(&block[..chunk.len()]);
+        }
+        out
+    }
+
     /// Returns whether the frame was signed with this secret.
     #[doc(hidden)] // The client exports this type, but only servers verify frames.
     pub fn fits(&self, frame: &Frame<'_>) -> bool {

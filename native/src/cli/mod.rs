@@ -79,6 +79,8 @@ enum Command {
     Cluster(commands::cluster::LocalCluster),
     /// Show the health of a whole cluster.
     Status(commands::status::Status),
+    /// Show or manage the catalog, which gives all servers the same topics, groups, users and settings.
+    Catalog(commands::catalog::Catalog),
     /// Declare that a stopped broker will not return, so that clients and bridges stop waiting for it.
     Retire(commands::retire::Retire),
     /// Send messages to a topic.
@@ -299,6 +301,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Gateway(gateway) => gateway.run().await,
             Command::Bridge(bridge) => bridge.run().await,
             Command::Migrate(migrate) => Box::pin(migrate.run()).await,
+            Command::Catalog(catalog) => catalog.run().await,
             Command::Cluster(cluster) => cluster.run().await,
             Command::Retire(retire) => retire.run().await,
             Command::Status(status) => status.run().await,

@@ -12,6 +12,10 @@ pub(super) fn log_event(event: &ServerEvent) {
         ServerEvent::RegisterFailed { namesrv, reason } => {
             warn!(%namesrv, why = %reason, "NameServer registration failed; retrying");
         }
+        ServerEvent::CatalogOwner { id, epoch, owner } => {
+            info!(cluster_id = %escape::line(id), epoch, owner = %escape::line(owner), "using the cluster's catalog");
+        }
+        ServerEvent::CatalogFailed { reason } => warn!(why = %escape::line(reason), "cannot follow the catalog"),
         ServerEvent::SlaveJoined { slave, from } => info!(%slave, from = from.0, "a slave started replicating"),
         ServerEvent::SlaveRefused { slave, reason } => {
             warn!(%slave, why = %reason, "rejected a slave's replication request");

@@ -165,6 +165,10 @@ fn open_blocking(dir: &Path, options: store::Options) -> Result<LoadedStore, Com
 }
 
 impl LoadedStore {
+    pub(crate) fn is_new(&self) -> bool {
+        self.tables.is_new()
+    }
+
     /// Returns the stored users.
     pub(crate) fn users(&self) -> &Users {
         &self.tables.users
@@ -193,6 +197,7 @@ impl RunningBroker {
         }
         let seed = u64::from_ne_bytes(random()?);
         config.raft.key_material.0 = random()?;
+        config.follows_catalog = true;
         let bound = listener.address();
         config.advertise = config.advertise.map(|configured| advertised_address(&configured, bound.port()));
         config.host = config.advertise.as_ref().and_then(|address| address.parse().ok()).unwrap_or(bound);

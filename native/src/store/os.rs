@@ -133,7 +133,8 @@ impl FileSystem for OsFileSystem {
         }
         // Files that contain secrets are accessible only to their owner (SEC-13).
         let name = path.file_name().unwrap_or_default().as_encoded_bytes();
-        let secret = name.starts_with(b"users.json") || name.starts_with(b"replica.json");
+        let secret =
+            ["users.json", "replica.json", "catalog.json"].iter().any(|file| name.starts_with(file.as_bytes()));
         let mode = if secret { 0o600 } else { 0o666 };
         let mut options = OpenOptions::new();
         let file = options

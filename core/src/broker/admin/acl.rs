@@ -12,6 +12,7 @@ use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, ConnId};
 use crate::output::{Output, ServerEvent};
 use crate::store::{Store, Table};
+use crate::wire::body::catalog::Kind;
 use crate::wire::reply::Reply;
 use crate::wire::request::Auth;
 
@@ -37,6 +38,13 @@ impl<S: Store> Broker<S> {
         #[cfg(feature = "raft")]
         if self.is_raft_node() && crate::auth::Users::changed_by(request).is_some() {
             return self.replicate_request(call, &crate::wire::request::Request::Auth(*request));
+        }
+        // A tool that sends a change to each server can be slower than the catalog.
+        let row = crate::auth::Users::changed_by(request).and_then(|name| self.tables.catalog.get(Kind::User, name));
+        if row.is_some_and(|row| self.is_slave() || row.entry(&self.config.name).is_none())
+            && self.tables.access.users().is_repeat(request)
+        {
+            return self.reply_when_durable(call, Table::Users);
         }
         if let Some(body) = AccessControl::handle(&mut self.tables.access, request, self.now.wall)? {
             return Ok(Some(Reply::Body(body)));

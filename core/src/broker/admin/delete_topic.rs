@@ -26,9 +26,7 @@ impl<S: Store> Broker<S> {
             let reason = format!("cannot delete topic [{}]: it is a system topic", name.escape_debug());
             return Err(Refusal::new(Code::INVALID_PARAMETER, reason));
         }
-        let mut names = self.owned_retry_topics(self.tables.offsets.groups_of_topic(name).map(|group| (group, name)));
-        names.insert(name.into());
-        names.retain(|name| self.tables.topics.get(name).is_some());
+        let names = self.with_retry_topics(name);
         let new = names.iter().filter(|name| !self.tables.deleted.contains(name)).count();
         if self.tables.deleted.len() + new > MAX_DELETED {
             let reason = format!(
@@ -45,6 +43,14 @@ impl<S: Store> Broker<S> {
             self.writer.wait(Table::DeletedTopics, call);
         }
         Ok(None)
+    }
+
+    /// Returns a topic and its pop retry topics, as far as they exist.
+    pub(crate) fn with_retry_topics(&self, name: &str) -> BTreeSet<String> {
+        let mut names = self.owned_retry_topics(self.tables.offsets.groups_of_topic(name).map(|group| (group, name)));
+        names.insert(name.into());
+        names.retain(|name| self.tables.topics.get(name).is_some());
+        names
     }
 
     /// Deletes a consumer group's offsets and its pop retry topics. Otherwise a new group with the same name would
@@ -71,6 +77,7 @@ impl<S: Store> Broker<S> {
             self.tables.deleted.add(name, self.log.end(), next);
             self.tables.offsets.remove_topic(name);
             self.on_parent_deleted(name);
+            self.report_topic_removal(name);
             self.forget_topic_metrics(name);
             self.record_change(EventKind::TopicDeleted, name, "");
             #[cfg(feature = "raft")]

@@ -44,14 +44,7 @@ impl<S: Store> Broker<S> {
                 Ok(Some(Reply::Body(group_config.encode())))
             }
             Group::Delete { group, clean_offset } => {
-                if self.tables.groups.get(group).is_some() {
-                    self.record_change(EventKind::GroupDeleted, group, "");
-                }
-                self.tables.groups.remove(now.wall, group);
-                self.sync_lite_groups([group]);
-                if clean_offset {
-                    self.delete_group_offsets(now, group);
-                }
+                self.delete_group(now, group, clean_offset);
                 self.reply_when_durable(call, Table::SubscriptionGroups)
             }
             Group::Forbidden { group, topic, readable } => {
@@ -77,6 +70,17 @@ impl<S: Store> Broker<S> {
                 }
                 Ok(Some(Reply::Done))
             }
+        }
+    }
+
+    pub(crate) fn delete_group(&mut self, now: Now, group: &str, with_offsets: bool) {
+        if self.tables.groups.get(group).is_some() {
+            self.record_change(EventKind::GroupDeleted, group, "");
+        }
+        self.tables.groups.remove(now.wall, group);
+        self.sync_lite_groups([group]);
+        if with_offsets {
+            self.delete_group_offsets(now, group);
         }
     }
 

@@ -195,7 +195,9 @@ impl<S: Store> Broker<S> {
     pub fn unhealthy_reason(&self) -> Option<&'static str> {
         self.local_fault().or_else(|| {
             let is_listed = self.is_registered() || self.config.namesrvs.is_empty();
-            (!is_listed).then_some("the broker is not registered with a NameServer; see the broker's log")
+            (!is_listed)
+                .then_some("the broker is not registered with a NameServer; see the broker's log")
+                .or_else(|| self.catalog_unready_reason())
         })
     }
 

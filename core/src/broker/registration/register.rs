@@ -60,6 +60,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn dispatch_response(&mut self, now: Now, conn: ConnId, request_id: RequestId, response: &Response<'_>) {
         if self.on_client_response(conn, request_id, response)
             || self.on_master_response(now, conn, request_id, response)
+            || self.on_catalog_response(conn, request_id, response)
         {
             return;
         }
@@ -90,6 +91,7 @@ impl<S: Store> Broker<S> {
             Some(ServerEvent::RegisterFailed { namesrv: namesrv.name.clone(), reason: response.remark.into() })
         };
         self.out.extend(event.map(Output::Event));
+        self.drive_catalog();
         self.finish_topic_waiters(now);
         self.poll_register();
     }
@@ -141,6 +143,7 @@ impl<S: Store> Broker<S> {
                 namesrv.disconnect(now);
                 self.out.push_back(Output::Close { conn });
             }
+            let can_register = !self.stopping && !self.awaits_catalog(at);
             let namesrv = &mut self.links.namesrvs[at];
             match &namesrv.state {
                 LinkState::Down(when) if *when <= now && is_excluded => namesrv.disconnect(now),
@@ -148,7 +151,7 @@ impl<S: Store> Broker<S> {
                     namesrv.state = LinkState::Dialing;
                     self.out.push_back(Output::Dial { link: LinkId(at as u32), address: namesrv.name.clone() });
                 }
-                LinkState::Up(NamesrvConn { conn, address }) if namesrv.pending.is_none() && !self.stopping => {
+                LinkState::Up(NamesrvConn { conn, address }) if namesrv.pending.is_none() && can_register => {
                     let full = namesrv.register_at <= now || namesrv.registered_version.is_none();
                     if !full && namesrv.registered_version == Some(version.counter) {
                         continue;
@@ -221,8 +224,10 @@ impl<S: Store> Broker<S> {
         let request_id = self.links.next_request_id();
         // Sign only requests to NameServers and the master. A client that received a signed request could replay it to
         // impersonate this broker.
-        let to_namesrv =
-            matches!(request, Request::RegisterBroker(_) | Request::UnregisterBroker { .. } | Request::Route { .. });
+        let to_namesrv = matches!(
+            request,
+            Request::RegisterBroker(_) | Request::UnregisterBroker { .. } | Request::Route { .. } | Request::Catalog(_)
+        );
         let is_internal =
             to_namesrv || self.replication.master.as_ref().is_some_and(|master| master.state == LinkState::Up(conn));
         let frame = sign::request(request, request_id, oneway, self.config.auth.inner.as_ref().filter(|_| is_internal));
@@ -296,10 +301,10 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn register_deadline(&self) -> Option<Instant> {
-        let deadlines = self.links.namesrvs.iter().filter_map(|n| match (&n.state, n.pending) {
+        let deadlines = self.links.namesrvs.iter().enumerate().filter_map(|(at, n)| match (&n.state, n.pending) {
             (_, Some(pending)) => Some(pending.deadline),
             (LinkState::Down(at), None) => (!self.stopping).then_some(*at),
-            (LinkState::Up(_), None) => (!self.stopping).then_some(n.register_at),
+            (LinkState::Up(_), None) => (!self.stopping && !self.awaits_catalog(at)).then_some(n.register_at),
             (LinkState::Dialing, None) => None,
         });
         deadlines.chain(self.links.waiters.front().map(|waiter| waiter.deadline)).min()

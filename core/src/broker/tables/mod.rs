@@ -17,6 +17,7 @@ pub mod topic_attributes;
 pub mod topics;
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use deleted::DeletedTopics;
 use edges::Edges;
@@ -26,11 +27,13 @@ use subscription_groups::SubscriptionGroups;
 use topics::Topics;
 
 use crate::auth::{AccessControl, Users};
+use crate::catalog::{Catalog, HAS_CATALOG};
 use crate::store::Table;
 use crate::store::timer::TimerCheckpoint;
 use crate::wire::WireError;
 #[cfg(feature = "raft")]
 use crate::wire::body::RaftMeta;
+use crate::wire::body::catalog::{CatalogFile, Holder, Kind, Row};
 use crate::wire::body::edge::EdgeList;
 use crate::wire::body::locks::LockTable;
 use crate::wire::body::losses::LossTable;
@@ -51,6 +54,43 @@ pub struct Tables {
     pub edges: Edges,
     /// Users and their ACL policies.
     pub access: Arc<AccessControl>,
+    pub catalog: Catalog,
+    pub holder: Holder,
+}
+
+impl Tables {
+    /// Merges a saved or replicated part of the catalog. A part without a head has only rows.
+    pub fn merge_catalog(&mut self, part: &CatalogFile) {
+        if !HAS_CATALOG {
+            return;
+        }
+        if !part.head.id.is_empty() {
+            if part.head.id != self.catalog.head().id {
+                self.catalog = Catalog::default();
+            }
+            self.catalog.merge_head(&part.head);
+            self.holder.clone_from(&part.holder);
+        }
+        for row in &part.rows {
+            self.catalog.merge(row);
+        }
+    }
+
+    pub fn catalog_file(&self, rows: Vec<Arc<Row>>) -> CatalogFile {
+        CatalogFile { head: self.catalog.head().clone(), holder: self.holder.clone(), rows }
+    }
+
+    /// Creates the user of `initAuthenticationUser` if it is missing, unless the catalog knows of its deletion.
+    pub fn add_initial_user(&mut self, broker: &str) {
+        let (catalog, lockouts) = (&self.catalog, &self.holder.lockouts);
+        let is_deleted = |name: &str| {
+            lockouts.iter().any(|(user, _)| user == name)
+                || catalog.get(Kind::User, name).is_some_and(|row| {
+                    row.value(broker).is_none() && (row.deleted_at > 0 || row.entry(broker).is_some())
+                })
+        };
+        Arc::make_mut(&mut self.access).add_initial_user(&is_deleted);
+    }
 }
 
 /// The tables as read from storage at startup.
@@ -69,6 +109,7 @@ pub struct SavedTables {
     pub(super) locks: LockTable,
     pub(super) losses: LossTable,
     pub(super) edges: EdgeList,
+    pub(super) catalog: CatalogFile,
     settings: SettingTable,
     /// Users and their ACL policies.
     pub users: Users,
@@ -77,6 +118,11 @@ pub struct SavedTables {
 }
 
 impl SavedTables {
+    /// Returns whether no broker has run on the store.
+    pub fn is_new(&self) -> bool {
+        self.topics.topics.is_empty()
+    }
+
     /// Returns the name of the Raft group that the store belongs to, if the store has recorded one.
     #[cfg(feature = "raft")]
     pub fn raft_group(&self) -> Option<&str> {
@@ -106,7 +152,8 @@ impl SavedTables {
             Table::Losses => self.losses = LossTable::decode(bytes)?,
             Table::Edges => self.edges = EdgeList::decode(bytes)?,
             Table::Settings => self.settings = SettingTable::decode(bytes)?,
-            Table::Checkpoint | Table::KvConfig => {}
+            Table::Catalog if HAS_CATALOG => self.catalog = CatalogFile::decode(bytes)?,
+            Table::Catalog | Table::Checkpoint | Table::KvConfig => {}
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use super::recent_topics::LARGE_TABLE;
 use crate::broker::log::Watermark;
 use crate::broker::metrics::counters::CREATE_LATENCIES;
 use crate::broker::{Broker, HandlerResult};
+use crate::catalog::HAS_CATALOG;
 use crate::ids::{Call, LogPos};
 use crate::output::Output;
 use crate::store::table_writer::not_saved;
@@ -21,8 +22,11 @@ use crate::wire::reply::Reply;
 /// Minimum interval between two saves of the edges, in ms.
 const EDGES_INTERVAL_MS: u64 = 30_000;
 
+/// The average rate at which the catalog is saved while no request waits for it.
+const CATALOG_BYTES_PER_MS: u64 = 4096;
+
 /// The tables that a Raft node derives from its log.
-pub const REPLICATED_TABLES: [Table; 10] = [
+pub const REPLICATED_TABLES: [Table; 11] = [
     Table::DeletedTopics,
     Table::Topics,
     Table::ConsumerOffsets,
@@ -32,6 +36,7 @@ pub const REPLICATED_TABLES: [Table; 10] = [
     Table::Users,
     Table::Edges,
     Table::Settings,
+    Table::Catalog,
     Table::Replica,
 ];
 
@@ -93,7 +98,23 @@ impl<S: Store> Broker<S> {
             self.recent_topics.on_submitted(table, topics, &mut self.writer);
         }
         let checkpoint = self.held_checkpoint.take_if(|(versions, _)| self.writer.are_saved(versions));
-        checkpoint.map(|(_, write)| write).or_else(|| self.writer.poll(self.durable_offset()))
+        let held =
+            checkpoint.or_else(|| self.catalog.held_write.take_if(|(versions, _)| self.writer.are_saved(versions)));
+        if let Some((_, write)) = held {
+            return Some(write);
+        }
+        match self.writer.poll(self.durable_offset())? {
+            write @ StoreRequest::WriteTable { table: Table::Catalog, .. } if HAS_CATALOG => {
+                let is_recent = !core::mem::take(&mut self.catalog.has_removed_topics)
+                    && self.saves_recent_topics()
+                    && !self.is_raft_node();
+                let topics = if is_recent { Table::RecentTopics } else { Table::Topics };
+                let tables = [Table::DeletedTopics, topics, Table::SubscriptionGroups, Table::Users, Table::Settings];
+                self.catalog.held_write = Some((self.writer.save_now(&tables), write));
+                self.poll_tables()
+            }
+            write => Some(write),
+        }
     }
 
     /// Returns the log position below which data can no longer be lost or truncated.
@@ -131,6 +152,11 @@ impl<S: Store> Broker<S> {
             Table::Losses => immediate(self.losses.table.encode()),
             Table::Edges => (tables.edges.encode(None), LogPos(0), EDGES_INTERVAL_MS),
             Table::Settings => immediate(self.settings.table.encode()),
+            Table::Catalog if HAS_CATALOG => {
+                let content = tables.catalog_file(tables.catalog.all_rows().cloned().collect()).encode();
+                let pause = (content.len() as u64 / CATALOG_BYTES_PER_MS).min(interval);
+                (content, LogPos(0), if self.is_raft_node() { interval } else { pause })
+            }
             Table::Users => immediate(tables.access.users().to_file()),
             Table::ConsumerOffsets => {
                 (tables.offsets.table(self.now, version as i64).to_file(), tables.offsets.required_flush_pos, interval)
@@ -145,7 +171,7 @@ impl<S: Store> Broker<S> {
             #[cfg(not(feature = "raft"))]
             Table::Replica => immediate(Vec::new()),
             // Other components write these tables.
-            Table::TimerCheck | Table::Checkpoint | Table::KvConfig => immediate(Vec::new()),
+            Table::TimerCheck | Table::Checkpoint | Table::Catalog | Table::KvConfig => immediate(Vec::new()),
         }
     }
 
@@ -155,6 +181,10 @@ impl<S: Store> Broker<S> {
         if let Err(error) = result {
             self.log.check_store_failure();
             self.on_checkpoint_blocked(now, table, error);
+            if self.catalog.held_write.take_if(|(versions, _)| versions.contains(table)).is_some() {
+                self.catalog.has_removed_topics = true;
+                self.on_table_written(now, Table::Catalog, result);
+            }
         }
         if table == Table::Topics && result.is_ok() {
             self.recent_topics.on_table_saved(&mut self.writer);

@@ -150,7 +150,7 @@ impl SubscriptionGroups {
     }
 
     /// Creates or updates a group. The caller must have validated the configuration.
-    fn set(&mut self, config: &BrokerConfig, wall: Unix, group: GroupConfig) -> Result<(), Refusal> {
+    pub fn set(&mut self, config: &BrokerConfig, wall: Unix, group: GroupConfig) -> Result<(), Refusal> {
         if !self.table.contains_key(&group.name) && self.table.len() >= config.max_groups {
             return Err(limit_reached("consumer groups", config.max_groups, "maxGroups", "delete unused groups"));
         }
@@ -267,7 +267,7 @@ pub fn check_group_name(name: &str) -> Result<(), Refusal> {
     check_characters("consumer group", name)
 }
 
-fn check_config(group: &GroupConfig) -> Result<(), Refusal> {
+pub fn check_config(group: &GroupConfig) -> Result<(), Refusal> {
     check_group_name(&group.name)?;
     let remark = if !(0..=MAX_QUEUES as i32).contains(&group.retry_queues) {
         format!("invalid retryQueueNums {}: must be between 0 and {MAX_QUEUES}", group.retry_queues)

@@ -10,6 +10,7 @@
 
 pub mod bridge;
 pub mod broker_stats;
+pub mod catalog;
 pub mod connections;
 pub mod consume_stats;
 pub mod consumers;

@@ -8,6 +8,7 @@
 mod admin;
 mod auth;
 mod bridge;
+mod catalog;
 #[cfg(feature = "grpc")]
 mod delivery;
 mod group;
@@ -21,6 +22,7 @@ mod producer;
 pub use admin::Admin;
 pub use auth::Auth;
 pub use bridge::BridgeRequest;
+pub use catalog::CatalogRequest;
 #[cfg(feature = "grpc")]
 pub use delivery::Delivery;
 pub use group::Group;
@@ -360,6 +362,8 @@ pub enum Request<'a> {
     Lane(Lane<'a>),
     /// A request from a bridge.
     Bridge(BridgeRequest<'a>),
+    /// A request about the cluster's catalog.
+    Catalog(CatalogRequest<'a>),
     /// A request about users or ACL policies.
     Auth(Auth<'a>),
     /// Removes a node from the Raft group.

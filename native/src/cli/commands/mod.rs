@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod bench;
 pub(crate) mod bridge;
 pub(crate) mod broker;
+pub(super) mod catalog;
 pub(crate) mod cluster;
 pub(crate) mod completions;
 pub(crate) mod config;

@@ -103,7 +103,7 @@ impl Up {
         let broker_listener = broker_listener.with_alias(grpc_listener);
         let wildcard = broker.ip().is_unspecified() && config.advertise.is_none();
         let wildcard_brokers = wildcard.then(|| config.name.clone()).into_iter().collect();
-        let namesrv_config = NamesrvConfig {
+        let mut namesrv_config = NamesrvConfig {
             wildcard_brokers,
             max_connections: config.max_connections,
             warm_up_ms: 0,
@@ -117,6 +117,8 @@ impl Up {
         }
         config.namesrvs = vec![connect_address(namesrv).to_string()];
         let opened = startup::open_store(&config, &mut shutdown).await?;
+        config.creates_catalog |= opened.is_new();
+        namesrv_config.auth.inner.clone_from(&config.auth.inner);
         let token = load_token(Some(Path::new(&config.store_dir)), self.server.new_token)?;
         let acl = startup::initial_acl(&config.auth, opened.users())?;
         let assets = self.www.map_or(Assets::Embedded, Assets::Dir);

@@ -373,7 +373,7 @@ impl Delete {
         }
         self.target.refuse_lockout(&cluster).await?;
         let servers = cluster.servers_with_initial_user(name).await?.join(", ");
-        if !servers.is_empty() {
+        if !servers.is_empty() && !cluster.catalog().await.is_some_and(|view| view.status.shares_users) {
             print_notes(vec![format!(
                 "warning: {name} is the initAuthenticationUser of {servers}. In a cluster without a catalog, a restart \
                  recreates the user with its original password; remove that setting, or disable the user instead"

@@ -30,6 +30,7 @@ use skylark_core::store::{StoreError, Table, UnitRun};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::RaftMeta;
 use skylark_core::wire::body::TopicConfigTable;
+use skylark_core::wire::body::catalog::CatalogFile;
 use skylark_core::wire::body::settings::SettingTable;
 
 pub use self::online::export_online;
@@ -224,6 +225,13 @@ fn read_tables(
     mut read: impl FnMut(Table, &mut dyn FnMut(&[u8]) -> bool) -> Result<Option<String>, TransferError>,
 ) -> Result<SourceTables, TransferError> {
     let mut saved = SourceTables::default();
+    // The other tables must be at least as new as the catalog.
+    let mut catalog = None;
+    saved.warnings.extend(read(Table::Catalog, &mut |bytes| {
+        catalog = CatalogFile::decode(bytes).ok();
+        catalog.is_some()
+    })?);
+    saved.archived.extend(catalog.map(|file| (Table::Catalog, file.for_archive().encode())));
     let mut recent = Vec::new();
     saved.warnings.extend(read(Table::RecentTopics, &mut |bytes| {
         recent = bytes.to_vec();
@@ -231,7 +239,7 @@ fn read_tables(
     })?);
     // Reverse the order in which a broker saves the tables, so that an online export never sees the topic table without
     // a deleted topic and the deletion table without its deletion.
-    for &table in Table::BROKER_TABLES.iter().rev().filter(|table| table.is_archived()) {
+    for &table in Table::BROKER_TABLES.iter().rev().filter(|table| table.is_archived() && **table != Table::Catalog) {
         let mut content = None;
         saved.warnings.extend(read(table, &mut |bytes| {
             let merged = (table == Table::Topics).then(|| TopicConfigTable::merge_files(bytes, &recent)).flatten();

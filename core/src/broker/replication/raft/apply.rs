@@ -50,6 +50,10 @@ impl<S: Store> Broker<S> {
             }
             Change::Mode(..) => self.writer.mark_changed(Table::RequestModes),
             Change::Edge(..) => self.writer.mark_changed(Table::Edges),
+            Change::Catalog(_) => {
+                self.writer.mark_changed(Table::Catalog);
+                self.catalog.wake_links();
+            }
             Change::User(..) => self.writer.mark_changed(Table::Users),
             _ => {}
         }
@@ -124,6 +128,9 @@ impl<S: Store> Broker<S> {
         if old.edges.rows != self.tables.edges.rows {
             self.writer.mark_changed(Table::Edges);
         }
+        if self.tables.catalog.exists() {
+            self.writer.mark_changed(Table::Catalog);
+        }
         if old.access != self.tables.access {
             self.writer.mark_changed(Table::Users);
             self.enforce_access_control(None);
@@ -153,6 +160,7 @@ fn apply_to(tables: &mut Tables, now: Now, change: &Change, intern: impl FnOnce(
         Change::LightOffset((group, queue), None) => tables.offsets.remove_light(group, queue),
         Change::InFlight(queue, update) => tables.offsets.apply_in_flight(now, queue, update),
         Change::User(name, source) => AccessControl::copy_user(&mut tables.access, name, source),
+        Change::Catalog(part) => tables.merge_catalog(part),
         Change::Edge(id, Some(edge)) => _ = tables.edges.rows.insert(id.clone(), (**edge).clone()),
         Change::Edge(id, None) => _ = tables.edges.rows.remove(id),
         _ => {}

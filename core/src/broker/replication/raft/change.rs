@@ -17,8 +17,10 @@ use crate::auth::Users;
 use crate::broker::deferred::progress::TimerMark;
 use crate::broker::tables::offsets::in_flight::GroupQueue;
 use crate::broker::tables::offsets::replicate::InFlightUpdate;
+use crate::catalog::HAS_CATALOG;
 use crate::ids::QueueOffset;
 use crate::time::Unix;
+use crate::wire::body::catalog::{CatalogFile, Kind};
 use crate::wire::body::edge::{Edge, EdgeId};
 use crate::wire::body::pop::ConsumeMode;
 use crate::wire::body::tables::InFlightRange;
@@ -33,6 +35,8 @@ const USER: u8 = 13;
 /// Marks a change of kind 7 as a [`Change::Edge`]. A node that knows no edges reads it as the removal of a group with this
 /// invalid name, which has no effect, so the change needs no new protocol version.
 const EDGE_MARKER: &str = "\0edge";
+/// Marks a [`Change::Catalog`] in the same way.
+const CATALOG_MARKER: &str = "\0catalog";
 
 /// Returns the highest kind that a node of protocol `version` can read. A new kind needs a new version: one release
 /// learns to read it, and a later one raises [`MIN_VERSION`] and writes it.
@@ -85,6 +89,8 @@ pub enum Change {
     TimerMark(TimerMark),
     /// An edge's last report. `None` removes the edge.
     Edge(EdgeId, Option<Box<Edge>>),
+    /// The head of the catalog, or one of its rows.
+    Catalog(Box<CatalogFile>),
 }
 
 impl Change {
@@ -108,6 +114,11 @@ impl Change {
             Self::Edge((user, subject, name), edge) => {
                 w.bytes(EDGE_MARKER).bytes(user).bytes(subject).bytes(name);
                 (7, w.list(edge.as_slice(), |w, edge| w.bytes(edge.encode())))
+            }
+            Self::Catalog(part) => {
+                let (is_secret, text) = (part.rows.iter().any(|row| row.kind == Kind::User), part.encode());
+                w.bytes(CATALOG_MARKER).int(is_secret.into());
+                (7, w.bytes(if is_secret { keys::seal(seal(), &text) } else { text }))
             }
             Self::GroupOffsetsRemoved(group) => (8, w.bytes(group)),
             Self::Forbidden((group, topic), mask) => (9, w.bytes(group).bytes(topic).int((*mask).into())),
@@ -173,6 +184,10 @@ impl Change {
                 marker if marker == EDGE_MARKER && !r.0.is_empty() => {
                     let id = (r.text()?, r.text()?, r.text()?);
                     Self::Edge(id, r.list(|r| Edge::decode(r.bytes()?).ok())?.pop().map(Box::new))
+                }
+                marker if HAS_CATALOG && marker == CATALOG_MARKER && !r.0.is_empty() => {
+                    let text = if r.flag()? { keys::open(keys, r.bytes()?) } else { Some(r.bytes()?.into()) };
+                    Self::Catalog(text.and_then(|text| CatalogFile::decode(&text).ok()).unwrap_or_default().into())
                 }
                 group => Self::GroupRemoved(group),
             },

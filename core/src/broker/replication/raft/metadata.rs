@@ -38,7 +38,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the size limit for one change. A payload has at most twice this size, and then still fits in a segment.
-    pub(super) fn max_payload_len(&self) -> usize {
+    pub(crate) fn max_payload_len(&self) -> usize {
         (self.log.max_append_len().saturating_sub(ENTRY_MARKER_BYTES) / 2).min(crate::record::MAX_BODY / 2)
     }
 

@@ -12,9 +12,11 @@ use super::change::Change;
 use super::keys::Nonce;
 use crate::broker::tables::Tables;
 use crate::broker::tables::offsets::in_flight::GroupQueue;
+use crate::catalog::Key;
 use crate::ids::LogPos;
 use crate::time::{Instant, Now};
 use crate::wire::body::LogKey;
+use crate::wire::body::catalog::CatalogFile;
 use crate::wire::body::edge::EdgeId;
 
 /// Maximum number of queues in one [`Change::Deleted`].
@@ -45,6 +47,8 @@ pub enum Row {
     /// and retention uses the last number.
     TimerMark(usize),
     Edge(EdgeId),
+    /// A row of the catalog, or else its head. These follow the tables that they have changed.
+    Catalog(Option<Key>),
     SnapshotEnd,
 }
 
@@ -145,6 +149,10 @@ impl LeaderState {
             .chain(tables.edges.rows.keys().cloned().map(Row::Edge))
             .chain(tables.access.users().names().map(|name| Row::User(name.into())));
         rows.for_each(|row| self.mark(row));
+        if tables.catalog.exists() {
+            self.mark(Row::Catalog(None));
+            tables.catalog.all_rows().for_each(|row| self.mark(Row::Catalog(Some((row.kind, row.name.clone())))));
+        }
         self.mark_in_flight(tables.offsets.in_flight_offsets());
         self.put(Row::SnapshotEnd, Change::SnapshotEnd);
     }
@@ -217,6 +225,11 @@ impl LeaderState {
             Row::Edge(id) => {
                 let edge = tables.edges.rows.get(&id).cloned();
                 Change::Edge(id, edge.map(Into::into))
+            }
+            Row::Catalog(None) => Change::Catalog(tables.catalog_file(Vec::new()).into()),
+            Row::Catalog(Some((kind, name))) => {
+                let rows = [tables.catalog.get(kind, &name)?.clone()].into();
+                Change::Catalog(CatalogFile { rows, ..CatalogFile::default() }.into())
             }
             Row::User(name) => {
                 let user = tables.access.users().only(&name).unwrap_or_default();

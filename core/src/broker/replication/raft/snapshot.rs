@@ -20,10 +20,12 @@ use crate::broker::tables::persist::REPLICATED_TABLES;
 use crate::broker::tables::request_modes::RequestModes;
 use crate::broker::tables::subscription_groups::SubscriptionGroups;
 use crate::broker::tables::topics::Topics;
+use crate::catalog::Catalog;
 use crate::planted::{Bug, planted};
 use crate::store::{Store, Table};
 use crate::time::Instant;
 use crate::wire::body::GroupTable;
+use crate::wire::body::catalog::Holder;
 use crate::wire::body::settings::SettingOverride;
 use crate::wire::raft_frame::{RaftPayload, TableMessage};
 
@@ -119,7 +121,13 @@ impl<S: Store> Broker<S> {
                 modes: RequestModes::default(),
                 deleted: DeletedTopics::default(),
                 edges: Edges::default(),
-                access: Arc::new(AccessControl::new(self.config.auth.clone(), &self.config.cluster, Users::default())),
+                catalog: Catalog::default(),
+                holder: Holder::default(),
+                access: Arc::new(AccessControl::with_users(
+                    self.config.auth.clone(),
+                    &self.config.cluster,
+                    Users::default(),
+                )),
             };
             node.table_sync = TableSync::Receiving(term, Box::new(tables));
         }
@@ -131,10 +139,11 @@ impl<S: Store> Broker<S> {
         if node.is_serving() && !core::mem::replace(&mut node.meta.tables_in_log, true) {
             self.writer.mark_changed(Table::Replica);
         }
-        let tables = match core::mem::take(&mut node.table_sync) {
+        let mut tables = match core::mem::take(&mut node.table_sync) {
             TableSync::Receiving(_, tables) => tables,
             other => return node.table_sync = other,
         };
+        tables.add_initial_user(&self.config.name);
         self.history.progress.ignore_all(1);
         if !planted(Bug::LogWithoutTopics) {
             self.install_tables(*tables);

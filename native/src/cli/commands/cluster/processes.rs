@@ -156,6 +156,7 @@ impl Processes {
         let common = common.filter(|(key, _)| id == 0 || *key != "brokerRole");
         let base_settings = [
             ("brokerName", &*shared_name),
+            ("createCatalog", if master == 0 { "true" } else { "false" }),
             ("storePathRootDir", &store),
             ("namesrvAddr", &namesrvs),
             ("listenPort", "0"),

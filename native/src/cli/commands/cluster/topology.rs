@@ -70,6 +70,7 @@ const MANAGED_KEYS: &[&str] = &[
     "brokerId",
     "brokerIP1",
     "brokerName",
+    "createCatalog",
     "dLegerGroup",
     "dLegerPeers",
     "dLegerSelfId",

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::probe::Failure;
 use super::replication::{self, RaftGroup};
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
-use super::{bridges, differences};
+use super::{bridges, catalog, differences};
 use crate::cli::pluralize;
 
 /// The state of a cluster, from best to worst.
@@ -87,7 +87,10 @@ pub(super) fn diagnose(survey: &Survey, expected_names: &[String]) -> Diagnosis 
     }
     bridges::check(survey, &mut problems);
     for (cluster, comparison) in &survey.comparisons {
-        differences::check(cluster, comparison, &mut problems);
+        differences::check(cluster, comparison, survey.catalogs.contains_key(cluster), &mut problems);
+    }
+    for found in survey.catalogs.values() {
+        catalog::check(found, &mut problems);
     }
     let notes = problems.extract_if(.., |problem| problem.health == Health::Healthy).collect();
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.health));
@@ -165,7 +168,9 @@ fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec
         problems.push(problem.with_health(Health::Unavailable));
     }
     let remembered = survey.namesrvs.iter().flat_map(|namesrv| &namesrv.remembered);
-    let expected_names: BTreeSet<&str> = expected_names.iter().chain(remembered).map(|name| name.trim()).collect();
+    let members = survey.catalogs.values().flat_map(|catalog| catalog.view.members());
+    let expected_names: BTreeSet<&str> =
+        expected_names.iter().chain(remembered).map(|name| name.trim()).chain(members).collect();
     for name in expected_names.into_iter().filter(|name| survey.sets.iter().all(|set| set.name != *name)) {
         problems.push(Problem::degraded(
             "broker-missing",

@@ -10,10 +10,11 @@ use skylark_core::wire::codes::Code;
 use super::diagnosis::{Health, Problem, abbreviate};
 use super::probe::Prober;
 use super::survey::{Namesrv, ReplicaSet};
+use crate::cli::commands::catalog::OVERRIDE_REMEDY;
 use crate::cli::pluralize;
 
 /// Time for a change that is in progress to reach every server.
-const CHANGE_DELAY: Duration = Duration::from_millis(500);
+pub(super) const CHANGE_DELAY: Duration = Duration::from_millis(500);
 /// The number of differences of one kind that are printed. The JSON output lists all.
 const MAX_LISTED: usize = 5;
 const REMEDY: &str = "to keep all servers the same, run: skylark catalog create";
@@ -24,15 +25,8 @@ pub(super) async fn collect(
     namesrvs: &[Namesrv],
     sets: &[ReplicaSet],
 ) -> BTreeMap<String, Comparison> {
-    let mut clusters: BTreeMap<&str, Vec<Server>> = BTreeMap::new();
-    for set in sets {
-        let brokers = set.responding().map(|(broker, _)| Server::broker(&set.name, broker.id, &broker.address));
-        clusters.entry(&set.cluster).or_default().extend(brokers);
-    }
-    let (invocation, is_shared, mut comparisons) = (prober.invocation(), clusters.len() > 1, BTreeMap::new());
-    for (cluster, mut servers) in clusters {
-        let namesrvs = namesrvs.iter().filter(|namesrv| namesrv.brokers.is_ok());
-        servers.extend(namesrvs.map(|namesrv| Server::namesrv(&namesrv.address, is_shared)));
+    let (invocation, mut comparisons) = (prober.invocation(), BTreeMap::new());
+    for (cluster, servers) in servers_by_cluster(namesrvs, sets) {
         let mut comparison = invocation.compare(&servers).await;
         if comparison.differences.iter().any(|difference| difference.is_fault) {
             tokio::time::sleep(CHANGE_DELAY).await;
@@ -43,8 +37,24 @@ pub(super) async fn collect(
     comparisons
 }
 
-pub(super) fn check(cluster: &str, comparison: &Comparison, problems: &mut Vec<Problem>) {
-    check_missing_users(comparison, problems);
+/// Returns each cluster's responding brokers, followed by the responding NameServers.
+pub(super) fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet]) -> BTreeMap<&'a str, Vec<Server>> {
+    let mut clusters: BTreeMap<&str, Vec<Server>> = BTreeMap::new();
+    for set in sets {
+        let brokers = set.responding().map(|(broker, _)| Server::broker(&set.name, broker.id, &broker.address));
+        clusters.entry(&set.cluster).or_default().extend(brokers);
+    }
+    let is_shared = clusters.len() > 1;
+    for servers in clusters.values_mut() {
+        let namesrvs = namesrvs.iter().filter(|namesrv| namesrv.brokers.is_ok());
+        servers.extend(namesrvs.map(|namesrv| Server::namesrv(&namesrv.address, is_shared)));
+    }
+    clusters
+}
+
+pub(super) fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, problems: &mut Vec<Problem>) {
+    let remedy = if has_catalog { OVERRIDE_REMEDY } else { REMEDY };
+    check_missing_users(comparison, remedy, problems);
     for (object, kind) in
         [(ObjectKind::User, "users-differ"), (ObjectKind::Topic, "topics-differ"), (ObjectKind::Group, "groups-differ")]
     {
@@ -56,14 +66,14 @@ pub(super) fn check(cluster: &str, comparison: &Comparison, problems: &mut Vec<P
                 lines.push(format!("--json lists {rest} more"));
             }
             if !lines.is_empty() {
-                problems.push(Problem::degraded(kind, cluster, lines.join("; "), REMEDY).with_health(health));
+                problems.push(Problem::degraded(kind, cluster, lines.join("; "), remedy).with_health(health));
             }
         }
         problems.extend(not_compared(cluster, comparison, object));
     }
 }
 
-fn check_missing_users(comparison: &Comparison, problems: &mut Vec<Problem>) {
+fn check_missing_users(comparison: &Comparison, remedy: &str, problems: &mut Vec<Problem>) {
     let mut by_server: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for difference in &comparison.differences {
         for server in difference.missing_on().unwrap_or_default() {
@@ -73,7 +83,7 @@ fn check_missing_users(comparison: &Comparison, problems: &mut Vec<Problem>) {
     for (server, users) in by_server {
         let count = pluralize(users.len(), "user");
         let message = format!("{server} lacks {count} that another server has: {}", abbreviate(&users));
-        problems.push(Problem::degraded("users-missing", server, message, REMEDY));
+        problems.push(Problem::degraded("users-missing", server, message, remedy));
     }
 }
 

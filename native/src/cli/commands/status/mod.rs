@@ -1,12 +1,13 @@
 //! `skylark status`: reports the health of a whole cluster.
 //!
-//! `survey` asks the servers, `diagnosis`, `replication`, `differences` and `bridges` find the problems,
+//! `survey` asks the servers, `diagnosis`, `replication`, `differences`, `catalog` and `bridges` find the problems,
 //! `summary` totals the lag and the dead letters, and `output` prints the result.
 //!
 //! Invariant: without `--acknowledge` or `--forget`, the command changes nothing. In particular, it never asks for one
 //! consumer group's settings, because a broker creates a missing group for that request.
 
 pub(super) mod bridges;
+mod catalog;
 mod diagnosis;
 mod differences;
 mod output;
@@ -20,6 +21,8 @@ mod tests;
 use std::time::Duration;
 
 use clap::Args;
+use skylark_admin::Invocation;
+use skylark_admin::operator::Cluster;
 use skylark_core::time::Unix;
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 
@@ -98,6 +101,11 @@ async fn forget_broker(prober: &Prober, namesrvs: &str, broker: &str) -> Result<
         result.map_err(|failure| {
             CommandError::Failed(escape::line(&format!("cannot forget {broker} at {address}: {}", failure.reason())))
         })?;
+    }
+    let invocation = Invocation { namesrvs: namesrvs.split(';').map(String::from).collect(), ..prober.invocation() };
+    // Without a registered broker, no catalog can be changed.
+    if let Ok(cluster) = Cluster::discover(invocation, &[], None).await {
+        cluster.retire_in_catalog(broker, None).await?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use skylark_core::wire::body::losses::{Loss, LossTable};
 use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute, placement};
 use skylark_core::wire::request::{Admin, BridgeRequest, Namesrv as NamesrvRequest, Request};
 
+use super::catalog::{self, CatalogSurvey};
 use super::differences;
 use super::probe::{Failure, Prober};
 
@@ -31,6 +32,7 @@ pub(super) struct Survey {
     pub sets: Vec<ReplicaSet>,
     /// The differences between the servers, by cluster.
     pub comparisons: BTreeMap<String, Comparison>,
+    pub catalogs: BTreeMap<String, CatalogSurvey>,
 }
 
 pub(super) struct Namesrv {
@@ -111,7 +113,8 @@ pub(super) async fn collect(prober: &Prober, namesrvs: &str) -> Survey {
     });
     let sets = join_all(sets).await;
     let comparisons = differences::collect(prober, &namesrvs, &sets).await;
-    Survey { namesrvs, sets, comparisons }
+    let catalogs = catalog::collect(prober, &namesrvs, &sets).await;
+    Survey { namesrvs, sets, comparisons, catalogs }
 }
 
 async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {

@@ -24,7 +24,7 @@ fn survey(brokers: Vec<Broker>) -> Survey {
         remembered: Vec::new(),
     };
     let set = ReplicaSet { cluster: "c".into(), name: "a".into(), brokers, is_route_read_only: false };
-    Survey { namesrvs: vec![namesrv], sets: vec![set], comparisons: [].into() }
+    Survey { namesrvs: vec![namesrv], sets: vec![set], comparisons: [].into(), catalogs: [].into() }
 }
 
 fn problems(brokers: Vec<Broker>) -> (Health, Vec<&'static str>) {

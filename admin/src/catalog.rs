@@ -1,0 +1,138 @@
+//! Finds a cluster's catalog, and sends changes to its owner.
+//!
+//! A cluster of an earlier release or with Apache's NameServers has no catalog. Its commands go to each server instead.
+
+use std::sync::Arc;
+
+use skylark_core::ids::RequestId;
+use skylark_core::wire::body::BrokerData;
+use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Kind, RETIRED, Row};
+use skylark_core::wire::request::{Body, CatalogRequest, Request};
+use skylark_core::wire::sign;
+
+use crate::transport::request_name;
+use crate::{CommandError, Invocation, Transport};
+
+/// A cluster's catalog, as the most current NameServer has it.
+#[derive(Clone, Debug)]
+pub struct CatalogView {
+    pub cluster: String,
+    pub status: CatalogStatus,
+    /// The registered brokers.
+    pub brokers: Vec<BrokerData>,
+}
+
+impl CatalogView {
+    pub fn owner(&self) -> &str {
+        &self.status.stamp.head.owner
+    }
+
+    pub fn master(&self, name: &str) -> Option<&str> {
+        self.brokers.iter().find(|broker| broker.name == name)?.master()
+    }
+
+    pub fn owner_address(&self) -> Result<&str, CommandError> {
+        self.master(self.owner()).ok_or_else(|| self.owner_down())
+    }
+
+    pub(crate) fn owner_down(&self) -> CommandError {
+        CommandError::Failed(format!(
+            "this change needs {}, which owns the catalog and is down; start it, or run `skylark catalog move BROKER` if it is lost",
+            self.owner()
+        ))
+    }
+
+    /// Returns the broker that takes over from a retiring owner: the `chosen` one, or else the only other one.
+    pub fn successor<'a>(&'a self, chosen: Option<&'a str>) -> Result<&'a str, CommandError> {
+        let mut others = self.members().filter(|name| *name != self.owner());
+        chosen.or_else(|| others.next().filter(|_| others.next().is_none())).ok_or_else(|| {
+            CommandError::Failed(format!(
+                "{} owns the catalog; first choose a new owner with `skylark catalog move BROKER`",
+                self.owner()
+            ))
+        })
+    }
+
+    /// Returns the broker names that are not retired.
+    pub fn members(&self) -> impl Iterator<Item = &str> {
+        self.status.brokers.iter().filter(|(_, state)| state != RETIRED).map(|(name, _)| &**name)
+    }
+
+    /// Returns the members that have no registered replica.
+    pub fn absent(&self) -> impl Iterator<Item = &str> {
+        self.members().filter(|name| self.brokers.iter().all(|broker| broker.name != *name))
+    }
+}
+
+impl<L: Transport> Invocation<L> {
+    /// Returns the catalog of `brokers`, if they belong to one cluster and it has one.
+    pub(crate) async fn find_catalog(&self, brokers: &[BrokerData], namesrvs: &[String]) -> Option<CatalogView> {
+        let cluster = &brokers.first().filter(|first| brokers.iter().all(|it| it.cluster == first.cluster))?.cluster;
+        let mut latest = CatalogStatus::default();
+        let age = |status: &CatalogStatus| (status.stamp.head.epoch, status.stamp.version);
+        for address in namesrvs {
+            let status = self.catalog_status(address, cluster, None).await.unwrap_or_default();
+            if age(&status) > age(&latest) {
+                latest = status;
+            }
+        }
+        let view = CatalogView { cluster: cluster.clone(), status: latest, brokers: brokers.into() };
+        (!view.owner().is_empty()).then_some(view)
+    }
+
+    /// Returns the status of one server's copy, after waiting briefly for `min_version`.
+    pub async fn catalog_status(
+        &self,
+        address: &str,
+        cluster: &str,
+        min_version: Option<i64>,
+    ) -> Result<CatalogStatus, CommandError> {
+        let response =
+            self.request(address, &Request::Catalog(CatalogRequest::Status { cluster, min_version })).await?;
+        Ok(CatalogStatus::decode(&response.body)?)
+    }
+
+    /// Returns the row of `item`, or else the rows with overrides, from the owner or from another broker.
+    pub async fn catalog_rows(
+        &self,
+        view: &CatalogView,
+        item: Option<(Kind, &str)>,
+    ) -> Result<Vec<Arc<Row>>, CommandError> {
+        let address =
+            view.owner_address().or_else(|error| view.members().find_map(|name| view.master(name)).ok_or(error))?;
+        let request =
+            CatalogRequest::Rows { kind: item.map_or("", |(kind, _)| kind.name()), name: item.map(|(_, name)| name) };
+        Ok(CatalogFile::decode(&self.request(address, &Request::Catalog(request)).await?.body)?.rows)
+    }
+
+    /// Makes the broker at `address` apply `request` to the whole cluster. Returns the version that has the change.
+    pub(crate) async fn change_catalog(&self, address: &str, request: &Request<'_>) -> Result<i64, CommandError> {
+        let frame = sign::request(request, RequestId(0), false, None);
+        let wrapped = Request::Catalog(CatalogRequest::Change { frame: Body(&frame) });
+        let before = self.catalog_status(address, "", None).await?.stamp.version;
+        match self.send_change(address, if let Request::Catalog(_) = request { request } else { &wrapped }).await {
+            Err(CommandError::Refused(code, text)) => Err(CommandError::Refused(
+                code,
+                text.replacen(request_name(wrapped.code()), request_name(request.code()), 1),
+            )),
+            Err(error) => Err(error),
+            // The change may have replaced the caller's own password.
+            Ok(_) => Ok(self.catalog_status(address, "", None).await.map_or(before + 1, |status| status.stamp.version)),
+        }
+    }
+
+    pub(crate) fn note_catch_up(&self, server: &str) {
+        self.note(format!("{server} is unavailable, and gets the change from the catalog when it returns"));
+    }
+
+    /// Waits until a server has `version`, so that the caller's next request sees the change. Warns if it takes too long.
+    pub(crate) async fn await_catalog(&self, name: &str, address: &str, cluster: &str, version: i64) -> bool {
+        let status = self.catalog_status(address, cluster, Some(version)).await;
+        // A server that has the change may refuse or disconnect the caller because of it.
+        let is_behind = status.is_ok_and(|status| status.stamp.version < version);
+        if is_behind {
+            self.note(format!("{name} does not have the change yet; `skylark status` shows when it has caught up"));
+        }
+        !is_behind
+    }
+}

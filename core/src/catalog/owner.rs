@@ -1,0 +1,138 @@
+//! The rules by which the owner derives the next state of a row.
+//!
+//! Invariant: adopting one broker's report changes the value of no other listed broker, except for a lockout.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::{Catalog, is_droppable};
+use crate::auth::Users;
+use crate::time::Unix;
+use crate::wire::body::catalog::{Entry, Head, Kind, Report, ReportItem, Row, Text};
+
+/// The number of deleted topics and groups that the catalog remembers at least.
+pub(super) const KEPT_TOMBSTONES: usize = 10_000;
+
+/// A row that the owner is changing.
+#[derive(Debug)]
+pub struct Draft {
+    old: Arc<Row>,
+    pub definition: Option<Text>,
+    /// The value of each listed broker.
+    pub values: BTreeMap<String, Option<Text>>,
+    /// The broker and the number of the report that is being adopted.
+    report: Option<(String, i64)>,
+    /// Whether brokers must apply the result, even over their own unreported changes.
+    is_cluster_wide: bool,
+}
+
+impl Draft {
+    /// Returns the definition and the value of each listed broker.
+    pub fn variants(&mut self) -> impl Iterator<Item = &mut Option<Text>> {
+        self.values.values_mut().chain([&mut self.definition])
+    }
+
+    /// Gives the definition and every listed broker the same value.
+    pub fn set_all(&mut self, value: Option<&Text>) {
+        self.variants().for_each(|variant| *variant = value.cloned());
+    }
+}
+
+impl Catalog {
+    /// Starts a cluster-wide change of a row.
+    pub fn draft(&self, kind: Kind, name: &str) -> Draft {
+        let old = self.get(kind, name).cloned().unwrap_or_else(|| Arc::new(Row::new(kind, name)));
+        let values =
+            old.entries.iter().map(|entry| (entry.broker.clone(), old.value(&entry.broker).cloned())).collect();
+        Draft { definition: old.definition.clone(), old, values, report: None, is_cluster_wide: true }
+    }
+
+    /// Returns the change that records a reported item, or `None` if the item is outdated.
+    pub fn adopt(&self, report: &Report, item: &ReportItem) -> Option<Draft> {
+        let mut draft = Draft { is_cluster_wide: false, ..self.draft(item.kind, &item.name) };
+        if draft.old.entry(&report.broker).is_some_and(|entry| entry.report >= report.number) {
+            return None;
+        }
+        let value = match item.locked_out_at {
+            Some(at) => {
+                // A lockout from before a deletion does not apply to a new user with the same name.
+                if at > draft.old.deleted_at {
+                    draft.variants().for_each(|user| *user = Users::restrict(user.as_ref(), item.value.as_ref()));
+                }
+                draft.is_cluster_wide = true;
+                draft.values.get(&report.broker).unwrap_or(&draft.definition).clone()
+            }
+            None if item.base != draft.old.written_at => return None,
+            None if item.kind != Kind::Broker && self.brokers().all(|name| name != report.broker) => return None,
+            None => item.value.clone(),
+        };
+        if item.kind == Kind::Broker {
+            draft.definition.clone_from(&value);
+        }
+        draft.values.insert(report.broker.clone(), value);
+        draft.report = Some((report.broker.clone(), report.number));
+        Some(draft)
+    }
+
+    /// Returns the changes that remove a retired broker from the other rows.
+    pub fn without_broker(&self, broker: &str) -> Vec<Draft> {
+        // The remaining brokers may now agree on a value.
+        let is_affected = |row: &&Arc<Row>| row.entry(broker).is_some() || row.overrides().next().is_some();
+        let rows = self.all_rows().filter(|row| row.kind != Kind::Broker).filter(is_affected);
+        rows.map(|row| Draft { is_cluster_wide: false, ..self.draft(row.kind, &row.name) }).collect()
+    }
+
+    /// Returns the row that results from `draft`, with the next version.
+    pub fn finish(&self, mut draft: Draft, now: Unix) -> Arc<Row> {
+        let (old, kind) = (Arc::clone(&draft.old), draft.old.kind);
+        if kind != Kind::Broker {
+            draft.values.retain(|broker, _| self.brokers().any(|name| name == broker));
+            draft.definition = self.agreed_definition(&draft).cloned();
+        }
+        let Draft { definition, values, report, is_cluster_wide, .. } = draft;
+        let entries = values.into_iter().map(|(broker, value)| {
+            let adopted = report.as_ref().filter(|(name, _)| *name == broker).map(|(_, number)| *number);
+            let report = adopted.or(old.entry(&broker).map(|entry| entry.report)).unwrap_or(0);
+            let inherits = value == definition;
+            Entry { broker, report, inherits, value: value.filter(|_| !inherits) }
+        });
+        let (entries, version) = (entries.collect(), self.version().saturating_add(1));
+        let mut row = Row { name: old.name.clone(), version, definition, entries, ..*old };
+        let at = now.0.max(old.written_at.max(old.deleted_at).saturating_add(1));
+        if is_cluster_wide {
+            row.written_at = at;
+        }
+        if row.is_tombstone() && (is_cluster_wide || kind == Kind::User) {
+            row.deleted_at = at;
+        }
+        Arc::new(row)
+    }
+
+    /// Returns the value on which all brokers agree, or else the current definition. A command that was sent to each
+    /// broker, as Apache's tools do, therefore applies to future brokers too.
+    fn agreed_definition<'a>(&self, draft: &'a Draft) -> Option<&'a Text> {
+        let current = draft.definition.as_ref();
+        if draft.old.kind.is_placed() {
+            let hosted = || draft.values.values().flatten();
+            return hosted().find(|value| Some(*value) == current).or_else(|| hosted().next());
+        }
+        // Operators set this to take one broker out of service.
+        if draft.old.kind == Kind::Setting && draft.old.name == "brokerPermission" {
+            return current;
+        }
+        let mut values = self.brokers().map(|name| draft.values.get(name).map_or(current, Option::as_ref));
+        values.next().filter(|first| values.all(|value| value == *first)).unwrap_or(current)
+    }
+
+    /// Returns a head that drops the oldest rows of deleted topics and groups, if there are too many.
+    pub fn pruned_head(&self) -> Option<Head> {
+        if self.droppable < 2 * KEPT_TOMBSTONES {
+            return None;
+        }
+        let newest_first = self.by_version.iter().rev().filter_map(|(_, kind, name)| self.get(*kind, name));
+        let horizon = newest_first.filter(|row| is_droppable(row)).nth(KEPT_TOMBSTONES)?.version;
+        Some(Head { horizon, ..self.head.clone() })
+    }
+}

@@ -1,0 +1,298 @@
+//! The rows of a cluster's catalog, and the bodies and the file that contain them. `crate::catalog` has the rules.
+
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::object::{Value, objects};
+use crate::wire::WireError;
+use crate::wire::json::{self, Reader};
+use crate::wire::types::TopicConfig;
+
+/// The values of a [`Kind::Broker`] row.
+pub const ACTIVE: &str = "active";
+pub const DRAINING: &str = "draining";
+pub const RETIRED: &str = "retired";
+
+/// What a row describes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    #[default]
+    Broker,
+    /// A user, with its password, policies and revoked subjects.
+    User,
+    Setting,
+    Group,
+    Topic,
+    /// The time at which each broker accepted the first lite topic of a parent.
+    Home,
+}
+
+impl Kind {
+    pub const ALL: [Self; 6] = [Self::Broker, Self::User, Self::Setting, Self::Group, Self::Topic, Self::Home];
+
+    pub const fn name(self) -> &'static str {
+        ["broker", "user", "setting", "group", "topic", "home"][self as usize]
+    }
+
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+
+    /// Returns whether only the brokers that a row lists have the item.
+    pub const fn is_placed(self) -> bool {
+        matches!(self, Self::Topic | Self::Home)
+    }
+}
+
+/// The value of an item: a JSON object for a user, group or topic, and plain text otherwise.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Text(pub Arc<str>);
+
+impl Text {
+    pub fn from_bytes(bytes: &[u8]) -> Self {
+        Self(String::from_utf8_lossy(bytes).into())
+    }
+
+    /// Encodes a topic without the attributes that record one broker's state.
+    pub fn from_topic(config: &TopicConfig) -> Self {
+        let mut config = config.clone();
+        config.attributes.retain(|(name, value)| !super::placement::is_state_attribute(name, value));
+        Self::from_bytes(&config.encode())
+    }
+
+    pub fn to_topic(&self) -> Option<TopicConfig> {
+        TopicConfig::read(&mut Reader::new(self.0.as_bytes())).ok()
+    }
+}
+
+impl From<&str> for Text {
+    fn from(text: &str) -> Self {
+        Self(text.into())
+    }
+}
+
+/// Omits the text, which can contain a password (SEC-13).
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Text({} bytes)", self.0.len())
+    }
+}
+
+objects! {
+    /// One item of the catalog.
+    Row {
+        kind: Kind = "kind",
+        name: String = "name",
+        /// The catalog's version at the row's last change.
+        version: i64 = "version",
+        /// The time of the last cluster-wide change, in Unix ms. It increases even if the clock does not.
+        written_at: i64 = "writtenAt",
+        /// The time of the last cluster-wide deletion, in Unix ms. It remains if the item is created again.
+        deleted_at: i64 = "deletedAt",
+        /// The cluster's value, which a new broker gets.
+        definition: Option<Text> = "definition",
+        entries: Vec<Entry> = "brokers",
+    }
+
+    /// The value of an item on one broker.
+    Entry {
+        broker: String = "broker",
+        /// The number of the broker's last adopted [`Report`] about the item.
+        report: i64 = "report",
+        /// Whether the value is the row's definition. Otherwise it is `value`, which is an override.
+        inherits: bool = "inherits",
+        value: Option<Text> = "value",
+    }
+
+    /// The identity and the owner of a catalog.
+    Head {
+        /// The cluster ID, or empty if there is no catalog.
+        id: String = "id",
+        /// Increases with each change of the owner.
+        epoch: i64 = "epoch",
+        owner: String = "owner",
+        /// The version up to which the rows of deleted topics and groups are dropped.
+        horizon: i64 = "horizon",
+    }
+
+    /// Summarizes a copy. Copies with equal stamps have equal rows.
+    Stamp {
+        head: Head = "head",
+        version: i64 = "version",
+        digest: i64 = "digest",
+    }
+
+    /// What a broker saves beside its copy.
+    Holder {
+        /// The broker name for which the tables were derived from the copy.
+        name: String = "name",
+        /// The range of the reports that were made from these tables. A restored store starts a new range.
+        first_report: i64 = "firstReport",
+        last_report: i64 = "lastReport",
+        /// Whether the tables can be older than the copy, as a slave's are.
+        is_stale: bool = "stale",
+        /// The users that were restricted without the owner, each with the lowest number of a report that says so.
+        lockouts: Vec<(String, i64)> = "lockouts",
+    }
+
+    /// The content of `catalog.json`, or the part of it that a Raft entry carries.
+    CatalogFile {
+        head: Head = "head",
+        holder: Holder = "holder",
+        rows: Vec<Arc<Row>> = "rows" [read = read_rows],
+    }
+
+    /// The items in which a broker's tables differ from its copy.
+    Report {
+        broker: String = "broker",
+        /// The time of the report, in Unix ms. It increases even if the clock does not.
+        number: i64 = "number",
+        items: Vec<ReportItem> = "items",
+    }
+
+    ReportItem {
+        kind: Kind = "kind",
+        name: String = "name",
+        /// The row's `written_at` in the broker's copy.
+        base: i64 = "base",
+        value: Option<Text> = "value",
+        /// The time at which the user was restricted for the whole cluster, in Unix ms.
+        locked_out_at: Option<i64> = "lockedOutAt",
+    }
+
+    /// The body of `SYNC_CATALOG`.
+    SyncRequest {
+        cluster: String = "cluster",
+        broker: String = "broker",
+        stamp: Stamp = "stamp",
+        rows: Vec<Arc<Row>> = "rows",
+        /// Asks for the rows after this version.
+        after: Option<i64> = "after",
+        /// Replaces the connection's earlier report.
+        report: Option<Report> = "report",
+        /// Asks for the reports of the other brokers.
+        is_owner: bool = "isOwner",
+    }
+
+    /// The response to `SYNC_CATALOG`.
+    SyncResponse {
+        stamp: Stamp = "stamp",
+        rows: Vec<Arc<Row>> = "rows",
+        /// The version after which more rows follow.
+        next: Option<i64> = "next",
+        report: Option<Report> = "report",
+        /// Whether the catalog lists the requesting broker.
+        is_member: bool = "isMember",
+        /// The cluster's registered broker names. `None` while the NameServer warms up, or if one of them does not
+        /// support a catalog.
+        registered: Option<Vec<String>> = "registered",
+    }
+
+    /// The response to `GET_CATALOG_STATUS`.
+    CatalogStatus {
+        stamp: Stamp = "stamp",
+        /// Whether the server takes its users from the catalog, which requires the inner credentials.
+        shares_users: bool = "sharesUsers",
+        /// The state of each broker name.
+        brokers: Vec<(String, String)> = "brokers",
+        /// The number of this broker's own changes that the owner has not adopted.
+        pending: u64 = "pending",
+        /// Why the broker cannot exchange the catalog with a NameServer.
+        error: Option<String> = "error",
+    }
+}
+
+impl Row {
+    pub fn new(kind: Kind, name: &str) -> Self {
+        Self { kind, name: name.into(), ..Self::default() }
+    }
+
+    pub fn entry(&self, broker: &str) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.broker == broker)
+    }
+
+    /// Returns the value that `broker` should have, or `None` if it should not have the item.
+    pub fn value(&self, broker: &str) -> Option<&Text> {
+        match self.entry(broker) {
+            Some(entry) if !entry.inherits => entry.value.as_ref(),
+            None if self.kind.is_placed() => None,
+            _ => self.definition.as_ref(),
+        }
+    }
+
+    /// Returns the listed brokers that have the item, with their values.
+    pub fn hosts(&self) -> impl Iterator<Item = (&str, &Text)> {
+        self.entries.iter().filter_map(|entry| Some((&*entry.broker, self.value(&entry.broker)?)))
+    }
+
+    /// Returns the entries whose value differs from the definition. A broker without a topic is not an override.
+    pub fn overrides(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| !entry.inherits && (entry.value.is_some() || !self.kind.is_placed()))
+    }
+
+    /// Returns whether no broker has the item.
+    pub fn is_tombstone(&self) -> bool {
+        self.definition.is_none() && self.hosts().next().is_none()
+    }
+}
+
+impl Holder {
+    /// Allocates a report number that is at least `min`.
+    pub fn next_report(&mut self, min: i64) -> i64 {
+        self.last_report = min.max(self.last_report.saturating_add(1));
+        if self.first_report == 0 {
+            self.first_report = self.last_report;
+        }
+        self.last_report
+    }
+}
+
+impl CatalogFile {
+    /// Returns the file as an archive contains it: without secrets (SEC-13), and without the range of reports, because
+    /// the broker may make more before the archive is restored.
+    #[must_use]
+    pub fn for_archive(mut self) -> Self {
+        self.rows.retain(|row| row.kind != Kind::User || row.is_tombstone());
+        self.holder = Holder { name: self.holder.name, is_stale: self.holder.is_stale, ..Holder::default() };
+        self
+    }
+}
+
+/// Reads a list without the length limit of a request body.
+fn read_rows(r: &mut Reader<'_>) -> Result<Vec<Arc<Row>>, WireError> {
+    let mut rows = Vec::new();
+    r.list(|r| Row::read(r).map(|row| rows.push(Arc::new(row))))?;
+    Ok(rows)
+}
+
+impl Value for Arc<Row> {
+    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        Row::read(r).map(Self::new)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        Row::write(self, out);
+    }
+}
+
+impl Value for Kind {
+    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        Self::parse(&r.text()?).ok_or(WireError::Malformed { item: "kind of a catalog row", at: 0 })
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        json::string(out, self.name());
+    }
+}
+
+impl Value for Text {
+    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        r.text().map(|text| Self(text.into()))
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        json::string(out, &self.0);
+    }
+}

@@ -1,0 +1,269 @@
+//! Tests that the catalog gives all servers the same users, topics, groups and settings (CAT-1 to CAT-4).
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use skylark_tests::{Cluster, Options, Server, TempDir, binary, reserve_address, wait_for};
+
+use crate::cli_status::{Outcome, run, wait_for_status};
+use crate::front_door::USERS;
+
+const TIMEOUT: Duration = Duration::from_mins(1);
+/// These credentials do not depend on any user.
+const INNER: &str = "--access-key inner --secret-key inner-secret";
+
+/// Runs commands against one NameServer.
+struct Operator(String, &'static str);
+
+impl Operator {
+    fn try_run(&self, line: &str) -> Outcome {
+        run(&self.0, &format!("{line} {}", self.1))
+    }
+
+    fn run(&self, line: &str) -> Outcome {
+        let outcome = self.try_run(line);
+        assert_eq!(outcome.code, 0, "{line}: {outcome:?}");
+        outcome
+    }
+
+    /// Waits until exactly `count` servers run, and all have the catalog and nothing to report.
+    fn settled(&self, count: usize) -> Value {
+        wait_for("all servers to have the catalog", TIMEOUT, || {
+            let shown = Some(self.try_run("catalog show --json")).filter(|outcome| outcome.code == 0)?.json();
+            let servers = shown["servers"].as_array()?;
+            let is_current =
+                |it: &Value| it["problem"].is_null() && it["pending"] == 0 && it["version"] == shown["version"];
+            (servers.len() == count && servers.iter().all(is_current)).then(|| shown.clone())
+        })
+    }
+
+    fn read(&self, command: &str, broker: &Server) -> String {
+        self.run(&format!("{command} -b {}", broker.broker)).stdout
+    }
+}
+
+/// Returns whether the server at `address` accepts a password. It checks permissions only after the signature.
+fn signs_in(address: &str, user: &str, password: &str) -> bool {
+    let outcome =
+        run(address, &format!("admin getUser -u {user} -b {address} --access-key {user} --secret-key {password}"));
+    assert!(!outcome.stderr.contains("no response"), "{outcome:?}");
+    outcome.code == 0 || outcome.stderr.contains("has no permission")
+}
+
+/// Starts two masters with users, and a catalog that `broker-0` owns.
+fn two_brokers() -> (Cluster, Operator) {
+    let cluster = Cluster::builder().masters(2).shared_settings(USERS).start();
+    let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
+    wait_for_status(&operator.0, &format!("--expect broker-0,broker-1 {INNER}"), 0, &[]);
+    operator.run("catalog create broker-0");
+    operator.run("user create app --password first");
+    (cluster, operator)
+}
+
+#[test]
+fn old_cluster_adopts_a_catalog_without_widening_rights() {
+    let dir = TempDir::new();
+    crate::stores::unpack("two-brokers-a8bb29c.tgz", &dir);
+    let settings = |name: &str| fs::read_to_string(dir.join(&format!("{name}.conf"))).expect("read the settings");
+    let namesrv = Server::start_role(&dir, "namesrv", "ns", &settings("ns"));
+    let operator = Operator(namesrv.namesrv.clone(), "--access-key admin --secret-key SECRET1");
+    let start =
+        |name, settings| Server::start_role(&dir, "broker", name, &format!("{settings}\nnamesrvAddr={}", operator.0));
+    let (a, b) = (start("a", settings("a")), start("b", settings("b")));
+    let has_both =
+        || operator.try_run("catalog create broker-a --dry-run").stdout.contains("message.dedup").then_some(());
+    wait_for("both brokers", TIMEOUT, has_both);
+    assert!(!dir.join("a/config/catalog.json").exists());
+    let before = operator.run("topic describe orders --json").json();
+
+    let created = operator.run("catalog create broker-a").stdout;
+    assert!(created.contains("user early is missing on broker-a"), "{created}");
+    let overrides = operator.settled(3)["overrides"].to_string();
+    assert!(overrides.contains("early") && overrides.contains("orders") && !overrides.contains("alice"), "{overrides}");
+    assert_eq!(operator.run("topic describe orders --json").json(), before);
+    assert_eq!(operator.run("consume orders -g billing --count 800").stdout.lines().count(), 800);
+
+    let c = start("c", settings("ns") + "\nbrokerName=broker-c");
+    operator.settled(4);
+    let accepted =
+        |user, password| [&namesrv.namesrv, &a.broker, &b.broker, &c.broker].map(|at| signs_in(at, user, password));
+    assert_eq!(accepted("alice", "SECRET3"), [true; 4]);
+    assert_eq!(accepted("early", "SECRET2"), [true, false, true, false]);
+    assert!(operator.read("group describe billing", &c).contains("retention.hold"));
+    operator.run("catalog unify user early --from broker-b");
+    assert_eq!(accepted("early", "SECRET2"), [true; 4]);
+}
+
+#[test]
+fn broker_that_was_down_and_a_new_slave_catch_up() {
+    let (mut cluster, operator) = two_brokers();
+    for line in ["topic create orders --queues 2", "topic create old", "group create billing", "group create gone"] {
+        operator.run(line);
+    }
+    operator.run("produce old 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16");
+    operator.settled(3);
+    cluster.stop(1);
+    for line in [
+        "user update app --password second --type super",
+        "user delete admin --yes",
+        "topic update orders --retention 12h",
+        "topic delete old --yes",
+        "group update billing --attribute retention.hold=orders",
+        "group delete gone --yes",
+        "admin updateBrokerConfig -k fileReservedTime -v 720",
+    ] {
+        assert!(operator.run(line).stderr.contains("broker-1 is unavailable"), "{line}");
+    }
+
+    let port = reserve_address("127.0.0.1").replace("127.0.0.1:", "");
+    let master = cluster.start_broker("n1", &format!("brokerName=broker-1\nhaSlaves=127.0.0.1\nhaListenPort={port}"));
+    let slave = cluster.start_broker("slave", "brokerName=broker-1\nbrokerRole=SLAVE\nbrokerId=1");
+    cluster.kill(0);
+    cluster.start(0);
+    assert_eq!(operator.settled(4)["overrides"], json!([]));
+    for broker in [cluster.node(0), &master, &slave] {
+        assert!(signs_in(&broker.broker, "app", "second") && !signs_in(&broker.broker, "admin", "admin-secret"));
+        assert!(operator.read("admin getBrokerConfig", broker).contains("720"));
+    }
+    assert!(operator.read("topic describe orders", &master).contains("reserve.time=12"));
+    assert!(operator.read("group describe billing", &master).contains("retention.hold=orders"));
+    assert_eq!(["topic describe old", "group describe gone"].map(|line| operator.try_run(line).code), [1, 1]);
+}
+
+#[test]
+fn empty_namesrv_learns_the_users_and_the_broker_that_is_down() {
+    let (mut cluster, operator) = two_brokers();
+    operator.run("topic create pinned --broker broker-0");
+    operator.settled(3);
+    cluster.kill(0);
+    fs::remove_dir_all(cluster.dir.join("namesrv/config")).expect("empty the NameServer's directory");
+    cluster.kill_and_restart_namesrv();
+    operator.settled(2);
+    assert!(signs_in(&operator.0, "app", "first"));
+    assert_eq!(operator.try_run("produce pinned x").code, 1, "the topic must not be created on broker-1");
+    let status = operator.try_run("status");
+    assert!(status.code == 3 && status.stdout.contains("broker-0, which owns the catalog"), "{status:?}");
+}
+
+#[test]
+fn without_the_owner_only_lockouts_and_automatic_creation_work() {
+    let (mut cluster, operator) = two_brokers();
+    cluster.kill(0);
+    operator.settled(2);
+    for line in ["user update app --password second", "group create billing"] {
+        let refused = operator.try_run(line);
+        assert!(refused.code == 1 && refused.stderr.contains("skylark catalog move"), "{refused:?}");
+    }
+    operator.run("produce fresh x");
+    operator.run("user delete app --yes");
+    cluster.kill(1);
+    cluster.start(1);
+    assert!(!signs_in(&cluster.node(1).broker, "app", "first"));
+    cluster.start(0);
+    assert_eq!(operator.settled(3)["overrides"], json!([]));
+    assert!(!signs_in(&cluster.node(0).broker, "app", "first"));
+}
+
+#[test]
+fn restored_owner_undoes_nothing_and_yields_to_its_successor() {
+    let (mut cluster, operator) = two_brokers();
+    operator.run("user create leaver --password leaver-secret");
+    cluster.stop(0);
+    let (store, archive) = (cluster.store(0), cluster.dir.join("backup.skylark"));
+    let transfer = |action| {
+        let output = Command::new(binary()).args(["store", action]).arg(&archive).arg("--dir").arg(&store).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    };
+    transfer("export");
+    let content = String::from_utf8_lossy(&fs::read(&archive).expect("read the archive")).into_owned();
+    assert!(content.contains("catalog.json") && !content.contains("leaver-secret"));
+    let users = fs::read(store.join("config/users.json")).expect("read the users");
+
+    operator.run("catalog move broker-1");
+    operator.run("user delete leaver --yes");
+    operator.run("user update app --password second");
+    fs::remove_dir_all(&store).expect("remove the store");
+    transfer("import");
+    fs::write(store.join("config/users.json"), users).expect("restore the users");
+    cluster.start(0);
+    let shown = operator.settled(3);
+    assert_eq!((&shown["owner"], &shown["overrides"]), (&json!("broker-1"), &json!([])));
+    for address in [&operator.0, &cluster.node(0).broker, &cluster.node(1).broker] {
+        assert!(signs_in(address, "app", "second") && !signs_in(address, "leaver", "leaver-secret"));
+    }
+}
+
+#[test]
+fn change_on_one_broker_stays_there_as_an_override() {
+    let (mut cluster, operator) = two_brokers();
+    operator.read("admin updateUser -u app -p local", cluster.node(1));
+    assert_eq!(operator.settled(3)["overrides"], json!([{ "kind": "user", "name": "app", "brokers": ["broker-1"] }]));
+    assert!(operator.try_run("status").stdout.contains("user app has its own settings on broker-1"));
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.store(1)).expect("remove the store");
+    cluster.start(1);
+    operator.settled(3);
+    assert_eq!([0, 1].map(|id| signs_in(&cluster.node(id).broker, "app", "local")), [false, true]);
+    operator.read("admin updateUser -u app -p local", cluster.node(0));
+    assert_eq!(operator.settled(3)["overrides"], json!([]));
+    assert!(signs_in(&operator.0, "app", "local"));
+}
+
+#[test]
+fn cluster_wide_changes_need_the_usual_permissions() {
+    let (_cluster, operator) = two_brokers();
+    operator.run("user grant app --resource * --actions get,list");
+    let app = Operator(operator.0.clone(), "--access-key app --secret-key first");
+    for line in ["user update app --type super", "admin updateBrokerConfig -k maxTopics -v 99", "catalog move broker-1"]
+    {
+        assert!(app.try_run(line).stderr.contains("NO_PERMISSION"), "{line}");
+    }
+}
+
+#[test]
+fn store_of_another_cluster_joins_only_on_request() {
+    let (cluster, operator) = two_brokers();
+    let file = cluster.dir.join("up.conf");
+    fs::write(&file, USERS).expect("write the settings");
+    let up =
+        |name| Server::start(&cluster.dir, &Options::default().with(&["-c", &file.to_string_lossy(), "--name", name]));
+    for name in ["first-name", "store"] {
+        let server = up(name);
+        let other = Operator(server.namesrv.clone(), INNER);
+        wait_for("the store to own its catalog", TIMEOUT, || (other.settled(2)["owner"] == name).then_some(()));
+        other.run("user create stranger --password secret");
+        assert!(server.stop().success());
+    }
+
+    let stranger = cluster.start_broker("store", "");
+    wait_for("the conflict", TIMEOUT, || {
+        operator.try_run("status").stdout.contains("catalog join store").then_some(())
+    });
+    assert!(!signs_in(&stranger.broker, "app", "first") && !signs_in(&operator.0, "stranger", "secret"));
+    operator.run("catalog join store --yes");
+    operator.settled(4);
+    assert!(signs_in(&stranger.broker, "app", "first") && !signs_in(&cluster.node(0).broker, "stranger", "secret"));
+}
+
+#[test]
+fn raft_group_keeps_the_catalog_through_a_failover_and_a_lost_disk() {
+    let mut group = Cluster::builder().raft(3).shared_settings(USERS).settings("createCatalog=true\n").start();
+    let operator = Operator(group.namesrv.namesrv.clone(), INNER);
+    operator.settled(4);
+    operator.run("user create app --password first --type super");
+    operator.run("user delete admin --yes");
+    let leader = wait_for("a leader", TIMEOUT, || {
+        (0..3).find(|id| operator.read("admin brokerStatus", group.node(*id)).contains("LEADER"))
+    });
+    group.kill(leader);
+    fs::remove_dir_all(group.store(leader)).expect("remove the store");
+    wait_for("the new leader", TIMEOUT, || {
+        (operator.try_run("user update app --password second").code == 0).then_some(())
+    });
+    group.start(leader);
+    assert_eq!(operator.settled(4)["overrides"], json!([]));
+    let address = &group.node(leader).broker;
+    assert!(signs_in(address, "app", "second") && !signs_in(address, "admin", "admin-secret"));
+}
