@@ -34,7 +34,7 @@ fn status_compares_the_users_of_masters_slaves_and_namesrvs() {
     admin("user create app --password app-secret");
     admin("user grant app --resource * --actions get,list");
     wait_for_status(namesrv, ADMIN, 0, &[]);
-    admin(&format!("admin deleteAcl -s User:app -b {namesrv}"));
+    admin(&format!("admin deleteAcl -s User:app --yes -b {namesrv}"));
     let status = wait_for_status(namesrv, "--access-key app --secret-key app-secret", 0, &[]);
     assert_eq!(status["notes"][0]["kind"], "not-compared", "{status}");
 
