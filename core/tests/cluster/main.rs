@@ -12,6 +12,7 @@ mod raft;
 mod raft_deferred;
 mod raft_delivery;
 mod raft_faults;
+mod raft_restart;
 mod raft_tables;
 mod replication;
 mod traces;

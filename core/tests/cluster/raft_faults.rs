@@ -123,7 +123,7 @@ fn leader_without_a_name_server_transfers_leadership_only_to_a_node_that_has_one
 }
 
 /// Requests the lock on queue 0 of topic `T` for `client`, or releases it. Returns whether a lock was granted.
-fn lock(world: &mut World, broker: usize, client: &str, acquire: bool) -> bool {
+pub fn lock(world: &mut World, broker: usize, client: &str, acquire: bool) -> bool {
     let queues = vec![MessageQueue { topic: "T".into(), broker: "g".into(), queue_id: 0 }];
     let body = LockRequest { group: "G".into(), client_id: client.into(), queues }.encode();
     let queues = Body(&body);

@@ -12,14 +12,15 @@ use super::{START, encode_reply, time_at};
 use crate::auth::Principal;
 use crate::broker::{Broker, BrokerConfig, SavedTables};
 use crate::client::{Client, ClientConfig, Event};
-use crate::ids::{Call, ConnAddrs, ConnId, LinkId};
+use crate::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos};
 use crate::machine::{Admission, Machine};
 use crate::namesrv::{NameServer, NamesrvConfig};
 use crate::output::{Output, Resync, ServerEvent};
 use crate::session::{Incoming, Session};
-use crate::store::StoreRequest;
+use crate::store::light::LightWrite;
 use crate::store::memory::{ChunkSlice, MemoryStore};
-use crate::store::recovery::RecoveredStore;
+use crate::store::recovery::{RecoveredStore, Recovery, RecoveryStep, StoreInventory};
+use crate::store::{CacheMiss, ReadResult, Store as _, StoreRequest, Table};
 use crate::time::{Instant, Now};
 use crate::wire::reply::Reply;
 use crate::wire::request::Request;
@@ -133,6 +134,44 @@ impl World {
         let store = MemoryStore::new(1 << 30);
         let broker = Broker::new(config, store, recovered, SavedTables::default(), id as u64, self.now);
         self.add(Node::Broker(Box::new(broker)))
+    }
+
+    /// Ends a broker's process, and starts it again from its tables and its log, which must fit in one
+    /// segment. Recovery has no checkpoint, so it reads the whole log.
+    pub fn restart_broker(&mut self, id: usize) {
+        let config = self.as_broker(id).config().clone();
+        let mut store = core::mem::replace(self.as_broker(id).store_mut(), MemoryStore::new(0));
+        self.kill(id);
+        let (mut bytes, end) = (Vec::new(), store.size().0);
+        while (bytes.len() as u64) < end {
+            let at = LogPos(bytes.len() as u64);
+            let ReadResult::Ready(slice) = store.read(at, store.verified_len(at, usize::MAX)) else { break };
+            bytes.extend_from_slice(&slice);
+        }
+        let (segment, log) = (config.segment_size.unwrap_or(1 << 30), LogPos(0)..LogPos(end));
+        let inventory =
+            StoreInventory { segment, log, checkpoint: None, queues: Vec::new(), light: 0..0, clean: false };
+        let mut recovery = Recovery::new(inventory).expect("a supported format").with_raft(config.raft.enabled);
+        let recovered = loop {
+            match recovery.step() {
+                RecoveryStep::Load(CacheMiss::Log { at, len }) => {
+                    bytes.resize(bytes.len().max(at.0 as usize + len), 0);
+                    recovery.handle_loaded(Ok(&bytes[at.0 as usize..][..len]));
+                }
+                RecoveryStep::Load(other) => panic!("unexpected read: {other:?}"),
+                RecoveryStep::Save(runs, _) => {
+                    store.execute(StoreRequest::WriteUnits { runs, light: LightWrite::default(), flush: false });
+                    recovery.handle_saved();
+                }
+                RecoveryStep::Finished => break recovery.finish(),
+            }
+        };
+        let mut tables = SavedTables::default();
+        for (table, bytes) in Table::VARIANTS.into_iter().filter_map(|table| Some((table, store.table(table)?))) {
+            tables.read(table, bytes).expect("a saved table decodes");
+        }
+        let broker = Broker::new(config, store, recovered, tables, self.now.mono.0, self.now);
+        self.nodes[id] = Some(Node::Broker(Box::new(broker)));
     }
 
     pub fn client(&mut self, namesrvs: &[usize]) -> usize {

@@ -33,13 +33,13 @@ pub const GRACE_PERIOD_MS: u64 = 35_000;
 const MAX_PREVIOUS_HOLDERS: usize = 8;
 
 #[derive(Debug)]
-struct Lock {
-    client: String,
+pub struct Lock {
+    pub client: String,
     /// Previous holders, oldest first.
     previous: Vec<String>,
     /// The time at which the lock expires. After an unlock, the time at which this entry is removed from the table.
-    expires_at: Instant,
-    held: bool,
+    pub expires_at: Instant,
+    pub held: bool,
     /// The first version of the lock file that names the holder, or `None` if no save is scheduled yet.
     version: Option<Version>,
 }
@@ -96,13 +96,24 @@ impl QueueLocks {
 
     /// Records a grant or release that the Raft leader made, regardless of who holds the lock locally.
     #[cfg(feature = "raft")]
-    pub fn assign(&mut self, now: Instant, group: &str, queue: (TopicKey, u32), client: &str, held: bool) {
+    pub fn assign(
+        &mut self,
+        now: Instant,
+        group: &str,
+        queue: (TopicKey, u32),
+        client: &str,
+        held: bool,
+        remaining_ms: Option<u64>,
+    ) {
         if let Some(lock) = self.table.get_mut(group).and_then(|locks| locks.get_mut(&queue)) {
             lock.held = false;
         }
         self.lock(now, group, queue, client);
         if !held {
             self.unlock(now, group, queue, client);
+        }
+        if let Some((lock, ms)) = self.table.get_mut(group).and_then(|locks| locks.get_mut(&queue)).zip(remaining_ms) {
+            lock.expires_at = now.plus_ms(ms.min(LOCK_TTL_MS));
         }
     }
 
@@ -128,9 +139,12 @@ impl QueueLocks {
 
     /// Returns the consumer group, queue and holder of each held lock.
     pub fn held(&self) -> impl Iterator<Item = (&str, (TopicKey, u32), &str)> {
-        self.table.iter().flat_map(|(group, locks)| {
-            locks.iter().filter(|(_, lock)| lock.held).map(move |(queue, lock)| (&**group, *queue, &*lock.client))
-        })
+        self.entries().filter(|(.., lock)| lock.held).map(|(group, queue, lock)| (group, queue, &*lock.client))
+    }
+
+    /// Returns each held or recently released lock, with its consumer group and queue.
+    pub fn entries(&self) -> impl Iterator<Item = (&str, (TopicKey, u32), &Lock)> {
+        self.table.iter().flat_map(|(group, locks)| locks.iter().map(move |(queue, lock)| (&**group, *queue, lock)))
     }
 
     /// Returns whether the table has an entry for the queue, for a lock that is held or was recently released.

@@ -26,7 +26,7 @@ impl<S: Store> Broker<S> {
                     let changed = self.apply_setting(key, &value, version);
                     self.announce_settings(changed.into_iter().collect());
                 }
-                Change::Lock { queue, client, held } => self.apply_lock(&queue, &client, held),
+                Change::Lock { .. } | Change::LocksStart | Change::LocksEnd { .. } => self.apply_lock_change(change),
                 Change::DelayLevel(index, next) => self.deferred.progress.advance_level(index, next),
                 Change::TimerMark(mark) => {
                     self.deferred.progress.add_mark(mark);

@@ -37,6 +37,8 @@ const USER: u8 = 13;
 const EDGE_MARKER: &str = "\0edge";
 /// Marks a [`Change::Catalog`] in the same way.
 const CATALOG_MARKER: &str = "\0catalog";
+/// Like [`EDGE_MARKER`], for [`Change::LocksStart`] and [`Change::LocksEnd`].
+const LOCKS_MARKER: &str = "\0locks";
 
 /// Returns the highest kind that a node of protocol `version` can read. A new kind needs a new version: one release
 /// learns to read it, and a later one raises [`MIN_VERSION`] and writes it.
@@ -83,6 +85,14 @@ pub enum Change {
         queue: GroupQueue,
         client: String,
         held: bool,
+        /// The remaining lifetime of the lock, if the change repeats an earlier one.
+        remaining_ms: Option<u64>,
+    },
+    /// The changes from here to the next `LocksEnd` contain the leader's whole lock table.
+    LocksStart,
+    LocksEnd {
+        /// The time for which consumers may still rely on locks that the leader does not know.
+        incomplete_ms: u64,
     },
     /// The next offset to deliver in one queue of the schedule topic.
     DelayLevel(u8, QueueOffset),
@@ -139,7 +149,12 @@ impl Change {
                 (USER, w.bytes(name).bytes(sealed))
             }
             Self::Setting { key, value, version } => (14, w.bytes(key).bytes(value).int(*version as i64)),
-            Self::Lock { queue, client, held } => (15, w.queue(queue).bytes(client).int((*held).into())),
+            Self::Lock { queue, client, held, remaining_ms } => {
+                w.queue(queue).bytes(client).int((*held).into());
+                (15, remaining_ms.iter().fold(w, |w, ms| w.int(*ms as i64)))
+            }
+            Self::LocksStart => (7, w.bytes(LOCKS_MARKER).int(-1)),
+            Self::LocksEnd { incomplete_ms } => (7, w.bytes(LOCKS_MARKER).int(*incomplete_ms as i64)),
             Self::DelayLevel(index, next) => (16, w.int((*index).into()).int(*next as i64)),
             Self::TimerMark(mark) => (17, w.int(mark.slot).int(mark.offset as i64)),
             Self::LightOffset((group, queue), offset) => {
@@ -189,6 +204,10 @@ impl Change {
                     let text = if r.flag()? { keys::open(keys, r.bytes()?) } else { Some(r.bytes()?.into()) };
                     Self::Catalog(text.and_then(|text| CatalogFile::decode(&text).ok()).unwrap_or_default().into())
                 }
+                marker if marker == LOCKS_MARKER && !r.0.is_empty() => r
+                    .int::<i64>()?
+                    .try_into()
+                    .map_or(Self::LocksStart, |incomplete_ms| Self::LocksEnd { incomplete_ms }),
                 group => Self::GroupRemoved(group),
             },
             8 => Self::GroupOffsetsRemoved(r.text()?),
@@ -208,7 +227,7 @@ impl Change {
                 (name, sealed) => Self::User(name, Users::decode(&keys::open(keys, sealed)?).ok()?),
             },
             14 => Self::Setting { key: r.text()?, value: r.text()?, version: r.int()? },
-            15 => Self::Lock { queue: r.queue()?, client: r.text()?, held: r.flag()? },
+            15 => Self::Lock { queue: r.queue()?, client: r.text()?, held: r.flag()?, remaining_ms: r.int() },
             16 => Self::DelayLevel(r.int()?, r.int()?),
             17 => Self::TimerMark(TimerMark { slot: r.int()?, offset: r.int()? }),
             18 => Self::LightOffset((r.text()?, r.text()?), r.int::<i64>()?.try_into().ok()),
@@ -339,7 +358,10 @@ mod tests {
             bob(),
             Change::User("eve".into(), Users::default()),
             Change::Setting { key: "maxTopics".into(), value: "9".into(), version: 1 << 32 },
-            Change::Lock { queue, client: "c".into(), held: true },
+            Change::Lock { queue: queue.clone(), client: "c".into(), held: true, remaining_ms: None },
+            Change::LocksStart,
+            Change::Lock { queue, client: "c".into(), held: true, remaining_ms: Some(7) },
+            Change::LocksEnd { incomplete_ms: 0 },
             Change::DelayLevel(17, 5),
             Change::TimerMark(TimerMark { slot: 3000, offset: 2 }),
             Change::SnapshotEnd,

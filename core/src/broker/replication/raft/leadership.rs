@@ -126,12 +126,18 @@ impl<S: Store> Broker<S> {
             node.unfit_since = None;
         } else if now.ms_since(*node.unfit_since.get_or_insert(now)) >= UNFIT_TIMEOUT_MS {
             node.unfit_since = None;
-            node.transfer_leadership(|peer| peer.can_serve);
+            if node.peers.0.values().any(|peer| peer.can_serve) {
+                self.propose_all_locks();
+            }
+            if let Some(node) = &mut self.replication.raft {
+                node.transfer_leadership(|peer| peer.can_serve);
+            }
         }
     }
 
     /// Starts a leadership transfer before shutdown. Returns `false` if there is no transfer to wait for.
     pub(crate) fn transfer_leadership(&mut self, now: Now) -> bool {
+        self.propose_all_locks();
         self.propose_now();
         let Some(node) = self.replication.raft.as_mut().filter(|node| node.is_serving()) else { return false };
         if node.transfer_deadline.is_none()
@@ -153,6 +159,22 @@ impl<S: Store> Broker<S> {
         if node.transfer_deadline.take_if(|deadline| node.serving.is_none() || *deadline <= self.now.mono).is_some() {
             self.stop(self.now);
         }
+    }
+
+    /// Returns whether this broker is a Raft follower that keeps running, so that its driver may pass sends to the leader.
+    #[inline]
+    pub fn can_forward_sends(&self) -> bool {
+        self.is_raft_follower() && !self.stopping
+    }
+
+    /// Returns the client address of the Raft leader, if that is another node. Returns `None` while the
+    /// leader is known to wait for the first commit of its term, because it refuses sends until then.
+    pub fn raft_leader_address(&self) -> Option<&str> {
+        let node = self.replication.raft.as_ref()?;
+        let (leader, entries) = (node.peers.0.get(&node.leader()?)?, node.entries()?);
+        let is_starting = entries.last_term_index().0 == node.meta.term
+            && entries.get(entries.commit_index).is_some_and(|entry| entry.term < node.meta.term);
+        (!is_starting).then_some(&*leader.client_address)
     }
 
     /// Returns whether this broker belongs to a Raft group.

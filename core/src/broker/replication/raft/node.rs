@@ -162,6 +162,8 @@ pub struct RaftNode {
     pub unused_key: LogKey,
     /// The time from which this node's lock table is complete. See `raft::locks`.
     pub locks_known_at: Instant,
+    /// Whether this node has applied the start of a leader's lock table, and every entry since.
+    pub is_receiving_locks: bool,
     /// Set while the broker serves as the master.
     pub serving: Option<Box<LeaderState>>,
     pub tick_at: Instant,
@@ -253,6 +255,7 @@ impl RaftNode {
             forwarded: Vec::new(),
             unused_key,
             locks_known_at: now,
+            is_receiving_locks: false,
             serving: None,
             tick_at: now,
             ping_at: now,

@@ -36,7 +36,9 @@ pub enum Row {
     Offset(GroupQueue),
     /// The offset of a (group, light queue) pair.
     LightOffset((String, String)),
+    LocksStart,
     Lock(GroupQueue),
+    LocksEnd,
     Group(String),
     Forbidden((String, String)),
     Mode((String, String)),
