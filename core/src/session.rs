@@ -215,6 +215,11 @@ impl Session {
         })
     }
 
+    /// Returns the undecoded frame at `index`.
+    pub fn frame<'a>(&'a self, index: usize, buf: &'a [u8]) -> Option<Frame<'a>> {
+        self.frames.get(index, buf)
+    }
+
     /// Returns the principal that signed the frame at `index`, or `None` if the frame is anonymous or failed
     /// authentication.
     pub fn signer(&self, index: usize) -> Option<&Principal> {

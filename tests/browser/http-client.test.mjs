@@ -159,6 +159,32 @@ test("a front door merges the large messages of two brokers, and outlasts one of
   assert.deepEqual((await readers[2].received(2)).slice(1), ["after"]);
 });
 
+test("a subscription follows its topic to a second broker, and through the restart of each", async (t) => {
+  const client = open(t, door);
+  await cluster.cli("topic create open-both --queues 1 -b broker-a");
+  const reader = follow(client, "open-both");
+  await reader.started();
+  await cluster.cli("topic create open-both --queues 1 -b broker-b");
+  const sent = [];
+  const send = async () => {
+    const body = String(sent.length);
+    sent.push(body);
+    return (await client.send("open-both", body)).broker;
+  };
+  const sendToBoth = async () => {
+    for (const name of ["broker-a", "broker-b"]) await waitFor(name, async () => (await send()) === name);
+    assert.deepEqual((await reader.received(sent.length)).toSorted(), sent.toSorted());
+  };
+  await sendToBoth();
+  await cluster.kill(1);
+  await waitFor("the warning", () => client.errors.some(({ message }) => message.includes("[broker-b] are delayed")));
+  await cluster.start(1);
+  await sendToBoth();
+  await cluster.kill(0);
+  await cluster.start(0);
+  await sendToBoth();
+});
+
 test("a NameServer redirects to the broker of the first topic that has one", async (t) => {
   const home = folder();
   const listen = ["--listen", "127.0.0.1:0"];

@@ -51,7 +51,7 @@ fn run(address: &str, user: &str, line: &str) -> Output {
 }
 
 #[track_caller]
-fn admin(address: &str, line: &str) -> String {
+pub fn admin(address: &str, line: &str) -> String {
     let output = run(address, "admin", line);
     assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into()

@@ -1,6 +1,7 @@
 //! Tests sending with `POST /topics` and streaming with `GET /topics` (WEB-1).
 
 mod access;
+mod brokers;
 pub mod client;
 mod cluster;
 

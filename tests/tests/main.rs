@@ -62,6 +62,7 @@ mod registration;
 mod relay;
 mod replicated_state;
 mod replication;
+mod rolling_restart;
 mod rust_client;
 mod scale;
 mod scenarios;

@@ -11,11 +11,10 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// Sends to the current leader, and returns the leader's index and the message's offset.
 fn send(group: &Cluster, body: &[u8]) -> (usize, i64) {
     wait_for("a leader", TIMEOUT, || {
-        group.nodes.iter().enumerate().find_map(|(at, node)| {
-            let mut conn = Connection::connect(&node.as_ref()?.broker).ok()?;
-            let (_, offset) = conn.send("orders", 0, "", body).ok()?.ok()?;
-            Some((at, offset))
-        })
+        let leader = group.leader();
+        let mut conn = Connection::connect(&group.node(leader).broker).ok()?;
+        let (_, offset) = conn.send("orders", 0, "", body).ok()?.ok()?;
+        Some((leader, offset))
     })
 }
 

@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 
 use super::codes::{Language, VERSION, request as rc};
-use super::frame::MAX_HEADER;
+use super::frame::{Frame, MAX_HEADER};
 use super::id::{crc, write_offset_id};
 #[cfg(feature = "raft")]
 use super::raft_frame::{ADD_MEMBER, REMOVE_MEMBER};
@@ -197,6 +197,20 @@ pub fn extension(code: i32, fields: &[(&str, &str)]) -> Vec<u8> {
     }
     w.finish(&[], 0);
     frame
+}
+
+/// Encodes a parsed request again, with Skylark's language and version. Its fields and body are unchanged, so its signature
+/// stays valid. Returns `None` if a field has a name or value that no client writes.
+pub fn forwarded(request: &Frame<'_>) -> Option<Vec<u8>> {
+    let mut frame = Vec::with_capacity(request.body().len() + 512);
+    let mut w = Writer::new(&mut frame, request.is_binary(), request.code(), request.flag(), request.opaque(), None);
+    for (name, value) in request.fields() {
+        // The writer does not escape names.
+        let is_plain = name.iter().all(|byte| byte.is_ascii_graphic() && !b"\"\\".contains(byte));
+        w.str(str::from_utf8(name).ok().filter(|_| is_plain)?, str::from_utf8(value).ok()?);
+    }
+    w.finish(request.body(), 0);
+    Some(frame)
 }
 
 /// Returns the log slices to send, in order, after the bytes that [`reply`] wrote.

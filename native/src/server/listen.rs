@@ -22,6 +22,7 @@ use crate::server::conn::{Connection, IDLE_TIMEOUT};
 use crate::server::descriptors::{check_unreserved, warn_of_rejection};
 use crate::server::engine::Engine;
 use crate::server::forward::handshake::accept_introduction;
+use crate::server::forward::leader::{Leader, SendForwarder};
 use crate::server::forward::namesrv::NamesrvRelay;
 use crate::server::grpc::{self, Grpc};
 use crate::server::http::site::{Monitored, Site};
@@ -53,6 +54,7 @@ pub struct Listener {
     address: SocketAddr,
     tls: Option<Arc<Acceptor>>,
     relay: Option<Arc<NamesrvRelay>>,
+    leader: Option<Arc<Leader>>,
     topics: Topics,
     grpc: Grpc,
     trusted_proxies: Arc<[Cidr]>,
@@ -116,6 +118,7 @@ impl Listener {
             address,
             tls: None,
             relay: None,
+            leader: None,
             topics: Topics::None,
             grpc: Grpc::None,
             trusted_proxies: Arc::default(),
@@ -215,6 +218,11 @@ impl Listener {
         Self { relay: Some(Arc::new(relay)), ..self }
     }
 
+    /// Passes sends to `leader` while this broker is a Raft follower.
+    pub(crate) fn with_leader(self, leader: Option<Arc<Leader>>) -> Self {
+        Self { leader, ..self }
+    }
+
     /// Sets the server behind the `/topics` paths.
     pub(crate) fn with_topics(self, topics: Topics) -> Self {
         Self { topics, ..self }
@@ -238,10 +246,10 @@ impl Listener {
     /// Accepts and serves connections until the task is dropped.
     pub async fn serve<M: ServerMachine>(self, engine: Arc<Engine<M>>, router: Arc<HttpRouter>) {
         let (budgets, server) = (Arc::clone(engine.budgets()), Box::new(Arc::clone(&engine)));
-        let (relay, own_router) = (self.relay.clone(), Arc::clone(&router));
+        let (relay, leader, own_router) = (self.relay.clone(), self.leader.clone(), Arc::clone(&router));
         let remoting = move |accepted: Accepted| match relay.clone().filter(|_| accepted.to.is_some()) {
             Some(relay) => relay.serve(accepted).boxed(),
-            None => serve_remoting(&engine, &own_router, accepted),
+            None => serve_remoting(&engine, &own_router, leader.clone(), accepted),
         };
         Self { accepts_introductions: true, ..self }.serve_with(budgets, router, server, Box::new(remoting)).await;
     }
@@ -358,6 +366,7 @@ impl Services {
 pub(crate) fn serve_remoting<M: ServerMachine>(
     engine: &Arc<Engine<M>>,
     router: &HttpRouter,
+    leader: Option<Arc<Leader>>,
     accepted: Accepted,
 ) -> BoxFuture<'static, ()> {
     let Accepted { socket, source, reservation, bytes, websocket, .. } = accepted;
@@ -366,6 +375,7 @@ pub(crate) fn serve_remoting<M: ServerMachine>(
     engine.on_connected(conn, source.addrs, &mailbox);
     Connection::new(Arc::clone(engine), socket, conn, mailbox, reservation)
         .accepted(bytes, websocket, acl)
+        .with_forwarder(leader.map(|leader| SendForwarder::new(leader, source.client())))
         .run()
         .boxed()
 }

@@ -47,6 +47,11 @@ pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
     fn raft_peers(&self) -> Vec<String> {
         Vec::new()
     }
+    /// Returns whether the server is a Raft follower whose connections may pass sends to the leader.
+    fn can_forward_sends(&self) -> bool {
+        false
+    }
+
     /// Returns the local IP address to open replication connections from.
     fn replication_ip(&self) -> Option<IpAddr> {
         None
@@ -97,6 +102,10 @@ where
     }
     fn raft_peers(&self) -> Vec<String> {
         Broker::raft_member_addresses(self)
+    }
+
+    fn can_forward_sends(&self) -> bool {
+        Broker::can_forward_sends(self)
     }
     fn replication_ip(&self) -> Option<IpAddr> {
         Some(replication_port::local_ip(self.config()))

@@ -23,7 +23,9 @@ use self::shutdown::{ShutdownSignal, wait_for_forced_stop};
 use crate::clock::Clock;
 use crate::server::acl::SharedAcl;
 use crate::server::engine::Engine;
+use crate::server::forward::Forwarder;
 use crate::server::forward::directory::Directory;
+use crate::server::forward::leader::Leader;
 use crate::server::forward::namesrv::LocalBroker;
 use crate::server::grpc::{Grpc, GrpcBroker};
 use crate::server::http::HttpRouter;
@@ -209,6 +211,7 @@ impl RunningBroker {
         let advertised = config.advertise.clone();
         let (directory, listener) =
             (Directory::of_broker(&config, tls.clone()), listener.with_proxies(&config.trusted_proxies));
+        let forwarder = Forwarder::for_broker(&directory, &config);
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         save_disk_limit(machine.config());
         let (settings_tx, settings_changes) = watch::channel(());
@@ -231,7 +234,8 @@ impl RunningBroker {
         engine.with_machine(|machine, _| machine.measure_disk_usage());
         tokio::spawn(update_disk_limit(Arc::downgrade(&engine), settings_changes));
         let grpc = GrpcBroker::new(&engine, router.acl(), &directory);
-        let topics = BrokerTopics::new(&engine, Arc::clone(&directory), changes);
+        let listener = listener.with_leader(Leader::of(&engine, &forwarder));
+        let topics = BrokerTopics::new(&engine, forwarder, changes);
         let listener =
             listener.with_topics(Topics::Broker(Arc::clone(&topics))).with_grpc(Grpc::Broker(Arc::clone(&grpc)));
         tokio::spawn(listener.serve(Arc::clone(&engine), Arc::clone(&router)));

@@ -29,7 +29,7 @@ fn requests_are_redirected_to_the_broker_that_clients_use() {
     a.connect().create_topic("only-a", 1);
     b.connect().create_topic("both", 1);
     wait_for("the routes", TIMEOUT, || {
-        (get(namesrv, "/topics/both", &[]).status == 409 && get(namesrv, "/topics/only-a", &[]).status == 307)
+        (get(namesrv, "/topics/both?broker=b", &[]).status == 307 && get(namesrv, "/topics/only-a", &[]).status == 307)
             .then_some(())
     });
 
@@ -38,9 +38,9 @@ fn requests_are_redirected_to_the_broker_that_clients_use() {
             assert_redirect(&post(address, path, &[], b"x"), &a, path);
             assert_redirect(&get(address, path, &[]), &a, path);
         }
-        get(address, "/topics/both", &[]).assert_error(409, "conflict", "(a, b)");
         get(address, "/topics/missing", &[]).assert_error(404, "not_found", "missing");
     }
+    assert_redirect(&get(namesrv, "/topics/both", &[]), &a, "/topics/both");
     assert_eq!(post(namesrv, "/topics/new", &[], b"x").status, 307, "a send can create its topic");
     assert!(b.connect().topics().to_string().find("only-a").is_none(), "a redirect must not create the topic");
 
@@ -77,10 +77,12 @@ fn lite_topic_is_unavailable_while_its_broker_is_down() {
     for (broker, topic) in [(&a, "only-a"), (&a, "both"), (&b, "both")] {
         broker.connect().create_topic(topic, 1);
     }
-    let statuses = || ["/topics/only-a", "/topics/both"].map(|path| get(namesrv, path, &[]).status);
-    wait_for("the routes", TIMEOUT, || (statuses() == [307, 409]).then_some(()));
+    let statuses = || {
+        ["/topics/only-a", "/topics/both?broker=a", "/topics/both?broker=b"].map(|path| get(namesrv, path, &[]).status)
+    };
+    wait_for("the routes", TIMEOUT, || (statuses() == [307; 3]).then_some(()));
     a.kill();
-    wait_for("the departure", TIMEOUT, || (statuses() == [404, 307]).then_some(()));
+    wait_for("the departure", TIMEOUT, || (statuses() == [404, 404, 307]).then_some(()));
     for address in [namesrv, &b.broker] {
         for path in ["/topics/only-a/alice", "/topics/both/alice"] {
             post(address, path, &[], b"x").assert_error(503, "unavailable", "broker [a]");

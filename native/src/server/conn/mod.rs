@@ -33,6 +33,7 @@ use tracing::debug;
 use crate::server::acl::ConnAcl;
 use crate::server::budget::{AUTH_TIMEOUT, Reservation, frame_timeout};
 use crate::server::engine::Engine;
+use crate::server::forward::leader::SendForwarder;
 use crate::server::http::ws::{self, CloseCode, WebSocket};
 use crate::server::mailbox::{Mailbox, Outbound, Signals};
 use crate::server::traits::{Admission, ServerMachine, take_log_slices};
@@ -67,6 +68,8 @@ type CloseReason = String;
 enum Event {
     Mailbox(Signals),
     Read(usize),
+    /// The responses to sends that were forwarded to the Raft leader.
+    Forwarded(Vec<u8>),
     /// Frames that were already received are ready to be passed to the state machine.
     Frames,
     /// The WebSocket has closed. The connection has already passed all earlier frames to the state machine.
@@ -90,6 +93,8 @@ pub(crate) struct Connection<M: ServerMachine> {
     /// The client's authenticated identity, as this connection last reported it to the broker or NameServer.
     principal: Principal,
     token: TokenState,
+    /// Set on a client's connection to a Raft node.
+    forwarder: Option<Box<SendForwarder>>,
     websocket: Option<WebSocket>,
     /// Read buffer. The first `filled` bytes are valid.
     buffer: ReadBuffer,
@@ -150,6 +155,7 @@ impl<M: ServerMachine> Connection<M> {
             acl: None,
             principal: Principal::Anonymous,
             token: TokenState::default(),
+            forwarder: None,
             websocket: None,
             buffer: ReadBuffer::new(&[]),
             filled: 0,
@@ -184,6 +190,11 @@ impl<M: ServerMachine> Connection<M> {
         self
     }
 
+    pub(crate) fn with_forwarder(mut self, forwarder: Option<SendForwarder>) -> Self {
+        self.forwarder = forwarder.map(Box::new);
+        self
+    }
+
     /// Configures the connection to carry replication frames instead of requests. Pass `true` for `to_master` if this
     /// broker accepted the connection, as a master or Raft node. Pass `false` if this broker opened it.
     pub(crate) fn for_replication(mut self, to_master: bool) -> Self {
@@ -207,6 +218,9 @@ impl<M: ServerMachine> Connection<M> {
         // A TLS peer treats a close without close_notify as a truncation attack. The timeout covers a peer that has
         // stopped reading.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.stream.shutdown()).await;
+        if let Some(forwarder) = self.forwarder.take() {
+            Box::pin(forwarder.finish()).await;
+        }
     }
 
     async fn serve(&mut self) -> CloseReason {
@@ -223,6 +237,10 @@ impl<M: ServerMachine> Connection<M> {
                     Ok(Event::Read(n)) => {
                         self.last_io_at = Instant::now();
                         self.on_read(n)
+                    }
+                    Ok(Event::Forwarded(responses)) => {
+                        self.outbound.push(Outbound::Frame(responses));
+                        self.encode_outbound(Signals { close: false, retry: false })
                     }
                     Ok(Event::Frames) => self.submit_frames(),
                     Ok(Event::WebSocketClosed(code)) => Err(self.send_close(code)),
@@ -263,6 +281,11 @@ impl<M: ServerMachine> Connection<M> {
             {
                 return Poll::Ready(Ok(Event::Mailbox(signals)));
             }
+            if let Some(forwarder) = &mut self.forwarder
+                && let Poll::Ready(responses) = forwarder.poll_responses(cx, self.out.len() < MAX_UNSENT_BYTES)
+            {
+                return Poll::Ready(Ok(Event::Forwarded(responses)));
+            }
             if self.frames.count > 0 && !self.frames.blocked && !self.closing && self.out.len() < MAX_UNSENT_BYTES {
                 return Poll::Ready(Ok(Event::Frames));
             }
@@ -296,7 +319,11 @@ impl<M: ServerMachine> Connection<M> {
     }
 
     fn can_read(&self) -> bool {
-        !self.closing && self.frames.count == 0 && self.out.len() < MAX_UNSENT_BYTES && self.in_flight < MAX_IN_FLIGHT
+        !self.closing
+            && self.frames.count == 0
+            && self.out.len() < MAX_UNSENT_BYTES
+            && self.in_flight < MAX_IN_FLIGHT
+            && self.forwarder.as_deref().is_none_or(SendForwarder::has_space)
     }
 
     /// Reads until the socket is empty or [`MAX_READ_BYTES`] have been read, so messages that arrive together are
@@ -309,7 +336,7 @@ impl<M: ServerMachine> Connection<M> {
                 // Grow the buffer in proportion to the bytes received. Ignore the length in the frame header, so that a
                 // peer cannot force a large allocation just by declaring a large frame.
                 let grown = (from + from.clamp(MIN_BUFFER_BYTES, MAX_READ_BYTES)).next_multiple_of(MIN_BUFFER_BYTES);
-                if !self.reservation.resize(grown + self.out.capacity() + self.stream.heap_size()) {
+                if !self.reservation.resize(grown + self.output_bytes()) {
                     return Poll::Ready(Err(io::Error::other(BUDGET_EXCEEDED)));
                 }
                 self.buffer.resize(grown);
@@ -392,6 +419,7 @@ impl<M: ServerMachine> Connection<M> {
             in_flight,
             principal,
             token,
+            forwarder,
             last_iteration,
             unauthenticated_since,
             ..
@@ -399,6 +427,8 @@ impl<M: ServerMachine> Connection<M> {
         let mut direct = Vec::new();
         let effects = engine.with_machine_for(*conn, last_iteration, outbound, |machine, now| {
             let mut large_response = false;
+            // A token belongs to its connection, so the leader could not authenticate its holder's sends.
+            let mut forwarder = forwarder.as_mut().filter(|_| machine.can_forward_sends() && session.token().is_none());
             while frames.next < frames.count && !large_response {
                 let mut incoming = session.get(frames.next, &buffer[..frames.bytes]);
                 token.screen(&mut incoming);
@@ -411,6 +441,14 @@ impl<M: ServerMachine> Connection<M> {
                         if let Some(signer) = session.signer(frames.next).filter(|signer| *signer != principal) {
                             machine.handle_authenticated(*conn, signer);
                             principal.clone_from(signer);
+                        }
+                        if let Some(forwarder) = &mut forwarder
+                            && session
+                                .frame(frames.next, &buffer[..frames.bytes])
+                                .is_some_and(|it| forwarder.try_forward(call, &it))
+                        {
+                            frames.next += 1;
+                            continue;
                         }
                         large_response = request.has_large_response();
                         if let (Request::Authenticate { .. }, Some(token)) = (&request, session.token()) {
@@ -506,8 +544,13 @@ impl<M: ServerMachine> Connection<M> {
     /// Updates this connection's share of the listener's memory budget to the current size of its buffers. Fails if the
     /// budget would be exceeded.
     fn update_reservation(&mut self) -> Result<(), CloseReason> {
-        let granted = self.reservation.resize(self.buffer.len() + self.out.capacity() + self.stream.heap_size());
+        let granted = self.reservation.resize(self.buffer.len() + self.output_bytes());
         granted.then_some(()).ok_or_else(|| BUDGET_EXCEEDED.into())
+    }
+
+    /// Returns the size of all buffers except the read buffer.
+    fn output_bytes(&self) -> usize {
+        self.out.capacity() + self.stream.heap_size() + self.forwarder.as_deref().map_or(0, SendForwarder::heap_size)
     }
 
     /// Starts or clears the timeout for a partly received frame. The timeout applies only until the connection has sent

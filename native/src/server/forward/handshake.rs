@@ -88,7 +88,7 @@ pub(super) async fn introduce(
         Code::SUCCESS => Ok(()),
         Code::REQUEST_CODE_NOT_SUPPORTED if is_namesrv => Ok(()),
         Code::REQUEST_CODE_NOT_SUPPORTED => {
-            Err(io::Error::other("the broker does not support a front door; upgrade it"))
+            Err(io::Error::other("the broker does not accept forwarded clients; upgrade it"))
         }
         _ => Err(io::Error::other(response.frame().remark())),
     }

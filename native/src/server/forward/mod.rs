@@ -1,14 +1,15 @@
-//! Forwards clients to other servers, for a front door, a gateway, a NameServer's relay, and gRPC calls between brokers.
+//! Forwards clients to other servers, for a front door, a gateway, a NameServer's relay, and between brokers.
 //!
 //! Invariants (SEC-12):
-//! - A destination is a configured NameServer, or a broker that is registered with one. A relay also requires an allowed
-//!   network, and a front door its own cluster.
+//! - A destination is a configured NameServer, a broker that is registered with one, or this node's Raft leader. A relay
+//!   also requires an allowed network, and a front door its own cluster.
 //! - The destination authenticates and authorizes the client.
 
 pub(crate) mod directory;
 mod exchange;
 pub(crate) mod handshake;
 pub(crate) mod health;
+pub(crate) mod leader;
 pub(crate) mod namesrv;
 mod pipe;
 pub(crate) mod remoting;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skylark_core::auth::Cidr;
+use skylark_core::broker::BrokerConfig;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::sign::Credentials;
 use tokio::net::{TcpStream, ToSocketAddrs};
@@ -61,7 +63,7 @@ pub(crate) struct Relay {
 }
 
 pub(crate) struct FrontDoor {
-    /// The address that clients use.
+    /// The address that clients use. It is empty if a broker forwards the clients of its own port.
     pub(crate) address: String,
     pub(crate) cluster: String,
     /// The credentials with which the front door vouches for a client's address.
@@ -82,6 +84,13 @@ impl Forwarder {
         Self { directory: Arc::clone(directory), relay: None, front_door: None }
     }
 
+    /// Returns a forwarder that introduces the clients of a broker's own port to other brokers, as a front door does.
+    pub(crate) fn for_broker(directory: &Arc<Directory>, config: &BrokerConfig) -> Arc<Self> {
+        let (cluster, credentials) = (config.cluster.clone(), config.auth.inner.clone());
+        let front_door = Some(FrontDoor { address: String::new(), cluster, credentials, own: None });
+        Arc::new(Self { front_door, ..Self::new(directory) })
+    }
+
     pub(crate) fn for_relay(directory: Directory, relay: Relay) -> Arc<Self> {
         Arc::new(Self { relay: Some(relay), ..Self::new(&Arc::new(directory)) })
     }
@@ -94,7 +103,7 @@ impl Forwarder {
         match (&self.relay, &self.front_door) {
             (Some(Relay { command: "gateway", .. }), _) => "the gateway",
             (Some(_), _) => "the relay",
-            (_, Some(_)) => "the front door",
+            (_, Some(door)) if !door.address.is_empty() => "the front door",
             _ => "this broker",
         }
     }

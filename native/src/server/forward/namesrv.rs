@@ -42,8 +42,9 @@ impl NamesrvRelay {
             let Some(reservation) = broker.engine.budgets().admit(peer.ip()) else { return };
             accepted.source.addrs = ConnAddrs::new(peer, local);
             if accepted.socket.write_all(&ws::message_header(0)).await.is_ok() {
-                let serve =
-                    |reservation| serve_remoting(&broker.engine, &broker.router, Accepted { reservation, ..accepted });
+                let serve = |reservation| {
+                    serve_remoting(&broker.engine, &broker.router, None, Accepted { reservation, ..accepted })
+                };
                 let _ = reservation.until_evicted(serve).await;
             }
         } else if accepted.source.is_operator {

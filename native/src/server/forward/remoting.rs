@@ -36,7 +36,7 @@ use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
 
 /// Reading pauses while a server has this many of the client's requests.
-const MAX_IN_FLIGHT: usize = 16_384;
+pub(super) const MAX_IN_FLIGHT: usize = 16_384;
 /// Number of a broker's requests to the client whose responses are still expected.
 const MAX_BROKER_REQUESTS: usize = 1024;
 /// Time after which a silent NameServer no longer delays the others' responses. Clients wait for 3 s.
@@ -165,16 +165,7 @@ impl Session {
     }
 
     fn on_server_input(&mut self, index: usize) -> io::Result<()> {
-        let Some(pipe) = &mut self.upstreams[index].pipe else { return Ok(()) };
-        let mut len = 0;
-        while let Some(next) = frame_len(&pipe.input[len..])? {
-            len += next;
-        }
-        if len == 0 {
-            return Ok(());
-        }
-        let rest = pipe.input.split_off(len);
-        let input = std::mem::replace(&mut pipe.input, rest);
+        let input = self.upstreams[index].take_frames()?;
         let (mut rest, mut parsed) = (&input[..], Parsed::default());
         while let Some(bytes) = frame_len(rest)?.and_then(|len| rest.split_off(..len)) {
             let (frame, upstream) = (parsed.parse(bytes)?, &mut self.upstreams[index]);
@@ -268,10 +259,10 @@ fn take(ids: &mut VecDeque<i32>, id: i32) -> bool {
 }
 
 /// Resolves to a new connection, and to a future that ends when the server has lost its role.
-type Connecting = BoxFuture<'static, Result<(Socket, BoxFuture<'static, ()>), String>>;
+pub(super) type Connecting = BoxFuture<'static, Result<(Socket, BoxFuture<'static, ()>), String>>;
 
 /// The client's connection to one server.
-struct Upstream {
+pub(super) struct Upstream {
     server: Server,
     /// Opens the connection, and afterward fails when it must close.
     task: Connecting,
@@ -298,6 +289,10 @@ impl Upstream {
                 }
             }
         });
+        Self::new(server, task, queued)
+    }
+
+    pub(super) fn new(server: Server, task: Connecting, queued: Vec<u8>) -> Self {
         let superseded = Parsed::new(&queued).iter().map(|first| first.frame().opaque()).collect();
         Self {
             server,
@@ -311,7 +306,21 @@ impl Upstream {
         }
     }
 
-    fn send(&mut self, bytes: &[u8]) {
+    /// Removes the complete frames from the server's input, and returns them.
+    pub(super) fn take_frames(&mut self) -> io::Result<Vec<u8>> {
+        let Some(pipe) = &mut self.pipe else { return Ok(Vec::new()) };
+        let mut len = 0;
+        while let Some(next) = frame_len(&pipe.input[len..])? {
+            len += next;
+        }
+        if len == 0 {
+            return Ok(Vec::new());
+        }
+        let rest = pipe.input.split_off(len);
+        Ok(std::mem::replace(&mut pipe.input, rest))
+    }
+
+    pub(super) fn send(&mut self, bytes: &[u8]) {
         match &mut self.pipe {
             Some(pipe) => pipe.send(bytes),
             None => self.queued.extend_from_slice(bytes),
@@ -322,17 +331,17 @@ impl Upstream {
         self.pending.len() + self.superseded.len()
     }
 
-    fn has_space(&self) -> bool {
+    pub(super) fn has_space(&self) -> bool {
         self.pipe.as_ref().map_or(self.queued.len(), Pipe::unsent) < MAX_UNSENT_BYTES
             && self.in_flight() < MAX_IN_FLIGHT
     }
 
-    fn heap_size(&self) -> usize {
+    pub(super) fn heap_size(&self) -> usize {
         size_of::<Self>() + self.pipe.as_ref().map_or(self.queued.len(), Pipe::heap_size)
     }
 
     /// Connects and writes. Is ready after a read.
-    fn poll(&mut self, cx: &mut Context<'_>, can_read: bool) -> Poll<io::Result<()>> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, can_read: bool) -> Poll<io::Result<()>> {
         while let Poll::Ready((socket, replaced)) = self.task.poll_unpin(cx).map_err(io::Error::other)? {
             self.pipe.insert(Pipe::new(socket, None, Vec::new())).send(&std::mem::take(&mut self.queued));
             self.task = replaced.map(|()| Err("another node has become the master; retry".into())).boxed();
@@ -349,7 +358,7 @@ impl Upstream {
     }
 
     /// Delivers the last requests of a client that has left, such as one-way sends and offset commits.
-    async fn finish(mut self) {
+    pub(super) async fn finish(mut self) {
         if self.pipe.is_none()
             && let Ok((socket, _)) = self.task.await
         {

@@ -10,7 +10,7 @@ export type ServerEvent = { id: string } & (
   | { event?: undefined; data?: Omit<Message, "cursor"> }
   | { event: "start" | "done"; data: { more?: boolean } }
   | { event: "gap"; data: Gap }
-  | { event: "end"; data: { error: string; message: string } }
+  | { event: "end" | "warning"; data: { error: string; message: string } }
 );
 
 /** Reads a response to its end. For each chunk, `onChunk` gets the complete events and whether a partial one follows. */

@@ -161,6 +161,8 @@ export class Stream {
         cause: data,
       });
       void this.#invoke(member, member.onGap ?? (() => this.#report(error)), data);
+    } else if (event === "warning") {
+      void this.#report(new HttpError(data.error, data.message, { topic }));
     } else if (event === "end") {
       const error = new HttpError(data.error, data.message, { topic });
       member.hasEnded = true;

@@ -63,6 +63,8 @@ export interface Message {
   messageId: string;
   topic: string;
   lite?: string;
+  /** The broker of the queue, if the subscription reads from several. */
+  broker?: string;
   queue: number;
   offset: number;
   /** The store time in Unix milliseconds. */
@@ -80,6 +82,8 @@ export interface Message {
 
 /** The position `from` no longer exists in this queue, and the subscription continues at `to`. */
 export interface Gap {
+  /** The broker of the queue, if the subscription reads from several. */
+  broker?: string;
   queue: number;
   from: number;
   to: number;
@@ -93,7 +97,7 @@ export interface SubscribeOptions extends TopicOptions {
   after?: string | null | undefined;
   /** Delivers only messages with one of these tags. */
   tags?: readonly string[];
-  /** The broker to read from. A topic that is on several brokers needs one subscription for each. */
+  /** Reads only from this broker. Default: all of the topic's brokers. */
   broker?: string;
   /** Called whenever the server starts or resumes the subscription. */
   onStart?: () => unknown;

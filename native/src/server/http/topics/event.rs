@@ -139,17 +139,23 @@ impl EventWriter {
         }
     }
 
+    /// Like [`Self::start_batch`], for an event whose memory is already reserved.
+    pub(super) async fn start_charged_batch(&mut self, charge: Charge) {
+        self.lock().await;
+        self.charge = Some(Arc::new(charge));
+    }
+
     /// Writes the event for a record at `offset` of `queue`, and advances `position` past it.
     pub(super) async fn message(
         &mut self,
         record: &Record<'_>,
         (queue, offset): (usize, i64),
         position: &mut Position,
-        cache: &EventCache,
+        (broker, cache): (&str, &EventCache),
     ) {
         position.offsets[queue] = offset + 1;
         position.as_of = position.as_of.max(record.stored_at.0);
-        let _ = writeln!(self.buffer, "id: {}{position}", self.prefix);
+        self.open_event(position, broker);
         let at = (queue, offset);
         if record.size() <= CHUNK_BYTES && compression(record).is_none() {
             let data = cache.get((record.position, at), || encode(record, None, at).collect::<Vec<_>>().concat());
@@ -158,6 +164,25 @@ impl EventWriter {
         let plain = decompress(record).and_then(|plain| Some((self.peer.charge(plain.len())?, plain)));
         for chunk in encode(record, plain.as_ref().map(|(_, plain)| &**plain), at) {
             self.append(&chunk).await;
+        }
+    }
+
+    /// Writes an event from another broker. `fields` is the rest of the event after the opening brace of its data.
+    pub(super) async fn relay(&mut self, name: &str, position: &Position, broker: &str, fields: &[u8]) {
+        if !name.is_empty() {
+            let _ = writeln!(self.buffer, "event: {name}");
+        }
+        self.open_event(position, broker);
+        for chunk in fields.chunks(CHUNK_BYTES) {
+            self.append(chunk).await;
+        }
+    }
+
+    /// Buffers an event's id and the start of its data, which names the broker if the stream has several.
+    fn open_event(&mut self, position: &Position, broker: &str) {
+        let _ = write!(self.buffer, "id: {}{position}\ndata: {{", self.prefix);
+        if !position.others.is_empty() {
+            let _ = write!(self.buffer, "\"broker\":{},", Value::from(broker));
         }
     }
 
@@ -189,7 +214,7 @@ impl EventWriter {
     }
 }
 
-/// Encodes the data of a message's event in chunks. `plain` is the decompressed body.
+/// Encodes the data of a message's event in chunks, without the opening brace. `plain` is the decompressed body.
 fn encode<'a>(
     record: &Record<'a>,
     plain: Option<&'a [u8]>,
@@ -201,7 +226,7 @@ fn encode<'a>(
         fields["compression"] = compression.into();
     }
     let text = std::str::from_utf8(body).ok().filter(|_| compression.is_none());
-    let mut head = format!("data: {fields}");
+    let mut head = fields.to_string().split_off(1);
     // Reopen the object, to append the body as its last field.
     head.pop();
     head += if text.is_some() { ",\"body\":\"" } else { ",\"bodyBase64\":\"" };

@@ -28,9 +28,9 @@ use crate::server::http::peer::Peer;
 use crate::server::http::response::Response;
 
 /// Maximum time until a broker responds.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum silence of a broker's stream. The client cannot detect it while other brokers send keep-alive comments.
-const SILENCE: Duration = Duration::from_secs(40);
+pub(super) const SILENCE: Duration = Duration::from_secs(40);
 /// Maximum size of a broker's error response.
 const MAX_ERROR_BYTES: usize = 8 << 10;
 
@@ -105,10 +105,7 @@ impl Merger {
             StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
                 Err(ApiError::unavailable("the topic's broker cannot serve combined streams; upgrade it").to_json())
             }
-            _ => {
-                let body = Limited::new(response.into_body(), MAX_ERROR_BYTES).collect().await.ok();
-                Err(body.and_then(|body| serde_json::from_slice(&body.to_bytes()).ok()).unwrap_or_else(no_response))
-            }
+            _ => Err(read_error(response.into_body()).await.unwrap_or_else(no_response)),
         }
     }
 
@@ -130,6 +127,11 @@ impl Merger {
         }
         guard.is_none().then_some(())
     }
+}
+
+/// Reads the body of a broker's error response.
+pub(super) async fn read_error(body: Incoming) -> Option<Value> {
+    serde_json::from_slice(&Limited::new(body, MAX_ERROR_BYTES).collect().await.ok()?.to_bytes()).ok()
 }
 
 fn no_response() -> Value {

@@ -16,6 +16,8 @@ mod merge;
 mod params;
 mod placement;
 mod position;
+mod remote;
+mod route_watch;
 mod send;
 mod session;
 mod stream;
@@ -233,6 +235,8 @@ pub(crate) struct BrokerTopics {
     engine: Arc<Engine<FileBroker>>,
     name: String,
     routes: Arc<Directory>,
+    forwarder: Arc<Forwarder>,
+    watches: route_watch::RouteWatches,
     events: event::EventCache,
     changes: Changes,
 }
@@ -248,9 +252,10 @@ struct LocalState {
 
 impl BrokerTopics {
     /// The engine's events must be passed to `changes`.
-    pub(crate) fn new(engine: &Arc<Engine<FileBroker>>, routes: Arc<Directory>, changes: Changes) -> Arc<Self> {
+    pub(crate) fn new(engine: &Arc<Engine<FileBroker>>, forwarder: Arc<Forwarder>, changes: Changes) -> Arc<Self> {
         let name = engine.read(|broker| broker.config().name.clone());
-        Arc::new(Self { engine: Arc::clone(engine), name, routes, events: event::EventCache::default(), changes })
+        let (routes, (watches, events)) = (Arc::clone(&forwarder.directory), Default::default());
+        Arc::new(Self { engine: Arc::clone(engine), name, routes, forwarder, watches, events, changes })
     }
 
     /// Ends all event streams, because the broker is shutting down.
@@ -325,6 +330,14 @@ impl BrokerTopics {
                 _ => Ok(-1),
             };
         };
+        // Each of a topic's masters can stream the whole topic.
+        if matches!(access, Access::Read(None))
+            && local.is_master
+            && local.queues.is_some()
+            && placement::read_brokers(route).contains(&self.name)
+        {
+            return Ok(-1);
+        }
         let Choice { broker, queue } =
             placement::choose(route, &target.topic, access, peer.addrs().peer.port().into())?;
         if broker != self.name {

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use hyper::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
@@ -77,6 +77,15 @@ pub(super) struct StreamParams {
     pub(super) last: Option<i64>,
     /// The offset at which the stream ends.
     pub(super) before: Option<i64>,
+    /// The client's credentials, if the stream may need them on other brokers.
+    pub(super) authorization: Option<HeaderValue>,
+}
+
+impl StreamParams {
+    /// Returns whether the stream reads a topic on all of its brokers.
+    pub(super) fn is_whole_topic(&self, target: &Target) -> bool {
+        target.lite.is_none() && self.broker.is_none()
+    }
 }
 
 /// One of the streams in a combined stream.
@@ -104,7 +113,7 @@ pub(super) fn parse(request: &Parts) -> Result<(Target, Operation), ApiError> {
     let operation = match request.method {
         Method::POST => Operation::Send(parse_send(request, &target, &query)?),
         Method::GET => {
-            let mut params = parse_stream(&target, query)?;
+            let mut params = parse_stream(request, &target, query)?;
             // The header wins, because a client that reconnects by itself keeps the URL and updates only the header.
             params.last_event_id = last_event_id(request).or(params.last_event_id);
             Operation::Stream(params)
@@ -138,17 +147,17 @@ pub(super) fn parse_members(request: &Parts) -> Result<Vec<Member>, ApiError> {
         let label = name.strip_prefix("follow.").filter(is_label).ok_or_else(|| {
             invalid(name, &format!("expected follow.LABEL, with a label of 1 to {MAX_LABEL} letters and digits"))
         })?;
-        Ok(Member { label: label.into(), parameter: parameter.into(), request: parse_member(value) })
+        Ok(Member { label: label.into(), parameter: parameter.into(), request: parse_member(request, value) })
     });
     members.collect()
 }
 
 /// Parses the part of a stream's URL after `/topics/`.
-fn parse_member(url: &str) -> Result<(Target, StreamParams), ApiError> {
+fn parse_member(request: &Parts, url: &str) -> Result<(Target, StreamParams), ApiError> {
     let (names, query) = url.split_once('?').unwrap_or((url, ""));
     let mut query = parse_query(query)?;
     let target = parse_target(names, &mut query)?;
-    let params = parse_stream(&target, query)?;
+    let params = parse_stream(request, &target, query)?;
     Ok((target, params))
 }
 
@@ -274,7 +283,7 @@ fn parse_send(request: &Parts, target: &Target, query: &[(String, String)]) -> R
     Ok(params)
 }
 
-fn parse_stream(target: &Target, query: Vec<(String, String)>) -> Result<StreamParams, ApiError> {
+fn parse_stream(request: &Parts, target: &Target, query: Vec<(String, String)>) -> Result<StreamParams, ApiError> {
     let mut params = StreamParams::default();
     let has_from = query.iter().any(|(name, _)| name == "from");
     for (name, value) in query {
@@ -308,6 +317,11 @@ fn parse_stream(target: &Target, query: Vec<(String, String)>) -> Result<StreamP
             },
             _ => return Err(unknown(&name, "from, last, before, tag, lastEventId, broker and sub")),
         }
+    }
+    if let Some(header) = request.headers.get(AUTHORIZATION).filter(|_| params.is_whole_topic(target)) {
+        // A clone would keep the connection's whole read buffer in memory.
+        params.authorization = HeaderValue::from_bytes(header.as_bytes()).ok();
+        params.authorization.iter_mut().for_each(|header| header.set_sensitive(true));
     }
     if params.before.is_some() && params.last.is_none() {
         return Err(invalid("before", "it needs the number of messages; add the parameter last"));

@@ -73,22 +73,26 @@ pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread
         Access::Read(Some(name)) if names.contains(&name) => Some(any_queue(name)),
         Access::Read(Some(name)) => return Err(not_on_broker(topic, name)),
         Access::Read(None) => {
-            let first = names.first().copied();
-            names.retain(|name| route.queues.iter().any(|queues| queues.broker == *name && queues.perm & READ != 0));
-            if names.len() > 1 {
-                return Err(ApiError::conflict(format!(
-                    "topic [{topic}] is on several brokers ({}), and a stream reads from one; open a stream with \
-                     ?broker=NAME for each",
-                    names.join(", ")
-                )));
-            }
-            // If no broker is readable, the first one explains why.
-            names.first().copied().or(first).map(any_queue)
+            let readable = read_brokers(route);
+            // If no master is readable, another broker explains why.
+            let rank = |name: &&str| (readable.iter().all(|other| other != name), master_of(route, name).is_none());
+            names.into_iter().min_by_key(rank).map(any_queue)
         }
     };
     choice.ok_or_else(|| {
         ApiError::unavailable(format!("topic [{topic}] has no writable master; check its permission, or retry later"))
     })
+}
+
+/// Returns the sorted names of the brokers that a stream of a whole topic follows, including those that are down.
+pub(super) fn read_brokers(route: &TopicRoute) -> Vec<String> {
+    let followed = route
+        .queues
+        .iter()
+        .filter(|queues| queues.perm & READ != 0 && queues.read_queues > 0 || is_absent(route, &queues.broker));
+    let mut names: Vec<String> = followed.map(|queues| queues.broker.clone()).collect();
+    names.sort_unstable();
+    names
 }
 
 /// Returns the redirect to the master of `broker`, or an error if it has none.
@@ -155,10 +159,10 @@ mod tests {
     }
 
     #[test]
-    fn lite_topic_is_on_the_first_broker_and_a_stream_must_name_its_broker() {
+    fn stream_goes_to_the_first_broker_unless_it_names_one() {
         assert_eq!(chosen(&route(), Access::Lite).0, "a");
         assert_eq!(chosen(&route(), Access::Read(Some("b"))).0, "b");
-        let status = |access| choose(&route(), "t", access, 0).expect_err("no single broker").status;
-        assert_eq!([status(Access::Read(None)), status(Access::Read(Some("x")))], [409, 404]);
+        assert_eq!(chosen(&route(), Access::Read(None)).0, "a");
+        assert_eq!(choose(&route(), "t", Access::Read(Some("x")), 0).expect_err("no such broker").status, 404);
     }
 }

@@ -5,57 +5,98 @@
 //! queues.
 //!
 //! The last part may be a time, marked by a leading zero. Releases that do not know it read it as an extra queue.
+//!
+//! If the topic is on several brokers, the id joins one such id for each with `_`, so any of them can resume the stream. A
+//! broker that has not responded yet has `SCOPE-tTIME`, with its start time. A broker that has left the topic has the
+//! prefix `x`. A broker that an id lacks was added later, and is read from its first message.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use skylark_core::time::Unix;
+
 use super::error::ApiError;
+use super::params::Start;
 
 /// Maximum number of queues of one stream. The limit keeps an id small enough for a request header.
 pub(super) const MAX_QUEUES: usize = 1024;
 
-#[derive(Debug, PartialEq, Eq)]
+/// Maximum number of brokers in an id.
+pub(super) const MAX_BROKERS: usize = 64;
+
+/// Returns the checksum that identifies a topic on one broker.
+pub(super) fn scope(broker: &str, topic: &str) -> u32 {
+    crc32fast::hash(format!("{broker}/{topic}").as_bytes())
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Position {
-    scope: u32,
-    /// The next offset to read in each queue.
+    pub(super) scope: u32,
+    /// The next offset to read in each queue. If there is none, reading starts at the time `as_of`.
     pub(super) offsets: Vec<i64>,
     /// A Unix time in ms at which all messages before `offsets` were stored, or 0 if it is unknown. A newer message at
     /// such an offset shows that the log has lost its end since, as in a restore.
     pub(super) as_of: i64,
+    /// Whether the client was told that this broker has left the topic. The position remains in case the broker returns.
+    pub(super) has_left: bool,
+    /// The positions on the topic's other brokers, by scope.
+    pub(super) others: BTreeMap<u32, Self>,
 }
 
 impl Position {
-    /// Returns a position without queues.
+    /// Returns the position before a broker's first message.
     pub(super) fn new(broker: &str, topic: &str) -> Self {
-        Self { scope: crc32fast::hash(format!("{broker}/{topic}").as_bytes()), offsets: Vec::new(), as_of: 0 }
+        Self { scope: scope(broker, topic), ..Self::default() }
     }
 
-    /// Continues from the event id `id`.
-    pub(super) fn resume(&mut self, id: &str) -> Result<(), ApiError> {
+    /// Continues from the event id `id`, which must contain this position's scope or one that `is_known` accepts.
+    pub(super) fn resume(&mut self, id: &str, is_known: impl Fn(u32) -> bool) -> Result<(), ApiError> {
         let invalid = |cause: &str| {
             ApiError::bad_request(format!("invalid Last-Event-ID: {cause}; pass an id from this stream, or omit it"))
         };
-        let parsed = id.split_once('-').and_then(|(scope, offsets)| {
-            let offsets = offsets.split('.').map(|offset| i64::from_str_radix(offset, 16).ok().filter(|n| *n >= 0));
-            Some((u32::from_str_radix(scope, 16).ok()?, offsets.collect::<Option<Vec<i64>>>()?))
-        });
-        let (scope, offsets) = parsed.ok_or_else(|| invalid("it is malformed"))?;
-        if scope != self.scope {
+        let parts = id.splitn(MAX_BROKERS, '_').map(|part| Self::parse(part).map(|part| (part.scope, part)));
+        self.others = parts.collect::<Option<_>>().ok_or_else(|| invalid("it is malformed"))?;
+        if let Some(own) = self.others.remove(&self.scope) {
+            (self.offsets, self.as_of) = (own.offsets, own.as_of);
+        } else if !self.others.keys().copied().any(is_known) {
             return Err(invalid("it belongs to another topic or broker"));
         }
-        self.offsets = offsets;
-        if id.rsplit_once('.').is_some_and(|(_, last)| last.len() > 1 && last.starts_with('0')) {
-            self.as_of = self.offsets.pop().unwrap_or(0);
-        }
         Ok(())
+    }
+
+    /// Parses the position on one broker.
+    pub(super) fn parse(id: &str) -> Option<Self> {
+        let number = |text| i64::from_str_radix(text, 16).ok().filter(|n| *n >= 0);
+        let (scope, rest) = id.strip_prefix('x').unwrap_or(id).split_once('-')?;
+        let mut position =
+            Self { scope: u32::from_str_radix(scope, 16).ok()?, has_left: id.starts_with('x'), ..Self::default() };
+        if let Some(time) = rest.strip_prefix('t') {
+            return Some(Self { as_of: number(time)?, ..position });
+        }
+        position.offsets = rest.split('.').map(number).collect::<Option<_>>()?;
+        if rest.rsplit_once('.').is_some_and(|(_, last)| last.len() > 1 && last.starts_with('0')) {
+            position.as_of = position.offsets.pop()?;
+        }
+        Some(position)
+    }
+
+    /// Returns where reading starts, unless the position has offsets.
+    pub(super) fn start(&self) -> Option<Start> {
+        self.offsets.is_empty().then_some(if self.as_of > 0 { Start::Time(Unix(self.as_of)) } else { Start::First })
     }
 }
 
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:08x}", self.scope)?;
+        write!(f, "{}{:08x}", if self.has_left { "x" } else { "" }, self.scope)?;
         let mut offsets = self.offsets.iter().enumerate();
         offsets.try_for_each(|(queue, offset)| write!(f, "{}{offset:x}", if queue == 0 { '-' } else { '.' }))?;
-        if self.as_of > 0 { write!(f, ".0{:x}", self.as_of) } else { Ok(()) }
+        if self.offsets.is_empty() {
+            write!(f, "-t{:x}", self.as_of)?;
+        } else if self.as_of > 0 {
+            write!(f, ".0{:x}", self.as_of)?;
+        }
+        self.others.values().try_for_each(|other| write!(f, "_{other}"))
     }
 }
 
@@ -67,7 +108,7 @@ mod tests {
 
     fn resumed(topic: &str, id: &str) -> Result<Position, ApiError> {
         let mut position = Position::new("broker-a", topic);
-        position.resume(id).map(|()| position)
+        position.resume(id, |_| false).map(|()| position)
     }
 
     #[test]
@@ -79,6 +120,8 @@ mod tests {
             (timed.to_string().as_str(), &timed.offsets[..], timed.as_of),
             ("97f1f826-0.0.0ff", &[0, 0][..], 255)
         );
+        let merged = resumed("orders", "00000001-tff_97f1f826-7_x00000002-3.0ff").expect("a valid id");
+        assert_eq!(merged.to_string(), "97f1f826-7_00000001-tff_x00000002-3.0ff");
         assert!(resumed("other", ID).is_err_and(|error| error.message.contains("another topic")));
     }
 

@@ -1,7 +1,8 @@
 //! `GET /topics/TOPIC[/LITE]`: streams messages as server-sent events.
 //!
 //! A stream has one long poll in flight for each queue, and pulls from a queue again only after the connection has taken
-//! the previous messages. It reads as [`READER_GROUP`], so the broker stores nothing for it.
+//! the previous messages. It reads as [`READER_GROUP`], so the broker stores nothing for it. If the topic is on other
+//! brokers too, the stream adds their events (see `remote`).
 //!
 //! Invariants:
 //! - Every event has the id from which a new stream continues without missing or repeating a message.
@@ -30,6 +31,7 @@ use super::event::{self, EventWriter};
 use super::params::{Start, StreamParams, Target};
 use super::placement::Access;
 use super::position::{MAX_QUEUES, Position};
+use super::remote::{RemoteEvent, Remotes, Update};
 use super::session::Session;
 use super::{BrokerSession, BrokerTopics, FRESH_ROUTE_TTL, FileBroker, LocalState, ROUTE_TTL};
 use crate::server::conn::token::MAX_READS;
@@ -156,6 +158,14 @@ pub(super) fn queue_budget(caller: &Caller) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(max_queues(caller)))
 }
 
+enum Input {
+    /// The broker's role or its permissions have changed.
+    Change,
+    Timer,
+    Reply(Option<(i32, Reply<LogSlice>)>),
+    Remote(Update),
+}
+
 pub(super) struct Stream {
     broker: Arc<BrokerTopics>,
     peer: Arc<Peer>,
@@ -163,6 +173,8 @@ pub(super) struct Stream {
     session: BrokerSession,
     changes: watch::Receiver<bool>,
     position: Position,
+    /// The topic's other brokers, if the stream reads a whole topic.
+    remotes: Option<Box<Remotes>>,
     /// The time of each queue's last pull.
     pulled_at: Vec<Instant>,
     /// The queues that have no pull in flight, and the time at which they are pulled again.
@@ -210,7 +222,14 @@ pub(super) async fn open(
     broker.place(peer, &subscription.target, subscription.access(), local, FRESH_ROUTE_TTL).await?;
     let count = subscription.queue_count(local)?;
     let charge = peer.charge(count * QUEUE_BYTES).ok_or_else(ApiError::overloaded)?;
+    let Subscription { target, params, .. } = &subscription;
+    let remotes = if params.is_whole_topic(target) {
+        Some(Remotes::new(broker, peer, &caller, target, params).await)
+    } else {
+        None
+    };
     let mut stream = Box::new(Stream {
+        remotes,
         broker: Arc::clone(broker),
         peer: Arc::clone(peer),
         session: Session::open(&broker.engine, peer.addrs(), caller),
@@ -225,10 +244,20 @@ pub(super) async fn open(
     });
     let window = stream.find_last().await?;
     let gaps = stream.seek(count, window.map(|(start, _)| start)).await?;
+    if let Some(remotes) = &mut stream.remotes {
+        let params = &stream.subscription.params;
+        Box::pin(remotes.start(&mut stream.position, params.last_event_id.is_none().then_some(params.from))).await?;
+    }
     stream.report_start(window.map(|(_, has_more)| has_more), gaps);
+    stream.follow_route()?;
     stream.check().await?;
     if let Some(refusal) = stream.session.first_refusal() {
-        return Err(refusal.into());
+        let error = ApiError::from(refusal);
+        if error.status == StatusCode::FORBIDDEN && stream.position.others.values().any(|other| !other.has_left) {
+            // This broker has just stopped serving reads, and the next route leads to another one.
+            return Err(ApiError::unavailable(error.message));
+        }
+        return Err(error);
     }
     Ok(stream)
 }
@@ -247,15 +276,17 @@ impl Stream {
     /// reused, each with that offset. `start` overrides the parameter `from`.
     async fn seek(&mut self, count: usize, start: Option<i64>) -> Result<Vec<(usize, i64)>, ApiError> {
         let (params, mut gaps) = (&self.subscription.params, Vec::new());
-        let (is_resumed, from) = (params.last_event_id.is_some(), params.from);
+        let mut from = Some(params.from);
         if let Some(id) = &params.last_event_id {
-            self.position.resume(id)?;
+            self.position.resume(id, |scope| self.remotes.as_ref().is_some_and(|remotes| remotes.has_known(scope)))?;
+            self.position.others.retain(|_, _| self.remotes.is_some());
+            from = self.position.start();
         }
         // A queue that was added since the id was issued is read from its start.
         self.position.offsets.resize(count, 0);
         for queue in 0..count {
             let (offset, as_of) = (self.position.offsets[queue], self.position.as_of);
-            if !is_resumed {
+            if let Some(from) = from {
                 self.position.offsets[queue] =
                     if let Some(start) = start { start } else { self.find(queue, from).await? };
             } else if offset > 0 && as_of > 0 {
@@ -263,6 +294,9 @@ impl Stream {
                 gaps.extend((newer < offset).then_some((queue, offset)));
                 self.position.offsets[queue] = offset.min(newer);
             }
+        }
+        if from.is_some() {
+            self.position.as_of = 0;
         }
         self.update_time();
         Ok(gaps)
@@ -284,7 +318,10 @@ impl Stream {
     }
 
     fn report_gap(&mut self, queue: usize, from: i64) {
-        let gap = json!({ "queue": queue, "from": from, "to": self.position.offsets[queue] });
+        let mut gap = json!({ "queue": queue, "from": from, "to": self.position.offsets[queue] });
+        if !self.position.others.is_empty() {
+            gap["broker"] = self.broker.name.as_str().into();
+        }
         self.writer.event("gap", &self.position, &gap);
     }
 
@@ -333,17 +370,53 @@ impl Stream {
         if timer.deadline() != wake_at {
             timer.as_mut().reset(wake_at);
         }
-        let reply = tokio::select! {
-            biased;
-            _ = self.changes.changed() => return self.check().await,
-            () = timer => None,
-            reply = self.session.next_reply() => Some(reply),
+        // This choice is random, so that neither a local nor a remote backlog starves the other.
+        let next = async {
+            let Some(remotes) = &mut self.remotes else { return Input::Reply(self.session.next_reply().await) };
+            tokio::select! {
+                reply = self.session.next_reply() => Input::Reply(reply),
+                update = remotes.next() => Input::Remote(update),
+            }
         };
-        match reply {
-            Some(Some((queue, reply))) => self.on_reply(queue as usize, reply).await,
-            Some(None) => Err(ApiError::revoked()),
-            None => Box::pin(self.on_timer(tick)).await,
+        let input = tokio::select! {
+            biased;
+            _ = self.changes.changed() => Input::Change,
+            () = timer => Input::Timer,
+            input = next => input,
+        };
+        match input {
+            Input::Change => self.check().await,
+            Input::Timer => Box::pin(self.on_timer(tick)).await,
+            Input::Reply(Some((queue, reply))) => self.on_reply(queue as usize, reply).await,
+            Input::Reply(None) => Err(ApiError::revoked()),
+            Input::Remote(update) => Box::pin(self.on_update(update)).await,
         }
+    }
+
+    async fn on_update(&mut self, update: Update) -> Result<(), ApiError> {
+        match update {
+            Update::Route => self.follow_route()?,
+            Update::Failed(error) => self.writer.event("warning", &self.position, &error),
+            Update::Event(broker, event) => {
+                let RemoteEvent { name, position, fields, charge } = *event;
+                self.writer.start_charged_batch(charge).await;
+                self.session.caller.permit(&self.subscription.pull(0, 0))?;
+                self.position.others.insert(position.scope, position);
+                if !fields.is_empty() {
+                    self.writer.relay(&name, &self.position, &broker, &fields).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts to read from the topic's new brokers, and reports those that have left.
+    fn follow_route(&mut self) -> Result<(), ApiError> {
+        let Some(remotes) = &mut self.remotes else { return Ok(()) };
+        if let Some(warning) = remotes.follow_route(&mut self.position)? {
+            self.writer.event("warning", &self.position, &warning);
+        }
+        Ok(())
     }
 
     async fn on_timer(&mut self, tick: &mut Instant) -> Result<(), ApiError> {
@@ -425,7 +498,9 @@ impl Stream {
         for slice in &slices {
             let (record, _) = Record::parse(slice.as_ref()).map_err(|_| ApiError::unexpected_reply())?;
             if let Some(offset) = self.subscription.offset_of(&record) {
-                self.writer.message(&record, (queue, offset), &mut self.position, &self.broker.events).await;
+                self.writer
+                    .message(&record, (queue, offset), &mut self.position, (&self.broker.name, &self.broker.events))
+                    .await;
             }
         }
         self.position.offsets[queue] = next.min(self.subscription.end());
