@@ -14,7 +14,9 @@ use skylark_core::wire::request::{Group, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::topic::settings_of;
-use super::{Cluster, Failure, GroupState, Result, Server, ServerRole, User, is_system_topic, join_all};
+use super::{
+    Cluster, Failure, GroupState, Result, Server, ServerRole, User, has_paused_keys, is_system_topic, join_all,
+};
 use crate::{Invocation, Transport};
 
 /// The property that says whether a server has a user.
@@ -30,6 +32,8 @@ pub struct Comparison {
     pub differences: Vec<Difference>,
     /// The servers that were left out of the comparison of one kind of object.
     pub unknown: Vec<(ObjectKind, Failure)>,
+    /// The topics whose keyed sends a broker has paused.
+    pub paused_topics: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,8 +110,10 @@ impl<L: Transport> Invocation<L> {
         }
         // Replicas copy the topics and groups of their master.
         let masters: Vec<_> = servers.iter().filter(|server| server.role == ServerRole::Master).collect();
+        let topics = join_all(masters.iter().map(async |server| (*server, self.read_topics(server).await))).await;
+        let configs = topics.iter().flat_map(|(_, topics)| topics).flat_map(BTreeMap::values);
+        comparison.paused_topics.extend(configs.filter(|it| has_paused_keys(it)).map(|it| it.name.clone()));
         if masters.len() > 1 {
-            let topics = join_all(masters.iter().map(async |server| (*server, self.read_topics(server).await))).await;
             let groups = join_all(masters.iter().map(async |server| (*server, self.read_groups(server).await))).await;
             let topics = comparison.keep_known(ObjectKind::Topic, topics);
             let groups = comparison.keep_known(ObjectKind::Group, groups);

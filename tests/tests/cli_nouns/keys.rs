@@ -121,9 +121,21 @@ fn wait_for_progress(command: &mut Child, text: &str) {
 
 #[test]
 fn keys_move_only_after_their_messages_are_consumed() {
+    move_keys(false);
+}
+
+#[test]
+fn keys_move_in_order_with_a_catalog() {
+    move_keys(true);
+}
+
+fn move_keys(has_catalog: bool) {
     let cluster = Cluster::builder().start();
     let [a, _b] = ["a", "b"].map(|name| start_broker(&cluster, name));
     let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 2, user: None };
+    if has_catalog {
+        cli.text("catalog create b");
+    }
     cli.text("topic create t --queues 1 --broker a");
     cli.text("group create g");
     let (stale, path) = (Sender::new(cli.namesrv), "/topics/t?orderKey=1");
@@ -144,7 +156,7 @@ fn keys_move_only_after_their_messages_are_consumed() {
     let a = start_broker(&cluster, "a");
     post(&a.broker, path, &[], b"x").assert_error(503, "unavailable", "paused");
     assert_eq!(send_http(&a.broker, "/topics/t"), "a0");
-    assert!(cli.text("topic describe t").contains("keys.moving=paused"));
+    assert!(String::from_utf8_lossy(&cli.run("status --json", b"").stdout).contains("keys-paused"));
     cli.fails("topic update t --queues 1 --broker b", 1, "not found");
     let stale = Sender::new(cli.namesrv);
     assert_eq!(stale.send("t", "1"), "-");

@@ -55,6 +55,12 @@ pub(super) fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet
 pub(super) fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, problems: &mut Vec<Problem>) {
     let remedy = if has_catalog { OVERRIDE_REMEDY } else { REMEDY };
     check_missing_users(comparison, remedy, problems);
+    if !comparison.paused_topics.is_empty() {
+        let topics: Vec<_> = comparison.paused_topics.iter().cloned().collect();
+        let message = format!("keyed sends are paused while keys move to other queues: {}", abbreviate(&topics));
+        let remedy = "if the command that moves them was interrupted, repeat it, or run: skylark topic update TOPIC --attribute keys.moving=";
+        problems.push(Problem::degraded("keys-paused", cluster, message, remedy));
+    }
     for (object, kind) in
         [(ObjectKind::User, "users-differ"), (ObjectKind::Topic, "topics-differ"), (ObjectKind::Group, "groups-differ")]
     {

@@ -59,7 +59,7 @@ impl KeepOrder {
         let (whole, mut updates) = (scope.discover(&[], None).await?, plans.concat());
         whole.skip_brokers_without_master();
         if let Some(TopicUpdate { broker, .. }) = updates.iter().find(|it| !whole.brokers().contains(&&it.broker)) {
-            let reason = format!("{} is not a registered master; select the broker by name", broker.address);
+            let reason = format!("cannot move keys in order: {} is not a registered master; start it", broker.name);
             return Err(CommandError::Failed(reason));
         }
         let mut last: Option<(Instant, Vec<bool>)> = None;
