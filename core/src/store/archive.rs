@@ -7,7 +7,7 @@
 //!   1 table    name length u8, name ("config/topics.json"), file content
 //!   2 log      position u64, consecutive complete records, optionally followed by a filler (8 bytes)
 //!   3 entries  topic length u8, topic, queue u32, first offset u64, ConsumeQueue entries of 20 bytes
-//!   4 light    position u64, blocks of a light index without entries (only in version 2)
+//!   4 light    position u64, blocks of a light index without entries (only in versions 2 and 4)
 //!   0 end      no payload
 //! ```
 //!
@@ -37,6 +37,8 @@ use crate::ids::LogPos;
 pub const VERSION: u32 = 1;
 /// The archive format version of a store that has had a light queue.
 const LIGHT_VERSION: u32 = 2;
+/// Added to either version if the archive has a catalog or runtime settings.
+const CLUSTER_VERSIONS: u32 = 2;
 /// Recommended size of a log section, in bytes.
 pub const SECTION_SIZE: usize = 1 << 20;
 /// Maximum size of a section that the reader accepts, in bytes. Larger than the largest record.
@@ -112,11 +114,13 @@ impl core::error::Error for ArchiveError {}
 pub struct Writer(crc32fast::Hasher);
 
 impl Writer {
-    /// Starts an archive. Returns the writer and the encoded header.
-    pub fn new(header: &Header) -> (Self, Vec<u8>) {
+    /// Starts an archive that will contain `tables`. Returns the writer and the encoded header.
+    pub fn new(header: &Header, tables: &[(Table, Vec<u8>)]) -> (Self, Vec<u8>) {
         let mut out = Vec::with_capacity(HEADER_LEN);
         out.extend(MAGIC);
-        out.extend(if header.light { LIGHT_VERSION } else { VERSION }.to_be_bytes());
+        let has_cluster_state = tables.iter().any(|(table, _)| matches!(table, Table::Catalog | Table::Settings));
+        let version = if header.light { LIGHT_VERSION } else { VERSION };
+        out.extend((version + if has_cluster_state { CLUSTER_VERSIONS } else { 0 }).to_be_bytes());
         for word in [header.segment, header.first.0, header.end.0] {
             out.extend(word.to_be_bytes());
         }
@@ -264,7 +268,7 @@ impl Reader {
         // Check the version first, because a newer format may have a longer header.
         let Some((version, rest)) = rest.split_first_chunk() else { return Ok(None) };
         let version = u32::from_be_bytes(*version);
-        if version > LIGHT_VERSION {
+        if version > LIGHT_VERSION + CLUSTER_VERSIONS {
             return Err(ArchiveError::UnsupportedVersion(version));
         }
         let word = |index: usize| rest.get(index * 8..)?.first_chunk().map(|b| u64::from_be_bytes(*b));
@@ -277,7 +281,7 @@ impl Reader {
             return Err(ArchiveError::Invalid("invalid log bounds"));
         }
         self.next_log_pos = LogPos(first);
-        Ok(Some(Header { segment, first: LogPos(first), end: LogPos(end), light: version == LIGHT_VERSION }))
+        Ok(Some(Header { segment, first: LogPos(first), end: LogPos(end), light: version.is_multiple_of(2) }))
     }
 
     /// Consumes the next `len` bytes and the checksum after them. Returns their range in the buffer, or `None` if more
@@ -426,7 +430,7 @@ mod tests {
     }
 
     fn file(sections: &[Section]) -> Vec<u8> {
-        let (mut writer, mut file) = Writer::new(&HEADER);
+        let (mut writer, mut file) = Writer::new(&HEADER, &[]);
         for section in sections {
             file.extend(writer.section(section));
         }
@@ -472,7 +476,7 @@ mod tests {
 
     #[test]
     fn missing_duplicate_or_reordered_sections_are_rejected() {
-        let (mut writer, mut file) = Writer::new(&HEADER);
+        let (mut writer, mut file) = Writer::new(&HEADER, &[]);
         let parts: Vec<_> = sections().iter().map(|section| writer.section(section)).collect();
         for order in [&[0, 2, 3, 4][..], &[0, 0, 1, 2, 3, 4], &[1, 0, 2, 3, 4]] {
             file.truncate(HEADER_LEN);
@@ -516,8 +520,23 @@ mod tests {
             Header { end: LogPos(0), ..HEADER },
         ] {
             let mut reader = Reader::new();
-            reader.push(&Writer::new(&header).1);
+            reader.push(&Writer::new(&header, &[]).1);
             assert!(matches!(reader.next_section(), Err(ArchiveError::Invalid(_))), "{header:?}");
+        }
+    }
+
+    #[test]
+    fn format_version_rises_only_with_new_content() {
+        for (light, table, version) in [
+            (false, Table::Topics, 1),
+            (true, Table::Topics, 2),
+            (false, Table::Catalog, 3),
+            (true, Table::Settings, 4),
+        ] {
+            let (header, mut reader) = (Header { light, ..HEADER }, Reader::default());
+            let (_, bytes) = Writer::new(&header, &[(table, Vec::new())]);
+            reader.push(&bytes);
+            assert_eq!((bytes[11], reader.next_section(), reader.header()), (version, Ok(None), Some(header)));
         }
     }
 

@@ -32,14 +32,12 @@ const NAME_PREFIX: &str = r#"{"brokerName":"broker-"#;
 pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(), String> {
     let store_header = store.committed_header();
     let first = LogPos(store_header.start.0 / store_header.segment * store_header.segment);
-    let (mut writer, header) =
-        Writer::new(&Header { segment: store_header.segment, first, end: store_header.end, light: store_header.light });
     let push = |bytes: &[u8]| {
         let result = push.call1(&JsValue::NULL, &Uint8Array::from(bytes));
         let pushed = JsFuture::from(result.map_or_else(|error| Promise::reject(&error), |it| Promise::resolve(&it)));
         async { pushed.await.map(drop).map_err(|error| format!("export failed: {}", error_message(&error))) }
     };
-    push(&header).await?;
+    let mut tables = Vec::new();
     let recent = store.table(Table::RecentTopics).await?.unwrap_or_default();
     for table in Table::BROKER_TABLES.iter().copied().filter(|table| table.is_archived()) {
         if let Some(bytes) = store.table(table).await? {
@@ -49,8 +47,14 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
                 let name = format!("{NAME_PREFIX}{:04x}\",", store_header.incarnation as u16);
                 bytes = [name.as_bytes(), &bytes[1..]].concat();
             }
-            push(&writer.section(&Section::Table(table, bytes))).await?;
+            tables.push((table, bytes));
         }
+    }
+    let header = Header { segment: store_header.segment, first, end: store_header.end, light: store_header.light };
+    let (mut writer, header) = Writer::new(&header, &tables);
+    push(&header).await?;
+    for (table, bytes) in tables {
+        push(&writer.section(&Section::Table(table, bytes))).await?;
     }
     let mut at = store_header.start;
     while at < store_header.end {

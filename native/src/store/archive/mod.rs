@@ -302,7 +302,7 @@ fn write_archive<F: FileSystem>(
 ) -> Result<Exported, TransferError> {
     let total = header.end.0 - header.first.0;
     guard.check(total).map_err(TransferError::DiskLimit)?;
-    let (mut writer, encoded_header) = Writer::new(&header);
+    let (mut writer, encoded_header) = Writer::new(&header, &archived);
     out.write_all(&encoded_header).map_err(TransferError::File)?;
     let mut put = |section: Section| {
         let bytes = writer.section(&section);
