@@ -10,6 +10,7 @@ mod append;
 mod bridge;
 mod browser;
 mod bystander;
+mod catalog;
 mod catch_up;
 mod connections;
 mod dedup;
@@ -92,8 +93,8 @@ struct Args {
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
-    /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, and copies, which
-    /// measures the cost of replication (default: all).
+    /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, and
+    /// copies, which measures the cost of replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
@@ -229,7 +230,7 @@ fn main() -> ExitCode {
     }
     let all = [
         &throughput::NAMES[..],
-        &[raft::NAME, catch_up::NAME, lite::NAME, inboxes::NAME, bridge::NAME, grpc::NAME, dedup::NAME],
+        &[raft::NAME, catch_up::NAME, lite::NAME, inboxes::NAME, bridge::NAME, grpc::NAME, dedup::NAME, catalog::NAME],
         &[front_door::NAME],
         &NAMES[..],
         &COMPARISONS.map(|(name, _)| name),
@@ -266,6 +267,9 @@ fn main() -> ExitCode {
     }
     if is_selected(front_door::NAME) {
         front_door::measure(args.rounds, args.seconds);
+    }
+    if is_selected(catalog::NAME) {
+        catalog::measure(args.rounds);
     }
     if is_selected(dedup::NAME) {
         dedup::measure(args.rounds, args.seconds);

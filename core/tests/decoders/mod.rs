@@ -19,7 +19,7 @@ use skylark_core::store::trailer::{self, TailScan};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{
     ClusterInfo, ConsumeStats, ConsumerIds, DelayTable, GroupTable, KeyValues, OffsetTable, RaftMeta, TopicConfigTable,
-    TopicList, TopicRoute, TopicStats, connections, heartbeat, kv, lane, lite, pop, register,
+    TopicList, TopicRoute, TopicStats, catalog, connections, heartbeat, kv, lane, lite, pop, register,
 };
 use skylark_core::wire::frame::{Frames, MAX_FRAME};
 use skylark_core::wire::raft_frame::RaftEnvelope;
@@ -80,6 +80,12 @@ pub(crate) fn read_bodies(bytes: &[u8]) {
     sink(skylark_core::wire::body::bridge::BridgeStatus::decode(bytes));
     sink(skylark_core::wire::body::edge::EdgeReport::decode(bytes));
     sink(skylark_core::wire::body::edge::EdgeList::decode(bytes));
+    sink((catalog::SyncRequest::decode(bytes), catalog::SyncResponse::decode(bytes)));
+    let mut copy = skylark_core::catalog::Catalog::default();
+    for row in catalog::CatalogFile::decode(bytes).unwrap_or_default().rows {
+        copy.merge(&row);
+        sink((copy.page(row.version, true), copy.finish(copy.draft(row.kind, &row.name), Unix(0))));
+    }
     sink(lane::LaneState::decode(bytes));
     sink(lane::decode_entries(bytes));
     sink(lite::subscription_changes(bytes));
