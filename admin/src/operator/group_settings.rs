@@ -29,10 +29,21 @@ impl<L: Transport> Cluster<L> {
     ) -> Vec<GroupUpdate> {
         let find =
             async |broker: &Broker| Ok(self.group_configs(broker).await?.into_iter().find(|at| at.name == group));
-        let configs = self.on_each(find).await;
-        if let Some(view) = self.shared_catalog().await {
-            self.record(CATALOG, view.owner_address());
+        let mut absent = Vec::new();
+        if let Some(view) = self.shared_catalog().await
+            && self.record(CATALOG, view.owner_address()).is_some()
+        {
+            let hosts = self.absent_hosts(&view, Kind::Group, group).await;
+            for name in view.absent() {
+                let value = hosts.iter().find(|(host, _)| host.name == name).map(|(_, value)| value.0.as_bytes());
+                absent.push((
+                    Broker { name: name.into(), address: String::new() },
+                    value.and_then(|value| GroupConfig::decode(value).ok()),
+                ));
+            }
         }
+        let mut configs = self.on_each(find).await;
+        configs.extend(absent.iter().map(|(broker, config)| (broker, config.clone())));
         let template = configs.iter().find_map(|(_, config)| config.clone()).unwrap_or_else(|| GroupConfig::new(group));
         let updates = configs.into_iter().filter(|(_, before)| create || before.is_some()).map(|(broker, before)| {
             let mut after = before.as_ref().unwrap_or(&template).clone();
@@ -52,8 +63,11 @@ impl<L: Transport> Cluster<L> {
         updates.retain(|update| !self.has_failed(&update.broker));
         if let Some(first) = updates.first().filter(|_| self.failures.borrow().is_empty()) {
             let values = updates.iter().map(|update| (&update.broker, Text::from_bytes(&update.after.encode())));
-            self.define(Kind::Group, &first.after.name, values.collect()).await;
+            if self.define(Kind::Group, &first.after.name, values.collect()).await {
+                return updates;
+            }
         }
+        updates.retain(|update| !update.broker.address.is_empty());
         updates
     }
 

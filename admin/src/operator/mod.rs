@@ -135,6 +135,19 @@ impl<L: Transport> Cluster<L> {
         })
     }
 
+    /// Finds the brokers that a plan lists. Only a cluster-wide plan can list a broker that is down.
+    pub async fn for_plan(cmd: Invocation<L>, planned: &[String]) -> Result<Self> {
+        let mut cluster = Self::discover(cmd, &[], None).await?;
+        let is_planned = |name: &str| planned.iter().any(|listed| listed == name);
+        let view = cluster.catalog().await.filter(|view| view.absent().any(is_planned));
+        if view.is_none() {
+            cluster.take_notes();
+            return Self::discover(cluster.cmd, planned, None).await;
+        }
+        cluster.brokers.retain(|broker| is_planned(&broker.name));
+        Ok(cluster)
+    }
+
     /// Uses brokers that an earlier [`Self::discover`] found.
     pub fn with_brokers(cmd: Invocation<L>, brokers: Vec<Broker>) -> Self {
         Self {

@@ -231,8 +231,10 @@ impl<L: Transport> Cluster<L> {
             let after = change.apply(&before);
             if after.read_queues < before.read_queues {
                 refuse(&broker.name, "it is down, so the messages in the removed queues cannot be counted; start it");
-            } else if after != before && self.record(CATALOG, view.owner_address()).is_some() {
+            } else if view.owner_address().is_ok() {
                 updates.push(TopicUpdate { broker, before: Some(before), after, removed_queues: Vec::new() });
+            } else if after != before {
+                self.record(CATALOG, view.owner_address());
             }
         }
     }

@@ -52,7 +52,7 @@ async fn run(
     bodies: &Array,
     progress: &Function,
 ) -> Result<Value> {
-    let cluster = &connect(args, invocation).await?;
+    let cluster = &connect(operation, args, invocation).await?;
     let result = match operation {
         "topicQueues" => topics::describe(cluster, args, false).await,
         "describeTopic" => topics::describe(cluster, args, true).await,
@@ -100,10 +100,12 @@ async fn run(
 }
 
 /// Uses the brokers in `known`, or else finds those named in `selected`, or those in the route of `routeOf`, or all.
-async fn connect(args: Args<'_>, invocation: Invocation<JsTransport>) -> Result<JsCluster> {
+async fn connect(operation: &str, args: Args<'_>, invocation: Invocation<JsTransport>) -> Result<JsCluster> {
     let broker = |at: Args<'_>| Broker { name: at.text("broker").into(), address: at.text("address").into() };
     let known: Vec<_> = args.list("known").map(broker).collect();
-    if known.is_empty() {
+    if known.is_empty() && matches!(operation, "applyTopic" | "applyGroup") {
+        Cluster::for_plan(invocation, &args.texts("selected")).await
+    } else if known.is_empty() {
         Cluster::discover(invocation, &args.texts("selected"), args.0["routeOf"].as_str()).await
     } else {
         Ok(Cluster::with_brokers(invocation, known))
