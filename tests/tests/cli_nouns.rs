@@ -2,6 +2,7 @@
 //! checks against Apache's broker.
 
 pub mod dead_letters;
+mod drain;
 mod grpc;
 mod keys;
 mod lite;

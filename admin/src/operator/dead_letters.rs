@@ -16,6 +16,7 @@ use skylark_core::time::Unix;
 use skylark_core::wire::body::TopicList;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::id::offset_id;
+use skylark_core::wire::names::RESEND_LOG;
 use skylark_core::wire::names::TOOLS_GROUP;
 use skylark_core::wire::names::retried_topic;
 use skylark_core::wire::request::{QueueRef, Request, SendMessage};
@@ -24,9 +25,6 @@ use super::messages::parse_records;
 use super::topic::new_topic;
 use super::{Broker, Cluster, DLQ_PREFIX, Result, join_all};
 use crate::{CommandError, Transport};
-
-/// The topic of the resend log. Each message is the JSON array `[group, queue ID, [[first, end], ...]]`.
-pub const RESEND_LOG: &str = "SKYLARK_DLQ_RESENT";
 
 /// The number of dead-letter topics that are read concurrently on one broker.
 const CONCURRENT_TOPICS: usize = 8;
@@ -158,7 +156,11 @@ impl<L: Transport> Cluster<L> {
         Ok(queues.await.into_iter().flat_map(|(_, queues)| queues).collect())
     }
 
-    async fn broker_dead_letter_queues(&self, broker: &Broker, topics: &[String]) -> Result<Vec<DeadLetterQueue>> {
+    pub(super) async fn broker_dead_letter_queues(
+        &self,
+        broker: &Broker,
+        topics: &[String],
+    ) -> Result<Vec<DeadLetterQueue>> {
         let topics: Vec<_> = topics.iter().filter(|topic| topic.starts_with(DLQ_PREFIX)).collect();
         let mut queues = Vec::new();
         for topics in topics.chunks(CONCURRENT_TOPICS) {

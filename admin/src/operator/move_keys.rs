@@ -219,7 +219,7 @@ impl<L: Transport> Cluster<L> {
         self.check_no_failure()
     }
 
-    fn check_no_failure(&self) -> Result<()> {
+    pub(super) fn check_no_failure(&self) -> Result<()> {
         let first = self.failures().into_iter().next();
         first.map_or(Ok(()), |failure| Err(CommandError::Failed(format!("{}: {}", failure.server, failure.error))))
     }

@@ -5,15 +5,17 @@
 use std::collections::BTreeSet;
 
 use skylark_core::time::Unix;
+use skylark_core::wire::body::drain::{DrainAction, DrainState, DrainStep, Obligation, ObligationKind};
+use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
 use skylark_core::wire::body::placement::{
     HOMES, REPLACED_BROKERS, format_replaced, merge_replaced, parse_home, replaced_brokers,
 };
 use skylark_core::wire::body::{ClusterInfo, KeyValues};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{Namesrv, Request};
+use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use super::{Broker, Cluster, Result, is_system_topic};
+use super::{Broker, Cluster, DrainHost, Result, is_system_topic};
 use crate::{CommandError, Transport};
 
 /// The planned retirement of a broker.
@@ -26,6 +28,14 @@ pub struct Retirement {
     pub topics: BTreeSet<String>,
     /// The parent topics whose lite topics were on the broker.
     pub lite_parents: BTreeSet<String>,
+    /// Whether a replica of the broker is registered.
+    pub is_registered: bool,
+    /// The topics of a registered broker that no other broker has.
+    pub sole_topics: Vec<String>,
+    /// The broker's obligations, or `None` if it cannot be asked.
+    pub abandoned: Option<Vec<Obligation>>,
+    /// The losses to report.
+    pub losses: Vec<Loss>,
 }
 
 /// Returns `entries` with a new stamp for each of `names`. A stamp increases even if the clock is behind.
@@ -40,8 +50,25 @@ pub fn stamp_brokers<'a>(
     entries
 }
 
+fn losses(Retirement { broker, abandoned, is_known, .. }: &Retirement) -> Vec<Loss> {
+    let loss = |group, topic, count: Option<u64>, ranges| Loss {
+        messages: count.unwrap_or(0) as i64,
+        is_minimum: count.is_none().then_some(true),
+        ranges,
+        ..Loss::new(LossCause::Retired, group, topic)
+    };
+    let Some(abandoned) = abandoned else {
+        return Vec::from_iter(is_known.then(|| loss("", "", None, format!("{broker}, which was down"))));
+    };
+    let losses = abandoned.iter().map(|Obligation { kind, group, topic, count, .. }| {
+        let messages = count.filter(|_| *kind != ObligationKind::LiteTopics);
+        loss(group, topic, messages, format!("{} on {broker}", kind.name()))
+    });
+    losses.collect()
+}
+
 impl<L: Transport> Cluster<L> {
-    /// Computes the effect of retiring `broker`. Fails unless every NameServer confirms that it is not registered.
+    /// Computes the effect of retiring `broker`. Fails unless every NameServer responds.
     pub async fn plan_retirement(&self, broker: &str) -> Result<Retirement> {
         let mut plan = Retirement { broker: broker.into(), ..Retirement::default() };
         let mut registered = Vec::new();
@@ -71,15 +98,42 @@ impl<L: Transport> Cluster<L> {
             let list = if host.name == broker { &mut own_topics } else { &mut plan.topics };
             list.extend(topics.filter(|topic| !is_system_topic(topic, &registered)));
         }
-        if registered.iter().all(|other| other.name != broker) {
-            return Ok(plan);
+        plan.is_registered = registered.iter().any(|other| other.name == broker);
+        plan.is_known |= plan.is_registered;
+        plan.sole_topics = own_topics.difference(&plan.topics).cloned().collect();
+        plan.abandoned = match self.broker(broker).filter(|_| plan.is_registered) {
+            Some(master) if self.drain_status(master, &[]).await?.is_some() => Some(self.obligations(master).await?),
+            Some(_) => None,
+            // A renamed broker still has the system topic with its former name.
+            None => (plan.topics.contains(broker) || self.is_retired(broker).await?).then(Vec::new),
+        };
+        plan.losses = losses(&plan);
+        Ok(plan)
+    }
+
+    /// Returns the master of a registered broker, which must be draining to be retired.
+    pub async fn draining_master(&self, Retirement { broker, sole_topics, .. }: &Retirement) -> Result<&Broker> {
+        if let Some(master) = self.broker(broker)
+            && self.drain_status(master, &[]).await?.is_some_and(|status| status.state != DrainState::Active)
+        {
+            return Ok(master);
         }
-        let sole = own_topics.difference(&plan.topics).map(String::as_str).collect::<Vec<_>>().join(", ");
-        let label = if sole.is_empty() { "" } else { ". No other broker has these topics: " };
+        let label = if sole_topics.is_empty() { "" } else { ". No other broker has these topics: " };
         Err(CommandError::Failed(format!(
-            "cannot retire {broker}: it is registered; run `skylark topic update TOPIC --perm r --broker {broker}` for its \
-             topics, let consumers and edges finish its messages, and stop all its replicas{label}{sole}"
+            "cannot retire {broker}: it is registered; run `skylark drain {broker}`, or stop all its replicas{label}{}",
+            sole_topics.join(", ")
         )))
+    }
+
+    /// Takes a draining broker out of the routes, and reports what it still owes as lost. Returns the plan for
+    /// [`Self::retire`].
+    pub async fn abandon(&self, master: &Broker, host: &impl DrainHost) -> Result<Retirement> {
+        self.run_drain_step(master, &DrainStep::new(DrainAction::Seal, "")).await?;
+        let plan = self.plan_retirement(&master.name).await?;
+        self.report_losses(&plan).await?;
+        self.run_drain_step(master, &DrainStep::new(DrainAction::Abandon, "")).await?;
+        self.wait_until_unregistered(&master.name, host).await?;
+        Ok(Retirement { losses: Vec::new(), ..plan })
     }
 
     /// Retires a broker. `on_progress` gets the number of topics that are done.
@@ -92,10 +146,51 @@ impl<L: Transport> Cluster<L> {
             }
             on_progress(done);
         }
+        let result = async {
+            self.adopt_lite_copies(plan, now).await?;
+            self.report_losses(plan).await
+        };
+        if self.record(&plan.broker, result.await).is_none() {
+            return;
+        }
         for address in &self.cmd.namesrvs {
             let request = Request::Namesrv(Namesrv::ForgetBroker { broker: &plan.broker });
             self.record(&format!("NameServer {address}"), self.cmd.send_change(address, &request).await);
         }
+    }
+
+    /// Makes a broker the home of the lite topics of which an unfinished drain has left it a partial copy.
+    async fn adopt_lite_copies(&self, plan: &Retirement, now: Unix) -> Result<()> {
+        for parent in &plan.lite_parents {
+            for broker in self.brokers().into_iter().filter(|broker| broker.name != plan.broker) {
+                let step = DrainStep::new(DrainAction::AdoptLite, parent);
+                match self
+                    .run_drain_step(broker, &DrainStep { since: now.0, broker: plan.broker.clone(), ..step })
+                    .await
+                {
+                    Ok(_) | Err(CommandError::Refused(Code::TOPIC_NOT_EXIST | Code::REQUEST_CODE_NOT_SUPPORTED, _)) => {
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the losses on the first remaining broker that supports it.
+    async fn report_losses(&self, plan: &Retirement) -> Result<()> {
+        if plan.losses.is_empty() {
+            return Ok(());
+        }
+        let body = LossTable { losses: plan.losses.clone(), ..LossTable::default() }.encode();
+        let request = Request::Admin(Admin::ReportLosses { losses: Body(&body) });
+        for broker in self.brokers().into_iter().filter(|broker| broker.name != plan.broker) {
+            if self.find(broker, &request, &[Code::REQUEST_CODE_NOT_SUPPORTED]).await?.is_some() {
+                return Ok(());
+            }
+        }
+        self.cmd.note("warning: `skylark status` will not show the loss, because no remaining broker can record it");
+        Ok(())
     }
 
     /// Returns the entries to record on a cluster that takes over `topic` from this one.

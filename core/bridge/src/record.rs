@@ -12,6 +12,7 @@ use skylark_core::planted::{Bug, planted};
 use skylark_core::record::properties::{self as p, BRIDGE_AT, BRIDGE_BORN, BRIDGE_VIA, LITE_TOPIC, UNIQ_KEY};
 use skylark_core::record::{self, MAX_PROPERTIES, Record, sys_flag};
 use skylark_core::time::Unix;
+use skylark_core::wire::body::drain::MOVED_QUEUE;
 use skylark_core::wire::json;
 
 use crate::path::{BRIDGE_HOPS, Path};
@@ -86,6 +87,11 @@ impl<'a> SourceRecord<'a> {
     /// Returns whether the message has already passed the copier's bridge.
     pub fn has_passed(&self, copier: &Copier<'_>) -> bool {
         Path::of(&self.record, copier.topics.0).includes(copier.bridge, copier.store) && !planted(Bug::BridgeIgnoresVia)
+    }
+
+    /// Returns the broker from which a drain has moved this lite message.
+    pub fn moved_from(&self) -> Option<&'a str> {
+        (self.record.queue_id == MOVED_QUEUE as i32).then(|| p::get(self.record.properties, p::MOVED_FROM)).flatten()
     }
 
     /// If the record is a copy in `topic`, returns the lane that wrote it and the position of its original.
@@ -258,6 +264,7 @@ pub fn is_broker_property(name: &str) -> bool {
             | p::MULTI_DISPATCH
             | p::MULTI_QUEUE_OFFSET
             | p::LITE_FIRST
+            | p::MOVED_FROM
             | p::LANE
             | p::LANE_END
             | p::LANE_ENTRY

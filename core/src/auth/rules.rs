@@ -309,8 +309,15 @@ fn check_admin(request: &Admin<'_>, cluster: &str, require: &mut dyn FnMut(Resou
         | Admin::TimerMetrics
         | Admin::HaInfo { .. }
         | Admin::History { .. }
+        | Admin::DrainStatus { .. }
         | Admin::HaStatus => require(Resource(ResourceKind::Cluster, cluster), GET),
-        Admin::UpdateConfig { .. }
+        Admin::ReadRecords { topic, .. } => require(Resource(ResourceKind::Cluster, cluster), UPDATE)
+            .and_then(|()| require(Resource::topic(topic), SUB)),
+        // The broker also requires `Pub` on the topic of each imported record.
+        Admin::ImportRecords { .. }
+        | Admin::DrainStep { .. }
+        | Admin::ReportLosses { .. }
+        | Admin::UpdateConfig { .. }
         | Admin::AcknowledgeLosses { .. }
         | Admin::CleanQueues
         | Admin::CleanTopics

@@ -777,6 +777,11 @@ impl<S: Store> Broker<S> {
             }
             Request::TopicStats { topic } => self.topic_stats(call, topic),
             Request::ConsumeStats { group, topic, topics } => self.consume_stats(call, group, topic, topics),
+            #[cfg(not(target_family = "wasm"))]
+            Request::Admin(crate::wire::request::Admin::ImportRecords { source, drain, records }) => {
+                let result = self.import_records(now, call, (source, drain), records.0);
+                return self.finish_put(call, result);
+            }
             Request::Admin(request) => self.handle_admin_request(now, call, request),
             Request::Group(group) => self.handle_group_request(now, call, group),
             Request::Pop(pop) => self.handle_pop_request(now, call, pop),

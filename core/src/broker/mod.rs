@@ -15,6 +15,7 @@
 //! | `expiry` | retention per topic, and the removal of expired light queues |
 //! | `retention` | decides where the log may start, and refuses sends when it cannot shrink |
 //! | `losses` | reports the messages that consumers can no longer get |
+//! | `drain` | empties a broker, and receives the messages of another one |
 //! | `parked` | requests that wait for a message or for a read from storage |
 //! | `clients` | connected clients, their groups, queue locks, quotas |
 //! | `replication` | master-slave replication and Raft |
@@ -35,6 +36,7 @@ pub mod config;
 mod consume;
 mod deferred;
 mod dispatch;
+mod drain;
 mod edges;
 mod expiry;
 mod history;

@@ -2,7 +2,7 @@
 //!
 //! A route is requested when it is first needed, every 30 s while it is in use, and after a failure that a stale route
 //! may have caused. The results are cached in the `route_table` module. A reader of a lite topic needs no periodic
-//! refresh once its home is recorded, because the home does not change and its pull fails with the master.
+//! refresh once its home is recorded, because its pull fails if the master or the home changes.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -65,6 +65,7 @@ impl Client {
         response: &Response<'_>,
     ) {
         if response.code == Code::SUCCESS {
+            self.routes.topic(&topic).lite_broker.take_if(|home| placement::is_replaced(response.body, home));
             match placement::decode_route(response.body) {
                 Ok(route) => self.on_route_found(now, &topic, (&route, response.body), default),
                 Err(cause) => {

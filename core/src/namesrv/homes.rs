@@ -39,8 +39,11 @@ impl NameServer {
                     since == home_since && !self.routes.has_broker(home) && self.routes.is_listed(home, &broker.name);
                 is_renamed || (since, &*broker.name) < (home_since, home)
             });
-            if let Some(home) =
-                self.home(topic).filter(|home| *home != broker.name && (is_home || broker.is_full == Some(false)))
+            // A drain gives the new home a time just below that of the old one.
+            let is_move = self.kv.get(HOMES, topic).and_then(parse_home).is_some_and(|(at, _)| at.abs_diff(since) == 1);
+            if !is_move
+                && let Some(home) =
+                    self.home(topic).filter(|home| *home != broker.name && (is_home || broker.is_full == Some(false)))
             {
                 let (broker, home) = if is_home { (home, &*broker.name) } else { (&*broker.name, home) };
                 let event =

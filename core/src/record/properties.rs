@@ -89,6 +89,8 @@ pub const MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
 pub const MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
 /// If `true`, the record is the first of its lite topic, and replaces any earlier messages there. Set by the broker.
 pub const LITE_FIRST: &str = "__LITE_FIRST";
+/// The broker from which a drain has moved a lite message.
+pub const MOVED_FROM: &str = "__MOVED_FROM";
 /// The subject of the token that the message was sent with. Set by the broker.
 pub const SUBJECT: &str = "__SUBJECT";
 /// In the header of a conditional send, the name of its [lane](crate::wire::lane). Never stored.

@@ -227,6 +227,11 @@ requests! {
     DEFINE_IN_CATALOG = 190_027, "Skylark", "", Supported, "set the definition of a topic or group";
     UNIFY_IN_CATALOG = 190_028, "Skylark", "", Supported, "give all brokers one broker's user, group or setting";
     ASSIGN_CATALOG = 190_029, "Skylark", "", Supported, "make a broker the owner or a follower of a catalog";
+    GET_DRAIN_STATUS = 190_035, "Skylark", "", Supported, "get the state of a drain, and what a broker still has to deliver";
+    RUN_DRAIN_STEP = 190_036, "Skylark", "", Supported, "change the state of a drain";
+    READ_RECORDS = 190_037, "Skylark", "", Supported, "read a topic's records from all its queues in log order";
+    IMPORT_RECORDS = 190_038, "Skylark", "", Supported, "store records of a draining broker";
+    REPORT_LOSSES = 190_039, "Skylark", "", Supported, "list the abandoned messages of a retired broker as lost";
     POP_MESSAGE = 200_050, "client", "5.0", Supported, "receive (pop) messages and hide them from other consumers until a timeout";
     ACK_MESSAGE = 200_051, "client", "5.0", Supported, "acknowledge a popped message";
     PEEK_MESSAGE = 200_052, "mqadmin, proxy", "5.0", Supported, "read messages without consuming them";

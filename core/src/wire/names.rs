@@ -38,7 +38,7 @@ pub fn retried_topic<'a>(name: &'a str, group: &str) -> Option<&'a str> {
 pub const LANE_TOPIC: &str = "rmq_sys_LANE";
 
 /// Topics that only brokers write to.
-pub const BROKER_ONLY: [&str; 8] = [
+pub const BROKER_ONLY: [&str; 9] = [
     "SCHEDULE_TOPIC_XXXX",
     "rmq_sys_wheel_timer",
     "RMQ_SYS_TRANS_HALF_TOPIC",
@@ -47,7 +47,14 @@ pub const BROKER_ONLY: [&str; 8] = [
     "SELF_TEST_TOPIC",
     "OFFSET_MOVED_EVENT",
     LANE_TOPIC,
+    DRAIN_TOPIC,
 ];
+
+/// The topic that holds deferred messages while they move to another broker. Its attributes are the state of a drain.
+pub const DRAIN_TOPIC: &str = "rmq_sys_DRAIN";
+
+/// The topic that lists resent dead letters. Each message is the JSON array `[group, queue ID, [[first, end], ...]]`.
+pub const RESEND_LOG: &str = "SKYLARK_DLQ_RESENT";
 
 /// The consumer group under which admin tools read messages. A broker does not count these reads.
 pub const TOOLS_GROUP: &str = "TOOLS_CONSUMER";

@@ -81,7 +81,9 @@ enum Command {
     Status(commands::status::Status),
     /// Show or manage the catalog, which gives all servers the same topics, groups, users and settings.
     Catalog(commands::catalog::Catalog),
-    /// Declare that a stopped broker will not return, so that clients and bridges stop waiting for it.
+    /// Empty a running broker without losing messages, and retire it.
+    Drain(commands::drain::Drain),
+    /// Declare that a broker will not return, and abandon its messages.
     Retire(commands::retire::Retire),
     /// Send messages to a topic.
     Produce(commands::produce::Produce),
@@ -303,6 +305,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Migrate(migrate) => Box::pin(migrate.run()).await,
             Command::Catalog(catalog) => catalog.run().await,
             Command::Cluster(cluster) => cluster.run().await,
+            Command::Drain(drain) => Box::pin(drain.run()).await,
             Command::Retire(retire) => retire.run().await,
             Command::Status(status) => status.run().await,
             Command::Produce(produce) => produce.run().await,

@@ -140,6 +140,30 @@ fn retired_broker_stops_neither_an_online_nor_an_offline_edge() {
 }
 
 #[test]
+fn drain_repeats_no_lite_message_at_an_edge_and_keeps_them_for_a_new_one() {
+    let center = Cluster::builder().masters(2).start();
+    let namesrv = &center.namesrv.namesrv;
+    let command = |line: &str| format!("{line} -n {namesrv}");
+    wait_for("both brokers", timeout(), || {
+        run(&command("status --expect broker-0,broker-1")).status.success().then_some(())
+    });
+    stdout(&command("topic create inbox --type LITE --broker broker-1"));
+    let [old_dir, new_dir] = [(); 2].map(|()| TempDir::new());
+    let start = |dir, name: &str| {
+        let edge = start_edge(dir, name, namesrv, "--bridge-in inbox/all:prices");
+        edge.create_topic("prices", 1);
+        edge
+    };
+    let old = start(&old_dir, "old");
+    stdout(&command("produce inbox 1 --lite all"));
+    assert_bodies(&old, "prices", &["1"]);
+    stdout(&command("drain broker-1 --yes --timeout 1m"));
+    stdout(&command("produce inbox 2 --lite all"));
+    assert_bodies(&old, "prices", &["1", "2"]);
+    assert_bodies(&start(&new_dir, "new"), "prices", &["1", "2"]);
+}
+
+#[test]
 fn center_moves_to_a_new_cluster_at_the_same_address() {
     move_center("broker-a", true);
 }

@@ -7,6 +7,8 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use crate::received::Received;
+use crate::sources::Sources;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::record::properties::{LANE, LANE_END, WAIT};
 use skylark_core::time::{Instant, Unix};
@@ -23,7 +25,6 @@ use crate::context::Context;
 use crate::pacer::Load;
 use crate::path::Path;
 use crate::position::Position;
-use crate::received::Received;
 use crate::record::{Copier, SourceRecord, write_text, write_with};
 use crate::routes::TEMPLATE_TOPIC;
 use crate::topic::Names;
@@ -156,7 +157,12 @@ impl Lane {
             {
                 received.is_needed = true;
                 break;
-            } else if is_skipped(&first, &self.copier(&cx.config.name, &self.names), received) {
+            } else if is_skipped(
+                &first,
+                &self.copier(&cx.config.name, &self.names),
+                received,
+                &cx.sources[self.names.index],
+            ) {
                 self.writer.pass_over(position, stored_at, 1, cx.now.mono.plus_ms(MARKER_DELAY_MS));
             } else if self.dead_letters.was_stored(position) {
                 self.writer.pass_over(position, stored_at, 0, cx.now.mono);
@@ -211,7 +217,7 @@ impl Lane {
         let (mut at, mut skipped) = (len, 0);
         while let Some(next) = SourceRecord::first(&records[at..], self.names.light_queue()) {
             at += next.record.size();
-            if is_skipped(&next, &copier, &cx.received[self.names.index]) {
+            if is_skipped(&next, &copier, &cx.received[self.names.index], &cx.sources[self.names.index]) {
                 skipped += 1;
                 continue;
             }
@@ -265,7 +271,9 @@ impl Lane {
             let mut rest = records;
             while let Some(source) = SourceRecord::first(rest, self.names.light_queue()) {
                 rest = &rest[source.record.size()..];
-                if batch.skipped == 0 || !is_skipped(&source, &copier, &cx.received[self.names.index]) {
+                if batch.skipped == 0
+                    || !is_skipped(&source, &copier, &cx.received[self.names.index], &cx.sources[self.names.index])
+                {
                     copier.write_entry(&source, first.record.born_at, out);
                 }
             }
@@ -438,6 +446,8 @@ impl Lane {
     }
 }
 
-fn is_skipped(source: &SourceRecord<'_>, copier: &Copier<'_>, received: &Received) -> bool {
-    source.has_passed(copier) || received.contains(source, copier)
+fn is_skipped(source: &SourceRecord<'_>, copier: &Copier<'_>, received: &Received, sources: &Sources) -> bool {
+    // A drain waits until the mappings that know a lite topic's former home have read its messages there.
+    let is_copy = source.moved_from().is_some_and(|home| sources.names().any(|name| name == home));
+    is_copy || source.has_passed(copier) || received.contains(source, copier)
 }

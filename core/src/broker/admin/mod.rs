@@ -157,7 +157,22 @@ impl<S: Store> Broker<S> {
             Admin::HaStatus => Ok(Some(Reply::Body(self.ha_status().encode()))),
             Admin::History { since } => Ok(Some(Reply::Body(self.encode_history(since.unwrap_or(Unix(i64::MIN)))))),
             Admin::AcknowledgeLosses { until } => self.acknowledge_losses(call, until),
-            Admin::ResetClient { .. } | Admin::ClientOffsets { .. } => Err(not_supported(request.code())),
+            #[cfg(not(target_family = "wasm"))]
+            Admin::DrainStatus { query } => self.drain_status(query.0),
+            #[cfg(not(target_family = "wasm"))]
+            Admin::DrainStep { step } => self.run_drain_step(now, call, step.0),
+            #[cfg(not(target_family = "wasm"))]
+            Admin::ReadRecords { topic, cursor } => self.read_records(call, topic, cursor.0),
+            #[cfg(not(target_family = "wasm"))]
+            Admin::ReportLosses { losses } => self.report_abandoned(call, losses.0),
+            #[cfg(target_family = "wasm")]
+            Admin::DrainStatus { .. }
+            | Admin::DrainStep { .. }
+            | Admin::ReadRecords { .. }
+            | Admin::ReportLosses { .. } => Err(not_supported(request.code())),
+            Admin::ImportRecords { .. } | Admin::ResetClient { .. } | Admin::ClientOffsets { .. } => {
+                Err(not_supported(request.code()))
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use crate::store::Store;
 use crate::store::retention::DiskSpace;
 use crate::time::Now;
 use crate::wire::body::KeyValues;
+use crate::wire::body::drain::DrainState;
 use crate::wire::reply::Reply;
 
 impl<S: Store> Broker<S> {
@@ -52,6 +53,9 @@ impl<S: Store> Broker<S> {
         }
         if !self.tables.edges.rows.is_empty() && !self.is_slave() {
             add("edges", self.tables.edges.rows.len().to_string());
+        }
+        if self.drain_state() != DrainState::Active {
+            add("drainState", self.drain_state().name().into());
         }
         if let lost @ 1.. = self.losses.messages() {
             add("lostMessages", lost.to_string());

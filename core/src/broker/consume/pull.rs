@@ -145,6 +145,7 @@ impl<S: Store> Broker<S> {
         self.check_group_can_read(now, group, topic, pull.sys_flag & pull_flag::LITE != 0)?;
         self.check_pull_quota(now.mono, call.conn)?;
         let source = self.readable_source(QueueRef { topic: name, queue_id: pull.queue_id }, is_light)?;
+        self.check_reader_stays(pull, name)?;
         let filter = self.pull_filter(pull)?;
         let unfiltered_at = self.clients.groups.consumers(pull.group).and_then(|group| group.unfiltered_at);
         let follows_unfiltered = unfiltered_at.is_some_and(|at| now.mono.ms_since(at) < HOLD_AFTER_UNFILTERED_MS);

@@ -33,6 +33,7 @@ use crate::time::{Instant, Now};
 use crate::wire::body::losses::{Loss, LossCause};
 use crate::wire::codes::Code;
 use crate::wire::names::BROKER_ONLY;
+use crate::wire::names::DRAIN_TOPIC;
 
 /// Limits on one iteration of the loop that delivers deferred messages, as (work, bytes). They bound how long the loop
 /// holds the broker lock. Inspecting a message counts as 1 toward the work limit, and delivering one counts as
@@ -278,7 +279,12 @@ impl<S: Store> Broker<S> {
             };
             // The topic may have lost queues since the send, by an update or by a crash before it was saved.
             let readable = self.tables.topics.get(topic).map_or(0, |topic| topic.config.read_queues.max(0) as u32);
-            (topic, queue_id.checked_rem(readable).unwrap_or(queue_id))
+            if self.is_lite_frozen(topic) && get(properties::LITE_TOPIC).is_some() {
+                // The drain takes the message to the home of its lite topic.
+                (DRAIN_TOPIC, 0)
+            } else {
+                (topic, queue_id.checked_rem(readable).unwrap_or(queue_id))
+            }
         };
         let destination = Destination { topic: self.internal_target(topic, queue_id as i32 + 1), queue_id };
         let replaced: Vec<&str> =

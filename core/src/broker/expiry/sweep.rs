@@ -95,7 +95,9 @@ impl<S: Store> Broker<S> {
             && LiteTopic::from_queue(name)
                 .and_then(|lite| self.tables.topics.get(lite.parent)?.policy.lite_expiration_ms)
                 .is_some_and(|expiration_ms| idle_ms > expiration_ms)
-            && !self.log.has_invisible_light(name)
+&& !self.log.has_invisible_light(name)
+// The newer messages of an incoming lite topic may not have arrived yet.
+&& LiteTopic::from_queue(name).is_none_or(|lite| !self.is_lite_elsewhere(lite.parent))
             && self.light_held_from(name).is_none_or(|held| held >= state.max)
     }
 

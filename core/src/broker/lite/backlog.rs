@@ -88,7 +88,7 @@ impl<S: Store> Broker<S> {
     /// Gives a lite group an offset at the start of a lite topic, unless it has one or the lite topic does not exist.
     pub(super) fn track_lite_topic(&mut self, group: &str, queue: &str) {
         let Some(state) = self.log.light_state(queue).filter(|state| state.max > state.base) else { return };
-        if self.tables.offsets.light.get(group, queue).is_some() {
+        if self.tables.offsets.light.get(group, queue).is_some() || self.is_lite_elsewhere(parent_of(queue)) {
             return;
         }
         if self.tables.offsets.light.count() < self.config.max_lite_offsets {
@@ -250,6 +250,12 @@ impl<S: Store> Broker<S> {
             let starved = self.lite.members.groups().filter(|(_, group)| group.untracked > 0);
             self.rescan_lite_groups(&starved.map(|(name, _)| name.clone()).collect());
         }
+    }
+
+    /// Offers all backlogs again, after a drain has kept lite groups from popping.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn offer_lite_backlogs(&mut self) {
+        self.rescan_lite_groups(&self.lite.members.groups().map(|(name, _)| name.clone()).collect());
     }
 
     /// Gives the named groups an offset in every lite topic that they want, and offers their backlogs to their clients.

@@ -172,7 +172,9 @@ impl<S: Store> Broker<S> {
     }
 
     fn is_lite_ready(&self, key: &GroupTopic) -> bool {
-        !self.lite.leases.is_blocked(key) && self.tables.offsets.light.get(&key.0, &key.1).is_some_and(|at| at.lag > 0)
+        !self.lite.leases.is_blocked(key)
+            && !self.is_lite_frozen(parent_of(&key.1))
+            && self.tables.offsets.light.get(&key.0, &key.1).is_some_and(|at| at.lag > 0)
     }
 
     fn resume_lite_pop(&mut self, now: Now, pop: LitePop) {

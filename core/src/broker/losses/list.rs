@@ -17,7 +17,7 @@ impl Losses {
     /// Adds a loss. Returns `false` if it continues a listed one.
     pub fn add(&mut self, mut loss: Loss) -> bool {
         if let Some(index) = LossCause::ALL.iter().position(|cause| cause.name() == loss.cause) {
-            self.totals[index] = self.totals[index].saturating_add(loss.messages as u64);
+            self.totals[index] = self.totals[index].saturating_add(loss.messages.max(1) as u64);
         }
         let list = &mut self.table.losses;
         let is_same = |old: &Loss| (&old.group, &old.topic, &old.cause) == (&loss.group, &loss.topic, &loss.cause);
@@ -32,8 +32,8 @@ impl Losses {
         same.is_none()
     }
 
-    /// Returns the number of messages in the listed losses.
+    /// Returns the number of messages in the listed losses. A loss of unknown size counts as one.
     pub fn messages(&self) -> u64 {
-        self.table.losses.iter().map(|loss| loss.messages as u64).fold(0, u64::saturating_add)
+        self.table.losses.iter().map(|loss| loss.messages.max(1) as u64).fold(0, u64::saturating_add)
     }
 }

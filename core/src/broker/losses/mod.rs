@@ -125,6 +125,16 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Lists the messages that an operator has abandoned on a retired broker.
+    #[cfg(not(target_family = "wasm"))]
+    pub(super) fn report_abandoned(&mut self, call: Call, body: &[u8]) -> HandlerResult<S::LogSlice> {
+        let table = LossTable::decode(body).map_err(|reason| super::bad_body("losses", &reason))?;
+        for loss in table.losses {
+            self.report_loss(Loss { cause: LossCause::Retired.name().into(), messages: loss.messages.max(0), ..loss });
+        }
+        Ok((!self.writer.wait(Table::Losses, call)).then_some(Reply::Done))
+    }
+
     pub(super) fn acknowledge_losses(&mut self, call: Call, until: Unix) -> HandlerResult<S::LogSlice> {
         self.forget_losses(until);
         Ok((!self.writer.wait(Table::Losses, call)).then_some(Reply::Done))

@@ -16,6 +16,7 @@ use core::fmt::Write as _;
 
 use super::types::{Destination, PutError, illegal};
 use crate::broker::Broker;
+use crate::broker::drain::lite_moving;
 use crate::broker::log::AppendResult;
 use crate::broker::metrics::counters::MessageKind;
 use crate::broker::tables::topic_attributes::set_lite_since;
@@ -204,6 +205,9 @@ impl<S: Store> Broker<S> {
                     excerpt(lite)
                 )));
             }
+            if self.is_lite_frozen(topic) {
+                return Err(lite_moving(topic));
+            }
             names.extend([PREFIX, "$", topic, "$", lite]);
         }
         for name in split(dispatch.filter(|_| self.config.lmq && self.config.multi_dispatch).unwrap_or_default()) {
@@ -261,7 +265,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Records and registers the time of a parent's first lite topic, from which the NameServers choose its home.
-    pub(super) fn record_lite_since(&mut self, parent: &str) {
+    pub(crate) fn record_lite_since(&mut self, parent: &str) {
         let Some(topic) = self.tables.topics.get(parent).filter(|topic| !topic.policy.has_lite_since) else { return };
         let (mut config, key) = (topic.config.clone(), topic.key);
         let since = if self.log.light_count(Some(parent)) > 0 { 0 } else { self.now.wall.0 };
@@ -276,7 +280,7 @@ impl<S: Store> Broker<S> {
         out.extend([MULTI_DISPATCH, "\u{1}", names, "\u{2}", MULTI_QUEUE_OFFSET]);
         let mut starts_lite_topic = false;
         for (name, delimiter) in split(names).zip([ASSIGN, ',']) {
-            let offset = self.log.light_next_offset(name) + earlier.get(name).copied().unwrap_or(0);
+            let offset = self.next_light_offset(name) + earlier.get(name).copied().unwrap_or(0);
             // Writing to memory cannot fail.
             let _ = write!(out, "{delimiter}{offset}");
             starts_lite_topic |= has_new

@@ -42,7 +42,9 @@ impl<S: Store> Broker<S> {
 
     /// Returns the handle with which a producer can recall the timer message that is due at `due`.
     pub(crate) fn recall_handle(&self, topic: &str, due: i64, key: &str) -> String {
-        base64(format!("v1 {topic} {} {due} {key}", self.config.name).as_bytes())
+        let mut text = format!("v1 {topic} {} {due} {key}", self.config.name);
+        text.extend(self.recall_epoch().into_iter().flat_map(|epoch| [" ", epoch]));
+        base64(text.as_bytes())
     }
 
     fn recall(&mut self, now: Now, call: Call, group: &str, topic: &str, handle: &str) -> Result<(), PutError> {
@@ -59,11 +61,16 @@ impl<S: Store> Broker<S> {
             PutError::Refused(Refusal::new(Code::ILLEGAL_OPERATION, remark))
         };
         let text = from_base64(handle).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-        let ["v1", sent_to, broker, due, key] = text.split(' ').collect::<Vec<_>>()[..] else {
+        let fields: Vec<_> = text.split(' ').collect();
+        let ["v1", sent_to, broker, due, key, ..] = fields[..] else {
             return Err(illegal("recall handle is invalid"));
         };
         if sent_to != topic || broker != self.config.name || key.contains([properties::ASSIGN, properties::SEPARATOR]) {
             return Err(illegal("the recall handle was issued for a different topic or broker"));
+        }
+        if fields.get(5).copied() != self.recall_epoch() || self.is_sealed_for(topic) {
+            let reason = "cannot recall the message: a drain has moved it to another broker";
+            return Err(Refusal::new(Code::ILLEGAL_OPERATION, reason).into());
         }
         let remaining_ms = due.parse::<i64>().map_or(0, |due| due.saturating_sub(now.wall.0));
         if remaining_ms <= 0 || remaining_ms >= self.config.timer_max_delay.saturating_mul(1000) {

@@ -34,6 +34,7 @@ use crate::record::{NewRecord, batch, tag_code};
 use crate::store::Store;
 use crate::store::light::lanes::EntryProperties;
 use crate::time::Now;
+use crate::wire::body::drain::DrainState;
 use crate::wire::codes::Code;
 use crate::wire::reply::{Positions, Refusal, Reply, SendResponse};
 use crate::wire::request::{Attempt, SendMessage};
@@ -63,6 +64,7 @@ impl<S: Store> Broker<S> {
             }
             props.fingerprint = fingerprint.0;
         }
+        self.check_not_sealed(send)?;
         self.check_writable_for(send)?;
         self.check_send_quota(now.mono, call.conn, send.topic)?;
         if send.batch {
@@ -348,6 +350,9 @@ impl<S: Store> Broker<S> {
         if self.is_slave() {
             return Err(not_master().into());
         }
+        if self.drain_state() == DrainState::Retired {
+            return Err(self.drain_refusal().into());
+        }
         if self.is_transferring_leadership() {
             return Err(PutError::WouldBlock);
         }
@@ -412,6 +417,10 @@ impl<S: Store> Broker<S> {
         };
         topics::check_not_broker_only(send.topic)?;
         if rules.perm & perm != perm {
+            // Unlike a lack of permission, this refusal makes clients avoid the broker.
+            if self.drain_state() != DrainState::Active {
+                return Err(self.drain_refusal());
+            }
             let remark = format!(
                 "topic [{}] is not writable; change its permission with `skylark topic update TOPIC --perm rw`",
                 send.topic
@@ -465,6 +474,9 @@ impl<S: Store> Broker<S> {
         }
         if group(DLQ).is_some() {
             return Ok(plain_config(topic, 1, READ | WRITE));
+        }
+        if self.drain_state() != DrainState::Active {
+            return Err(self.drain_refusal());
         }
         self.tables.topics.auto_create_config(&self.config, topic, template, queues).ok_or_else(|| {
             let remark = format!(

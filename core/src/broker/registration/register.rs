@@ -19,6 +19,7 @@ use crate::output::{Output, ServerEvent};
 use crate::store::{Store, Table};
 use crate::time::{Instant, Now};
 use crate::wire::body::KeyValues;
+use crate::wire::body::drain::DrainState;
 use crate::wire::codes::Code;
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::Request;
@@ -133,8 +134,8 @@ impl<S: Store> Broker<S> {
     /// Dials NameServers, sends the registrations that are due, and closes connections whose registration timed out.
     pub(crate) fn poll_register(&mut self) {
         let (now, version) = (self.now.mono, self.tables.topics.version());
-        // A node that does not belong to its Raft group disconnects, which removes it from the routes.
-        let is_excluded = self.raft_exclusion().is_some();
+        // A retired broker or a node outside its Raft group disconnects, which removes it from the routes.
+        let is_excluded = self.raft_exclusion().is_some() || self.drain_state() == DrainState::Retired;
         for at in 0..self.links.namesrvs.len() {
             let namesrv = &mut self.links.namesrvs[at];
             if (is_excluded || namesrv.pending.is_some_and(|pending| pending.deadline <= now))
@@ -181,6 +182,9 @@ impl<S: Store> Broker<S> {
         let denied = !self.config.permission & (READ | WRITE);
         for topic in &mut topics {
             topic.perm &= !denied;
+            if self.is_sealed_for(&topic.name) {
+                topic.perm &= !WRITE;
+            }
             // An earlier release recorded no time. A slave may just not have copied it yet.
             if !self.is_slave() && self.log.light_count(Some(&topic.name)) > 0 {
                 set_lite_since(&mut topic.attributes, 0);

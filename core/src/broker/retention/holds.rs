@@ -69,7 +69,7 @@ impl<S: Store> Broker<S> {
         self.active_holds().filter(move |hold| hold.topics.iter().any(names_queue))
     }
 
-    pub(super) fn has_hold(&self, group: &str, topic: &str) -> bool {
+    pub(crate) fn has_hold(&self, group: &str, topic: &str) -> bool {
         self.active_holds().any(|hold| hold.group == group && hold.topics.iter().any(|held| held == topic))
     }
 
@@ -132,7 +132,8 @@ impl<S: Store> Broker<S> {
         }
         let queues = self.log.queues();
         let Some(key) = queues.topic_key(held) else { return Vec::new() };
-        (0..queues.queue_count(key)).map(|id| (Source::Queue(key, id), queues.bounds(key, id).max)).collect()
+        let ids = (0..queues.queue_count(key)).filter(|id| !self.is_moved_queue(held, *id));
+        ids.map(|id| (Source::Queue(key, id), queues.bounds(key, id).max)).collect()
     }
 
     /// Removes the obstacles to a bridge's commit, because a commit that never succeeds would fill the log.

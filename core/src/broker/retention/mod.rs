@@ -23,6 +23,8 @@
 mod admission;
 mod bridges;
 mod deletion;
+#[cfg(not(target_family = "wasm"))]
+mod export;
 mod holds;
 mod pending;
 mod scan;

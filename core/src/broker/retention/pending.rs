@@ -95,7 +95,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the first offset at or after `from` in a queue of deferred messages that is not known to be finished.
-    fn first_undelivered(&mut self, (topic, id): (TopicKey, u32), from: QueueOffset) -> QueueOffset {
+    pub(super) fn first_undelivered(&mut self, (topic, id): (TopicKey, u32), from: QueueOffset) -> QueueOffset {
         let (queues, is_slave) = (self.log.queues(), self.is_slave());
         let (from, deferred) = (from.max(queues.bounds(topic, id).min), &mut self.deferred);
         from.max(match queues.topic_name(topic) {
@@ -151,7 +151,7 @@ impl<S: Store> Broker<S> {
             }
             self.retention.carried = (end, 0);
         }
-        match self.carry(now, record, due) {
+        match self.carry(now, record, due, TIMER_TOPIC) {
             Ok(()) => {
                 self.retention.due_copies_end = if is_due { timer_end + 1 } else { 0 };
                 // The copies use up what this run frees, and their delivery waits for the next one.
@@ -177,14 +177,15 @@ impl<S: Store> Broker<S> {
         self.is_short_of_space() && !is_stuck && !self.retention.run.as_ref().is_some_and(|run| run.awaits_delivery)
     }
 
-    fn carry(&mut self, now: Now, record: &Record<'_>, due: i64) -> Result<(), PutError> {
+    /// Carries a message forward. A delay-level or timer message goes to the topic `to`.
+    pub(super) fn carry(&mut self, now: Now, record: &Record<'_>, due: i64, to: &'static str) -> Result<(), PutError> {
         self.check_accepts_writes()?;
         if record.topic == HALF_TOPIC {
             return self.carry_half(now, record);
         }
         let offset = record.queue_offset as QueueOffset;
         let plan = |name, value: String| DeliveryPlan {
-            topic: Some(TIMER_TOPIC.into()),
+            topic: Some(to.into()),
             added: Vec::from([(name, value.into())]),
             is_carried: true,
             ..DeliveryPlan::default()

@@ -121,7 +121,8 @@ impl<S: Store> Broker<S> {
         // A group can lag in millions of lite topics, so select them by the time of their oldest unconsumed message.
         let first_kept = if has_groups && offsets.light.count() > 0 { self.log.record_at(run.limit)? } else { None };
         let stored_at = first_kept.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at));
-        let cutoff = stored_at.unwrap_or(Unix(i64::MAX));
+        // Moved lite messages keep their store times, so the log of their new home is not ordered by time.
+        let cutoff = stored_at.filter(|_| !self.tables.topics.has_drain_topic()).unwrap_or(Unix(i64::MAX));
         let is_forced = has_groups && run.reason() == Reason::Forced;
         let mut add = |group: &str, topic: &str, is_hold, sources: Vec<(Source, QueueOffset)>| {
             let (claim, count) = (run.claims.len(), run.heads.len());
@@ -174,7 +175,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the first offset of a queue that a group has not committed and that is not past `reserve.time`. The empty
     /// group stands for readers without a group.
-    pub(super) fn claimed_from(&self, group: &str, source: &Source) -> QueueOffset {
+    pub(crate) fn claimed_from(&self, group: &str, source: &Source) -> QueueOffset {
         let from = self.uncommitted_from(group, source);
         let Source::Queue(topic, id) = *source else { return from };
         let read =

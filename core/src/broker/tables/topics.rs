@@ -18,6 +18,7 @@ use crate::time::Unix;
 use crate::wire::body::TopicConfigTable;
 use crate::wire::codes::Code;
 use crate::wire::light;
+use crate::wire::names::DRAIN_TOPIC;
 use crate::wire::names::{BROKER_ONLY, is_name_char};
 use crate::wire::reply::Refusal;
 use crate::wire::types::{DataVersion, TopicConfig};
@@ -107,6 +108,7 @@ pub struct Topics {
     /// result until the topic table changes.
     cached_name: String,
     cached: Option<(TopicKey, SendRules)>,
+    has_drain_topic: bool,
 }
 
 impl Topics {
@@ -140,6 +142,12 @@ impl Topics {
     /// `reserve.time`.
     pub fn cutoff(&self, topic: TopicKey, now: Unix) -> Option<Unix> {
         self.reserve_times.get(&topic).map(|ms| Unix(now.0.saturating_sub(*ms).max(0)))
+    }
+
+    /// Returns whether the broker has taken part in a drain. It is constant in wasm, which removes the code for drains.
+    #[inline]
+    pub fn has_drain_topic(&self) -> bool {
+        cfg!(not(target_family = "wasm")) && self.has_drain_topic
     }
 
     pub fn has_reserve_times(&self) -> bool {
@@ -216,6 +224,7 @@ impl Topics {
             Some(ms) => self.reserve_times.insert(key, ms),
             None => self.reserve_times.remove(&key),
         };
+        self.has_drain_topic |= config.name == DRAIN_TOPIC;
         self.by_change.insert(changed_version, config.name.clone());
         if let Some(old) = self.table.insert(config.name.clone(), Topic { config, key, policy, changed_version }) {
             self.by_change.remove(&old.changed_version);

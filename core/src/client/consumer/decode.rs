@@ -135,6 +135,7 @@ pub(crate) fn is_system_property(name: &str) -> bool {
             | properties::MULTI_DISPATCH
             | properties::MULTI_QUEUE_OFFSET
             | properties::LITE_FIRST
+            | properties::MOVED_FROM
             | properties::SUBJECT
             | properties::LANE_ENTRY
     )

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::MemberQuery;
 use super::process_queue::{ANY_QUEUE, ProcessQueue};
+use crate::client::Cursor;
 use crate::client::config::Allocation;
 use crate::client::connections::Urgency;
 use crate::client::error::{ClientError, ErrorKind};
@@ -19,6 +20,7 @@ use crate::client::{AssignId, Client, ConsumerId, Event, GroupId, Purpose, refus
 use crate::time::{Instant, Now};
 use crate::wire::body::ConsumerIds;
 use crate::wire::codes::Code;
+use crate::wire::light::is_light;
 use crate::wire::request::Request;
 use crate::wire::response::Response;
 use crate::{allocate, sorted};
@@ -194,6 +196,13 @@ impl Client {
     ) {
         let Some(sub) = self.consumers.sub(id, topic) else { return };
         let mut has_revoked = false;
+        // A lite topic keeps its offsets when its home moves, so its reader keeps its position.
+        let reader = sub.assigned.values().next().filter(|_| is_light(topic));
+        let cursor = reader.and_then(|assign| self.consumers.assigned.get(assign)?.window.as_ref()).map(|window| {
+            let offset = window.commit_offset();
+            let last = window.last_read.filter(|(last, _)| *last + 1 == offset as i64);
+            Cursor { offset, stored: last.map(|(_, stored)| stored) }
+        });
         for (queue, assign) in sub.assigned.iter().map(|(queue, assign)| (queue.clone(), *assign)).collect::<Vec<_>>() {
             if allocation.contains(&queue) {
                 self.cancel_revoke(now, assign);
@@ -217,7 +226,7 @@ impl Client {
             let existed = sub.initial_queues.as_ref().is_none_or(|initial| initial.iter().any(is_same));
             sub.assigned.insert(queue.clone(), assign);
             let mut assigned = ProcessQueue::new(id, queue, existed, skips_commits, ordered);
-            assigned.resume_at = sub.start_offset.take();
+            assigned.resume_at = sub.start_offset.take().or(cursor);
             self.consumers.assigned.insert(assign, assigned);
             // Normally the consumer waits `handover` ms, so that the queue's previous owner can commit its offset. An
             // ordered queue needs no wait, because the previous owner holds the queue lock until it has committed.

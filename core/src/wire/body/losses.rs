@@ -25,7 +25,7 @@ objects! {
         /// Empty if the messages were deferred, or no group consumes their topic.
         group: String = "group",
         messages: i64 = "messages",
-        /// Set if a restart interrupted the count.
+        /// Set if the count is incomplete. With 0 messages, the number is unknown.
         is_minimum: Option<bool> = "minimum",
         /// The log position of the first message, if the loss is only expected.
         position: Option<i64> = "position",
@@ -51,10 +51,12 @@ pub enum LossCause {
     Undeliverable,
     /// A slave removed records that its master lacks.
     Diverged,
+    /// An operator retired a broker without a complete drain.
+    Retired,
 }
 
 impl LossCause {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Age,
         Self::Disk,
         Self::Cap,
@@ -63,6 +65,7 @@ impl LossCause {
         Self::Source,
         Self::Undeliverable,
         Self::Diverged,
+        Self::Retired,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -75,6 +78,7 @@ impl LossCause {
             Self::Source => "source",
             Self::Undeliverable => "undeliverable",
             Self::Diverged => "diverged",
+            Self::Retired => "retired",
         }
     }
 }
@@ -105,6 +109,7 @@ impl Loss {
                 "the master lacks the end of its slave's log",
                 "recover the messages from the slave's parted-N directory",
             ),
+            Some(LossCause::Retired) => ("their broker was retired", "remove brokers with `skylark drain`"),
             None => (&self.cause, "read the broker's log"),
         }
     }
@@ -114,7 +119,11 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = if self.group.is_empty() { "unconsumed " } else { "" };
         let bound = if self.is_minimum.is_some() { "at least " } else { "" };
-        write!(f, "lost {bound}{} {kind}message{}", self.messages, if self.messages == 1 { "" } else { "s" })?;
+        if self.messages == 0 {
+            f.write_str("lost an unknown number of messages")?;
+        } else {
+            write!(f, "lost {bound}{} {kind}message{}", self.messages, if self.messages == 1 { "" } else { "s" })?;
+        }
         if !self.topic.is_empty() {
             write!(f, " of topic {}", self.topic)?;
         }

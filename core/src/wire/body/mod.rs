@@ -14,6 +14,7 @@ pub mod catalog;
 pub mod connections;
 pub mod consume_stats;
 pub mod consumers;
+pub mod drain;
 pub mod edge;
 pub mod heartbeat;
 pub mod kv;

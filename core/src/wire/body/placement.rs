@@ -33,7 +33,7 @@ pub const PAUSED: &str = "paused";
 pub const MAX_KEY_ROUTE_AGE_MS: i64 = 40_000;
 
 /// The topic attribute in which a broker records when it accepted the parent's first lite topic, in Unix ms. The value
-/// is 0 if an earlier release accepted it.
+/// is 0 if an earlier release accepted it, and not a number if a drain has left the broker with mere copies.
 pub const LITE_SINCE: &str = "lite.since";
 /// The namespace of a NameServer's KV config that maps each parent topic to its home, as `SINCE:BROKER`.
 pub const HOMES: &str = "LITE_TOPIC_HOME";
@@ -208,14 +208,16 @@ pub fn replaced_brokers(route_body: &[u8]) -> Vec<(String, u64)> {
     replaced
 }
 
+/// Returns whether a route lists `broker` as replaced.
+pub fn is_replaced(route_body: &[u8], broker: &str) -> bool {
+    replaced_text(route_body)
+        .split(';')
+        .any(|entry| entry.strip_prefix(broker).is_some_and(|rest| rest.starts_with('@')))
+}
+
 /// Returns whether a route's broker is the only one that its cluster can have.
 pub fn has_sole_broker(route_body: &[u8]) -> bool {
     replaced_text(route_body).ends_with(SOLE_BROKER)
-}
-
-/// Returns whether a route lists `broker` as replaced.
-pub fn is_replaced(route_body: &[u8], broker: &str) -> bool {
-    replaced_text(route_body).split(';').any(|entry| entry.strip_prefix(broker).is_some_and(|it| it.starts_with('@')))
 }
 
 fn replaced_text(route_body: &[u8]) -> String {

@@ -202,6 +202,24 @@ family! {
             /// Later losses stay in the list.
             until: Unix = "timestamp",
         },
+        /// Gets a [`DrainStatus`](crate::wire::body::drain::DrainStatus) (code 190035).
+        DrainStatus = GET_DRAIN_STATUS {
+            /// A [`DrainQuery`](crate::wire::body::drain::DrainQuery), or empty to omit the obligations.
+            query: Body<'a> = "",
+        },
+        /// Runs a [`DrainStep`](crate::wire::body::drain::DrainStep) (code 190036).
+        DrainStep = RUN_DRAIN_STEP { step: Body<'a> = "" },
+        /// Gets a topic's records after a [`ReadCursor`](crate::wire::body::drain::ReadCursor) (code 190037).
+        ReadRecords = READ_RECORDS { topic: &'a str = "topic", cursor: Body<'a> = "" },
+        /// Stores records of a draining broker, unless they are already stored (code 190038).
+        ImportRecords = IMPORT_RECORDS {
+            source: &'a str = "source",
+            /// The start time of the drain, or `None` if the records move with their lite topics.
+            drain: Option<i64> = "drain",
+            records: Body<'a> = "",
+        },
+        /// Adds the entries of a [`LossTable`](crate::wire::body::losses::LossTable) to the broker's list (code 190039).
+        ReportLosses = REPORT_LOSSES { losses: Body<'a> = "" },
         /// Sets the master flush offset on a slave (code 908).
         ResetFlushed = RESET_MASTER_FLUSH_OFFSET {
             /// The log position up to which the master has flushed.

@@ -11,6 +11,7 @@ pub(crate) mod config;
 pub(crate) mod consume;
 mod disk_watch;
 pub(crate) mod dlq;
+pub(crate) mod drain;
 pub(crate) mod edge;
 pub(crate) mod gateway;
 pub(crate) mod group;

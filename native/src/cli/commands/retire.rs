@@ -1,4 +1,4 @@
-//! `skylark retire`: declares that a stopped broker will not return.
+//! `skylark retire`: declares that a broker will not return, and abandons its messages.
 
 use clap::Args;
 use serde_json::json;
@@ -6,6 +6,7 @@ use skylark_admin::operator::Retirement;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::placement::{MAX_REPLACED_NAME, parse_replaced};
 
+use super::drain::{Progress, obligations_json, obligations_table};
 use super::scope::{Scope, check_plan, print_sentence};
 use crate::cli::args::time::now_ms;
 use crate::cli::confirm::Confirmation;
@@ -19,8 +20,8 @@ const PROGRESS_STEP: usize = 100;
 #[command(after_help = "Examples:\n  \
     skylark retire broker-b --dry-run\n  \
     skylark retire broker-b -n '10.0.0.1:9876;10.0.0.2:9876'\n\n\
-    First make the broker's topics read-only, let consumers and edges finish its messages, and stop\n\
-    all its replicas. List every NameServer. See docs/operate/change-the-center.md.")]
+    To remove a broker without loss, use `skylark drain`. The broker must be stopped or draining,\n\
+    except with --dry-run. List every NameServer. See docs/operate/remove-a-broker.md.")]
 pub(crate) struct Retire {
     /// Broker name.
     #[arg(value_parser = parse_name)]
@@ -31,7 +32,7 @@ pub(crate) struct Retire {
     scope: Scope,
 }
 
-fn parse_name(name: &str) -> Result<String, String> {
+pub(super) fn parse_name(name: &str) -> Result<String, String> {
     if name.contains(':') || parse_replaced(&format!("{name}@0")).is_none() {
         return Err(format!("expected a broker name of 1 to {MAX_REPLACED_NAME} bytes, such as broker-b"));
     }
@@ -44,14 +45,23 @@ impl Retire {
         let cluster = self.scope.discover(&[], None).await?;
         let plan = cluster.plan_retirement(broker).await?;
         check_plan(&cluster, false)?;
+        if plan.is_registered && !dry_run {
+            cluster.draining_master(&plan).await?;
+        }
+        if let Some(abandoned) = plan.abandoned.as_ref().filter(|list| !list.is_empty() && !self.scope.json) {
+            obligations_table(abandoned, |_| "abandon").print();
+        }
         // A separate connection keeps a refusal to list the edges from failing the command.
         let edges = self.scope.discover(&[], None).await?.edges(None).await;
         let offline: Vec<_> =
             edges.iter().filter(|it| !it.edge.health.is_connected()).map(|it| &*it.edge.report.name).collect();
         self.confirmation.ask(&format!("This retires {}", describe(&plan, &offline)), broker)?;
         // The broker may have started while the prompt was open.
-        let plan = if self.confirmation.yes || dry_run { plan } else { cluster.plan_retirement(broker).await? };
+        let mut plan = if self.confirmation.yes || dry_run { plan } else { cluster.plan_retirement(broker).await? };
         if !dry_run {
+            if plan.is_registered {
+                plan = cluster.abandon(cluster.draining_master(&plan).await?, &Progress::default()).await?;
+            }
             let show_progress = |done: usize| {
                 if done.is_multiple_of(PROGRESS_STEP) {
                     eprint_line!("Updated {done} of {} topics", plan.topics.len());
@@ -65,6 +75,7 @@ impl Retire {
             "known": plan.is_known,
             "topics": plan.topics,
             "offlineEdges": offline,
+            "abandoned": plan.abandoned.as_deref().map(obligations_json),
             "liteParents": plan.lite_parents,
         });
         self.scope.report(&cluster, json, || {
@@ -90,6 +101,12 @@ fn describe(plan: &Retirement, offline: &[&str]) -> String {
     if !offline.is_empty() {
         let (count, names) = (pluralize(offline.len(), "offline edge"), offline[..offline.len().min(10)].join(", "));
         sentences.push(format!("{count} may not have read them, including {}.", names.escape_debug()));
+    }
+    if plan.abandoned.is_none() {
+        sentences.push("The number of abandoned messages, including delayed ones and dead letters, is unknown.".into());
+    }
+    if !plan.sole_topics.is_empty() {
+        sentences.push(format!("No other broker has these topics: {}.", plan.sole_topics.join(", ")));
     }
     if !plan.is_known {
         sentences.push("No NameServer remembers this broker, so check the name.".into());

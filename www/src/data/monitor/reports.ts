@@ -81,7 +81,7 @@ export interface Bridge {
 
 /** Messages of one topic that a consumer group can no longer get. */
 export interface Loss {
-  readonly cause: "age" | "disk" | "cap" | "expiry" | "promotion" | "source" | "undeliverable" | "diverged";
+  readonly cause: "age" | "disk" | "cap" | "expiry" | "promotion" | "source" | "undeliverable" | "diverged" | "retired";
   /** Empty if the messages were not yet due, or no group consumes their topic. */
   readonly group: string;
   /** Empty if it is unknown. */

@@ -64,7 +64,7 @@ export const s = defineStrings({
       logFull: (node: string): string => `The log of ${node} is full`,
       logFullText: "The broker refuses messages. Let the bridge catch up, or raise maxLogBytes.",
       loss: (who: string, count: number, topic: string): string =>
-        `${who} lost ${plural(count, "message")}${topic && ` of ${topic}`}`,
+        `${who} lost ${count ? plural(count, "message") : "an unknown number of messages"}${topic && ` of ${topic}`}`,
       lossCauses: {
         age: (broker: string): string => `The retention time of ${broker} ended.`,
         disk: (broker: string): string => `The disk of ${broker} was nearly full.`,
@@ -75,6 +75,7 @@ export const s = defineStrings({
         undeliverable: (broker: string): string => `A record on ${broker} is unreadable or invalid.`,
         diverged: (broker: string): string =>
           `A slave of ${broker} moved messages that its master lacks to a parted-N directory. The count is a minimum.`,
+        retired: (broker: string): string => `Their broker was retired without a drain. ${broker} only reports this.`,
       },
       lossText: "This entry stays for a day, or until you run skylark status --acknowledge.",
       noBrokers: "No broker is registered",
@@ -157,7 +158,8 @@ export const s = defineStrings({
       },
       logFull: (node) => `${node} 的日志已满`,
       logFullText: "Broker 正在拒绝写入。请等待桥接发出堆积的消息，或调大 maxLogBytes。",
-      loss: (who, count, topic) => `${who} 丢失了${topic && ` ${topic} 的`} ${count.toLocaleString("zh-CN")} 条消息`,
+      loss: (who, count, topic) =>
+        `${who} 丢失了${topic && ` ${topic} 的`}${count ? ` ${count.toLocaleString("zh-CN")} 条` : "数量未知的"}消息`,
       lossCauses: {
         age: (broker) => `消息已超过 ${broker} 的保留时间。`,
         disk: (broker) => `${broker} 的磁盘空间不足。`,
@@ -167,6 +169,7 @@ export const s = defineStrings({
         source: (broker) => `消息在复制到 ${broker} 之前已被远端集群删除。`,
         undeliverable: (broker) => `${broker} 上的记录无法读取或无效。`,
         diverged: (broker) => `${broker} 的从节点已将主节点缺少的消息移至 parted-N 目录。实际数量可能更多。`,
+        retired: (broker) => `消息所在的 Broker 未排空即已下线，${broker} 仅负责报告。`,
       },
       lossText: "此提示保留一天，运行 skylark status --acknowledge 可提前清除。",
       noBrokers: "没有已注册的 Broker",

@@ -9,7 +9,7 @@ use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, QueueOffset};
 use crate::record::{Record, java_hash};
 use crate::store::consume_queue::TopicKey;
-use crate::store::timer::{ROLL, TimerLoad, TimerLogUnit, slot_for};
+use crate::store::timer::{CANCEL, ROLL, TimerLoad, TimerLogUnit, slot_for};
 use crate::store::{CacheMiss, ReadResult, Store, StoreError};
 use crate::time::{Instant, Now};
 use crate::wire::body::broker_stats::encode_timer_metrics;
@@ -152,7 +152,11 @@ impl<S: Store> Broker<S> {
         let mut rescheduled = false;
         self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
             let (deferred, offset) = (&broker.deferred, record.queue_offset as QueueOffset);
-            if offset < deferred.timer.carried_end || deferred.progress.is_timer_finished(offset, slot_for(unit)) {
+            // A drain passes over a recall request, whose message may still be here.
+            let is_recall = unit.magic & (ROLL | CANCEL) == CANCEL && broker.recall_epoch().is_some();
+            if !is_recall
+                && (offset < deferred.timer.carried_end || deferred.progress.is_timer_finished(offset, slot_for(unit)))
+            {
                 return None;
             }
             let timer = &mut broker.deferred.timer;

@@ -256,7 +256,11 @@ fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) 
         let fault = format!("has {} in its commit log", pluralize(ranges, "corrupt range"));
         report("corrupt-log", &fault, "check the disk; the broker's log names the affected records");
     }
-    if broker.is_master() && is_read_only(details) {
+    if broker.is_master() && details.statistic::<String>("drainState").is_some() {
+        let remedy = format!("if the drain was interrupted, run: skylark drain {name}");
+        let note = Problem::degraded("draining", address, format!("{server} is draining"), remedy);
+        problems.push(note.with_health(Health::Healthy));
+    } else if broker.is_master() && is_read_only(details) {
         let remedy =
             format!("to allow writes, run: skylark admin updateBrokerConfig -b {address} -k brokerPermission -v 6");
         report("read-only", "is read-only (brokerPermission)", &remedy);

@@ -32,6 +32,7 @@ use skylark_core::broker::{Broker, Role};
 use skylark_core::namesrv::NameServer;
 use skylark_core::output::ServerEvent;
 use skylark_core::wire::body::TopicRoute;
+use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::body::placement::{decode_remark, decode_route, master_of, queue_index};
 use skylark_core::wire::reply::Reply;
 use tokio::sync::watch;
@@ -244,6 +245,8 @@ pub(crate) struct BrokerTopics {
 /// A snapshot of this broker's role, and of one topic on it.
 #[derive(Clone, Copy)]
 struct LocalState {
+    /// Whether the broker is neither draining nor retired.
+    is_active: bool,
     is_master: bool,
     /// The numbers of read queues and write queues, if the topic exists on this broker.
     queues: Option<(i32, i32)>,
@@ -273,6 +276,7 @@ impl BrokerTopics {
             is_master: broker.config().role != Role::Slave,
             queues: broker.topic_config(topic).map(|config| (config.read_queues, config.write_queues)),
             is_moving_keys: broker.is_moving_keys(now.wall, topic),
+            is_active: broker.drain_state() == DrainState::Active,
         })
     }
 
@@ -286,7 +290,7 @@ impl BrokerTopics {
         local: LocalState,
         mut max_age: Duration,
     ) -> Result<i32, ApiError> {
-        if local.is_moving_keys && matches!(access, Access::Keyed(_)) || local.queues.is_none() {
+        if local.is_moving_keys && matches!(access, Access::Keyed(_)) || !local.is_active || local.queues.is_none() {
             max_age = FRESH_ROUTE_TTL;
         } else if local.is_master && matches!(access, Access::AnyQueue) {
             return Ok(-1);

@@ -242,6 +242,7 @@ pub(super) async fn open(
         queues,
         _charge: charge,
     });
+    stream.accept_id_of_former_home();
     let window = stream.find_last().await?;
     let gaps = stream.seek(count, window.map(|(start, _)| start)).await?;
     if let Some(remotes) = &mut stream.remotes {
@@ -263,6 +264,16 @@ pub(super) async fn open(
 }
 
 impl Stream {
+    /// Gives this broker's scope to an event id from a broker whose lite topics have moved here with their offsets.
+    fn accept_id_of_former_home(&mut self) {
+        let Subscription { target, params, queue_topic, .. } = &mut self.subscription;
+        let Some(id) = params.last_event_id.as_mut().filter(|_| target.lite.is_some()) else { return };
+        let scope = |broker: &str| format!("{:.8}", Position::new(broker, queue_topic).to_string());
+        if self.broker.engine.read(|broker| broker.former_lite_homes().any(|home| id.starts_with(&scope(home)))) {
+            id.replace_range(..8, &scope(&self.broker.name));
+        }
+    }
+
     /// Returns the offset that `last` selects, and whether older messages exist. Limits `before` to the stored messages.
     async fn find_last(&mut self) -> Result<Option<(i64, bool)>, ApiError> {
         let Some(count) = self.subscription.params.last else { return Ok(None) };

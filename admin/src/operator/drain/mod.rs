@@ -1,0 +1,256 @@
+//! Empties a broker and retires it; see docs/internals/drain.md.
+//!
+//! A drain is a series of *rounds*. Each round reads the state of the brokers and does the work that is left, so the
+//! caller can resume after any interruption or error with a newly discovered [`Cluster`].
+
+mod lite;
+mod messages;
+mod survey;
+
+use std::collections::BTreeSet;
+
+use skylark_core::time::Unix;
+use skylark_core::wire::body::GroupConfig;
+use skylark_core::wire::body::drain::{
+    DrainAction, DrainState, DrainStep, GroupPosition, LITE_MOVED, Obligation, ObligationKind,
+};
+use skylark_core::wire::body::placement::{KEYS_MOVING, LITE_SINCE, WRITE};
+use skylark_core::wire::request::{Admin, Body, Request};
+use skylark_core::wire::types::TopicConfig;
+
+use self::survey::{Survey, is_writable, lite_since};
+use super::topic::is_lite;
+use super::{Broker, Cluster, KeyMove, Result, TopicChange, is_system_group};
+use crate::{AdminResponse, CommandError, Transport};
+
+const KEY_POLL_MS: u64 = 200;
+/// The interval of polls during which sends may be paused, in ms.
+const SHORT_POLL_MS: u64 = 50;
+const OFFSETS_PER_STEP: usize = 4096;
+
+/// The clock and the progress output of a drain.
+pub trait DrainHost {
+    fn now(&self) -> Unix;
+    fn sleep(&self, ms: u64) -> impl Future<Output = ()>;
+    /// Shows what the drain is doing. Calls can be frequent and repetitive.
+    fn report(&self, activity: &str);
+}
+
+/// The remaining work of a drain.
+#[derive(Clone, Debug, Default)]
+pub struct DrainReport {
+    pub state: DrainState,
+    pub obligations: Vec<Obligation>,
+    /// Each topic that no other active broker has, with the broker that gets it.
+    pub new_placements: Vec<(String, String)>,
+}
+
+/// The drain of one broker.
+pub struct Drain<'a, L, H> {
+    pub cluster: &'a Cluster<L>,
+    pub host: &'a H,
+    pub broker: &'a str,
+    /// Whether to move the unread messages of topics without a group, which puts them after newer messages.
+    pub moves_unread: bool,
+}
+
+impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
+    /// Returns the work that is left, and changes nothing.
+    pub async fn inspect(&self) -> Result<DrainReport> {
+        if self.cluster.is_retired(self.broker).await? {
+            return Ok(DrainReport { state: DrainState::Retired, ..DrainReport::default() });
+        }
+        let survey = self.survey().await?;
+        let sole = survey.sole_topics().map(|it| Ok((it.name.clone(), survey.target(&it.name)?.broker.name.clone())));
+        survey.target("")?;
+        Ok(DrainReport {
+            state: survey.source.status.state,
+            obligations: self.cluster.obligations(&survey.source.broker).await?,
+            new_placements: sole.collect::<Result<_>>()?,
+        })
+    }
+
+    /// Runs one round. Returns what the drain still waits for, or `None` once the broker is retired.
+    pub async fn advance(&self) -> Result<Option<Vec<Obligation>>> {
+        if !self.cluster.is_retired(self.broker).await? {
+            let mut survey = self.survey().await?;
+            let source = &survey.source.broker.clone();
+            survey.target("")?;
+            if survey.source.status.state == DrainState::Active {
+                self.step(source, DrainAction::Start, "").await?;
+            }
+            self.end_lite_pause(&survey).await?;
+            self.copy_settings(&survey).await?;
+            survey = self.survey().await?;
+            self.copy_start_offsets(&survey).await?;
+            self.move_lite_topics(&survey).await?;
+            survey = self.survey().await?;
+            self.forward_exported(&survey, &mut None).await?;
+            self.move_writes(&survey).await?;
+            self.step(source, DrainAction::Seal, "").await?;
+            survey = self.survey().await?;
+            // A topic or a parent's first lite topic may have appeared before the seal.
+            if survey.sole_topics().chain(survey.lite_parents()).next().is_some() {
+                return self.cluster.obligations(source).await.map(Some);
+            }
+            self.move_deferred(&survey).await?;
+            self.move_dead_letters(&survey).await?;
+            self.move_unread(&survey).await?;
+            let obligations = self.cluster.obligations(source).await?;
+            if !obligations.is_empty() {
+                return Ok(Some(obligations));
+            }
+            self.copy_start_offsets(&survey).await?;
+            self.step(source, DrainAction::Retire, "").await?;
+        }
+        self.cluster.wait_until_unregistered(self.broker, self.host).await?;
+        let plan = self.cluster.plan_retirement(self.broker).await?;
+        self.cluster.check_no_failure()?;
+        let show = |done| self.host.report(&format!("Recorded the retirement in {done} topics"));
+        self.cluster.retire(&super::Retirement { losses: Vec::new(), ..plan }, self.host.now(), show).await;
+        self.cluster.check_no_failure().map(|()| None)
+    }
+
+    /// Runs one round of an undo. Returns what it still waits for, or `None` once the broker is active.
+    pub async fn undo(&self) -> Result<Option<Vec<Obligation>>> {
+        self.check_undo().await?;
+        self.suspend().await?;
+        let mut survey = self.survey().await?;
+        let (source, status) = (&survey.source.broker.clone(), survey.source.status.clone());
+        if status.state == DrainState::Active {
+            return Ok(None);
+        }
+        // The broker cannot deliver its deferred messages to lite topics that have left it.
+        let has_moved = |topic: &TopicConfig| lite_since(topic) == Some(LITE_MOVED);
+        let has_moved_lite = survey.topics().any(has_moved);
+        if has_moved_lite || status.sealed_at.is_some() {
+            // A delayed lite message must be on its home, so the other homes move too.
+            self.move_lite_topics(&survey).await?;
+            self.step(source, DrainAction::Seal, "").await?;
+            survey = self.survey().await?;
+            if survey.lite_parents().next().is_some() {
+                return self.cluster.obligations(source).await.map(Some);
+            }
+            self.move_deferred(&survey).await?;
+            let mut left = self.cluster.local_obligations(source).await?;
+            left.retain(|it| messages::is_deferred(it) || has_moved_lite && it.kind == ObligationKind::Transactions);
+            if !left.is_empty() {
+                return Ok(Some(left));
+            }
+            self.step(source, DrainAction::Start, "").await?;
+        }
+        let should_write = |it: &TopicConfig| !(status.read_only.contains(&it.name) || is_lite(it) && has_moved(it));
+        let changes =
+            survey.topics().filter(|it| is_writable(it) != should_write(it) || survey.has_paused_keys(&it.name));
+        self.set_writable(changes.map(|it| (&*it.name, vec![(source, should_write(it))])).collect()).await?;
+        self.step(source, DrainAction::Cancel, "").await.map(|()| None)
+    }
+
+    /// Fails if an undo cannot start.
+    pub async fn check_undo(&self) -> Result<()> {
+        if self.cluster.is_retired(self.broker).await? {
+            let name = self.broker;
+            return Err(CommandError::Usage(format!("{name} is already retired; start a broker with an empty store")));
+        }
+        self.survey().await.map(drop)
+    }
+
+    /// Ends the pause of lite topics, and delivers the messages in transit. Call this after an interrupted round. Returns
+    /// `false` if keyed sends stay paused.
+    pub async fn suspend(&self) -> Result<bool> {
+        self.end_lite_pause(&self.survey().await?).await?;
+        let survey = self.survey().await?;
+        self.forward_exported(&survey, &mut None).await?;
+        Ok(!survey.topics().any(|topic| survey.has_paused_keys(&topic.name)))
+    }
+
+    /// Gives the other brokers the groups and topics that they lack. A new topic is read-only at first.
+    async fn copy_settings(&self, survey: &Survey) -> Result<()> {
+        let mut groups = self.cluster.group_configs(&survey.source.broker).await?;
+        groups.retain(|group| !is_system_group(&group.name));
+        for target in survey.targets() {
+            let existing = self.cluster.group_configs(&target.broker).await?;
+            for group in &groups {
+                // A consumer's heartbeat creates a group with the default settings.
+                let before = existing.iter().find(|other| other.name == group.name);
+                if before.is_none_or(|before| {
+                    group.consume_enable && before != group && *before == GroupConfig::new(&group.name)
+                }) {
+                    self.cluster.put_group(&target.broker, before, group).await?;
+                }
+            }
+        }
+        for topic in survey.sole_topics() {
+            self.copy_topic(topic, &survey.target(&topic.name)?.broker).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_topic(&self, topic: &TopicConfig, target: &Broker) -> Result<()> {
+        self.host.report(&format!("Creating topic {} on {}", topic.name, target.name));
+        let mut config = TopicConfig { perm: topic.perm & !WRITE, ..topic.clone() };
+        config.attributes.retain(|(name, _)| name != LITE_SINCE && name != KEYS_MOVING);
+        self.cluster.change(target, &Request::UpdateTopic { config }).await
+    }
+
+    /// Gives the source's groups an offset on the other brokers of their topics. Without one, a group that is offline
+    /// could later start at the end of those queues.
+    async fn copy_start_offsets(&self, survey: &Survey) -> Result<()> {
+        let readers = self.cluster.readers(&survey.source.broker).await?;
+        for target in survey.targets() {
+            let (known, mut offsets): (BTreeSet<_>, _) = (self.cluster.readers(&target.broker).await?, Vec::new());
+            for (topic, group) in readers.difference(&known) {
+                let ids = 0..target.topics.get(topic).map_or(0, |config| config.read_queues as u32);
+                let start = GroupPosition { group: group.clone(), topic: topic.clone(), ..GroupPosition::default() };
+                offsets.extend(ids.map(|queue_id| GroupPosition { queue_id, ..start.clone() }));
+            }
+            for offsets in offsets.chunks(OFFSETS_PER_STEP) {
+                let step = DrainStep { offsets: offsets.into(), ..DrainStep::new(DrainAction::SetOffsets, "") };
+                self.cluster.run_drain_step(&target.broker, &step).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes topics read-only on the source, and writable on another broker.
+    async fn move_writes(&self, survey: &Survey) -> Result<()> {
+        let mut changes = Vec::new();
+        for topic in survey.topics().filter(|topic| is_writable(topic) || survey.has_paused_keys(&topic.name)) {
+            let target = survey.target(&topic.name)?;
+            if target.topics.contains_key(&topic.name) {
+                changes.push((&*topic.name, vec![(&target.broker, true), (&survey.source.broker, false)]));
+            }
+        }
+        self.set_writable(changes).await
+    }
+
+    /// Changes the write permission of topics on some brokers, and keeps the order of each key.
+    async fn set_writable(&self, changes: Vec<(&str, Vec<(&Broker, bool)>)>) -> Result<()> {
+        let mut plans = Vec::new();
+        for (topic, brokers) in changes {
+            let mut plan = self.cluster.plan_topic_change(topic, &TopicChange::default(), false).await;
+            for (broker, is_writable) in brokers {
+                for update in plan.iter_mut().filter(|update| update.broker == *broker) {
+                    update.after.perm = update.after.perm & !WRITE | if is_writable { WRITE } else { 0 };
+                }
+            }
+            self.cluster.check_no_failure()?;
+            plans.push(plan);
+        }
+        let wait = async |moves: &[KeyMove]| {
+            self.host.report(&moves.iter().take(10).map(ToString::to_string).collect::<Vec<_>>().join("\n"));
+            self.host.sleep(KEY_POLL_MS).await;
+        };
+        self.cluster.update_topics_in_order(plans, wait).await
+    }
+
+    async fn step(&self, broker: &Broker, action: DrainAction, topic: &str) -> Result<()> {
+        self.cluster.run_drain_step(broker, &DrainStep::new(action, topic)).await.map(drop)
+    }
+}
+
+impl<L: Transport> Cluster<L> {
+    pub(super) async fn run_drain_step(&self, broker: &Broker, step: &DrainStep) -> Result<AdminResponse> {
+        self.request(broker, &Request::Admin(Admin::DrainStep { step: Body(&step.encode()) })).await
+    }
+}
