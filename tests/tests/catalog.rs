@@ -212,6 +212,23 @@ fn change_on_one_broker_stays_there_as_an_override() {
 }
 
 #[test]
+fn drained_or_lost_owner_leaves_the_catalog_to_the_other_broker() {
+    for command in ["drain broker-0 --yes", "retire broker-0 --yes"] {
+        let (mut cluster, operator) = two_brokers();
+        operator.run("topic create orders");
+        if command.starts_with("retire") {
+            cluster.stop(0);
+        }
+        operator.run(command);
+        cluster.kill_and_restart_namesrv();
+        let shown = operator.settled(2);
+        assert_eq!((&shown["owner"], &shown["brokers"]["broker-0"]), (&json!("broker-1"), &json!("retired")));
+        assert!(!operator.run("topic update orders --retention 1h").stdout.contains("broker-0"));
+        assert!(!operator.try_run("status --json").stdout.contains("broker-missing"));
+    }
+}
+
+#[test]
 fn cluster_wide_changes_need_the_usual_permissions() {
     let (_cluster, operator) = two_brokers();
     operator.run("user grant app --resource * --actions get,list");

@@ -121,18 +121,21 @@ impl<L: Transport> Cluster<L> {
         self.write_catalog(view.owner_address()?, &Request::Catalog(CatalogRequest::Unify { kind, name, broker })).await
     }
 
-    /// Records in the catalog that `broker` is retired. If it is the owner, `successor` takes over.
-    pub async fn retire_in_catalog(&self, broker: &str, successor: Option<&str>) -> Result<()> {
+    /// If `broker` owns the catalog, gives that role to `successor`, or else to the only other broker.
+    pub(super) async fn hand_over_catalog(&self, broker: &str, successor: Option<&str>) -> Result<Option<String>> {
+        let Some(view) = self.catalog().await.filter(|view| view.owner() == broker) else { return Ok(None) };
+        let owner = view.successor(successor)?;
+        self.assign_catalog(owner).await?;
+        Ok(Some(format!("{owner} now owns the catalog")))
+    }
+
+    /// Records in the catalog that `broker` is retired.
+    pub async fn retire_in_catalog(&self, broker: &str) -> Result<()> {
+        self.hand_over_catalog(broker, None).await?.inspect(|note| self.cmd.note(note));
         let Some(view) = self.catalog().await.filter(|view| view.members().any(|name| name == broker)) else {
             return Ok(());
         };
-        let mut owner = view.owner();
-        if owner == broker {
-            owner = view.successor(successor)?;
-            self.assign_catalog(owner).await?;
-            self.cmd.note(format!("{owner} now owns the catalog"));
-        }
-        let address = view.master(owner).ok_or_else(|| view.owner_down())?;
+        let address = view.owner_address()?;
         self.write_catalog(address, &Request::Namesrv(Namesrv::ForgetBroker { broker })).await
     }
 

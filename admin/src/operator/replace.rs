@@ -100,6 +100,10 @@ impl<L: Transport> Cluster<L> {
         }
         plan.is_registered = registered.iter().any(|other| other.name == broker);
         plan.is_known |= plan.is_registered;
+        if let Some(view) = self.catalog().await.filter(|view| view.absent().any(|name| name == broker)) {
+            plan.is_known = true;
+            if view.owner() == broker { view.successor(None) } else { view.owner_address() }?;
+        }
         plan.sole_topics = own_topics.difference(&plan.topics).cloned().collect();
         plan.abandoned = match self.broker(broker).filter(|_| plan.is_registered) {
             Some(master) if self.drain_status(master, &[]).await?.is_some() => Some(self.obligations(master).await?),
@@ -128,6 +132,7 @@ impl<L: Transport> Cluster<L> {
     /// Takes a draining broker out of the routes, and reports what it still owes as lost. Returns the plan for
     /// [`Self::retire`].
     pub async fn abandon(&self, master: &Broker, host: &impl DrainHost) -> Result<Retirement> {
+        self.hand_over_catalog(&master.name, None).await?.inspect(|note| self.cmd.note(note));
         self.run_drain_step(master, &DrainStep::new(DrainAction::Seal, "")).await?;
         let plan = self.plan_retirement(&master.name).await?;
         self.report_losses(&plan).await?;
@@ -148,7 +153,8 @@ impl<L: Transport> Cluster<L> {
         }
         let result = async {
             self.adopt_lite_copies(plan, now).await?;
-            self.report_losses(plan).await
+            self.report_losses(plan).await?;
+            self.retire_in_catalog(&plan.broker).await
         };
         if self.record(&plan.broker, result.await).is_none() {
             return;

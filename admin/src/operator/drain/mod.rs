@@ -101,6 +101,8 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
                 return Ok(Some(obligations));
             }
             self.copy_start_offsets(&survey).await?;
+            let successor = Some(&*survey.target("")?.broker.name);
+            self.cluster.hand_over_catalog(self.broker, successor).await?.inspect(|note| self.host.report(note));
             self.step(source, DrainAction::Retire, "").await?;
         }
         self.cluster.wait_until_unregistered(self.broker, self.host).await?;

@@ -168,7 +168,7 @@ impl<S: Store> Broker<S> {
     }
 
     pub(super) fn broker_state(&self) -> &'static str {
-        ACTIVE
+        self.drain_state().name()
     }
 
     pub(super) fn locked_out_at(&self, kind: Kind, name: &str) -> Option<i64> {

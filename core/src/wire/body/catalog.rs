@@ -10,9 +10,8 @@ use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 use crate::wire::types::TopicConfig;
 
-/// The values of a [`Kind::Broker`] row.
+/// Two values of a [`Kind::Broker`] row, which holds the name of a [`DrainState`](super::drain::DrainState).
 pub const ACTIVE: &str = "active";
-pub const DRAINING: &str = "draining";
 pub const RETIRED: &str = "retired";
 
 /// What a row describes.

@@ -105,7 +105,7 @@ async fn forget_broker(prober: &Prober, namesrvs: &str, broker: &str) -> Result<
     let invocation = Invocation { namesrvs: namesrvs.split(';').map(String::from).collect(), ..prober.invocation() };
     // Without a registered broker, no catalog can be changed.
     if let Ok(cluster) = Cluster::discover(invocation, &[], None).await {
-        cluster.retire_in_catalog(broker, None).await?;
+        cluster.retire_in_catalog(broker).await?;
     }
     Ok(())
 }
