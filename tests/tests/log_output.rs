@@ -92,7 +92,7 @@ impl Redirected {
             Connection::connect(self.broker).ok()
         });
         // The changes of one batch share a save of the settings.
-        for batch in Vec::from_iter(100..100 + count).chunks(500) {
+        for batch in (100..100 + count).collect::<Vec<_>>().chunks(500) {
             for value in batch {
                 conn.start_call(UPDATE_BROKER_CONFIG, &[], format!("{key}={value}").as_bytes()).expect("send");
             }

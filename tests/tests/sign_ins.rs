@@ -71,6 +71,7 @@ fn inner_credentials_change_one_server_at_a_time() {
         admin("produce orders x");
     };
     check();
+    admin("catalog create");
     for name in ["inner", "inner2"] {
         admin(&format!("user create {name} --type super --password {name}-secret"));
     }

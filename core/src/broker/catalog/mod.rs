@@ -30,6 +30,8 @@ pub struct CatalogState {
     seed: u64,
     /// One link per NameServer.
     links: Vec<SyncLink>,
+    /// Whether a transfer has ended since the broker started.
+    has_settled: bool,
     /// The Raft term, and whether this broker was a slave or follower, when the state was last reset.
     role: Option<(i64, bool)>,
     /// The change counters of the topics, groups, users and settings at the last comparison with the copy.

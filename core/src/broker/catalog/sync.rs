@@ -55,8 +55,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns why a registered broker is not ready.
     pub(crate) fn catalog_unready_reason(&self) -> Option<&'static str> {
-        let links = &self.catalog.links;
-        (!links.is_empty() && !links.iter().any(|link| link.is_settled))
+        (!self.catalog.links.is_empty() && !self.catalog.has_settled)
             .then_some("the broker is copying the cluster's catalog")
     }
 
@@ -143,6 +142,7 @@ impl<S: Store> Broker<S> {
         } else if !self.stopping {
             let error = self.finish_exchange(at, response).err();
             self.set_sync_error(at, error);
+            self.catalog.has_settled |= self.catalog.links[at].is_settled;
             if self.catalog.links[at].watch.is_none() && response.code != Code::REQUEST_CODE_NOT_SUPPORTED {
                 let watch = Request::Catalog(CatalogRequest::Sync { sealed_by: None, body: Body(&[]) });
                 self.catalog.links[at].watch = Some(self.send_request(conn, &watch));

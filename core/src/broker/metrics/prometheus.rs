@@ -201,9 +201,9 @@ impl<S: Store> Broker<S> {
         })
     }
 
-    /// Returns whether a NameServer has listed the broker at any time since it started.
+    /// Returns whether a NameServer has listed the broker and given it the catalog since it started.
     pub fn has_ever_registered(&self) -> bool {
-        self.links.namesrvs.iter().any(|namesrv| namesrv.has_registered)
+        self.links.namesrvs.iter().any(|namesrv| namesrv.has_registered) && self.catalog_unready_reason().is_none()
     }
 
     /// Like [`Self::unhealthy_reason`], but ignores the NameServers.
