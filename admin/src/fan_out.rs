@@ -246,11 +246,16 @@ impl FanOut {
         let is_member = |name: &str| {
             name.starts_with("NameServer ") || view.members().any(|member| name.split(' ').any(|word| word == member))
         };
+        let has_owner = view.master(view.owner()).is_some_and(|owner| is_following(&owner));
         let down =
             self.targets.extract_if(.., |target| unreachable.contains(&target.address) && is_member(&target.name));
         let missed = self.missed.extract_if(.., |(name, _)| is_member(name)).map(|(name, _)| name);
         for name in down.map(|target| target.name).chain(missed) {
-            cmd.note_catch_up(&name);
+            if has_owner || name == view.owner() {
+                cmd.note_catch_up(&name);
+            } else {
+                cmd.note(format!("warning: {name} is unavailable, and gets the change only once {} is back too; if it returns first, repeat the command", view.owner()));
+            }
         }
         Ok(())
     }

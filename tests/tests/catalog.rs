@@ -157,6 +157,7 @@ fn without_the_owner_only_lockouts_and_automatic_creation_work() {
         assert!(refused.code == 1 && refused.stderr.contains("skylark catalog move"), "{refused:?}");
     }
     operator.run("produce fresh x");
+    assert!(operator.run("topic create partial").stderr.contains("skipped broker-0"));
     operator.run("user delete app --yes");
     cluster.kill(1);
     cluster.start(1);

@@ -15,9 +15,7 @@ use skylark_core::wire::request::Request;
 use skylark_core::wire::types::TopicConfig;
 
 use super::topic::{is_lite, is_system_topic};
-use super::{
-    Cluster, ONE_OFF_GROUP_PREFIX, Result, TopicChange, TopicUpdate, join_all, merge_attributes, merged_route,
-};
+use super::{Cluster, Result, TopicChange, TopicUpdate, is_system_group, join_all, merge_attributes, merged_route};
 use crate::{CommandError, Transport};
 
 const CONCURRENT_TOPICS: usize = 16;
@@ -201,7 +199,7 @@ impl<L: Transport> Cluster<L> {
     async fn count_remaining(&self, task: &mut Task) -> Result<()> {
         let KeyMove { topic, remaining, .. } = &mut task.progress;
         let previous = std::mem::take(remaining);
-        for group in self.topic_groups(topic).await.into_iter().filter(|it| !it.starts_with(ONE_OFF_GROUP_PREFIX)) {
+        for group in self.topic_groups(topic).await.into_iter().filter(|it| !is_system_group(it)) {
             if !previous.contains_key(&group) {
                 // Brokers do not know a broadcasting group's offsets, and lite topics do not move.
                 let state = self.group(&group).await;

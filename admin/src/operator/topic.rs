@@ -226,7 +226,14 @@ impl<L: Transport> Cluster<L> {
             }
             return;
         };
-        for (broker, value) in self.absent_hosts(&view, Kind::Topic, topic).await {
+        let hosts = self.absent_hosts(&view, Kind::Topic, topic).await;
+        let spreads = create && !updates.iter().any(|update| is_lite(&update.after));
+        for name in view.absent().filter(|name| spreads && hosts.iter().all(|(host, _)| host.name != *name)) {
+            self.cmd.note(format!(
+                "warning: skipped {name}, which is down; later, run: skylark topic extend {topic} --broker {name}"
+            ));
+        }
+        for (broker, value) in hosts {
             let Some(before) = value.to_topic() else { continue };
             let after = change.apply(&before);
             if after.read_queues < before.read_queues {

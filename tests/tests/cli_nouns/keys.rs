@@ -81,7 +81,7 @@ fn keys_and_topics_stay_with_a_broker_that_is_down() {
         serde_json::from_slice::<Value>(&route.body).expect("JSON")["orderTopicConf"].take()
     };
     assert_eq!(["both", "fifo"].map(order_conf), [Value::Null, json!("a:2;b:2")]);
-    cli.fails("topic update both --queues 4 --keep-order", 1, "cannot move keys in order");
+    cli.fails("topic update both --queues 4 --keep-order", 1, "it has the topic and is down");
 
     let a = start_broker(&cluster, "a");
     assert_eq!(KEYS.map(|key| sender.send("both", key)), ["a0", "a1", "b0", "b1"]);
