@@ -208,15 +208,12 @@ impl AccessControl {
         }
         let inner = self.config.inner.as_ref().filter(|Credentials { access_key, .. }| access_key == name);
         let unknown = || {
-            if self.users.is_empty() {
-                return denied(
-                    "this server has no users, because it has no catalog; stop it and run `skylark catalog create`, or set initAuthenticationUser",
-                );
-            }
-            denied(format!(
-                "User:{} is not found. Check the access key, or create the user with `skylark user create`",
-                name.escape_debug()
-            ))
+            let remedy = if self.users.is_empty() {
+                "This server has no users; stop it and run `skylark catalog create`, or set initAuthenticationUser"
+            } else {
+                "Check the access key, or create the user with `skylark user create`"
+            };
+            denied(format!("User:{} is not found. {remedy}", name.escape_debug()))
         };
         check(is_signed_with(&inner.ok_or_else(unknown)?.secret))?;
         Ok(Principal::Operator)

@@ -169,3 +169,13 @@ fn move_keys(has_catalog: bool) {
     assert_eq!(wait_for("an HTTP send", TIMEOUT, || accepted(send_http(&a.broker, path))), "b0");
     assert!(!cli.text("topic describe t").contains("keys.moving"));
 }
+
+#[test]
+fn moving_keys_does_not_wait_for_the_offsets_that_a_drain_leaves() {
+    let cluster = Cluster::builder().combined().start();
+    let run = |line| crate::cli_status::run_ok(&cluster.namesrv.namesrv, line);
+    run("topic create orders --queues 1");
+    run("produce orders x");
+    cluster.namesrv.connect().commit("CID_RMQ_SYS_DRAIN", "orders", 0, 0);
+    assert!(run("topic update orders --queues 2 --keep-order").stdout.contains("1 -> 2"));
+}
