@@ -17,6 +17,7 @@ pub struct ClusterBuilder {
     settings: String,
     namesrv_settings: String,
     namesrv_args: Vec<String>,
+    namesrv_program: Option<PathBuf>,
     /// The loopback address of each node.
     ips: Vec<&'static str>,
     is_raft: bool,
@@ -40,6 +41,11 @@ impl ClusterBuilder {
     /// Sets extra command-line arguments of the NameServer.
     pub fn namesrv_args(self, args: &[&str]) -> Self {
         Self { namesrv_args: args.iter().map(|&argument| argument.to_owned()).collect(), ..self }
+    }
+
+    /// Runs the NameServer with `program` instead of the binary under test.
+    pub fn namesrv_program(self, program: &Path) -> Self {
+        Self { namesrv_program: Some(program.to_owned()), ..self }
     }
 
     /// Runs one broker in the NameServer's process, as `skylark up`.
@@ -87,13 +93,13 @@ impl ClusterBuilder {
             Some(network) => format!("{}:{}", network.local_address(), Cluster::NAMESRV_PORT),
             None => reserve_address(LOOPBACK),
         };
+        let program = Command::new(self.namesrv_program.unwrap_or_else(binary));
         let mut namesrv_command = if self.is_combined {
-            let mut command = Server::configured(Command::new(binary()), &dir, "up", "store", &self.settings);
+            let mut command = Server::configured(program, &dir, "up", "store", &self.settings);
             command.args(["--namesrv", &address, "--broker", &reserve_address(LOOPBACK)]);
             command
         } else {
-            let mut command =
-                Server::configured(Command::new(binary()), &dir, "namesrv", "namesrv", &self.namesrv_settings);
+            let mut command = Server::configured(program, &dir, "namesrv", "namesrv", &self.namesrv_settings);
             command.args(["--listen", &address]);
             command
         };
@@ -201,9 +207,14 @@ impl Cluster {
     /// Starts a broker that the caller owns, with the store directory `name`. That is also its broker name, unless
     /// `settings` has one.
     pub fn start_broker(&self, name: &str, settings: &str) -> Server {
+        self.start_broker_with(name, settings, &binary())
+    }
+
+    /// Like [`Self::start_broker`], but runs `program` instead of the binary under test.
+    pub fn start_broker_with(&self, name: &str, settings: &str, program: &Path) -> Server {
         let default_name =
             if settings.contains("brokerName=") { String::new() } else { format!("brokerName={name}\n") };
-        let mut command = self.broker_command(Command::new(binary()), name, &(default_name + settings));
+        let mut command = self.broker_command(Command::new(program), name, &(default_name + settings));
         Server::run(&self.dir, command.args((!settings.contains("bindAddress=")).then_some("--listen=127.0.0.1:0")))
     }
 
@@ -247,6 +258,13 @@ impl Cluster {
     pub fn kill_and_restart_namesrv(&mut self) {
         self.namesrv.kill_in_place();
         self.namesrv = Server::run(&self.dir, &mut self.namesrv_command);
+    }
+
+    /// Like [`Self::kill_and_restart_namesrv`], but switches to the binary under test.
+    pub fn upgrade_namesrv(&mut self) {
+        let old = std::mem::replace(&mut self.namesrv_command, Command::new(binary()));
+        self.namesrv_command.args(old.get_args());
+        self.kill_and_restart_namesrv();
     }
 
     /// Asserts that the NameServer and the running nodes have neither exited nor panicked.

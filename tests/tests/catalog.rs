@@ -15,21 +15,21 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 const INNER: &str = "--access-key inner --secret-key inner-secret";
 
 /// Runs commands against one NameServer.
-struct Operator(String, &'static str);
+pub struct Operator(pub String, pub &'static str);
 
 impl Operator {
-    fn try_run(&self, line: &str) -> Outcome {
+    pub fn try_run(&self, line: &str) -> Outcome {
         run(&self.0, &format!("{line} {}", self.1))
     }
 
-    fn run(&self, line: &str) -> Outcome {
+    pub fn run(&self, line: &str) -> Outcome {
         let outcome = self.try_run(line);
         assert_eq!(outcome.code, 0, "{line}: {outcome:?}");
         outcome
     }
 
     /// Waits until exactly `count` servers run, and all have the catalog and nothing to report.
-    fn settled(&self, count: usize) -> Value {
+    pub fn settled(&self, count: usize) -> Value {
         wait_for("all servers to have the catalog", TIMEOUT, || {
             let shown = Some(self.try_run("catalog show --json")).filter(|outcome| outcome.code == 0)?.json();
             let servers = shown["servers"].as_array()?;

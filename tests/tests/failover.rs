@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use skylark::client::{Client, OutgoingMessage, SendStatus};
-use skylark_tests::{Cluster, Network, soak, wait_for};
+use skylark_tests::{Cluster, Network, Server, soak, wait_for};
 
 const TOPIC: &str = "orders";
 const QUEUES: i32 = 4;
@@ -24,8 +24,8 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// The send results that the producers observed.
 #[derive(Default)]
 struct History {
-    /// Acknowledged bodies by queue id and offset.
-    acked: BTreeMap<(i32, i64), Vec<u8>>,
+    /// Acknowledged bodies by broker name, then by queue id and offset.
+    acked: BTreeMap<String, BTreeMap<(i32, i64), Vec<u8>>>,
     /// The time of each acknowledgment, oldest first.
     times: Vec<Instant>,
     failed: Vec<String>,
@@ -71,6 +71,13 @@ impl Load {
         wait_for("sends to succeed", TIMEOUT, || (self.history().times.len() >= before + SENDS_PER_STEP).then_some(()));
     }
 
+    /// Like [`Self::wait_for_more`], but counts only the sends to `broker`.
+    fn wait_for_more_on(&self, broker: &str) {
+        let count = || self.history().acked.get(broker).map_or(0, BTreeMap::len);
+        let target = count() + SENDS_PER_STEP;
+        wait_for(&format!("sends to {broker} to succeed"), TIMEOUT, || (count() >= target).then_some(()));
+    }
+
     /// Returns the longest interval without an acknowledgment after `since`.
     fn longest_gap_since(&self, since: Instant) -> Duration {
         let history = self.history();
@@ -83,13 +90,18 @@ impl Load {
     }
 
     /// Stops the producer thread and checks that every running node has every acknowledged message.
-    fn verify(mut self, group: &Cluster) {
+    fn verify(self, group: &Cluster) {
+        self.verify_with(group, None);
+    }
+
+    /// Like [`Self::verify`], but also checks a named broker outside the group.
+    fn verify_with(mut self, group: &Cluster, other: Option<(&str, &Server)>) {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.take().expect("load is running").join().expect("producer thread");
         let history = self.history();
-        let end =
-            |queue| history.acked.range((queue, 0)..=(queue, i64::MAX)).next_back().map_or(0, |((_, at), _)| at + 1);
-        for node in group.nodes.iter().flatten() {
+        for (name, node) in group.nodes.iter().flatten().map(|node| (group.name, node)).chain(other) {
+            let acked = &history.acked[name];
+            let end = |queue| acked.range((queue, 0)..=(queue, i64::MAX)).next_back().map_or(0, |((_, at), _)| at + 1);
             for queue in 0..QUEUES {
                 wait_for("a node to catch up", TIMEOUT, || {
                     (node.connect().max_offset(TOPIC, queue) >= end(queue)).then_some(())
@@ -100,12 +112,12 @@ impl Load {
                     .into_iter()
                     .map(|record| (record.offset, record.body))
                     .collect();
-                for ((_, offset), body) in history.acked.range((queue, 0)..=(queue, i64::MAX)) {
+                for ((_, offset), body) in acked.range((queue, 0)..=(queue, i64::MAX)) {
                     assert_eq!(found.get(offset), Some(body), "queue {queue}, offset {offset} at {}", node.broker);
                 }
             }
         }
-        println!("{} sends acknowledged, {} failed", history.acked.len(), history.failed.len());
+        println!("{} sends acknowledged, {} failed", history.times.len(), history.failed.len());
     }
 }
 
@@ -130,7 +142,7 @@ async fn send(client: &Client, sender: usize, history: &Mutex<History>, stop: &A
         match sent {
             Ok(sent) if sent.status == SendStatus::SendOk => {
                 let position = (sent.queue.id, sent.offset.expect("the receipt has an offset") as i64);
-                let before = history.acked.insert(position, body);
+                let before = history.acked.entry(sent.queue.broker.to_string()).or_default().insert(position, body);
                 assert_eq!(before, None, "two messages at {position:?}");
                 history.times.push(Instant::now());
             }
@@ -161,7 +173,7 @@ fn acked_messages_survive_leader_kills() {
         pauses.push(load.longest_gap_since(killed));
         group.start(leader);
         if kill % 10 == 0 {
-            println!("{kill} of {kills} leaders killed, {} sends acknowledged", load.history().acked.len());
+            println!("{kill} of {kills} leaders killed, {} sends acknowledged", load.history().times.len());
         }
     }
     let (median, p95) = median_and_p95(pauses);

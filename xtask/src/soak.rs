@@ -46,7 +46,7 @@ const IGNORED_SOAKS: &[(&str, &str, &str)] = &[
     ),
     (
         "upgrade",
-        "a Raft group under load: a rolling upgrade from the previous release, with a rollback halfway",
+        "a cluster under load: a rolling upgrade from the previous release, with rollbacks",
         "failover::upgrade::",
     ),
 ];

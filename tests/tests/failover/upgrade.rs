@@ -1,51 +1,127 @@
-//! Upgrades a Raft group under load from the previous release, one node at a time, with a rollback halfway.
+//! Upgrades a NameServer, a Raft group and a second broker under load from the previous release, one server at a time.
+//! Raft nodes are rolled back halfway, and again after the cluster has a catalog.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use serde_json::json;
 use skylark_tests::{Cluster, binary, wait_for};
 
-use super::{Load, TIMEOUT};
+use super::{Load, QUEUES, TIMEOUT, TOPIC};
+use crate::catalog::Operator;
+use crate::cli_status::{topics_and_groups, wait_for_status};
 
 /// The commit of the release to upgrade from.
 const PREVIOUS_RELEASE: &str = "1e6fb9d";
 const DELETE_TOPIC: i32 = 215;
+/// The name of the broker outside the Raft group.
+const SECOND: &str = "second";
 
 #[test]
 #[ignore = "builds the previous release; run `cargo xtask soak upgrade`"]
 fn rolling_upgrade_and_rollback_lose_nothing() {
     let old = std::env::var_os("SKYLARK_OLD_BIN").map_or_else(build_previous_release, PathBuf::from);
     let new = binary();
-    let mut group = Cluster::builder().raft(3).settings("mappedFileSizeCommitLog=1048576\n").start_namesrv();
+    let builder = Cluster::builder().raft(3).settings("mappedFileSizeCommitLog=1048576\n");
+    let mut group = builder.namesrv_program(&old).start_namesrv();
     (0..3).for_each(|id| group.start_with(id, &old));
+    let second = group.start_broker_with(SECOND, "", &old);
+    second.connect().create_topic(TOPIC, QUEUES as u32);
     let load = Load::start(&group);
-    let mut programs = [&old; 3];
-    let mut rounds = 0;
-    for (id, program) in [(0, &new), (1, &new), (1, &old), (0, &old), (0, &new), (1, &new), (2, &new)] {
+    load.wait_for_more_on(SECOND);
+    let operator = Operator(group.namesrv.namesrv.clone(), "--cluster DefaultCluster");
+    let mut rollout = Rollout { group, load, programs: [&old; 3], rounds: 0 };
+
+    // Each version of the NameServer serves brokers of both versions.
+    for (id, program) in [(0, &new), (1, &new), (1, &old), (0, &old), (0, &new)] {
+        rollout.restart(id, program);
+    }
+    rollout.group.upgrade_namesrv();
+    rollout.restart(1, &new);
+    rollout.restart(2, &new);
+    let create_catalog = format!("catalog create {}", rollout.group.name);
+    let refused = operator.try_run(&create_catalog);
+    assert!(refused.code == 1 && refused.stderr.contains("upgrade"), "{refused:?}");
+    assert!(second.stop().success());
+    let mut second = rollout.group.start_broker(SECOND, "");
+    rollout.load.wait_for_more_on(SECOND);
+
+    operator.run(&create_catalog);
+    operator.run("group create before");
+    operator.run("group create deleted");
+    operator.settled(5);
+    rollout.restart(0, &old);
+    rollout.elect(&new);
+    // The node that was rolled back keeps an outdated catalog, which must not undo these changes later.
+    wait_for("the new leader to register", TIMEOUT, || {
+        (operator.try_run("group create during").code == 0).then_some(())
+    });
+    operator.run("group delete deleted --yes");
+    rollout.restart(0, &new);
+    operator.settled(5);
+    operator.run("group create after");
+    assert_eq!(operator.settled(5)["overrides"], json!([]));
+
+    let Rollout { mut group, load, rounds, .. } = rollout;
+    for broker in group.nodes.iter().flatten().chain([&second]) {
+        let names = topics_and_groups(&broker.broker);
+        let found = ["before", "during", "after", "deleted"].map(|group| names.iter().any(|name| name == group));
+        assert_eq!(found, [true, true, true, false], "{}", broker.broker);
+    }
+    assert_state(&group, rounds);
+    wait_for_status(&operator.0, "", 0, &[]);
+    group.assert_healthy();
+    second.assert_healthy();
+    load.verify_with(&group, Some((SECOND, &second)));
+}
+
+/// A Raft group under load, whose nodes can run different binaries.
+struct Rollout<'a> {
+    group: Cluster,
+    load: Load,
+    programs: [&'a Path; 3],
+    /// Number of calls of [`change_state`] so far.
+    rounds: usize,
+}
+
+impl<'a> Rollout<'a> {
+    fn restart(&mut self, id: usize, program: &'a Path) {
         println!("restarting n{id} with {}", program.display());
-        programs[id] = program;
-        group.stop(id);
-        rejoin(&mut group, &load, id, program);
+        self.programs[id] = program;
+        self.group.stop(id);
+        self.rejoin(id);
         // Each version in the group must lead once, so that the other one has to apply its changes.
-        for version in [&old, &new].into_iter().filter(|version| programs.contains(version)) {
-            let leader = wait_for("a leader with the required version", 5 * TIMEOUT, || {
-                let leader = group.leader();
-                if programs[leader] == version {
-                    return Some(leader);
-                }
-                // A graceful shutdown can hand the leadership back and forth between the same two nodes.
-                group.kill(leader);
-                rejoin(&mut group, &load, leader, programs[leader]);
-                None
-            });
-            change_state(&group, leader, rounds);
-            rounds += 1;
-            assert_state(&group, rounds);
+        for version in BTreeSet::from(self.programs) {
+            let leader = self.elect(version);
+            change_state(&self.group, leader, self.rounds);
+            self.rounds += 1;
+            assert_state(&self.group, self.rounds);
         }
     }
-    group.assert_healthy();
-    load.verify(&group);
+
+    /// Forces elections until the leader runs `program`, and returns that node.
+    fn elect(&mut self, program: &Path) -> usize {
+        wait_for("a leader with the required version", 5 * TIMEOUT, || {
+            let leader = self.group.leader();
+            if self.programs[leader] == program {
+                return Some(leader);
+            }
+            // A graceful shutdown can hand the leadership back and forth between the same two nodes.
+            self.group.kill(leader);
+            self.rejoin(leader);
+            None
+        })
+    }
+
+    /// Starts node `id` after it has missed some messages, and waits until it has caught up.
+    fn rejoin(&mut self, id: usize) {
+        self.load.wait_for_more_on(self.group.name);
+        self.group.start_with(id, self.programs[id]);
+        self.load.wait_for_more_on(self.group.name);
+        self.group.wait_for_replication();
+    }
 }
 
 /// Builds [`PREVIOUS_RELEASE`] from the git history, unless an earlier run did, and returns the binary's path.
@@ -67,14 +143,6 @@ fn build_previous_release() -> PathBuf {
         run(Command::new("cargo").args(build).current_dir(&dir));
     }
     program
-}
-
-/// Starts node `id` after it has missed some messages, and waits until it has caught up.
-fn rejoin(group: &mut Cluster, load: &Load, id: usize, program: &Path) {
-    load.wait_for_more();
-    group.start_with(id, program);
-    load.wait_for_more();
-    group.wait_for_replication();
 }
 
 /// Creates a topic with a lite, a delayed and a timer message and a consumer offset. Creates and deletes another topic.
