@@ -149,6 +149,7 @@ const JAVA = {
   v4: ["4.9.8", "-Pv4", "main"],
   v5: ["5.3.3", "-Pv5", "main"],
   acl: ["acl-5.3.3", "-Pacl5", "acl"],
+  soak: ["soak-5.3.3", "-Psoak", "soak"],
   broker: ["broker-5.5.0", "-Pbroker,latest", "broker"],
 };
 const JAVA_PROJECT = join(root, "tests/java");

@@ -17,6 +17,8 @@ import java.util.Map;
  *   <li>{@code stop}: stops the producers and reports {@code stopped}. The consumers keep running.
  *   <li>{@code read HOST:PORT}: reports every message in that broker's topics as {@code stored}, then reports {@code read}.
  * </ul>
+ *
+ * <p>{@code Main grow NAMESRV USER SECRET CA_FILE} runs {@link GrowLoad} instead.
  */
 public final class Main {
     private Main() {
@@ -32,6 +34,10 @@ public final class Main {
         System.setProperty("rocketmq.client.rebalance.waitInterval", "1000");
         System.setProperty("rocketmq.client.rebalance.lockInterval", "2000");
         try {
+            if (args[0].equals("grow")) {
+                GrowLoad.start(args[1], args[2], args[3], args[4]);
+                return;
+            }
             run(new Clients(args[0], args[1], args[2]), Long.parseLong(args[3]));
         } catch (Exception error) {
             throw new IllegalStateException(error);

@@ -1,0 +1,105 @@
+package skylark.tests;
+
+import java.nio.charset.StandardCharsets;
+import java.util.List;
+import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
+import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
+import org.apache.rocketmq.client.consumer.listener.ConsumeOrderlyStatus;
+import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
+import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
+import org.apache.rocketmq.client.exception.MQClientException;
+import org.apache.rocketmq.client.producer.DefaultMQProducer;
+import org.apache.rocketmq.client.producer.SendResult;
+import org.apache.rocketmq.client.producer.SendStatus;
+import org.apache.rocketmq.client.producer.selector.SelectMessageQueueByHash;
+import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
+import org.apache.rocketmq.common.message.Message;
+import org.apache.rocketmq.common.message.MessageExt;
+
+/** The Java clients of tests/browser/grow-clients.mjs, which describes the messages. They run until the test ends. */
+final class GrowLoad {
+    private static final int INTERVAL_MS = 200;
+    private static final int DELAY_MS = 3000;
+    private static final int KEYS = 4;
+
+    private GrowLoad() {
+    }
+
+    static void start(String namesrv, String user, String secret, String caFile) throws MQClientException {
+        ProcessHandle.current().parent().ifPresent(test -> test.onExit().thenRun(() -> Runtime.getRuntime().halt(1)));
+        System.setProperty("tls.enable", "true");
+        System.setProperty("tls.test.mode.enable", "false");
+        System.setProperty("tls.client.authServer", "true");
+        System.setProperty("tls.client.trustCertPath", caFile);
+        Clients clients = new Clients(namesrv, user, secret);
+
+        DefaultMQPushConsumer concurrent = consumer(clients, "shop-java", "shop-events");
+        concurrent.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+            messages.forEach(GrowLoad::reportReceived);
+            return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+        });
+        concurrent.start();
+        // The remoting client has no lite consumer, so it reads the parent topic.
+        DefaultMQPushConsumer orderly = consumer(clients, "shop-java-ordered", "shop-orders", "shop-inbox");
+        orderly.registerMessageListener((MessageListenerOrderly) (messages, context) -> {
+            messages.forEach(GrowLoad::reportReceived);
+            return ConsumeOrderlyStatus.SUCCESS;
+        });
+        orderly.start();
+
+        DefaultMQProducer producer = new DefaultMQProducer("shop-producer", clients.credentials);
+        clients.configure(producer, "shop");
+        producer.start();
+        for (String kind : List.of("plain", "keyed", "delayed", "lite")) {
+            new Thread(() -> sendForever(producer, kind)).start();
+        }
+    }
+
+    private static DefaultMQPushConsumer consumer(Clients clients, String group, String... topics) throws MQClientException {
+        DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(group, clients.credentials);
+        clients.configure(consumer, "shop");
+        consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
+        // Moving keys and draining wait for committed offsets.
+        consumer.setPersistConsumerOffsetInterval(500);
+        consumer.setPullTimeDelayMillsWhenException(500);
+        for (String topic : topics) {
+            consumer.subscribe(topic, "*");
+        }
+        return consumer;
+    }
+
+    private static void reportReceived(MessageExt message) {
+        Main.report("received", "body", new String(message.getBody(), StandardCharsets.UTF_8));
+    }
+
+    private static void sendForever(DefaultMQProducer producer, String kind) {
+        for (int number = 0; ; ) {
+            String key = kind.equals("lite") ? "ann" : "key" + number % KEYS;
+            String body = "java " + kind + " " + key + " " + number;
+            try {
+                Thread.sleep(INTERVAL_MS);
+                SendResult result = send(producer, kind, key, body);
+                if (result.getSendStatus() != SendStatus.SEND_OK) {
+                    throw new IllegalStateException(result.getSendStatus().name());
+                }
+                Main.report("acked", "body", body, "broker", result.getMessageQueue().getBrokerName());
+                number++;
+            } catch (Exception error) {
+                Main.report("failed", "body", body, "error", error.toString());
+            }
+        }
+    }
+
+    private static SendResult send(DefaultMQProducer producer, String kind, String key, String body) throws Exception {
+        Message message = new Message("shop-events", body.getBytes(StandardCharsets.UTF_8));
+        if (kind.equals("keyed")) {
+            message.setTopic("shop-orders");
+        } else if (kind.equals("lite")) {
+            message.setTopic("shop-inbox");
+            message.putUserProperty("__LITE_TOPIC", key);
+        } else if (kind.equals("delayed")) {
+            message.setDelayTimeMs(DELAY_MS);
+        }
+        return kind.equals("keyed") ? producer.send(message, new SelectMessageQueueByHash(), key) : producer.send(message);
+    }
+}
