@@ -148,6 +148,24 @@ fn empty_namesrv_learns_the_users_and_the_broker_that_is_down() {
 }
 
 #[test]
+fn empty_namesrv_asks_unknown_users_to_retry() {
+    let (cluster, operator) = two_brokers();
+    operator.run("user update app --type super");
+    // No broker knows this NameServer. The long scan interval keeps it waiting for one.
+    let empty =
+        Server::start_role(&cluster.dir, "namesrv", "empty", &format!("{USERS}\nscanNotActiveBrokerInterval=60000"));
+    let status = |namesrv: &str, credentials| {
+        let mut curl = Command::new("curl");
+        curl.args(["--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "-u", credentials, "-d", "x"]);
+        Outcome::from(curl.arg(format!("http://{namesrv}/topics/orders")).output().expect("run curl")).stdout
+    };
+    assert_eq!([status(&empty.namesrv, "app:first"), status(&operator.0, "nobody:first")], ["503", "401"]);
+    for namesrvs in [[&*empty.namesrv, &operator.0], [&operator.0, &empty.namesrv]] {
+        Operator(namesrvs.join(";"), "--access-key app --secret-key first").run("produce orders x");
+    }
+}
+
+#[test]
 fn without_the_owner_only_lockouts_and_automatic_creation_work() {
     let (mut cluster, operator) = two_brokers();
     cluster.kill(0);

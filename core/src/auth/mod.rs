@@ -52,6 +52,9 @@ use crate::wire::reply::Refusal;
 use crate::wire::request::{Auth, Request};
 use crate::wire::sign::{ACCESS_KEY, Credentials, Secret};
 
+/// The end of the remark with which a new NameServer refuses a user that it does not have yet.
+pub const AWAITS_USERS: &str = "This NameServer is waiting for brokers, which bring the cluster's users; retry later";
+
 /// The identity of a request's sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Principal {
@@ -87,6 +90,8 @@ pub struct AccessControl {
     /// The cluster name, which is the resource that admin requests need permission for.
     cluster: String,
     users: Users,
+    /// Whether a missing user may still arrive with the catalog.
+    awaits_users: bool,
 }
 
 impl AccessControl {
@@ -99,13 +104,30 @@ impl AccessControl {
 
     /// Creates the access control state with exactly these users.
     pub fn with_users(config: AuthConfig, cluster: &str, users: Users) -> Self {
-        Self { config, cluster: cluster.into(), users }
+        Self { config, cluster: cluster.into(), users, awaits_users: false }
     }
 
     pub(crate) fn add_initial_user(&mut self, is_deleted: &dyn Fn(&str) -> bool) {
         if let Some(user) = self.config.initial_user.as_ref().filter(|user| !is_deleted(&user.access_key)) {
             self.users.ensure_super(user);
         }
+    }
+
+    /// Sets whether a missing user may still arrive with the catalog, and returns whether that is a change.
+    pub fn set_awaits_users(access: &mut Arc<Self>, awaits_users: bool) -> bool {
+        let is_change = access.awaits_users != awaits_users;
+        if is_change {
+            Arc::make_mut(access).awaits_users = awaits_users;
+        }
+        is_change
+    }
+
+    /// Returns a retryable error if the missing user `name` may still arrive.
+    fn check_has_users(&self, name: &str) -> Result<(), Refusal> {
+        if !self.awaits_users {
+            return Ok(());
+        }
+        Err(Refusal::new(Code::SYSTEM_BUSY, format!("User:{} is not found. {AWAITS_USERS}", name.escape_debug())))
     }
 
     /// Returns whether authentication is enabled.
@@ -151,8 +173,7 @@ impl AccessControl {
     /// Applies an update to one user of the catalog, and returns the result. A repeated update succeeds.
     pub fn change_value(&self, user: Option<&Text>, request: &Auth<'_>, now: Unix) -> Result<Option<Text>, Refusal> {
         let name = Users::changed_by(request).unwrap_or_default();
-        let mut access =
-            Arc::new(Self { config: self.config.clone(), cluster: String::new(), users: Users::from_value(user) });
+        let mut access = Arc::new(Self::with_users(self.config.clone(), "", Users::from_value(user)));
         if !access.users.is_repeat(request) {
             Self::handle(&mut access, request, now)?;
         }
@@ -207,6 +228,9 @@ impl AccessControl {
             return user.enabled.then(|| Principal::User(Arc::clone(name))).ok_or_else(disabled);
         }
         let inner = self.config.inner.as_ref().filter(|Credentials { access_key, .. }| access_key == name);
+        if inner.is_none() {
+            self.check_has_users(name)?;
+        }
         let unknown = || {
             let remedy = if self.users.is_empty() {
                 "This server has no users; stop it and run `skylark catalog create`, or set initAuthenticationUser"
@@ -391,7 +415,10 @@ impl AccessControl {
         let problem = match self.users.find(role) {
             Some((_, user)) if user.enabled => return Ok((role, user)),
             Some(_) => "is disabled; enable it with `skylark user update`",
-            None => "does not exist on this server; create it with `skylark user create`",
+            None => {
+                self.check_has_users(role)?;
+                "does not exist on this server; create it with `skylark user create`"
+            }
         };
         Err(denied(format!("token refused: the token role User:{role} (tokenRole) {problem}")))
     }

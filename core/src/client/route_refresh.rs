@@ -120,6 +120,9 @@ impl Client {
                 response.remark,
             )
         };
+        if response.code == Code::SYSTEM_BUSY {
+            return self.on_route_failed(now, topic, default, attempt, &error);
+        }
         self.on_route_missing(now, &topic, &error);
     }
 

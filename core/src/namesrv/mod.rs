@@ -95,11 +95,18 @@ pub struct NameServer {
     out: VecDeque<Output<NoSlice>>,
 }
 
+fn initial_access(config: &NamesrvConfig, users: Users) -> Arc<AccessControl> {
+    let mut access = Arc::new(AccessControl::new(config.auth.clone(), "", users));
+    // Users travel only between servers with inner credentials.
+    AccessControl::set_awaits_users(&mut access, HAS_CATALOG && config.auth.inner.is_some());
+    access
+}
+
 impl NameServer {
     /// Creates a NameServer with empty tables.
     pub fn new(config: NamesrvConfig, now: Now) -> Self {
         let mut namesrv = Self {
-            access: Arc::new(AccessControl::new(config.auth.clone(), "", Users::default())),
+            access: initial_access(&config, Users::default()),
             table_writer: TableWriter::default(),
             now,
             config,
@@ -128,7 +135,7 @@ impl NameServer {
 
     /// Loads the saved users. On error, the state is unchanged.
     pub fn restore_users(&mut self, file: &[u8]) -> Result<(), WireError> {
-        self.access = Arc::new(AccessControl::new(self.config.auth.clone(), "", Users::decode(file)?));
+        self.access = initial_access(&self.config, Users::decode(file)?);
         self.publish_access();
         Ok(())
     }
@@ -158,6 +165,12 @@ impl NameServer {
         &self.access
     }
 
+    fn stop_awaiting_users(&mut self) {
+        if HAS_CATALOG && AccessControl::set_awaits_users(&mut self.access, false) {
+            self.publish_access();
+        }
+    }
+
     fn finish(&mut self, call: Call, result: HandlerResult) {
         if let Some(reply) = result.unwrap_or_else(|refusal| Some(Reply::Refused(refusal))) {
             self.out.push_back(Output::Reply { call, reply });
@@ -181,6 +194,8 @@ impl NameServer {
         let displaced = displaced.map(String::from);
         let outcome = self.routes.register(broker, self.config.delete_unregistered)?;
         self.update_homes(broker);
+        // A broker sends its catalog before it registers.
+        self.stop_awaiting_users();
         let identity = self.update_departed(now, broker, displaced.as_deref());
         let expiry_ms = broker.heartbeat_timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
         let live = LiveBroker { conn, last_seen_at: now.mono, expiry_ms: expiry_ms.unwrap_or(EXPIRY_MS), identity };
@@ -418,6 +433,9 @@ impl Machine for NameServer {
             self.routes.prune_absent(&self.departed);
             self.conflicts.retain(|_, conflict| now.mono < conflict.expires_at);
             self.repeat_reports();
+            if self.unready_reason(now).is_none() {
+                self.stop_awaiting_users();
+            }
         }
         if HAS_CATALOG {
             self.finish_catalog_waiters();

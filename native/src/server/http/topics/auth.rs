@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, StatusCode};
-use skylark_core::auth::{AccessControl, Principal};
+use skylark_core::auth::{AWAITS_USERS, AccessControl, Principal};
 use skylark_core::ids::RequestId;
 use skylark_core::wire::frame::{Frames, MAX_FRAME};
 use skylark_core::wire::request::Request;
@@ -90,7 +90,7 @@ impl Caller {
     async fn with_token(self, token: &str, peer: &Peer) -> Result<Self, ApiError> {
         let verified = self.acl.verify_token(token.as_bytes(), SignIn(Protocol::Http, self.ip)).await;
         let token = verified.map_err(|refusal| {
-            if refusal.remark.ends_with(KEYS_NOT_LOADED) {
+            if refusal.remark.ends_with(KEYS_NOT_LOADED) || refusal.remark.ends_with(AWAITS_USERS) {
                 ApiError::unavailable(refusal.remark)
             } else {
                 ApiError::unauthorized(refusal.remark)
@@ -128,6 +128,7 @@ fn identify_user(access: &AccessControl, encoded: &str, sign_in: SignIn) -> Resu
     let frame = frames.get(0, &bytes).ok_or_else(invalid)?;
     // The refusal is not passed on, because it would quote a secret that was sent as the user name.
     match access.identify(&frame, false).inspect_err(|refusal| sign_in.refuse_frame(&frame, refusal)) {
+        Err(refusal) if refusal.remark.ends_with(AWAITS_USERS) => Err(ApiError::unavailable(AWAITS_USERS)),
         Ok(Principal::Anonymous) | Err(_) => Err(ApiError::unauthorized(
             "the access key or secret key is wrong, or the user is disabled; check with `skylark user list`",
         )),
