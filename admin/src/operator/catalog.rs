@@ -188,7 +188,10 @@ impl<L: Transport> Cluster<L> {
     async fn write_catalog(&self, owner: &str, request: &Request<'_>) -> Result<()> {
         let version = self.cmd.change_catalog(owner, request).await?;
         let cluster = self.registered.first().map_or("", |broker| &broker.cluster);
-        let masters = self.registered.iter().filter_map(|broker| Some((&*broker.name, broker.master()?)));
+        // A retired broker no longer follows the catalog.
+        let retired = if let Request::Namesrv(Namesrv::ForgetBroker { broker }) = request { *broker } else { "" };
+        let followers = self.registered.iter().filter(|broker| broker.name != retired);
+        let masters = followers.filter_map(|broker| Some((&*broker.name, broker.master()?)));
         for (name, address) in self.namesrvs.iter().map(|address| (&**address, &**address)).chain(masters) {
             self.cmd.await_catalog(name, address, cluster, version).await;
         }
