@@ -128,6 +128,10 @@ bugs! {
     BridgePipelinesByKey,
     /// Planted bug: a hold ignores a queue in which its group has not committed an offset yet.
     HoldNeedsCommit,
+    /// Planted bug: the later of two owners' changes wins, even over the deletion of a user.
+    CatalogLastWriteWins,
+    /// Planted bug: a broker saves its copy of the catalog without waiting for the tables that the copy has changed.
+    CatalogSavedFirst,
 }
 
 #[cfg(feature = "planted")]

@@ -21,6 +21,7 @@ use core::hash::Hasher;
 pub use owner::Draft;
 use twox_hash::XxHash64;
 
+use crate::planted::{Bug, planted};
 use crate::wire::body::catalog::{CatalogStatus, Head, Kind, RETIRED, Row, Stamp};
 
 /// Whether servers of this build can have a catalog. A JavaScript host's cluster cannot grow, so it omits the code.
@@ -192,16 +193,19 @@ fn is_droppable(row: &Row) -> bool {
 }
 
 /// Orders the states of a row. One owner's changes rank in their order. Between two owners, the one that knew of the
-/// later deletion wins, and then the later cluster-wide change.
-fn rank(row: &Row) -> [i64; 4] {
-    [row.deleted_at, row.written_at, row.version, hash(row)]
+/// later deletion wins, then the later lockout, and then the later cluster-wide change.
+fn rank(row: &Row) -> [i64; 5] {
+    if planted(Bug::CatalogLastWriteWins) {
+        return [0, 0, row.written_at, row.version, hash(row)];
+    }
+    [row.deleted_at, row.restricted_at, row.written_at, row.version, hash(row)]
 }
 
 /// Hashes a row without the values of users, because any client can read a digest.
 fn hash(row: &Row) -> i64 {
     let mut hasher = XxHash64::with_seed(row.kind as u64);
     hasher.write(row.name.as_bytes());
-    for number in [row.version, row.written_at, row.deleted_at, row.definition.is_some().into()] {
+    for number in [row.version, row.written_at, row.deleted_at, row.restricted_at, row.definition.is_some().into()] {
         hasher.write(&number.to_be_bytes());
     }
     for entry in &row.entries {

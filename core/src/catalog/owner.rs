@@ -52,11 +52,18 @@ impl Catalog {
     /// Returns the change that records a reported item, or `None` if the item is outdated.
     pub fn adopt(&self, report: &Report, item: &ReportItem) -> Option<Draft> {
         let mut draft = Draft { is_cluster_wide: false, ..self.draft(item.kind, &item.name) };
-        if draft.old.entry(&report.broker).is_some_and(|entry| entry.report >= report.number) {
+        // Each report repeats a lockout until the broker learns of its adoption.
+        let first_report = item.locked_out_at.unwrap_or(report.number);
+        if draft.old.entry(&report.broker).is_some_and(|entry| entry.report >= first_report) {
             return None;
         }
         let value = match item.locked_out_at {
+            // This owner has yet to receive the user that the broker locked out.
+            Some(_) if item.base > draft.old.written_at => return None,
             Some(at) => {
+                if item.base == draft.old.written_at {
+                    draft.values.insert(report.broker.clone(), item.value.clone());
+                }
                 // A lockout from before a deletion does not apply to a new user with the same name.
                 if at > draft.old.deleted_at {
                     draft.variants().for_each(|user| *user = Users::restrict(user.as_ref(), item.value.as_ref()));
@@ -103,6 +110,9 @@ impl Catalog {
         let at = now.0.max(old.written_at.max(old.deleted_at).saturating_add(1));
         if is_cluster_wide {
             row.written_at = at;
+            if kind == Kind::User && is_restriction(&old, &row) {
+                row.restricted_at = at;
+            }
         }
         if row.is_tombstone() && (is_cluster_wide || kind == Kind::User) {
             row.deleted_at = at;
@@ -135,4 +145,11 @@ impl Catalog {
         let horizon = newest_first.filter(|row| is_droppable(row)).nth(KEPT_TOMBSTONES)?.version;
         Some(Head { horizon, ..self.head.clone() })
     }
+}
+
+/// Returns whether the step from `old` to `new` locks out a user or one of its subjects on any broker.
+fn is_restriction(old: &Row, new: &Row) -> bool {
+    let listed = new.entries.iter().map(|entry| (old.value(&entry.broker), new.value(&entry.broker)));
+    let mut steps = listed.chain([(old.definition.as_ref(), new.definition.as_ref())]);
+    steps.any(|(before, after)| after.is_some() && Users::restrict(before, after).as_ref() != before)
 }

@@ -45,6 +45,8 @@ struct Follower {
     /// The request that waits for news, and its deadline.
     watch: Option<(Call, Instant)>,
     has_news: bool,
+    /// Whether the broker had rows at its last exchange.
+    has_rows: bool,
     /// The broker's report, with its serial number on this NameServer and the size of its message.
     report: Option<(u64, usize, Report)>,
     /// If the broker is the owner, the serial number of the last report that it has received.
@@ -160,8 +162,9 @@ impl NameServer {
             let reason = "the NameServer has reached its limit of 256 catalogs or 512 MiB; restart it";
             return Err(Refusal::new(Code::SYSTEM_BUSY, reason));
         }
-        if core::mem::replace(&mut self.catalogs.followers.entry(conn).or_default().cluster, cluster.clone()).is_empty()
-        {
+        let follower = self.catalogs.followers.entry(conn).or_default();
+        follower.has_rows = request.stamp.version > 0;
+        if core::mem::replace(&mut follower.cluster, cluster.clone()).is_empty() {
             // A broker may be waiting to create the catalog until all others support one.
             self.catalogs.announce(cluster, |_| true);
         }
@@ -170,7 +173,13 @@ impl NameServer {
         if let Some((copy, after)) = self.catalog(cluster).zip(request.after).filter(|_| !is_foreign) {
             (response.rows, response.next) = copy.page(after, with_users);
         }
-        if !is_foreign && !head.id.is_empty() {
+        if self.catalog(cluster).is_none() && request.rows.is_empty() {
+            // A copy starts with its first rows. A broker with an empty store would take a bare head for the whole catalog.
+            response.stamp.head = head.clone();
+            if self.catalogs.followers.values().any(|follower| follower.cluster == *cluster && follower.has_rows) {
+                response.registered = None;
+            }
+        } else if !is_foreign && !head.id.is_empty() {
             self.merge_catalog(&request);
             response.report = self.exchange_reports(conn, &request, body.len());
         }
@@ -236,10 +245,24 @@ impl NameServer {
                 _ => {}
             }
         }
+        if merged.iter().any(|row| row.kind == Kind::Topic) {
+            self.expect_topics(&request.cluster);
+        }
         // In `skylark up`, the users file belongs to the broker, and this NameServer has no authentication of its own.
         if self.access.is_authentication_enabled() && merged.iter().any(|row| row.kind == Kind::User) {
             self.table_writer.mark_changed(Table::Users);
             self.publish_access();
+        }
+    }
+
+    /// Keeps the queues of a master that has lost its store, and so registers before it has its topics back. Otherwise
+    /// clients would move its keys (ORD-6).
+    pub(super) fn expect_topics(&mut self, cluster: &str) {
+        let Some(copy) = self.catalogs.copies.get(cluster).filter(|_| HAS_CATALOG) else { return };
+        for live in self.live.values().filter(|live| live.identity.cluster == cluster && live.identity.id == 0) {
+            if !self.catalogs.followers.get(&live.conn).is_some_and(|follower| follower.has_rows) {
+                copy.rows(Kind::Topic).for_each(|row| self.routes.expect_topic(&live.identity.name, row));
+            }
         }
     }
 

@@ -201,6 +201,7 @@ impl NameServer {
         let live = LiveBroker { conn, last_seen_at: now.mono, expiry_ms: expiry_ms.unwrap_or(EXPIRY_MS), identity };
         self.live.insert(broker.address.clone(), live);
         if !is_registered {
+            self.expect_topics(&broker.cluster);
             let (name, address) = (broker.name.clone(), broker.address.clone());
             self.out.push_back(Output::Event(ServerEvent::BrokerUp { broker: name, address }));
         }

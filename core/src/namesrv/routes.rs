@@ -366,6 +366,14 @@ impl Routes {
         }
     }
 
+    /// Lists a registered master as absent from a topic that it should have, until its next registration.
+    pub(super) fn expect_topic(&mut self, broker: &str, row: &Row) {
+        if !self.topics.get(&row.name).is_some_and(|queues| queues.contains_key(broker)) {
+            let config = row.value(broker).and_then(Text::to_topic);
+            self.set_absent(broker, &row.name, config.map(|config| queue_data(broker, &config)));
+        }
+    }
+
     pub(super) fn has_broker(&self, name: &str) -> bool {
         self.brokers.contains_key(name)
     }

@@ -113,6 +113,13 @@ pub const REQUIRED: &[&str] = &[
     "lite topic popped in a Raft group",
     "backup restored",
     "loss reported",
+    "catalog changed while it had two owners",
+    "catalog converged after a store was lost",
+    "catalog moved between Raft groups",
+    "change on one broker verified",
+    "cluster-wide change verified",
+    "lockout without the owner verified",
+    "restored owner changed the catalog",
 ];
 
 /// The events that must each occur at least once across 100 runs with edges.

@@ -6,6 +6,7 @@
 //!
 //! The same seed at the same commit produces the same trace hash in every process, native or wasm (SIM-1).
 
+mod catalog;
 pub mod coverage;
 pub mod disk;
 mod edge;

@@ -55,6 +55,9 @@ struct Args {
     /// Add an operator to one in N seeds, except in storms and drills: 1 for all seeds, and 0 for none.
     #[arg(long, value_name = "N", default_value_t = 5)]
     operator: u64,
+    /// Simulate a cluster with a catalog in one of N seeds, except in storms and drills: 1 for all seeds, and 0 for none.
+    #[arg(long, value_name = "N", default_value_t = 7)]
+    catalog: u64,
     /// Run only this seed.
     #[arg(long, value_name = "SEED", conflicts_with = "plan")]
     replay: Option<u64>,
@@ -98,6 +101,7 @@ impl Args {
         let generate = match (self.storms, self.drills) {
             (true, _) => Plan::storm,
             (_, true) => Plan::drill,
+            _ if seed.checked_rem(self.catalog) == Some(0) => return Plan::catalog(seed, self.minutes * 60),
             _ if seed.checked_rem(self.operator) == Some(0) => |seed, seconds| Plan::new(seed, seconds).with_operator(),
             _ => Plan::new,
         };
@@ -143,12 +147,14 @@ fn run_lab() -> Result<(), String> {
 /// Returns a run's violation with the command that replays it.
 fn report(args: &Args, seed: u64, outcome: &Outcome) -> Result<(), String> {
     let Some(violation) = &outcome.violation else { return Ok(()) };
-    let Args { minutes, light, operator, .. } = args;
+    let Args { minutes, light, operator, catalog, .. } = args;
     let families = [(args.edge, " --edge"), (args.storms, " --storms"), (args.drills, " --drills")];
     let family = families.into_iter().find_map(|(is_set, flag)| is_set.then_some(flag)).unwrap_or_default();
     let flags = match &args.plan {
         Some(path) => format!("--plan {}", path.display()),
-        None => format!("--replay {seed} --minutes {minutes} --light {light} --operator {operator}{family}"),
+        None => format!(
+            "--replay {seed} --minutes {minutes} --light {light} --operator {operator} --catalog {catalog}{family}"
+        ),
     };
     Err(format!("{} at {} ms: {}\n  cargo xtask sim {flags}", violation.id, violation.at, violation.description))
 }
@@ -271,20 +277,22 @@ fn detect_planted_bugs(args: &Args, name: &str) -> Result<(), String> {
         return Err(format!("unknown planted bug '{name}'; valid names are: {}", names.join(", ")));
     }
     // The default simulation scenarios do not expose every planted bug. For `all`, also try the scenarios that
-    // `--drills` and `--storms` generate. Only the bugs in light queues need that workload, and only
-    // those in bridges, lanes and holds need edges.
+    // `--drills` and `--storms` generate. Only the bugs in light queues or the catalog need those workloads, and
+    // only those in bridges, lanes and holds need edges.
     let requested = (args.storms, args.drills);
     let kinds = if name == "all" { vec![requested, (false, true), (true, false)] } else { vec![requested] };
     let mut undetected = Vec::new();
     for bug in bugs {
         let light = u64::from(bug.name().starts_with("Light"));
+        let catalog = u64::from(bug.name().starts_with("Catalog"));
         let edge = ["Bridge", "Lane", "Hold"].iter().any(|prefix| bug.name().starts_with(prefix));
-        let found = kinds.iter().take(if edge { 1 } else { kinds.len() }).find_map(|(storms, drills)| {
-            find_detecting_seed(
-                &Args { storms: *storms, drills: *drills, edge, light, operator: 0, ..args.clone() },
-                bug,
-            )
-        });
+        let found =
+            kinds.iter().take(if edge || catalog == 1 { 1 } else { kinds.len() }).find_map(|(storms, drills)| {
+                find_detecting_seed(
+                    &Args { storms: *storms, drills: *drills, edge, light, catalog, operator: 0, ..args.clone() },
+                    bug,
+                )
+            });
         println!("{:<20} {}", bug.name(), found.as_deref().unwrap_or("not found"));
         undetected.extend(found.is_none().then(|| bug.name()));
     }

@@ -216,7 +216,10 @@ pub struct Oracle {
     sync: bool,
     /// Consumer groups with an index below this value consume in order.
     orderly_groups: usize,
-    queue_by_key: BTreeMap<(u64, u64), QueuePosition>,
+    /// The queue of each topic and sharding key. `None` if automatic creation can add brokers to a topic, which moves keys.
+    queue_by_key: Option<BTreeMap<(u64, u64), QueuePosition>>,
+    /// The producers, by node and incarnation, that got their first route from servers that had all lost their state.
+    pub misled_producers: BTreeSet<(usize, u64)>,
     /// Whether each logical broker is a Raft group. If so, each node of the group has its own clock and store.
     uses_raft: bool,
     has_slaves: bool,
@@ -263,7 +266,8 @@ impl Oracle {
             fault_free: plan.is_fault_free(),
             sync: plan.cluster.sync == 1,
             orderly_groups: (plan.cluster.ordered * plan.cluster.groups) as usize,
-            queue_by_key: BTreeMap::new(),
+            queue_by_key: (plan.cluster.brokers == 1 || plan.first_catalog_owner().is_some()).then(BTreeMap::new),
+            misled_producers: BTreeSet::new(),
             uses_raft: plan.cluster.members > 0,
             has_slaves: plan.cluster.slaves > 0,
             topics: plan.cluster.topics,

@@ -5,6 +5,7 @@
 //! part of the plan: they are drawn at run time from separate random streams of the seed. [`Plan::new`] is the entry
 //! point.
 
+mod catalog;
 mod deployment;
 mod edge;
 mod light;
@@ -228,7 +229,7 @@ kinds! {
     SendLight "send-light",
     /// Deletes a topic that has lite topics on the broker with index `a`.
     DeleteParent "delete-parent",
-    /// Takes a snapshot of the disk of broker `a`, unless it has replicas.
+    /// Takes a snapshot of the disk of broker `a`, unless it has replicas. If `c` is 1, it omits the catalog's users.
     Backup "backup",
     /// Kills broker `a`, replaces its disk with its last snapshot, and restarts it after `b` ms.
     Restore "restore",
@@ -244,6 +245,12 @@ kinds! {
     Retire "retire",
     /// Starts all nodes of the retired broker `a`.
     Add "add",
+    /// Gives the cluster a catalog, which broker `a` creates. Must be at time 0.
+    CreateCatalog "create-catalog",
+    /// Applies action `c` to item `b` through broker `a` (see `catalog::Action` and `catalog::ITEMS`).
+    Change "change",
+    /// Makes broker `a` the owner of the catalog.
+    MoveCatalog "move-catalog",
     /// Publishes `b` messages on broker `a`. `c` is the body size times 100, plus the style (see `edge::Style`) times 10,
     /// plus the stream.
     Publish "publish",
@@ -281,7 +288,7 @@ impl StepKind {
 
     /// Returns whether the step is an operator's change to a broker.
     pub fn is_operation(self) -> bool {
-        (Self::Backup..=Self::Add).contains(&self)
+        (Self::Backup..=Self::MoveCatalog).contains(&self)
     }
 
     /// Returns whether the step applies only to a plan with edges.

@@ -27,6 +27,8 @@ pub const MAX_BODY: u64 = 4 << 20;
 
 /// Number of distinct sharding keys.
 const KEYS: u64 = 1_000;
+/// A plan with a catalog has few messages, and each key must still recur.
+const KEYS_WITH_CATALOG: u64 = 7;
 
 /// An action that a simulated application or operator performs later.
 pub enum ScheduledAction {
@@ -104,12 +106,12 @@ pub fn subscribes_to(group: usize, number: u64) -> bool {
     group.is_multiple_of(2) || tag(number) != "c"
 }
 
-/// Returns the sharding key of a message.
-fn sharding_key(number: u64) -> u64 {
-    number % KEYS
-}
-
 impl World {
+    /// Returns the sharding key of a message.
+    fn sharding_key(&self, number: u64) -> u64 {
+        number % if self.has_catalog() { KEYS_WITH_CATALOG } else { KEYS }
+    }
+
     /// Returns the body of a message: its number, followed by pseudorandom bytes derived from that number.
     pub fn body(&self, number: u64) -> Vec<u8> {
         let mut random = Random::salted(self.plan.seed, "body", number);
@@ -139,7 +141,7 @@ impl World {
             message = message.property("DELAY", format!("{}", 1 + number % 4));
         }
         if self.plan.cluster.ordered == 1 && !flags.is_batch() {
-            message = message.by(sharding_key(number).to_string());
+            message = message.by(self.sharding_key(number).to_string());
         }
         (number, message)
     }
@@ -201,7 +203,7 @@ impl World {
         if let Ok(id) = result {
             self.stats.sent += numbers.len() as u64;
             let ordered = options.queue.as_ref().map(|queue| Self::queue_position(queue, 0));
-            let key = (is_keyed && ordered.is_none()).then(|| sharding_key(numbers[0]));
+            let key = (is_keyed && ordered.is_none()).then(|| self.sharding_key(numbers[0]));
             self.record_clocks();
             self.oracle.on_send(time, (node, incarnation, id), numbers, topic, (ordered, key), delayed);
         } else {

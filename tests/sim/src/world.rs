@@ -25,6 +25,7 @@ use skylark_core::store::{StoreCompletion, StoreRequest};
 use skylark_core::time::Now;
 use skylark_core::wire::request::{Attempt, Request};
 
+use crate::catalog::{CatalogRun, FIRST_CHANGE};
 use crate::coverage::Coverage;
 use crate::disk::Faults;
 use crate::edge::{APPLICATION, EdgeNode, Edges};
@@ -76,6 +77,8 @@ pub enum Event {
     Remove(usize),
     /// The operator continues a change of the center.
     ChangeCenter,
+    /// The oracle compares the copies of the catalog.
+    CompareCatalogs,
     /// The disk faults of this node end.
     HealDisk(usize),
     /// The simulator tries again to destroy the tail of a Raft node's log.
@@ -146,6 +149,7 @@ pub struct World {
     pub large_bodies: BTreeMap<u64, u64>,
     pub requests: Requests,
     pub edges: Edges,
+    pub catalog: CatalogRun,
     /// The time by which the servers have dropped all stale connections and registrations, in microseconds. The
     /// deadline for recovery counts from this time if it is later than the end of the faults.
     pub stale_until: u64,
@@ -199,6 +203,7 @@ impl World {
             large_bodies: BTreeMap::new(),
             requests: Requests::default(),
             edges: Edges::default(),
+            catalog: CatalogRun::new(&plan),
             stale_until: 0,
             hash: TraceHash::default(),
             trace,
@@ -380,6 +385,7 @@ impl World {
             }
             Event::Remove(node) if self.nodes[node].removing => self.remove_member(node),
             Event::ChangeCenter => self.continue_change(),
+            Event::CompareCatalogs if self.has_catalog() => self.compare_catalogs(),
             Event::HealDisk(node) => self.heal_disk(node),
             Event::LoseTail(loss) if !self.is_healing() => self.lose_log_tail(loss),
             _ => {}
@@ -465,6 +471,9 @@ impl World {
     pub fn handle_output<L: AsRef<[u8]>>(&mut self, node: usize, output: Output<L>) {
         match output {
             Output::Reply { call, reply } => {
+                if self.has_catalog() && call.conn == OPERATOR && call.opaque >= FIRST_CHANGE {
+                    return self.on_change_response(call.opaque, &reply);
+                }
                 if call.conn == OPERATOR {
                     return self.on_remove_response(call.opaque as usize, &reply);
                 }
@@ -512,6 +521,9 @@ impl World {
         match incoming {
             Incoming::Request(call, mut request) => {
                 self.imitate_apache_producer(node, &mut request);
+                if self.has_catalog() && matches!(request, Request::Route { .. }) {
+                    self.observe_route_request(node);
+                }
                 if self.has_edges() {
                     self.check_commit(node, &request);
                 } else if light::IS_AVAILABLE {

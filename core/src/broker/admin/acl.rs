@@ -35,6 +35,7 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn handle_auth_request(&mut self, call: Call, request: &Auth<'_>) -> HandlerResult<S::LogSlice> {
+        self.check_lockout(request)?;
         #[cfg(feature = "raft")]
         if self.is_raft_node() && crate::auth::Users::changed_by(request).is_some() {
             return self.replicate_request(call, &crate::wire::request::Request::Auth(*request));

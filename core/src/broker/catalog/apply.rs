@@ -107,7 +107,11 @@ impl<S: Store> Broker<S> {
             self.report_unapplied(row, "its last messages cannot be read; repeat the deletion");
         }
         let reported = row.entry(&self.config.name).map_or(0, |entry| entry.report);
-        let is_adopted = |(name, at): &(String, i64)| row.kind == Kind::User && *name == row.name && reported >= *at;
+        // A deletion ends the lockout too, which would otherwise report the user as deleted.
+        let is_deletion = row.is_tombstone() && old.as_ref().is_some_and(|old| row.deleted_at > old.deleted_at);
+        let is_adopted = |(name, at): &(String, i64)| {
+            row.kind == Kind::User && *name == row.name && (reported >= *at || is_deletion)
+        };
         if let Some(at) = self.tables.holder.lockouts.iter().position(is_adopted) {
             self.tables.holder.lockouts.remove(at);
             self.mark_catalog_changed(None);
@@ -130,9 +134,11 @@ impl<S: Store> Broker<S> {
             return true;
         }
         match (row.entry(name), old) {
+            // A slave reports nothing, so it also follows a row that takes back an adopted report.
+            _ if self.is_slave() && value != before => true,
             (Some(entry), _) => {
                 entry.report > old.and_then(|old| old.entry(name)).map_or(0, |entry| entry.report)
-                    && (self.is_slave() || !(holder.first_report..=holder.last_report).contains(&entry.report))
+                    && (self.is_slave() || !holder.has_made_report(entry.report))
             }
             (None, None) => is_definite,
             // An entry disappears when its broker is retired, or when a row of another owner wins.
@@ -152,6 +158,8 @@ impl<S: Store> Broker<S> {
         if !self.is_cataloged(row.kind, name) || value == current && row.kind != Kind::Setting {
             return;
         }
+        // `delete_data_of` decides on a cluster-wide deletion that the copy does not have yet.
+        let is_new_deletion = row.deleted_at > self.tables.catalog.get(row.kind, name).map_or(0, |old| old.deleted_at);
         let result = match (row.kind, value) {
             (Kind::User, value) => return self.put_user(name, value.as_ref()),
             (Kind::Setting, Some(value)) => self.change_settings(format!("{name}={}", value.0).as_bytes()),
@@ -161,8 +169,7 @@ impl<S: Store> Broker<S> {
             (Kind::Group, Some(value)) => parse_group(name, &value)
                 .and_then(|group| self.tables.groups.set(&self.config, self.now.wall, group))
                 .map(|()| self.sync_lite_groups([name])),
-            // `delete_data_of` has decided on a cluster-wide deletion.
-            (Kind::Group, None) if row.deleted_at == 0 => {
+            (Kind::Group, None) if !is_new_deletion => {
                 self.delete_group(self.now, name, false);
                 Ok(())
             }

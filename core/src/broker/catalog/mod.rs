@@ -44,6 +44,8 @@ pub struct CatalogState {
     has_new_users: bool,
     /// The latest report, whose items the owner has not all adopted.
     report: Report,
+    /// Whether this broker has made a report since it became the master.
+    has_reported: bool,
     /// The save of the copy that makes the report's number durable. The report is not sent before then.
     report_save: Option<Version>,
     /// The deletions that wait for a read from storage, each with the time at which it stops waiting.

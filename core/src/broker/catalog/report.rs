@@ -26,7 +26,7 @@ impl<S: Store> Broker<S> {
         if core::mem::take(&mut self.tables.holder.is_stale) {
             let rows = self.tables.catalog.all_rows();
             let is_definite = |row: &&Arc<Row>| {
-                row.value(&self.config.name).is_some() || row.kind == Kind::User && row.deleted_at > 0
+                row.definition.is_some() || row.deleted_at > 0 || row.entry(&self.config.name).is_some()
             };
             for row in rows.filter(is_definite).cloned().collect::<Vec<_>>() {
                 self.apply_row(&row);
@@ -66,6 +66,8 @@ impl<S: Store> Broker<S> {
             return;
         }
         self.catalog.unchecked.insert((Kind::Broker, self.config.name.clone()));
+        // A locked-out user can be missing from both the table and the copy.
+        self.catalog.unchecked.extend(self.tables.holder.lockouts.iter().map(|(name, _)| (Kind::User, name.clone())));
         for (at, kind) in [(0, Kind::Topic), (0, Kind::Home), (1, Kind::Group), (2, Kind::User), (3, Kind::Setting)] {
             let names: Vec<String> = match before {
                 Some(before) if before[at] == counters[at] => continue,
@@ -91,19 +93,15 @@ impl<S: Store> Broker<S> {
         let mut keys = core::mem::take(&mut self.catalog.differing);
         keys.append(&mut self.catalog.unchecked);
         let (mut items, mut bytes, mut adopted) = (Vec::new(), 0, 0);
-        let is_retired = self.broker_state() == RETIRED;
         keys.retain(|(kind, name)| {
-            if !self.is_cataloged(*kind, name) || is_retired && *kind != Kind::Broker {
-                return false;
-            }
             if bytes >= PAGE_BYTES {
                 return true;
             }
-            let (row, value) = (self.tables.catalog.get(*kind, name), self.local_value(*kind, name));
-            let locked_out_at = self.locked_out_at(*kind, name);
-            if locked_out_at.is_none() && value.as_ref() == row.and_then(|row| row.value(&self.config.name)) {
+            if !self.needs_report(*kind, name) {
                 return false;
             }
+            let (row, value) = (self.tables.catalog.get(*kind, name), self.local_value(*kind, name));
+            let locked_out_at = self.locked_out_at(*kind, name);
             adopted = adopted.max(row.and_then(|row| row.entry(&self.config.name)).map_or(0, |entry| entry.report));
             bytes += 64 + name.len() + value.as_ref().map_or(0, |value| value.0.len());
             let base = row.map_or(0, |row| row.written_at);
@@ -116,12 +114,21 @@ impl<S: Store> Broker<S> {
             self.catalog.report = Report::default();
         } else if adopted >= self.catalog.report.number || !items.iter().all(|item| reported.any(|old| old == item)) {
             let number = self.tables.holder.next_report(self.now.wall.0.max(adopted.saturating_add(1)));
+            self.tables.holder.record_report(core::mem::replace(&mut self.catalog.has_reported, true));
             self.mark_catalog_changed(None);
             self.catalog.report = Report { broker: self.config.name.clone(), number, items };
             self.catalog.report_save = Some(self.writer.version(Table::Catalog));
         } else {
             self.adopt_own_report();
         }
+    }
+
+    /// Returns whether this broker has a change of an item that the owner has not adopted.
+    pub(super) fn needs_report(&self, kind: Kind, name: &str) -> bool {
+        let adopted = self.tables.catalog.get(kind, name).and_then(|row| row.value(&self.config.name));
+        self.is_cataloged(kind, name)
+            && (kind == Kind::Broker || self.broker_state() != RETIRED)
+            && (self.locked_out_at(kind, name).is_some() || self.local_value(kind, name).as_ref() != adopted)
     }
 
     /// Returns whether the catalog covers an item. Each broker creates its system, retry and dead-letter topics itself,

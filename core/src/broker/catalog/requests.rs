@@ -72,8 +72,11 @@ impl<S: Store> Broker<S> {
 
     pub fn catalog_status(&self) -> CatalogStatus {
         let error = self.catalog.links.iter().find_map(|link| link.error.clone());
+        // A broker that reaches no NameServer leaves its changes unchecked.
+        let unchecked = self.catalog.unchecked.difference(&self.catalog.differing);
+        let unreported = unchecked.filter(|(kind, name)| self.needs_report(*kind, name)).count();
         CatalogStatus {
-            pending: self.catalog.differing.len() as u64,
+            pending: (self.catalog.differing.len() + unreported) as u64,
             error: if self.supports_catalog() { error } else { Some(NO_CREDENTIALS.into()) },
             ..self.tables.catalog.status(self.shares_users())
         }
@@ -158,8 +161,14 @@ impl<S: Store> Broker<S> {
             if !self.tables.catalog.exists() || Users::restrict(own.as_ref(), after.as_ref()) != after {
                 return Err(refusal);
             }
+            // The owner compares this time with those in the row, which can come from a clock that is ahead.
+            let known = self
+                .tables
+                .catalog
+                .get(Kind::User, name)
+                .map_or(0, |row| row.deleted_at.max(row.entry(&self.config.name).map_or(0, |entry| entry.report)));
             let holder = &mut self.tables.holder;
-            let at = holder.next_report(now.0);
+            let at = holder.next_report(now.0.max(known.saturating_add(1)));
             holder.lockouts.retain(|(user, _)| user != name);
             holder.lockouts.push((name.into(), at));
             self.put_user(name, after.as_ref());
@@ -174,6 +183,20 @@ impl<S: Store> Broker<S> {
             *user = access.change_value(user.as_ref(), request, now)?;
         }
         self.write_catalog(draft)
+    }
+
+    /// Refuses to undo a lockout on this broker before the owner has passed it on to the others.
+    pub(crate) fn check_lockout(&self, request: &Auth<'_>) -> Result<(), Refusal> {
+        let is_locked_out = |name: &&str| HAS_CATALOG && self.locked_out_at(Kind::User, name).is_some();
+        let Some(name) = Users::changed_by(request).filter(is_locked_out) else { return Ok(()) };
+        let own = self.local_value(Kind::User, name);
+        let after = self.tables.access.change_value(own.as_ref(), request, self.now.wall)?;
+        if Users::restrict(after.as_ref(), own.as_ref()) == after {
+            return Ok(());
+        }
+        Err(illegal(
+            "the catalog's owner has yet to adopt this user's lockout; start it, or run `skylark catalog move`",
+        ))
     }
 
     fn change_cluster_settings(&mut self, properties: &[u8]) -> Result<(), Refusal> {

@@ -68,6 +68,7 @@ impl<S: Store> Broker<S> {
         if core::mem::replace(&mut self.catalog.role, role) != role {
             let state = &mut self.catalog;
             (state.compared, state.report, state.report_save) = (None, Report::default(), None);
+            state.has_reported = false;
             state.deferred.clear();
             state.unchecked.clear();
             state.differing.clear();
@@ -176,7 +177,10 @@ impl<S: Store> Broker<S> {
         let response = response.ok_or("sent a catalog that this broker cannot read; check its version")?;
         if response.stamp.head.id.is_empty() {
             self.catalog.links[at].is_settled = true;
-            if let Some(brokers) = response.registered.filter(|_| self.config.creates_catalog && !self.is_slave()) {
+            // This store may be the replacement of a lost one, and any other NameServer may still have its catalog.
+            let is_new = self.catalog.links.iter().all(|link| link.is_settled && link.error.is_none());
+            let may_create = is_new && self.config.creates_catalog && !self.is_slave();
+            if let Some(brokers) = response.registered.filter(|_| may_create) {
                 self.create_catalog(brokers.iter().map(|name| &**name));
             }
             return Ok(());

@@ -12,6 +12,7 @@ use crate::broker::{Broker, HandlerResult};
 use crate::catalog::HAS_CATALOG;
 use crate::ids::{Call, LogPos};
 use crate::output::Output;
+use crate::planted::{Bug, planted};
 use crate::store::table_writer::not_saved;
 use crate::store::{Store, StoreError, StoreRequest, StoreRequestKind, Table};
 use crate::time::Now;
@@ -104,7 +105,9 @@ impl<S: Store> Broker<S> {
             return Some(write);
         }
         match self.writer.poll(self.durable_offset())? {
-            write @ StoreRequest::WriteTable { table: Table::Catalog, .. } if HAS_CATALOG => {
+            write @ StoreRequest::WriteTable { table: Table::Catalog, .. }
+                if HAS_CATALOG && !planted(Bug::CatalogSavedFirst) =>
+            {
                 let is_recent = !core::mem::take(&mut self.catalog.has_removed_topics)
                     && self.saves_recent_topics()
                     && !self.is_raft_node();

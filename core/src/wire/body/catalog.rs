@@ -14,6 +14,9 @@ use crate::wire::types::TopicConfig;
 pub const ACTIVE: &str = "active";
 pub const RETIRED: &str = "retired";
 
+/// The number of ranges in [`Holder::reports`] beyond which the two oldest are joined.
+const MAX_REPORT_RANGES: usize = 8;
+
 /// What a row describes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -90,6 +93,8 @@ objects! {
         written_at: i64 = "writtenAt",
         /// The time of the last cluster-wide deletion, in Unix ms. It remains if the item is created again.
         deleted_at: i64 = "deletedAt",
+        /// The time at which a user was last disabled or had a subject disconnected cluster-wide, in Unix ms.
+        restricted_at: i64 = "restrictedAt",
         /// The cluster's value, which a new broker gets.
         definition: Option<Text> = "definition",
         entries: Vec<Entry> = "brokers",
@@ -127,13 +132,19 @@ objects! {
     Holder {
         /// The broker name for which the tables were derived from the copy.
         name: String = "name",
-        /// The range of the reports that were made from these tables. A restored store starts a new range.
-        first_report: i64 = "firstReport",
+        /// The numbers of the reports that were made from these tables. Each start of a master begins a new range,
+        /// because the store may be a restored one that lacks the reports in between.
+        reports: Vec<ReportRange> = "reports",
         last_report: i64 = "lastReport",
         /// Whether the tables can be older than the copy, as a slave's are.
         is_stale: bool = "stale",
         /// The users that were restricted without the owner, each with the lowest number of a report that says so.
         lockouts: Vec<(String, i64)> = "lockouts",
+    }
+
+    ReportRange {
+        first: i64 = "first",
+        last: i64 = "last",
     }
 
     /// The content of `catalog.json`, or the part of it that a Raft entry carries.
@@ -241,15 +252,28 @@ impl Holder {
     /// Allocates a report number that is at least `min`.
     pub fn next_report(&mut self, min: i64) -> i64 {
         self.last_report = min.max(self.last_report.saturating_add(1));
-        if self.first_report == 0 {
-            self.first_report = self.last_report;
-        }
         self.last_report
+    }
+
+    /// Records that the last number belongs to a report from these tables.
+    pub fn record_report(&mut self, continues_range: bool) {
+        let last = self.last_report;
+        match self.reports.last_mut().filter(|_| continues_range) {
+            Some(range) => range.last = last,
+            None => self.reports.push(ReportRange { first: last, last }),
+        }
+        if self.reports.len() > MAX_REPORT_RANGES {
+            self.reports[0].last = self.reports.remove(1).last;
+        }
+    }
+
+    pub fn has_made_report(&self, number: i64) -> bool {
+        self.reports.iter().any(|range| (range.first..=range.last).contains(&number))
     }
 }
 
 impl CatalogFile {
-    /// Returns the file as an archive contains it: without secrets (SEC-13), and without the range of reports, because
+    /// Returns the file as an archive contains it: without secrets (SEC-13), and without the ranges of reports, because
     /// the broker may make more before the archive is restored.
     #[must_use]
     pub fn for_archive(mut self) -> Self {

@@ -1,7 +1,7 @@
 //! Checks orderly consumption (ORD-4). Apart from redeliveries, a queue's messages must be delivered in offset order,
 //! each only after the previous one is consumed.
 //!
-//! With a single broker, a sharding key always maps to the same queue, so messages must also be in order per key.
+//! A sharding key keeps its queue, even while a broker is down (ORD-6), so messages must also be in order per key.
 
 use std::collections::BTreeMap;
 
@@ -75,10 +75,11 @@ impl Oracle {
 
     /// Checks that all messages with the same sharding key are in the same queue.
     pub(super) fn check_key_queue(&mut self, number: u64, queue: QueuePosition) -> CheckResult {
-        let Some(key) = self.sent.get(&number).and_then(|sent| sent.key) else { return Ok(()) };
-        match self.queue_by_key.insert((queue.topic, key), queue) {
-            Some(other) if other != queue && self.max_clocks.len() == 1 => {
-                Err(("ORD-4", format!("messages with key {key} are in {other:?} and in {queue:?}")))
+        let sent = self.sent.get(&number).filter(|sent| !self.misled_producers.contains(&sent.producer));
+        let Some(key) = sent.and_then(|sent| sent.key) else { return Ok(()) };
+        match self.queue_by_key.as_mut().and_then(|queues| queues.insert((queue.topic, key), queue)) {
+            Some(other) if other != queue => {
+                Err(("ORD-6", format!("messages with key {key} are in {other:?} and in {queue:?}")))
             }
             _ => Ok(()),
         }

@@ -73,10 +73,14 @@ impl World {
             elapsed = second;
             let recovered = second > 8 + audit_delay
                 && self.oracle.has_recovered(self.brokers())
+                && self.catalog_difference().is_none()
                 && self.missing_light_message().is_none();
             if recovered && self.diverged_log().is_none() && self.diverged_tables().is_none() {
                 break;
             }
+        }
+        if let Some(difference) = self.catalog_difference() {
+            self.record_violation("CAT-1", format!("a minute after the last fault, {difference}"));
         }
         if let Some((replica, reason)) = self.diverged_tables() {
             self.record_violation("DEL-9", format!("a minute after the last fault, replica {replica} {reason}"));

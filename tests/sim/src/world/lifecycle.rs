@@ -80,7 +80,7 @@ impl World {
     /// Erases the disk of a node.
     pub(super) fn wipe(&mut self, node: usize, down: u64) {
         match self.nodes[node].role {
-            _ if self.is_leaving(node) => {}
+            _ if self.is_leaving(node) || !self.can_lose_store(node) => {}
             Role::Member { of, .. } => self.wipe_member(of, node, down),
             Role::Server if self.plan.cluster.members > 0 => self.wipe_member(node, node, down),
             Role::Server if self.plan.cluster.slaves > 0 => self.replace_master(node, down),
@@ -88,6 +88,7 @@ impl World {
                 self.wipe_with_backup(node, down);
             }
             Role::Server if self.brokers().contains(&node) && !self.oracle.has_trimmed(node) => {
+                self.on_store_lost(node);
                 self.kill(node, false, down);
                 self.nodes[node].disk = SimFs::new(self.nodes[node].random.next());
                 self.oracle.on_disk_replaced(node, &OffsetTable::default());
@@ -113,6 +114,7 @@ impl World {
             return;
         }
         self.cover("slave promoted to master");
+        self.on_store_lost(node);
         self.kill(node, false, down);
         self.kill(slave, false, down);
         let segments = node::log_segments(&self.nodes[slave].disk);
@@ -414,7 +416,9 @@ impl World {
         (host.powered_off, host.trailer_offsets) = (false, (0, 0));
         let (now, incarnation, role) = (host.now(self.time), host.incarnation, host.role);
         if node < self.plan.cluster.namesrvs as usize || matches!(role, Role::Edge { part: EdgeNode::NameServer, .. }) {
-            host.machine = Some(Machine::NameServer(Box::new(NameServer::new(NamesrvConfig::default(), now))));
+            let mut config = NamesrvConfig::default();
+            config.auth.inner = self.inner_credentials();
+            self.nodes[node].machine = Some(Machine::NameServer(Box::new(NameServer::new(config, now))));
         } else if let Role::Edge { edge, part: EdgeNode::Bridge } = role {
             if !self.start_bridge(node, edge, seed, now) {
                 return;
@@ -491,6 +495,9 @@ impl World {
                 }
                 if self.has_edges() {
                     self.configure_for_edges(node, &mut config);
+                }
+                if self.has_catalog() {
+                    self.configure_catalog(node, &mut config);
                 }
                 let broker = Broker::new(config, store.log, store.recovered, tables, seed, now);
                 self.nodes[node].machine = Some(Machine::Broker(Box::new(broker), store.backend));

@@ -9,6 +9,7 @@ use skylark_core::wire::request::{Admin, Body, Group, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::{OPERATOR, World};
+use crate::catalog::Action;
 use crate::disk::SimFs;
 use crate::node::{self, Machine};
 use crate::plan::{Step, StepKind};
@@ -26,15 +27,25 @@ impl World {
         let master = nodes.iter().copied().find(|node| self.oracle.is_leader(*node)).unwrap_or(broker);
         let status = self.nodes[master].broker_status().filter(|_| self.nodes[master].paused_until <= self.time);
         match (kind, status) {
+            (StepKind::CreateCatalog, _) if self.has_catalog() => self.compare_catalogs(),
+            (StepKind::MoveCatalog, _) if self.has_catalog() => self.move_catalog(broker),
+            (StepKind::Change, _) if self.has_catalog() => {
+                self.change_item(broker, b as usize, Action::ALL[c as usize % Action::ALL.len()]);
+            }
+            (StepKind::Backup | StepKind::Restore, _) if !self.can_lose_store(broker) => {}
             (StepKind::Backup, Some(_)) if replicas == 0 => {
                 let backup = self.nodes[broker].disk.snapshot();
                 backup.kill();
+                if self.has_catalog() {
+                    self.on_catalog_backup(broker, &backup, c == 1);
+                }
                 backup.make_durable();
                 self.nodes[broker].backup = Some(backup);
             }
             (StepKind::Restore, _) if !self.is_leaving(broker) => {
                 let Some(backup) = self.nodes[broker].backup.as_ref().map(SimFs::snapshot) else { return };
                 self.cover("backup restored");
+                self.on_store_lost(broker);
                 self.replace_disk(broker, backup, b * 1000);
                 self.oracle.on_disk_replaced(broker, &node::offset_table(&self.nodes[broker].disk));
                 self.oracle.on_lock_file_lost(broker);
@@ -83,7 +94,8 @@ impl World {
         }
     }
 
-    /// Passes a request to `node`. `id` is the node that the request removes from its Raft group, or 0.
+    /// Passes a request to `node`. `id` is the node that the request removes from its Raft group, the number of a
+    /// change to the catalog, or 0.
     pub fn operate(&mut self, node: usize, id: i32, request: Request<'_>) {
         self.with(node, |machine, now| {
             let own = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
