@@ -269,18 +269,18 @@ fn store_of_another_cluster_joins_only_on_request() {
         let server = up(name);
         let other = Operator(server.namesrv.clone(), INNER);
         wait_for("the store to own its catalog", TIMEOUT, || (other.settled(2)["owner"] == name).then_some(()));
-        other.run("user create stranger --password secret");
+        other.run("user create newcomer --password secret");
         assert!(server.stop().success());
     }
 
-    let stranger = cluster.start_broker("store", "");
+    let newcomer = cluster.start_broker("store", "");
     wait_for("the conflict", TIMEOUT, || {
         operator.try_run("status").stdout.contains("catalog join store").then_some(())
     });
-    assert!(!signs_in(&stranger.broker, "app", "first") && !signs_in(&operator.0, "stranger", "secret"));
+    assert!(!signs_in(&newcomer.broker, "app", "first") && !signs_in(&operator.0, "newcomer", "secret"));
     operator.run("catalog join store --yes");
     operator.settled(4);
-    assert!(signs_in(&stranger.broker, "app", "first") && !signs_in(&cluster.node(0).broker, "stranger", "secret"));
+    assert!(signs_in(&newcomer.broker, "app", "first") && !signs_in(&cluster.node(0).broker, "newcomer", "secret"));
 }
 
 #[test]

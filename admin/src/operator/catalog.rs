@@ -92,6 +92,8 @@ impl<L: Transport> Cluster<L> {
         let address = self.master_address(broker)?;
         if let Some(view) = self.catalog().await {
             let status = self.cmd.catalog_status(address, "", Some(view.status.stamp.version)).await;
+            // A broker that has the current rows gets them from some NameServer, even if another one refuses it.
+            let status = status.map(|status| CatalogStatus { error: None, ..status });
             let copy = CatalogCopy { server: Server::broker(broker, 0, address), status };
             let is_retired =
                 view.status.brokers.iter().any(|(name, _)| name == broker) && view.members().all(|name| name != broker);

@@ -233,7 +233,7 @@ impl AccessControl {
         }
         let unknown = || {
             let remedy = if self.users.is_empty() {
-                "This server has no users; stop it and run `skylark catalog create`, or set initAuthenticationUser"
+                "This server has no users; sign `skylark catalog create` with the inner credentials, or set initAuthenticationUser"
             } else {
                 "Check the access key, or create the user with `skylark user create`"
             };

@@ -44,12 +44,12 @@ use super::replication::ha::slaves::Slaves;
 #[cfg(feature = "raft")]
 use super::replication::raft::{connections::restore_empty_queues, node::RaftNode};
 use super::retention::RetentionState;
+use super::saved_settings::RuntimeSettings;
 use super::tables::deleted::DeletedTopics;
 use super::tables::edges::Edges;
 use super::tables::offsets::ConsumerOffsets;
 use super::tables::recent_topics::RecentTopics;
 use super::tables::request_modes::RequestModes;
-use super::tables::settings::RuntimeSettings;
 use super::tables::subscription_groups::SubscriptionGroups;
 use super::tables::topics::Topics;
 use super::tables::{SavedTables, Tables};

@@ -52,6 +52,7 @@ mod produce;
 mod registration;
 mod replication;
 mod retention;
+mod saved_settings;
 pub mod settings;
 pub mod sql;
 mod tables;

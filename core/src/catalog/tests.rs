@@ -1,3 +1,5 @@
+//! Tests the rules by which the owner writes rows and copies merge them.
+
 use alloc::format;
 
 use proptest::prelude::*;

@@ -226,3 +226,17 @@ async fn receive_all(mut consumer: Consumer, mut total: tokio::sync::watch::Rece
     }
     numbers
 }
+
+#[test]
+fn lite_event_id_stays_valid_through_two_drains() {
+    let cluster = Cluster::builder().masters(3).start();
+    let run = |line| crate::cli_status::run_ok(&cluster.namesrv.namesrv, line);
+    crate::cli_status::wait_for_status(&cluster.namesrv.namesrv, "--expect broker-0,broker-1,broker-2", 0, &[]);
+    run("topic create inbox --type LITE --broker broker-0");
+    run("produce inbox 0 1 --lite ann");
+    let id = stream(&cluster.node(0).broker, "/topics/inbox/ann?from=first", &[]).expect("message").id;
+    let is_on_1 = run("drain broker-0 --yes").stdout.contains("goes to broker-1");
+    run(if is_on_1 { "drain broker-1 --yes" } else { "drain broker-2 --yes" });
+    let last = &cluster.node(if is_on_1 { 2 } else { 1 }).broker;
+    assert_eq!(stream(last, "/topics/inbox/ann", &[&format!("Last-Event-ID: {id}")]).body(), "1");
+}

@@ -120,7 +120,10 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
 
     /// NameServers choose the broker with the lowest `since`, so the home changes with the first of the two steps.
     async fn switch_home(&self, (source, target): (&Broker, &Broker), parent: &str, since: i64) -> Result<()> {
-        let adopt = DrainStep { since, broker: source.name.clone(), ..DrainStep::new(DrainAction::AdoptLite, parent) };
+        // An offline reader's event ID can name any earlier home.
+        let mut homes = self.cluster.drain_status(source, &[]).await?.unwrap_or_default().former_homes;
+        homes.insert(0, source.name.clone());
+        let adopt = DrainStep { since, broker: homes.join(";"), ..DrainStep::new(DrainAction::AdoptLite, parent) };
         self.cluster.run_drain_step(target, &adopt).await?;
         self.step(source, DrainAction::ReleaseLite, parent).await
     }

@@ -108,7 +108,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
         self.cluster.wait_until_unregistered(self.broker, self.host).await?;
         let plan = self.cluster.plan_retirement(self.broker).await?;
         self.cluster.check_no_failure()?;
-        let show = |done| self.host.report(&format!("Recorded the retirement in {done} topics"));
+        let show = |done| self.host.report(&format!("Recorded the retirement in {}", crate::pluralize(done, "topic")));
         self.cluster.retire(&super::Retirement { losses: Vec::new(), ..plan }, self.host.now(), show).await;
         self.cluster.check_no_failure().map(|()| None)
     }

@@ -1,4 +1,4 @@
-//! Changes settings at runtime. `tables::settings` stores the changes and restores them at startup.
+//! Changes settings at runtime. `saved_settings` stores the changes and restores them at startup.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use crate::broker::Broker;
 #[cfg(feature = "raft")]
 use crate::broker::replication::raft::{change::Change, pending::Row};
+use crate::broker::saved_settings::live_setting;
 use crate::broker::settings::SETTINGS;
-use crate::broker::tables::settings::live_setting;
 use crate::output::{Output, ServerEvent};
 use crate::record::raft_marker::RAFT_TOPIC;
 use crate::settings::{self, Property};

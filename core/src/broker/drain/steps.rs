@@ -43,6 +43,7 @@ impl<S: Store> Broker<S> {
         let status = DrainStatus {
             broker: self.config.name.clone(),
             cluster: self.config.cluster.clone(),
+            former_homes: self.former_lite_homes().map(String::from).collect(),
             log_end: self.log.end().0,
             obligations,
             paused: text(PAUSED).into(),
@@ -215,10 +216,11 @@ impl<S: Store> Broker<S> {
     }
 
     fn adopt_lite(&mut self, step: &DrainStep) -> Result<(), Refusal> {
-        check_characters("broker", &step.broker)?;
+        let names = || step.broker.split(';').take(MAX_FORMER_HOMES);
+        names().try_for_each(|name| check_characters("broker", name))?;
         if self.is_lite_elsewhere(&step.topic) {
-            let others = self.former_lite_homes().filter(|name| *name != step.broker);
-            let homes = [&*step.broker].into_iter().chain(others).take(MAX_FORMER_HOMES).collect::<Vec<_>>().join(";");
+            let others = self.former_lite_homes().filter(|name| names().all(|new| new != *name));
+            let homes = names().chain(others).take(MAX_FORMER_HOMES).collect::<Vec<_>>().join(";");
             self.set_attributes(&step.topic, &[(LITE_SINCE, &step.since.to_string())]);
             self.set_drain_values(&[(FORMER_HOMES, &homes)]);
             self.offer_lite_backlogs();

@@ -11,7 +11,6 @@ pub mod offsets;
 pub mod persist;
 pub mod recent_topics;
 pub mod request_modes;
-pub mod settings;
 pub mod subscription_groups;
 pub mod topic_attributes;
 pub mod topics;
@@ -110,7 +109,7 @@ pub struct SavedTables {
     pub(super) losses: LossTable,
     pub(super) edges: EdgeList,
     pub(super) catalog: CatalogFile,
-    settings: SettingTable,
+    pub(super) settings: SettingTable,
     /// Users and their ACL policies.
     pub users: Users,
     /// Whether a table file was corrupt, so that its content is outdated or missing.

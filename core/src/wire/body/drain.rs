@@ -116,6 +116,8 @@ objects! {
     DrainStatus {
         broker: String = "broker",
         cluster: String = "cluster",
+        /// The brokers whose lite topics this one has adopted.
+        former_homes: Vec<String> = "formerHomes",
         log_end: u64 = "logEnd",
         /// Empty if the request had no body.
         obligations: Vec<Obligation> = "obligations",

@@ -6,8 +6,8 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::SavedTables;
-use crate::broker::BrokerConfig;
+use super::tables::SavedTables;
+use crate::broker::config::BrokerConfig;
 use crate::broker::settings::SETTINGS;
 use crate::settings::{self, Setting};
 use crate::wire::body::settings::{SettingOverride, SettingTable};
