@@ -159,7 +159,7 @@ fn empty_namesrv_asks_unknown_users_to_retry() {
         curl.args(["--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "-u", credentials, "-d", "x"]);
         Outcome::from(curl.arg(format!("http://{namesrv}/topics/orders")).output().expect("run curl")).stdout
     };
-    assert_eq!([status(&empty.namesrv, "app:first"), status(&operator.0, "nobody:first")], ["503", "401"]);
+    assert_eq!([status(&empty.namesrv, "app:first"), status(&operator.0, "unknown:first")], ["503", "401"]);
     for namesrvs in [[&*empty.namesrv, &operator.0], [&operator.0, &empty.namesrv]] {
         Operator(namesrvs.join(";"), "--access-key app --secret-key first").run("produce orders x");
     }

@@ -96,9 +96,10 @@ fn inner_credentials_change_one_server_at_a_time() {
 
 #[test]
 fn deleting_the_initial_user_warns_that_it_returns() {
-    let cluster = Cluster::builder().combined().settings(USERS).start();
+    let cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
+    wait_for_status(&cluster.namesrv.namesrv, ADMIN, 0, &[]);
     let admin = |line: &str| run_ok(&cluster.namesrv.namesrv, &format!("{line} {ADMIN}"));
     admin("user create root --type super --password root-secret");
     assert_eq!(admin("user delete root --dry-run").stderr, "");
-    assert!(admin("user delete admin --yes").stderr.contains("admin is the initAuthenticationUser of broker-a"));
+    assert!(admin("user delete admin --yes").stderr.contains("admin is the initAuthenticationUser of broker-0"));
 }
