@@ -27,7 +27,7 @@ pub(crate) struct Target {
     pub address: String,
 }
 
-/// What a change affects.
+/// The kind of a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope<'a> {
     Settings,

@@ -191,8 +191,11 @@ fn user_without_policies_is_denied_by_default_sec_4() {
     // For `VIEW_MESSAGE_BY_ID` and `RESUME_CHECK_HALF_MESSAGE`, the broker checks the topic permission after it has
     // looked up the message. The sample `LITE_SUBSCRIPTION_CTL` lists no change. An edge belongs to its sender, and
     // must be able to report a missing permission. The last four requests are sent only to clients, and no server
-    // handles them.
+    // handles them. The owner of the catalog checks the permissions for the change that a request contains.
     let unrestricted = [
+        "CHANGE_CATALOG",
+        "DEFINE_IN_CATALOG",
+        "GET_CATALOG_STATUS",
         "VIEW_MESSAGE_BY_ID",
         "RESUME_CHECK_HALF_MESSAGE",
         "CHECK_CLIENT_CONFIG",
@@ -224,8 +227,16 @@ fn user_without_policies_is_denied_by_default_sec_4() {
         .filter(|row| row.support == Support::Supported && row.name != "AUTHENTICATE" && !found.contains(&row.name))
         .map(|row| row.name)
         .collect();
-    let brokers =
-        ["REGISTER_BROKER", "UNREGISTER_BROKER", "REGISTER_TOPIC_IN_NAMESRV", "QUERY_DATA_VERSION", "BROKER_HEARTBEAT"];
+    let brokers = [
+        "REGISTER_BROKER",
+        "UNREGISTER_BROKER",
+        "REGISTER_TOPIC_IN_NAMESRV",
+        "QUERY_DATA_VERSION",
+        "BROKER_HEARTBEAT",
+        "SYNC_CATALOG",
+        "UNIFY_IN_CATALOG",
+        "ASSIGN_CATALOG",
+    ];
     assert!(
         missing.len() == 6 + brokers.len()
             && missing.iter().all(|name| name.starts_with("AUTH_") || brokers.contains(name)),

@@ -82,7 +82,9 @@ pub(super) fn check_token_holder(
         // A recall names a message only by a key that the sender chooses, so its owner is unknown.
         Request::Producer(ProducerRequest::Recall { .. }) => return refuse("recall messages"),
         Request::Auth(Auth::DisconnectSubject { .. }) => return refuse("disconnect a subject"),
-        Request::Namesrv(Namesrv::Departed) => return require(Resource(ResourceKind::Cluster, cluster), Actions::GET),
+        Request::Namesrv(Namesrv::Departed) | Request::Catalog(_) => {
+            return require(Resource(ResourceKind::Cluster, cluster), Actions::GET);
+        }
         Request::Send(send) => send,
         Request::SendReply(send) => {
             let (topic, actions) = topic_permission(send.topic, cluster, Actions::PUB);

@@ -40,7 +40,8 @@ impl NameServer {
                 is_renamed || (since, &*broker.name) < (home_since, home)
             });
             // A drain gives the new home a time just below that of the old one.
-            let is_move = self.kv.get(HOMES, topic).and_then(parse_home).is_some_and(|(at, _)| at.abs_diff(since) == 1);
+            let is_move = self.routes.has_topic(crate::wire::names::DRAIN_TOPIC)
+                && self.kv.get(HOMES, topic).and_then(parse_home).is_some_and(|(at, _)| at.abs_diff(since) == 1);
             if !is_move
                 && let Some(home) =
                     self.home(topic).filter(|home| *home != broker.name && (is_home || broker.is_full == Some(false)))

@@ -183,7 +183,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Creates a catalog that this broker owns, unless it has one. No value becomes a definition until all of `brokers` have
-    /// reported it, so nobody's rights widen.
+    /// reported it, so no user's rights widen.
     pub(super) fn create_catalog<'a>(&mut self, brokers: impl Iterator<Item = &'a str>) {
         if self.tables.catalog.exists() {
             return;

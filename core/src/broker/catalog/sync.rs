@@ -21,7 +21,7 @@ use crate::wire::response::Response;
 const SYNC_TIMEOUT_MS: u64 = 24_000;
 
 impl<S: Store> Broker<S> {
-    /// Returns whether this broker takes part in a catalog. With authentication, that requires the inner credentials,
+    /// Returns whether this broker can follow a catalog. With authentication, that requires the inner credentials,
     /// because the broker could not tell its cluster's rows from forged ones.
     pub(crate) fn supports_catalog(&self) -> bool {
         HAS_CATALOG && self.config.follows_catalog && (self.shares_users() || !self.config.auth.authentication)

@@ -17,7 +17,7 @@ pub const RETIRED: &str = "retired";
 /// The number of ranges in [`Holder::reports`] beyond which the two oldest are joined.
 const MAX_REPORT_RANGES: usize = 8;
 
-/// What a row describes.
+/// The kind of item that a row describes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     #[default]
@@ -128,7 +128,7 @@ objects! {
         digest: i64 = "digest",
     }
 
-    /// What a broker saves beside its copy.
+    /// The state that a broker saves beside its copy.
     Holder {
         /// The broker name for which the tables were derived from the copy.
         name: String = "name",

@@ -443,6 +443,7 @@ mod tests {
             "frontDoor",
             "frontDoorListen",
             "trustedProxies",
+            "createCatalog",
         ];
         let apache_keys = || apache_keys::keys(&[apache_keys::BROKER, apache_keys::NAMESRV]);
         let keys = BrokerSchema::SETTINGS

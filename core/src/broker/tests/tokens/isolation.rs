@@ -192,7 +192,7 @@ impl Scene {
             ("pollTime", self.poll_time),
             ("beginTimestamp delayLevel tranStateTableOffset brokerId index masterFlushOffset", "0"),
             ("username namespace value cluster clusterName brokerName brokerAddr statsKey statsName", "x"),
-            ("bornHost storeHost member lane writer position via edge", "x"),
+            ("bornHost storeHost member lane writer position via edge kind name source", "x"),
             ("lite", lite),
             ("origin", "0123456789ABCDEF"),
             ("from end", "0"),
