@@ -278,11 +278,14 @@ impl<L: Transport> Invocation<L> {
             .map_err(|_| CommandError::Usage(format!("invalid value {text:?} for --{name}: expected {kind}")))
     }
 
-    /// Sends a request to each NameServer in order until one responds. An error response is not retried.
+    /// Sends a request to each NameServer in order until one responds. Only `SYSTEM_BUSY` is retried.
     async fn request_namesrv(&self, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
         let mut last_error = CommandError::Usage("no NameServer address; pass one with -n".into());
         for address in &self.namesrvs {
             match self.request_raw(address, request).await {
+                Ok(busy) if busy.code == Code::SYSTEM_BUSY => {
+                    last_error = CommandError::Refused(busy.code, busy.error_message);
+                }
                 Ok(response) => return response.into_result(),
                 Err(error) => last_error = error,
             }

@@ -161,7 +161,9 @@ fn empty_namesrv_asks_unknown_users_to_retry() {
     };
     assert_eq!([status(&empty.namesrv, "app:first"), status(&operator.0, "unknown:first")], ["503", "401"]);
     for namesrvs in [[&*empty.namesrv, &operator.0], [&operator.0, &empty.namesrv]] {
-        Operator(namesrvs.join(";"), "--access-key app --secret-key first").run("produce orders x");
+        let app = Operator(namesrvs.join(";"), "--access-key app --secret-key first");
+        app.run("produce orders x");
+        app.run("admin topicRoute -t orders");
     }
 }
 

@@ -193,7 +193,14 @@ impl Client {
         }
     }
 
-    pub(super) fn on_admin_response(&mut self, now: Now, id: AdminId, step: &AdminStep, response: &Response<'_>) {
+    pub(super) fn on_admin_response(
+        &mut self,
+        now: Now,
+        id: AdminId,
+        step: &AdminStep,
+        attempt: Attempt,
+        response: &Response<'_>,
+    ) {
         let Some(call) = self.admins.calls.get(&id) else { return };
         let is_empty = match call.request {
             AdminRequest::QueryMessages { .. } => response.code == Code::QUERY_NOT_FOUND,
@@ -212,6 +219,7 @@ impl Client {
             );
             match step {
                 AdminStep::Broker(_) => self.merge_admin_result(now, id, Err(error)),
+                _ if response.code == Code::SYSTEM_BUSY => self.on_admin_failed(now, id, step.clone(), attempt, error),
                 AdminStep::Namesrv | AdminStep::Lookup => self.finish_admin(id, Err(error)),
             }
             return;

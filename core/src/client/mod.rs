@@ -503,7 +503,7 @@ impl Machine for Client {
                 Purpose::Raw(_) => {}
                 Purpose::Lock(assign) => self.on_lock_response(now, assign, response),
                 Purpose::Leave(consumer) => self.on_leave_completed(consumer),
-                Purpose::Admin { id, step, attempt: _ } => self.on_admin_response(now, id, &step, response),
+                Purpose::Admin { id, step, attempt } => self.on_admin_response(now, id, &step, attempt, response),
             }
         }
         self.process_pending(now);
