@@ -59,7 +59,16 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
         ignore_not_found(files.sync_dir(&derived))?;
     }
     files.sync_dir(dir)?;
-    // Remove the newest segment first, so that a crash leaves no hole in the log.
+    if let Some(quarantine) = &quarantine {
+        // Save a copy of the tables, because the master's topics, consumer groups and offsets will replace them.
+        for entry in fs::list(files, &dir.join("config"))? {
+            files.create_dir(&quarantine.join("config"))?;
+            let file = files.open(&dir.join("config").join(&entry.name), false)?;
+            copy::<F>(&file, &files.open(&quarantine.join("config").join(&entry.name), true)?, entry.len)?;
+        }
+    }
+    // Remove the newest segment first, and make each removal durable before the next step. Otherwise a power failure could
+    // leave a hole in the log, or bring back old segments in front of the new one.
     for (base, size) in removed.iter().rev() {
         let (path, saved) = (
             log.join(segment_name(*base)),
@@ -79,6 +88,10 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
         } else {
             files.remove(&path)?;
         }
+        if let Some(quarantine) = &quarantine {
+            files.sync_dir(&quarantine.join("commitlog"))?;
+        }
+        files.sync_dir(&log)?;
     }
     if let Resync::ResetTo(at) = resync
         && at.0 > 0
@@ -86,15 +99,6 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
         let file = files.open(&log.join(segment_name(at.0)), true)?;
         file.set_len(size)?;
         file.sync_data()?;
-    }
-    if let Some(quarantine) = &quarantine {
-        // Save a copy of the tables, because the master's topics, consumer groups and offsets will replace them.
-        for entry in fs::list(files, &dir.join("config"))? {
-            files.create_dir(&quarantine.join("config"))?;
-            let file = files.open(&dir.join("config").join(&entry.name), false)?;
-            copy::<F>(&file, &files.open(&quarantine.join("config").join(&entry.name), true)?, entry.len)?;
-        }
-        files.sync_dir(&quarantine.join("commitlog"))?;
     }
     files.sync_dir(&log)?;
     Ok(quarantine)

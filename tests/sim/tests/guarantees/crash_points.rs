@@ -1,8 +1,12 @@
 //! Injects a power failure at every disk operation of a workload, and another during each recovery (STO-3 to STO-6,
 //! DUR-2, DUR-6, ORD-1). Flushed data must survive, only the log tail may be lost, and recovery must be repeatable.
 
+use std::path::Path;
+
 use crate::history::{Expected, SEGMENT, Sent, StoreWriter, check_table, found_by_key, open, read_all};
+use skylark::store::resync;
 use skylark_core::ids::LogPos;
+use skylark_core::output::Resync;
 use skylark_sim::disk::SimFs;
 
 const SEEDS_PER_CRASH: u64 = 5;
@@ -104,4 +108,30 @@ fn check_appends_resume(disk: &SimFs, expected: Expected, seed: u64) {
     let store = open(disk).expect("the store opens");
     assert!(store.recovered.end >= expected.flushed && store.recovered.report.corrupt.is_empty());
     assert!(read_all(&store, &expected, 1).missing.is_empty());
+}
+
+#[test]
+fn interrupted_reset_leaves_a_prefix_of_the_old_log_or_only_the_new_one() {
+    let (original, _) = run_until_crash(None);
+    original.kill();
+    original.make_durable();
+    let segments = |disk: &SimFs| -> Vec<u64> {
+        disk.files().iter().filter_map(|(name, _)| name.strip_prefix("store/commitlog/")?.parse().ok()).collect()
+    };
+    let (old, new) = (segments(&original), 1000 * SEGMENT);
+    assert!(old.len() > 1, "{old:?}");
+    for point in 0.. {
+        let disk = original.snapshot();
+        disk.crash_at(Some(disk.operations() + point));
+        let is_done = resync::apply(&disk, Path::new("store"), Resync::ResetTo(LogPos(new))).is_ok();
+        for seed in 0..SEEDS_PER_CRASH {
+            let disk = disk.snapshot();
+            disk.power_loss(seed);
+            let left = segments(&disk);
+            assert!(left == [new] || !is_done && old.starts_with(&left), "crash point {point}: {left:?}");
+        }
+        if is_done {
+            break;
+        }
+    }
 }

@@ -81,7 +81,11 @@ impl<S: Store> RaftContext<'_, S> {
         }
         let end = entries.end();
         if end < self.log.end() {
-            self.log.truncate(end);
+            if !self.log.truncate(end) {
+                self.report_error(
+                    "cannot start Raft: the committed part of the local log lacks entries; restart with an empty store directory",
+                );
+            }
             return;
         }
         node.committed = entries.end_of(entries.commit_index);
