@@ -99,3 +99,16 @@ fn stream_outlasts_the_restart_and_the_retirement_of_a_broker() {
     assert_eq!(stale.expect("warning").data["error"], "broker_removed");
     expect(&mut stale, &["during", "last"]);
 }
+
+#[test]
+fn stream_is_unavailable_and_not_missing_while_its_only_broker_is_down() {
+    let (mut cluster, doors) = start();
+    cluster.stop(0);
+    for address in [&cluster.namesrv.namesrv, &cluster.node(1).broker, &doors[1]] {
+        for path in [PATH, "/topics/news?broker=broker-0"] {
+            let response =
+                wait_for("the route", TIMEOUT, || Some(get(address, path, &[ADMIN])).filter(|it| it.status != 307));
+            assert_eq!(response.status, 503, "{address}{path}");
+        }
+    }
+}

@@ -195,10 +195,7 @@ async fn locate(
     operation: &Operation,
 ) -> Result<(TopicRoute, String), ApiError> {
     let access = Access::of(target, operation);
-    let mut route = lookup(session, &target.topic).await;
-    if !matches!(access, Access::Read(_)) {
-        route = route.or_else(|error| decode_remark(&error.message).ok_or(error));
-    }
+    let mut route = lookup(session, &target.topic).await.or_else(|error| decode_remark(&error.message).ok_or(error));
     if matches!(operation, Operation::Send(_)) && route.as_ref().is_err_and(ApiError::is_not_found) {
         route = lookup(session, DEFAULT_TOPIC).await.or(route);
     }
@@ -320,8 +317,7 @@ impl BrokerTopics {
         let applies = |route: &&TopicRoute| match access {
             _ if !route.brokers.is_empty() => true,
             Access::Lite | Access::Idempotent(_) => true,
-            Access::AnyQueue | Access::Keyed(_) => route.queues.iter().any(|queues| queues.broker != self.name),
-            Access::Read(_) => false,
+            _ => route.queues.iter().any(|queues| queues.broker != self.name),
         };
         let Some(route) = route.filter(applies) else {
             // No NameServer lists the topic, so it is on this broker or nowhere.

@@ -54,7 +54,7 @@ pub(super) struct Choice {
 pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread: i32) -> Result<Choice, ApiError> {
     let any_queue = |broker: &str| Choice { broker: broker.into(), queue: -1 };
     let mut names: Vec<&str> = route.queues.iter().map(|queues| queues.broker.as_str()).collect();
-    names.retain(|name| !is_absent(route, name));
+
     names.sort_unstable();
     let choice = match access {
         Access::Lite => lite_broker(route).map(any_queue),
