@@ -42,20 +42,23 @@ impl CatalogView {
         ))
     }
 
-    /// Returns the broker that takes over from a retiring owner: the `chosen` one, or else the only other one.
+    /// Returns the broker that takes over from a retiring owner: the `chosen` one, or else the running one with the most
+    /// replicas.
     pub fn successor<'a>(&'a self, chosen: Option<&'a str>) -> Result<&'a str, CommandError> {
-        let mut others = self.members().filter(|name| *name != self.owner());
-        chosen.or_else(|| others.next().filter(|_| others.next().is_none())).ok_or_else(|| {
-            CommandError::Failed(format!(
-                "{} owns the catalog; first choose a new owner with `skylark catalog move BROKER`",
-                self.owner()
-            ))
+        let replicas = |name: &&str| self.brokers.iter().find(|it| it.name == *name).map(|it| it.addresses.len());
+        let others = self.members().filter(|name| *name != self.owner() && self.master(name).is_some());
+        chosen.or_else(|| others.max_by_key(replicas)).ok_or_else(|| {
+            CommandError::Failed(format!("{} owns the catalog; first start a broker that can take over", self.owner()))
         })
     }
 
     /// Returns the broker names that are not retired.
     pub fn members(&self) -> impl Iterator<Item = &str> {
         self.status.brokers.iter().filter(|(_, state)| state != RETIRED).map(|(name, _)| &**name)
+    }
+
+    pub fn is_retired(&self, broker: &str) -> bool {
+        self.status.brokers.iter().any(|(name, state)| name == broker && state == RETIRED)
     }
 
     /// Returns the members that have no registered replica.

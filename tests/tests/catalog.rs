@@ -170,14 +170,17 @@ fn empty_namesrv_asks_unknown_users_to_retry() {
 #[test]
 fn without_the_owner_only_lockouts_and_automatic_creation_work() {
     let (mut cluster, operator) = two_brokers();
+    operator.run("group create old");
     cluster.kill(0);
     operator.settled(2);
-    for line in ["user update app --password second", "group create billing"] {
+    for line in ["user update app --password second", "group update old --retry-max-times 3"] {
         let refused = operator.try_run(line);
         assert!(refused.code == 1 && refused.stderr.contains("skylark catalog move"), "{refused:?}");
     }
     operator.run("produce fresh x");
-    assert!(operator.run("topic create partial").stderr.contains("skipped broker-0"));
+    for line in ["topic create partial", "group create partial"] {
+        assert!(operator.run(line).stderr.contains("skipped broker-0"));
+    }
     operator.run("user delete app --yes");
     cluster.kill(1);
     cluster.start(1);
@@ -304,4 +307,17 @@ fn raft_group_keeps_the_catalog_through_a_failover_and_a_lost_disk() {
     assert_eq!(operator.settled(4)["overrides"], json!([]));
     let address = &group.node(leader).broker;
     assert!(signs_in(address, "app", "second") && !signs_in(address, "admin", "admin-secret"));
+}
+
+#[test]
+fn retiring_the_owner_needs_no_other_command() {
+    let mut cluster = Cluster::builder().masters(3).start();
+    let operator = Operator(cluster.namesrv.namesrv.clone(), "");
+    wait_for_status(&operator.0, "--expect broker-0,broker-1,broker-2", 0, &[]);
+    operator.run("catalog create broker-0");
+    operator.settled(4);
+    cluster.kill(0);
+    operator.settled(3);
+    assert!(operator.run("retire broker-0 --yes").stderr.contains("broker-2 now owns the catalog"));
+    assert!(operator.run("drain broker-0 --yes").stdout.contains("retired broker-0"));
 }

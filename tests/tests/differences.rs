@@ -86,3 +86,20 @@ fn config_describe_shows_the_source_of_each_value() {
     let rows: Value = rows.iter().map(|row| json!([row["value"], row["source"]])).collect();
     assert_eq!(rows, json!([["72", "default"], ["77", "configuration"], ["72", "default"], ["88", "runtime"]]));
 }
+
+#[test]
+fn user_is_needed_only_on_the_brokers_of_its_topics() {
+    let cluster = Cluster::builder().masters(2).shared_settings(USERS).start();
+    let (namesrv, own, other) = (&cluster.namesrv.namesrv, &cluster.node(0).broker, &cluster.node(1).broker);
+    let admin = |line: &str| run_ok(namesrv, &format!("admin {line} {ADMIN}"));
+    admin(&format!("updateTopic -t shop-orders -b {own}"));
+    admin(&format!("updateTopic -t clicks -b {other}"));
+    for server in [own, namesrv] {
+        admin(&format!("createUser -u shop -p shop-secret -b {server}"));
+        admin(&format!("createAcl -s User:shop -r Topic:shop-* -a Pub -b {server}"));
+    }
+    let status = wait_for_status(namesrv, &format!("--expect broker-0,broker-1 {ADMIN}"), 0, &[]);
+    assert_eq!(messages(&status["notes"]), ["user shop is missing on broker-1"]);
+    admin(&format!("updateTopic -t shop-returns -b {other}"));
+    wait_for_status(namesrv, ADMIN, 3, &["users-missing"]);
+}

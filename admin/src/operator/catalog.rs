@@ -95,8 +95,7 @@ impl<L: Transport> Cluster<L> {
             // A broker that has the current rows gets them from some NameServer, even if another one refuses it.
             let status = status.map(|status| CatalogStatus { error: None, ..status });
             let copy = CatalogCopy { server: Server::broker(broker, 0, address), status };
-            let is_retired =
-                view.status.brokers.iter().any(|(name, _)| name == broker) && view.members().all(|name| name != broker);
+            let is_retired = view.is_retired(broker);
             if let Some(problem) = copy.problem(&view.status).or_else(|| is_retired.then(|| "it is retired".into())) {
                 return Err(CommandError::Failed(format!("{broker} cannot own the catalog: {problem}")));
             }
@@ -123,7 +122,7 @@ impl<L: Transport> Cluster<L> {
         self.write_catalog(view.owner_address()?, &Request::Catalog(CatalogRequest::Unify { kind, name, broker })).await
     }
 
-    /// If `broker` owns the catalog, gives that role to `successor`, or else to the only other broker.
+    /// If `broker` owns the catalog, gives that role to its [successor](CatalogView::successor).
     pub(super) async fn hand_over_catalog(&self, broker: &str, successor: Option<&str>) -> Result<Option<String>> {
         let Some(view) = self.catalog().await.filter(|view| view.owner() == broker) else { return Ok(None) };
         let owner = view.successor(successor)?;

@@ -26,6 +26,7 @@ const UNSET: &str = "unset";
 
 /// The values of one user, topic or group on one server, by property.
 type Properties = BTreeMap<String, String>;
+type MasterTopics<'a> = (&'a Server, Result<BTreeMap<String, TopicConfig>>);
 
 #[derive(Clone, Debug, Default)]
 pub struct Comparison {
@@ -104,15 +105,16 @@ impl<L: Transport> Invocation<L> {
             found.map(|found| (server, found.users.map(|users| (users, found.has_authorization))))
         });
         let users: Vec<_> = users.collect();
-        if users.len() > 1 {
-            let users = comparison.keep_known(ObjectKind::User, users);
-            comparison.compare_users(&users);
-        }
+
         // Replicas copy the topics and groups of their master.
         let masters: Vec<_> = servers.iter().filter(|server| server.role == ServerRole::Master).collect();
         let topics = join_all(masters.iter().map(async |server| (*server, self.read_topics(server).await))).await;
         let configs = topics.iter().flat_map(|(_, topics)| topics).flat_map(BTreeMap::values);
         comparison.paused_topics.extend(configs.filter(|it| has_paused_keys(it)).map(|it| it.name.clone()));
+        if users.len() > 1 {
+            let users = comparison.keep_known(ObjectKind::User, users);
+            comparison.compare_users(&users, &topics);
+        }
         if masters.len() > 1 {
             let groups = join_all(masters.iter().map(async |server| (*server, self.read_groups(server).await))).await;
             let topics = comparison.keep_known(ObjectKind::Topic, topics);
@@ -159,7 +161,7 @@ impl Comparison {
     }
 
     /// Each server comes with its users, and with whether it enforces their permissions.
-    fn compare_users(&mut self, servers: &[(&Server, (Vec<User>, bool))]) {
+    fn compare_users(&mut self, servers: &[(&Server, (Vec<User>, bool))], topics: &[MasterTopics<'_>]) {
         let mut by_name: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (server, (users, has_authorization)) in servers {
             for user in users {
@@ -181,9 +183,13 @@ impl Comparison {
                 (&*server.name, properties([("type", &kind), ("status", &status)], &[]))
             });
             let acls = own().filter(|(.., enforces)| *enforces).map(|(server, user, _)| (&*server.name, acl(user)));
+            let unused = unused_brokers(&copies, topics);
+            let is_used = |server: &String| server.split(' ').next().is_none_or(|broker| !unused.contains(&broker));
             for copies in [presence.collect::<Vec<_>>(), accounts.collect(), acls.collect()] {
-                let found = differences(ObjectKind::User, name, &copies);
-                self.differences.extend(found.into_iter().map(|found| Difference { is_fault: true, ..found }));
+                for found in differences(ObjectKind::User, name, &copies) {
+                    let is_fault = found.values.values().filter(|servers| servers.iter().any(is_used)).count() > 1;
+                    self.differences.push(Difference { is_fault, ..found });
+                }
             }
         }
     }
@@ -215,6 +221,29 @@ impl Comparison {
             }
         }
     }
+}
+
+/// Returns the brokers that a user does not need, because its permissions cover only the topics of other brokers. Each of
+/// `copies` says whether its server enforces the permissions.
+fn unused_brokers<'a>(copies: &[(&Server, &User, bool)], topics: &[MasterTopics<'a>]) -> Vec<&'a str> {
+    let grants = || copies.iter().flat_map(|(_, user, _)| &user.permissions).filter(|entry| entry.is_allowed);
+    let may_use = |topic: &String| {
+        grants().any(|entry| match entry.resource.split_once(':') {
+            Some(("Group", _)) => false,
+            Some(("Topic", pattern)) => match pattern.find(['*', '$']) {
+                Some(at) => topic.starts_with(pattern[..at].split('/').next().unwrap_or_default()),
+                None => pattern.split('/').next() == Some(topic),
+            },
+            _ => true,
+        })
+    };
+    let unused = topics
+        .iter()
+        .filter(|(_, topics)| topics.as_ref().is_ok_and(|all| !all.is_empty() && !all.keys().any(may_use)));
+    let unused: Vec<_> = unused.map(|(server, _)| &*server.name).collect();
+    let is_unrestricted =
+        copies.iter().any(|(server, user, enforces)| user.is_super || !enforces && server.role == ServerRole::Master);
+    if is_unrestricted || unused.len() == topics.len() { Vec::new() } else { unused }
 }
 
 /// Returns whether a broker has a topic that only other brokers hold for the group.

@@ -30,11 +30,20 @@ impl<L: Transport> Cluster<L> {
         let find =
             async |broker: &Broker| Ok(self.group_configs(broker).await?.into_iter().find(|at| at.name == group));
         let mut absent = Vec::new();
-        if let Some(view) = self.shared_catalog().await
-            && self.record(CATALOG, view.owner_address()).is_some()
-        {
+        if let Some(view) = self.shared_catalog().await {
             let hosts = self.absent_hosts(&view, Kind::Group, group).await;
+            // As for a topic, only a change of a stopped broker's copy needs the owner.
+            if !hosts.is_empty() {
+                self.record(CATALOG, view.owner_address());
+            }
             for name in view.absent() {
+                if view.owner_address().is_err() {
+                    self.cmd.note(format!(
+                        "warning: skipped {name}, which is down; repeat the command when {} is back",
+                        view.owner()
+                    ));
+                    continue;
+                }
                 let value = hosts.iter().find(|(host, _)| host.name == name).map(|(_, value)| value.0.as_bytes());
                 absent.push((
                     Broker { name: name.into(), address: String::new() },
@@ -61,7 +70,10 @@ impl<L: Transport> Cluster<L> {
         };
         self.on_each(apply).await;
         updates.retain(|update| !self.has_failed(&update.broker));
-        if let Some(first) = updates.first().filter(|_| self.failures.borrow().is_empty()) {
+        let has_absent = updates.iter().any(|update| update.broker.address.is_empty());
+        if let Some(first) = updates.first().filter(|_| self.failures.borrow().is_empty())
+            && (has_absent || self.shared_catalog().await.is_some_and(|view| view.owner_address().is_ok()))
+        {
             let values = updates.iter().map(|update| (&update.broker, Text::from_bytes(&update.after.encode())));
             if self.define(Kind::Group, &first.after.name, values.collect()).await {
                 return updates;

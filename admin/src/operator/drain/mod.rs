@@ -21,6 +21,7 @@ use skylark_core::wire::types::TopicConfig;
 use self::survey::{Survey, is_writable, lite_since};
 use super::topic::is_lite;
 use super::{Broker, Cluster, KeyMove, Result, TopicChange, is_system_group};
+use crate::catalog::CatalogView;
 use crate::{AdminResponse, CommandError, Transport};
 
 const KEY_POLL_MS: u64 = 200;
@@ -57,7 +58,7 @@ pub struct Drain<'a, L, H> {
 impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
     /// Returns the work that is left, and changes nothing.
     pub async fn inspect(&self) -> Result<DrainReport> {
-        if self.cluster.is_retired(self.broker).await? {
+        if self.is_retired().await? {
             return Ok(DrainReport { state: DrainState::Retired, ..DrainReport::default() });
         }
         let survey = self.survey().await?;
@@ -72,7 +73,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
 
     /// Runs one round. Returns what the drain still waits for, or `None` once the broker is retired.
     pub async fn advance(&self) -> Result<Option<Vec<Obligation>>> {
-        if !self.cluster.is_retired(self.broker).await? {
+        if !self.is_retired().await? {
             let mut survey = self.survey().await?;
             let source = &survey.source.broker.clone();
             survey.target("")?;
@@ -148,9 +149,15 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
         self.step(source, DrainAction::Cancel, "").await.map(|()| None)
     }
 
+    /// Once the NameServers have forgotten the broker, only the catalog knows that it is retired.
+    async fn is_retired(&self) -> Result<bool> {
+        let is_recorded = |view: CatalogView| view.is_retired(self.broker) && view.master(self.broker).is_none();
+        Ok(self.cluster.is_retired(self.broker).await? || self.cluster.catalog().await.is_some_and(is_recorded))
+    }
+
     /// Fails if an undo cannot start.
     pub async fn check_undo(&self) -> Result<()> {
-        if self.cluster.is_retired(self.broker).await? {
+        if self.is_retired().await? {
             let name = self.broker;
             return Err(CommandError::Usage(format!("{name} is already retired; start a broker with an empty store")));
         }

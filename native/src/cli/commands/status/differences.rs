@@ -66,7 +66,7 @@ pub(super) fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, p
     {
         for (is_fault, health) in [(true, Health::Degraded), (false, Health::Healthy)] {
             let found = comparison.differences.iter().filter(|it| (it.kind, it.is_fault) == (object, is_fault));
-            let mut found = found.filter(|difference| difference.missing_on().is_none());
+            let mut found = found.filter(|difference| !is_fault || difference.missing_on().is_none());
             let mut lines: Vec<_> = found.by_ref().take(MAX_LISTED).map(ToString::to_string).collect();
             if let rest @ 1.. = found.count() {
                 lines.push(format!("--json lists {rest} more"));
@@ -81,7 +81,7 @@ pub(super) fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, p
 
 fn check_missing_users(comparison: &Comparison, remedy: &str, problems: &mut Vec<Problem>) {
     let mut by_server: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for difference in &comparison.differences {
+    for difference in comparison.differences.iter().filter(|difference| difference.is_fault) {
         for server in difference.missing_on().unwrap_or_default() {
             by_server.entry(server).or_default().push(difference.name.clone());
         }
