@@ -111,7 +111,7 @@ fn copy_from(project: &Project, cached: &Path, fingerprint: &Fingerprint) -> Res
     for path in &sources {
         set_mtime(path, now)?;
     }
-    copy(&cached.join("target"), &project.target)
+    copy(&cached.join("target"), &project.target, None)
         .context("cannot copy the build cache; free some disk space and retry")?;
     for path in &sources {
         let saved = fingerprint.sources.get(path.strip_prefix(&project.root)?);
@@ -135,7 +135,7 @@ pub(crate) fn save(project: &Project) -> Result<()> {
         if new.exists() {
             fs::remove_dir_all(&new)?;
         }
-        copy(&project.target, &new.join("target"))?;
+        copy(&project.target, &new.join("target"), Some(&cached.join("target")))?;
         fs::write(new.join(FINGERPRINT_FILE), serde_json::to_vec(&Fingerprint::current(project)?)?)?;
         if cached.exists() {
             fs::remove_dir_all(&cached)?;
@@ -156,8 +156,8 @@ fn set_mtime(path: &Path, time: SystemTime) -> Result<()> {
         .with_context(|| format!("cannot set the modification time of {}", path.display()))
 }
 
-/// Copies a target directory, preserving modification times.
-fn copy(from: &Path, to: &Path) -> Result<()> {
+/// Copies a target directory, preserving modification times. An unchanged file is linked from the `previous` copy instead.
+fn copy(from: &Path, to: &Path, previous: Option<&Path>) -> Result<()> {
     fs::create_dir_all(to)?;
     let is_profile_dir = from.join(PROFILE_DIRS[0]).exists();
     for entry in fs::read_dir(from)? {
@@ -168,8 +168,15 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
         if is_excluded || is_profile_dir && !PROFILE_DIRS.contains(&&*name) {
             continue;
         }
+        let previous = previous.map(|dir| dir.join(entry.file_name()));
         if entry.file_type()?.is_dir() {
-            copy(&source, &target)?;
+            copy(&source, &target, previous.as_deref())?;
+            continue;
+        }
+        let stamp = |path: &Path| fs::metadata(path).and_then(|it| Ok((it.len(), it.modified()?))).ok();
+        if previous
+            .is_some_and(|previous| stamp(&previous) == stamp(&source) && fs::hard_link(previous, &target).is_ok())
+        {
             continue;
         }
         // Replace the file atomically, because it may be the running executable.

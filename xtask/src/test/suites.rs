@@ -150,7 +150,8 @@ pub(crate) const SERVER_TESTS: &str = "binary_id(skylark-tests::server)";
 const NPM_TESTS: [&str; 6] = ["grow", "hosts", "npm", "outbox-sqlite", "runtimes", "up"];
 
 /// The files in tests/browser that `--all` leaves to the release tier, because they find the least per minute.
-pub(super) const LONG_FILES: &[&str] = &["apache-console", "engines", "layout", "runtimes", "scale", "slow-link"];
+pub(super) const LONG_FILES: &[&str] =
+    &["apache-console", "engines", "lab", "layout", "runtimes", "scale", "slow-link"];
 
 /// Returns the suite that runs the module `name` of tests/tests.
 pub(super) fn suite_of_module(name: &str) -> &'static str {
