@@ -321,3 +321,20 @@ fn retiring_the_owner_needs_no_other_command() {
     assert!(operator.run("retire broker-0 --yes").stderr.contains("broker-2 now owns the catalog"));
     assert!(operator.run("drain broker-0 --yes").stdout.contains("retired broker-0"));
 }
+
+#[test]
+fn replica_of_a_retired_broker_stays_out_of_the_routes_until_the_name_has_a_leader() {
+    let mut group = Cluster::raft(3);
+    let (_owner, operator) = (group.start_broker("owner", ""), Operator(group.namesrv.namesrv.clone(), ""));
+    wait_for_status(&operator.0, "--expect g,owner", 0, &[]);
+    operator.run("catalog create owner");
+    operator.settled(5);
+    (0..3).for_each(|id| group.kill(id));
+    operator.settled(2);
+    operator.run("retire g --yes");
+    group.start(0);
+    wait_for("the refusal", TIMEOUT, || group.node(0).stderr().contains("this broker name is retired").then_some(()));
+    operator.settled(2);
+    group.start(1);
+    operator.settled(4);
+}

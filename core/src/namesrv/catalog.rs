@@ -20,6 +20,7 @@ use crate::wire::codes::Code;
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::CatalogRequest;
 use crate::wire::sign::Secret;
+use crate::wire::types::RegisterBroker;
 
 /// Maximum number of clusters with a catalog (SEC-10).
 const MAX_CATALOGS: usize = 256;
@@ -109,6 +110,19 @@ impl NameServer {
         };
         self.finish_catalog_waiters();
         Ok(reply.map(Reply::Body))
+    }
+
+    /// Refuses a replica that missed its broker's retirement. In the routes, it would take keys that no master serves.
+    pub(super) fn check_not_retired(&self, broker: &RegisterBroker) -> Result<(), Refusal> {
+        let state = self.catalog(&broker.cluster).and_then(|copy| copy.get(Kind::Broker, &broker.name));
+        if broker.id == 0
+            || !state.is_some_and(|row| catalog::is_retirement(row))
+            || self.routes.has_broker(&broker.name)
+        {
+            return Ok(());
+        }
+        let reason = "this broker name is retired; stop this replica, or to use the name again, start its master or a majority of its Raft group";
+        Err(Refusal::new(Code::ILLEGAL_OPERATION, reason))
     }
 
     fn catalog_status(&self, cluster: &str) -> CatalogStatus {

@@ -240,3 +240,29 @@ fn lite_event_id_stays_valid_through_two_drains() {
     let last = &cluster.node(if is_on_1 { 2 } else { 1 }).broker;
     assert_eq!(stream(last, "/topics/inbox/ann", &[&format!("Last-Event-ID: {id}")]).body(), "1");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sends_continue_while_an_undo_waits_for_a_transaction() {
+    let cluster = Cluster::builder().masters(2).start();
+    let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 2, user: None };
+    wait_for_brokers(cli, "broker-0,broker-1");
+    cli.text("topic create jobs --queues 1 --broker broker-1");
+    cli.text("topic create inbox --type LITE --broker broker-1");
+    cli.text("produce inbox 0 --lite ann");
+    let producer = Client::connect(cli.namesrv).await.expect("connect").producer("p").expect("a producer");
+    let transaction = producer.begin(OutgoingMessage::new("jobs", "open")).await.expect("begin");
+    let drain = Running::start(cli, "broker-1");
+    let is_sealed = || cluster.node(1).connect().send("jobs", 0, "", b"x").expect("a response").is_err();
+    wait_for("the writes to move", TIMEOUT, || is_sealed().then_some(()));
+    drop(drain);
+    cli.text("topic update jobs --perm rw --broker broker-1 --yes");
+
+    let mut undo = cli.command("drain broker-1 --undo");
+    let mut undo = Running(undo.stderr(std::process::Stdio::piped()).spawn().expect("run skylark"));
+    let mut progress = std::io::BufRead::lines(std::io::BufReader::new(undo.0.stderr.take().expect("a pipe")));
+    assert!(progress.any(|line| line.expect("a line").contains("wait for their producers")));
+    wait_for("a send", TIMEOUT, || (!is_sealed()).then_some(()));
+    assert!(!undo.is_done());
+    transaction.commit().await.expect("commit");
+    wait_for("the undo", TIMEOUT, || undo.is_done().then_some(()));
+}

@@ -137,10 +137,13 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
             self.move_deferred(&survey).await?;
             let mut left = self.cluster.local_obligations(source).await?;
             left.retain(|it| messages::is_deferred(it) || has_moved_lite && it.kind == ObligationKind::Transactions);
+            // A transaction can stay open for minutes, and some topics may be writable only on this broker.
+            if !left.iter().any(messages::is_deferred) {
+                self.step(source, DrainAction::Start, "").await?;
+            }
             if !left.is_empty() {
                 return Ok(Some(left));
             }
-            self.step(source, DrainAction::Start, "").await?;
         }
         let should_write = |it: &TopicConfig| !(status.read_only.contains(&it.name) || is_lite(it) && has_moved(it));
         let changes =
@@ -165,12 +168,13 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
     }
 
     /// Ends the pause of lite topics, and delivers the messages in transit. Call this after an interrupted round. Returns
-    /// `false` if keyed sends stay paused.
+    /// `false` if sends stay paused.
     pub async fn suspend(&self) -> Result<bool> {
         self.end_lite_pause(&self.survey().await?).await?;
         let survey = self.survey().await?;
         self.forward_exported(&survey, &mut None).await?;
-        Ok(!survey.topics().any(|topic| survey.has_paused_keys(&topic.name)))
+        let is_sealed = survey.source.status.sealed_at.is_some();
+        Ok(!survey.topics().any(|topic| survey.has_paused_keys(&topic.name) || is_sealed && is_writable(topic)))
     }
 
     /// Gives the other brokers the groups and topics that they lack. A new topic is read-only at first.

@@ -113,8 +113,9 @@ impl Drain {
             () = tokio::time::sleep(timeout) => "timed out".into(),
         };
         let stalled = if self.suspend(progress).await { "" } else { " Some sends and deliveries may stay paused." };
+        let (work, flag, other) = if self.undo { ("undo", " --undo", "") } else { ("drain", "", ", or add --undo") };
         Err(CommandError::Failed(format!(
-            "{cause}. The drain of {} is unfinished.{stalled} Run `skylark drain {0}` to resume it, or add --undo",
+            "{cause}. The {work} of {} is unfinished.{stalled} Run `skylark drain {0}{flag}` to resume it{other}",
             self.broker
         )))
     }

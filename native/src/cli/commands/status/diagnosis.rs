@@ -87,7 +87,12 @@ pub(super) fn diagnose(survey: &Survey, expected_names: &[String]) -> Diagnosis 
     }
     bridges::check(survey, &mut problems);
     for (cluster, comparison) in &survey.comparisons {
-        differences::check(cluster, comparison, survey.catalogs.contains_key(cluster), &mut problems);
+        let mut comparison = comparison.clone();
+        // A drain changes the permissions of topics on purpose.
+        if problems.iter().any(|problem| problem.kind == "draining") {
+            comparison.differences.retain(|difference| difference.property != "perm");
+        }
+        differences::check(cluster, &comparison, survey.catalogs.contains_key(cluster), &mut problems);
     }
     for found in survey.catalogs.values() {
         catalog::check(found, &mut problems);
@@ -176,7 +181,9 @@ fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec
             "broker-missing",
             name,
             format!("no broker named {name} is registered"),
-            format!("{REMEDY}; if it will not return, run: skylark retire {name}"),
+            format!(
+                "{REMEDY}; if its drain was interrupted, repeat that; if it will not return, run: skylark retire {name}"
+            ),
         ));
     }
     let mut clusters: BTreeMap<&str, bool> = BTreeMap::new();
@@ -257,7 +264,8 @@ fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) 
         report("corrupt-log", &fault, "check the disk; the broker's log names the affected records");
     }
     if broker.is_master() && details.statistic::<String>("drainState").is_some() {
-        let remedy = format!("if the drain was interrupted, run: skylark drain {name}");
+        let remedy =
+            format!("if its command was interrupted, repeat it: skylark drain {name}, with --undo to keep the broker");
         let note = Problem::degraded("draining", address, format!("{server} is draining"), remedy);
         problems.push(note.with_health(Health::Healthy));
     } else if broker.is_master() && is_read_only(details) {
