@@ -312,7 +312,7 @@ fn raft_group_keeps_the_catalog_through_a_failover_and_a_lost_disk() {
 #[test]
 fn retiring_the_owner_needs_no_other_command() {
     let mut cluster = Cluster::builder().masters(3).start();
-    let operator = Operator(cluster.namesrv.namesrv.clone(), "");
+    let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
     wait_for_status(&operator.0, "--expect broker-0,broker-1,broker-2", 0, &[]);
     operator.run("catalog create broker-0");
     operator.settled(4);
@@ -325,7 +325,7 @@ fn retiring_the_owner_needs_no_other_command() {
 #[test]
 fn replica_of_a_retired_broker_stays_out_of_the_routes_until_the_name_has_a_leader() {
     let mut group = Cluster::raft(3);
-    let (_owner, operator) = (group.start_broker("owner", ""), Operator(group.namesrv.namesrv.clone(), ""));
+    let (_owner, operator) = (group.start_broker("owner", ""), Operator(group.namesrv.namesrv.clone(), INNER));
     wait_for_status(&operator.0, "--expect g,owner", 0, &[]);
     operator.run("catalog create owner");
     operator.settled(5);
