@@ -82,7 +82,7 @@ fn lite_topic_is_unavailable_while_its_broker_is_down() {
     };
     wait_for("the routes", TIMEOUT, || (statuses() == [307; 3]).then_some(()));
     a.kill();
-    wait_for("the departure", TIMEOUT, || (statuses() == [404, 404, 307]).then_some(()));
+    wait_for("the departure", TIMEOUT, || (statuses() == [503, 503, 307]).then_some(()));
     for address in [namesrv, &b.broker] {
         for path in ["/topics/only-a/alice", "/topics/both/alice"] {
             post(address, path, &[], b"x").assert_error(503, "unavailable", "broker [a]");
