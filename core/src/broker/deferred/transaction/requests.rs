@@ -425,16 +425,25 @@ impl<S: Store> Broker<S> {
             budget.spend(1)?;
             let unit = self.read_cq_unit((op, 0), offset)?;
             let half_range = self.log.queues().range(half, 0);
+            let mut listed = Vec::new();
             if unit.size > 0 {
-                self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
+                self.deliver_record(now, unit.at, unit.size, budget, |_, record| {
                     let text = core::str::from_utf8(record.body).unwrap_or_default();
-                    let resolved = text.split(',').filter_map(|number| number.parse().ok());
-                    resolved
-                        .filter(|resolved_offset| half_range.contains(resolved_offset))
-                        .for_each(|resolved_offset| broker.deferred.transactions.resolve(resolved_offset));
+                    listed.extend(text.split(',').filter_map(|number| number.parse::<QueueOffset>().ok()));
                     None
                 })?;
             }
+            for offset in listed {
+                if !half_range.contains(&offset) || self.deferred.transactions.first_open_from(offset) != offset {
+                    continue;
+                }
+                // If the last half message was corrupt, a later one has reused its offset and is still open.
+                let message = self.read_cq_unit((half, 0), offset)?;
+                if message.size == 0 || message.at < unit.at {
+                    self.deferred.transactions.resolve(offset);
+                }
+            }
+
             self.deferred.transactions.advance_replay();
         }
         Ok(())
