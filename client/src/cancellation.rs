@@ -14,7 +14,7 @@ pub(crate) const CANCEL_GRACE: Duration = Duration::from_secs(1);
 pub enum CancelReason {
     /// The handler exceeded its [time limit](crate::RunOptions::time_limit). This counts as a failed attempt.
     TimeLimit,
-    /// The consumer no longer owns the message's queue, so another member may already be processing the message.
+    /// The consumer no longer has the message's queue or lease, so another member may already be processing the message.
     QueueLost,
     /// The timeout of a graceful shutdown expired. The group receives the message again.
     Shutdown,

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use skylark_core::client::{
-    Allocation, ClientError, ConsumerId, Cursor, ErrorKind, Gap, MessageQueue, QueuePosition, Source, StartFrom,
-    SubscribeOptions,
+    Allocation, ClientError, ConsumerId, Cursor, ErrorKind, Gap, Handling, MessageQueue, QueuePosition, Source,
+    StartFrom, SubscribeOptions,
 };
 
 use crate::delivery::Delivery;
@@ -30,7 +30,7 @@ pub struct ConsumerBuilder {
     offset: Option<Cursor>,
     notices: NoticeHandlers,
     allocator: Option<AllocateFn>,
-    retries: Option<u32>,
+    pub(crate) handling: Handling,
 }
 
 impl fmt::Debug for ConsumerBuilder {
@@ -51,7 +51,7 @@ impl ConsumerBuilder {
             offset: None,
             notices: NoticeHandlers::default(),
             allocator: None,
-            retries: None,
+            handling: Handling { has_default_start: true, ..Handling::default() },
         }
     }
 
@@ -64,7 +64,7 @@ impl ConsumerBuilder {
     /// Sets the start position in queues for which the group has no committed offset. By default, only new messages are
     /// delivered.
     pub fn from(mut self, from: StartFrom) -> Self {
-        (self.options.from, self.offset) = (from, None);
+        (self.options.from, self.offset, self.handling.has_default_start) = (from, None, false);
         self
     }
 
@@ -180,7 +180,7 @@ impl ConsumerBuilder {
     /// Sets how many times a nacked message is redelivered before the broker moves it to the dead-letter topic,
     /// `%DLQ%<group>`. Defaults to 16, except that an [ordered](Self::ordered) consumer retries without limit.
     pub fn retries(mut self, times: u32) -> Self {
-        self.retries = Some(times);
+        self.handling.retries = Some(times);
         self
     }
 
@@ -211,12 +211,24 @@ impl ConsumerBuilder {
             if state.closing {
                 return Err(shutdown::closed_error());
             }
-            let id = state.machine.subscribe_to(now, &self.group, &self.topic, self.options, self.source)?;
+            let id = state.machine.subscribe_with(
+                now,
+                (&self.group, &self.topic),
+                self.options,
+                self.source,
+                self.handling,
+            )?;
             state.inboxes.insert(id, Inbox::default());
             state.callbacks.allocators.extend(self.allocator.map(|allocator| (id, allocator)));
             Ok(id)
         })?;
-        Ok(Consumer { handle: self.handle, id, last: Mutex::default(), retries: self.retries, notices: self.notices })
+        Ok(Consumer {
+            handle: self.handle,
+            id,
+            last: Mutex::default(),
+            retries: self.handling.retries,
+            notices: self.notices,
+        })
     }
 }
 

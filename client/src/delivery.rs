@@ -58,7 +58,7 @@ impl Delivery {
     }
 
     /// Like [`Self::nack`], but redelivers after `delay`, rounded up to one of the broker's delay levels: 1 s, 5 s, 10
-    /// s, 30 s, 1 min and so on.
+    /// s, 30 s, 1 min and so on. A worker's delay is exact.
     pub fn nack_after(self, delay: Duration) {
         self.nack_with(Some(delay), "");
     }
@@ -66,6 +66,13 @@ impl Delivery {
     /// Like [`Self::nack`]. If this was the last attempt, the dead letter records the first 512 bytes of `error`.
     pub fn nack_with_error(self, error: impl std::fmt::Display) {
         self.nack_with(None, &error.to_string());
+    }
+
+    /// Makes the message a dead letter without further retries. The dead letter records the first 512 bytes of `error`.
+    pub fn nack_invalid(self, error: impl std::fmt::Display) {
+        self.settle(|machine, now, consumer, queue, offset| {
+            machine.nack_invalid(now, consumer, queue, offset, &error.to_string());
+        });
     }
 
     /// Redelivers the message after `delay`, at most 12 hours, without counting a retry. In a lite group, the rest of its

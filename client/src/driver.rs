@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use skylark_core::client::{
-    AdminId, AdminRequest, AdminResponse, Client, ClientConfig, ClientError, ConsumerId, Event, Message, MessageQueue,
-    SendId, SendResult,
+    AdminId, AdminRequest, AdminResponse, Client, ClientConfig, ClientError, ConsumerId, Dedup, Event, Message,
+    MessageQueue, SendId, SendResult,
 };
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::output::Output;
@@ -33,7 +33,7 @@ use crate::tls::Connector;
 use crate::token::TokenProvider;
 
 /// The results of a send, and the recall handle of a timer message.
-pub(crate) type SendOutcome = Result<(Vec<SendResult>, String), ClientError>;
+pub(crate) type SendOutcome = Result<(Vec<SendResult>, (String, Option<Dedup>)), ClientError>;
 /// Responds to a transaction check: `Some(true)` commits, `Some(false)` rolls back, and `None` means unknown.
 pub(crate) type CheckFn = Arc<dyn Fn(&Message) -> Option<bool> + Send + Sync>;
 /// Returns a member's queues, given all queues, the client IDs of all members, and the member's own client ID.
@@ -221,9 +221,9 @@ impl Shared {
     fn handle_event(self: &Arc<Self>, state: &mut State, event: Event) {
         // If the application has dropped the future that waits for a result, discard that result.
         match event {
-            Event::Sent { id, result, recall_handle } => {
+            Event::Sent { id, result, recall_handle, dedup } => {
                 if let Some(waiter) = state.sends.remove(&id) {
-                    let _ = waiter.send(result.map(|results| (results, recall_handle)));
+                    let _ = waiter.send(result.map(|results| (results, (recall_handle, dedup))));
                 }
                 self.send_gate.notify();
             }
@@ -289,8 +289,12 @@ impl Shared {
             }),
             Event::QueueLost { consumer, queue } => state.update_inbox(consumer, |inbox, _| {
                 inbox.discard(|source| covers(&queue, source));
-                inbox.cancel_handlers(CancelReason::QueueLost, |source| covers(&queue, source));
+                inbox.cancel_handlers(CancelReason::QueueLost, |source, _| covers(&queue, source));
             }),
+            Event::LeaseLost { consumer, queue, offset } => {
+                state.update_inbox(consumer, |inbox, _| inbox.lose_job(&queue, offset));
+            }
+            Event::Warning { text, .. } => warn!("{text}"),
             Event::ConsumerError { consumer, error } => state.update_inbox(consumer, |inbox, _| {
                 (inbox.error, inbox.trouble) = (Some(error.clone()), Some(error));
             }),

@@ -81,8 +81,8 @@ pub(crate) struct Inbox {
     pub(crate) stopping: bool,
     /// Whether the consumer has left its group.
     pub(crate) ended: bool,
-    /// The running handlers by ID, each with the queue of its message.
-    pub(crate) handlers: HashMap<u64, (MessageQueue, Canceler)>,
+    /// The running handlers by ID, each with the queue and the offset of its message.
+    pub(crate) handlers: HashMap<u64, (MessageQueue, u64, Canceler)>,
     pub(crate) next_handler: u64,
     /// The task that polls the consumer for its next event.
     pub(crate) reader: Option<Waker>,
@@ -125,9 +125,19 @@ impl Inbox {
         self.items.retain(|item| !matches!(item, Item::Message(queue, _) if is_selected(queue)));
     }
 
-    /// Cancels the running handlers of the selected queues.
-    pub(crate) fn cancel_handlers(&self, reason: CancelReason, is_selected: impl Fn(&MessageQueue) -> bool) {
-        for (_, canceler) in self.handlers.values().filter(|(queue, _)| is_selected(queue)) {
+    /// Drops or cancels a job whose lease is lost.
+    pub(crate) fn lose_job(&mut self, queue: &MessageQueue, offset: u64) {
+        warn!(
+            "lost the lease of the job at offset {offset} of {queue}, which may run again; check the connection, or raise the lease"
+        );
+        self.items
+            .retain(|item| !matches!(item, Item::Message(source, job) if source == queue && job.offset == offset));
+        self.cancel_handlers(CancelReason::QueueLost, |source, at| source == queue && at == offset);
+    }
+
+    /// Cancels the running handlers of the selected messages.
+    pub(crate) fn cancel_handlers(&self, reason: CancelReason, is_selected: impl Fn(&MessageQueue, u64) -> bool) {
+        for (.., canceler) in self.handlers.values().filter(|(queue, offset, _)| is_selected(queue, *offset)) {
             canceler.cancel(reason);
         }
     }

@@ -43,6 +43,7 @@ mod socket;
 mod stream;
 mod tls;
 mod token;
+mod worker;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -56,9 +57,9 @@ pub use events::{ConnectionEvent, ConnectionEvents};
 pub use producer::{Producer, Transaction};
 pub use run::{HandlerError, HandlerFailure, RunOptions};
 pub use skylark_core::client::{
-    Allocation, BodyError, BodyErrorKind, ClientConfig, ClientError, Cursor, ErrorKind, Gap, GroupMembers, Message,
-    MessageQueue, OutgoingMessage, Properties, QueuePosition, QueueProgress, QueueRange, SendOptions, SendResult,
-    SendStatus, StartFrom, SubscribeOptions,
+    Allocation, BodyError, BodyErrorKind, ClientConfig, ClientError, Cursor, Dedup, ErrorKind, Gap, GroupMembers,
+    Message, MessageQueue, OutgoingMessage, Properties, QueuePosition, QueueProgress, QueueRange, SendOptions,
+    SendResult, SendStatus, StartFrom, SubscribeOptions,
 };
 pub use skylark_core::ids::LogPos;
 pub use skylark_core::settings::TlsClient;
@@ -70,6 +71,7 @@ pub use skylark_core::wire::sign::{Credentials, Secret};
 pub use skylark_core::wire::types::TopicConfig;
 pub use tls::{Connector, TlsError};
 pub use token::{TokenProvider, lite_name};
+pub use worker::{Worker, WorkerBuilder};
 
 // Re-exports, not type aliases, so that imports such as `use skylark_client::From::First` keep compiling.
 /// Deprecated alias of [`BodyErrorKind`].
@@ -193,6 +195,11 @@ impl Client {
     /// Returns a builder for a consumer of `topic` in the given consumer group.
     pub fn consumer(&self, group: &str, topic: &str) -> ConsumerBuilder {
         ConsumerBuilder::new(self.handle.clone(), group, topic)
+    }
+
+    /// Returns a builder for a worker, which runs the messages of `topic` as jobs that survive crashes and deploys.
+    pub fn worker(&self, group: &str, topic: &str) -> WorkerBuilder {
+        WorkerBuilder::new(self.consumer(group, topic))
     }
 
     /// Returns a builder for a [broadcast](ConsumerBuilder::broadcast) consumer of `topic` that joins no group. Brokers

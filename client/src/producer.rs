@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skylark_core::client::{
-    AdminRequest, Client, ClientError, ErrorKind, LaneStep, Message, MessageQueue, OutgoingMessage, SendId,
+    AdminRequest, Client, ClientError, Dedup, ErrorKind, LaneStep, Message, MessageQueue, OutgoingMessage, SendId,
     SendOptions, SendResult, SendStatus,
 };
 use skylark_core::time::Now;
@@ -165,7 +165,21 @@ impl Producer {
     /// # Errors
     /// As for [`Self::send`].
     pub async fn send_recallable(&self, message: OutgoingMessage) -> Result<(SendResult, String), ClientError> {
-        self.send_one(self.accept()?, message, &SendOptions::default()).await
+        let (result, (handle, _)) = self.send_one(self.accept()?, message, &SendOptions::default()).await?;
+        Ok((result, handle))
+    }
+
+    /// Sends a message with a [deduplication key](OutgoingMessage::dedup_key), and also returns whether it was a duplicate.
+    /// That is `None` if the message has no such key, or if the broker does not deduplicate.
+    ///
+    /// # Errors
+    /// As for [`Self::send`].
+    pub async fn send_deduplicated(
+        &self,
+        message: OutgoingMessage,
+    ) -> Result<(SendResult, Option<Dedup>), ClientError> {
+        let (result, (_, dedup)) = self.send_one(self.accept()?, message, &SendOptions::default()).await?;
+        Ok((result, dedup))
     }
 
     /// Recalls a timer message so that it is never delivered.
@@ -266,16 +280,16 @@ impl Producer {
         self.handle.shared.send_gate.accept()
     }
 
-    /// Sends one message, and returns its result and its recall handle.
+    /// Sends one message, and returns its result, its recall handle and the outcome of its deduplication.
     async fn send_one(
         &self,
         accepted: AcceptedSend<'_>,
         message: OutgoingMessage,
         options: &SendOptions,
-    ) -> Result<(SendResult, String), ClientError> {
+    ) -> Result<(SendResult, (String, Option<Dedup>)), ClientError> {
         let start = |machine: &mut Client, now| machine.send(now, &self.group, message, options);
-        let (results, handle) = self.execute_send(accepted, start).await?;
-        Ok((results.into_iter().next().ok_or_else(closed_error)?, handle))
+        let (results, details) = self.execute_send(accepted, start).await?;
+        Ok((results.into_iter().next().ok_or_else(closed_error)?, details))
     }
 
     async fn execute_send(

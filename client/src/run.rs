@@ -19,6 +19,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use skylark_core::client::{ClientError, ConsumerId, ErrorKind, Message, MessageQueue, Received};
+use skylark_core::record::failure::INTERRUPTIONS;
 use tracing::warn;
 
 use crate::cancellation::{CANCEL_GRACE, CancelReason, Canceler, Cancellation};
@@ -30,6 +31,7 @@ use crate::inbox::{Item, Notice, wait_for};
 /// The error that a handler returns. The `?` operator converts any error into it.
 pub type HandlerError = Box<dyn Error + Send + Sync>;
 
+type BackoffFn = Arc<dyn Fn(u32, &HandlerFailure) -> Duration + Send + Sync>;
 type FailureFn = Arc<dyn Fn(&Message, &HandlerFailure) + Send + Sync>;
 
 /// The reason that a handler did not process its message.
@@ -60,7 +62,7 @@ impl fmt::Display for HandlerFailure {
 pub struct RunOptions {
     concurrency: usize,
     time_limit: Option<Duration>,
-    retry_delay: Option<Duration>,
+    pub(crate) backoff: Option<BackoffFn>,
     on_failure: FailureFn,
 }
 
@@ -69,7 +71,7 @@ impl Default for RunOptions {
         let log = |message: &Message, failure: &HandlerFailure| {
             warn!(topic = &*message.topic, id = message.message_id, "a message handler failed: {failure}");
         };
-        Self { concurrency: 1, time_limit: None, retry_delay: None, on_failure: Arc::new(log) }
+        Self { concurrency: 1, time_limit: None, backoff: None, on_failure: Arc::new(log) }
     }
 }
 
@@ -78,7 +80,6 @@ impl fmt::Debug for RunOptions {
         f.debug_struct("RunOptions")
             .field("concurrency", &self.concurrency)
             .field("time_limit", &self.time_limit)
-            .field("retry_delay", &self.retry_delay)
             .finish_non_exhaustive()
     }
 }
@@ -101,7 +102,7 @@ impl RunOptions {
     /// Sets the delay before the message of a failed handler is redelivered, as in [`Delivery::nack_after`]. By
     /// default, the delay is that of [`Delivery::nack`].
     pub fn retry_delay(mut self, delay: Duration) -> Self {
-        self.retry_delay = Some(delay);
+        self.backoff = Some(Arc::new(move |_, _| delay));
         self
     }
 
@@ -110,6 +111,14 @@ impl RunOptions {
     pub fn on_failure(mut self, callback: impl Fn(&Message, &HandlerFailure) + Send + Sync + 'static) -> Self {
         self.on_failure = Arc::new(callback);
         self
+    }
+
+    pub(crate) fn check(&self) -> Result<(), ClientError> {
+        if self.concurrency == 0 || self.time_limit == Some(Duration::ZERO) {
+            let message = "invalid run options: the concurrency and the time limit must be greater than zero".into();
+            return Err(ClientError { kind: ErrorKind::Usage, message });
+        }
+        Ok(())
     }
 }
 
@@ -142,10 +151,8 @@ impl Consumer {
         F: Fn(Delivery, Cancellation) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        if options.concurrency == 0 || options.time_limit == Some(Duration::ZERO) {
-            let message = "invalid run options: the concurrency and the time limit must be greater than zero".into();
-            return Err(ClientError { kind: ErrorKind::Usage, message });
-        }
+        options.check()?;
+        self.handle.shared.with(|state, _| state.machine.set_concurrency(self.id, options.concurrency));
         self.ack_last();
         let (handler, options) = (Arc::new(handler), Arc::new(options));
         loop {
@@ -164,7 +171,7 @@ impl Consumer {
                 };
                 let canceler = Canceler::default();
                 inbox.next_handler += 1;
-                inbox.handlers.insert(inbox.next_handler, (queue.clone(), canceler.clone()));
+                inbox.handlers.insert(inbox.next_handler, (queue.clone(), message.offset, canceler.clone()));
                 Some(Step::Start(inbox.next_handler, canceler, queue, message))
             });
             match next.await {
@@ -208,7 +215,14 @@ impl RunningHandler {
         match failure {
             HandlerFailure::Canceled(CancelReason::QueueLost) => delivery.abandon(),
             HandlerFailure::Canceled(CancelReason::Shutdown) => delivery.release(),
-            _ => delivery.nack_with(options.retry_delay, &failure.to_string()),
+            _ => {
+                let excused = delivery.properties.get(INTERRUPTIONS).and_then(|count| count.parse().ok()).unwrap_or(0);
+                let attempt = delivery.reconsume_times.max(0).cast_unsigned().saturating_sub(excused) + 1;
+                // After a panic in the backoff, the default delay applies.
+                let delay =
+                    catch_unwind(AssertUnwindSafe(|| options.backoff.as_ref().map(|delay| delay(attempt, &failure))));
+                delivery.nack_with(delay.ok().flatten(), &failure.to_string());
+            }
         }
         (options.on_failure)(&delivery, &failure);
     }

@@ -50,7 +50,7 @@ pub(crate) async fn close_consumer(shared: &Arc<Shared>, id: ConsumerId, limit: 
 pub(crate) fn stop_fetching(state: &mut State, now: Now, id: ConsumerId) {
     let Some(inbox) = state.inboxes.get_mut(&id).filter(|inbox| !inbox.stopping) else { return };
     inbox.stopping = true;
-    state.machine.pause(now, id);
+    state.machine.begin_close(now, id);
     inbox.release(&mut state.machine, now, id, |_| true);
     inbox.wake();
 }
@@ -67,7 +67,7 @@ async fn finish_handlers(shared: &Shared, consumers: &[ConsumerId], limit: Durat
     }
     shared.inspect(|state| {
         for inbox in consumers.iter().filter_map(|id| state.inboxes.get(id)) {
-            inbox.cancel_handlers(CancelReason::Shutdown, |_| true);
+            inbox.cancel_handlers(CancelReason::Shutdown, |_, _| true);
         }
     });
     // A handler that blocks its thread cannot be dropped after its grace period, so this wait needs its own limit.

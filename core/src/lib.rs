@@ -24,7 +24,7 @@ pub mod auth;
 pub mod broker;
 #[cfg(feature = "server")]
 pub mod catalog;
-#[cfg(feature = "client")]
+#[cfg(any(feature = "client", feature = "raw-requests"))]
 pub mod client;
 pub mod ids;
 pub mod machine;

@@ -169,7 +169,7 @@ proptest! {
         let send = SendMessage {
             group: &group, topic: &topic, default_topic: "TBW102", default_topic_queues, queue_id, sys_flag, born_at: Unix(born),
             flag, properties: &properties, reconsume_times, max_reconsume_times: max, batch, body: &body,
-            attempt: [None, Some(Attempt::First), Some(Attempt::Repeated)][body.len() % 3],
+            attempt: [None, Some(Attempt::First), Some(Attempt::Repeated)][body.len() % 3], after: batch.then_some(&*topic),
         };
         let write = |request: &Request<'_>| {
             let mut out = Vec::new();

@@ -112,6 +112,7 @@ fn replies_round_trip_in_both_serializations() {
             queue_offset: 42,
             unique_key: "0A000009045A00000000000F42400001".into(),
             recall_handle: "djEg".into(),
+            dedup: None,
         };
         round_trip_reply(binary, &Reply::Sent(sent), |response| {
             assert_eq!(response.code, Code::FLUSH_DISK_TIMEOUT);
@@ -197,6 +198,7 @@ fn every_request_round_trips() {
         max_reconsume_times: Some(16),
         batch: false,
         attempt: None,
+        after: None,
         body: b"\x00body\xFF",
     };
     round_trip(&Request::Send(send));
@@ -333,6 +335,7 @@ fn send_response_encodes_keys_and_offsets_of_any_length() {
             queue_offset,
             unique_key: key.as_str().into(),
             recall_handle: Box::default(),
+            dedup: None,
         });
         for binary in [false, true] {
             round_trip_reply(binary, &reply, |response| {

@@ -91,6 +91,7 @@ fn request_families_round_trip() {
             expression: None,
             order: true,
             attempt: None,
+            lease_ms: None,
         }),
     ] {
         for write in [encode::request, encode::binary_request] {

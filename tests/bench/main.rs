@@ -21,6 +21,7 @@ mod fleet;
 mod front_door;
 mod grpc;
 mod inboxes;
+mod jobs;
 mod latency;
 mod lite;
 mod load;
@@ -93,7 +94,7 @@ struct Args {
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
-    /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, and
+    /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, jobs, and
     /// copies, which measures the cost of replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
@@ -161,7 +162,8 @@ const TARGETS: &[Target] = &[
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
-const COMPARISONS: [(&str, Contenders); 5] = [
+const COMPARISONS: [(&str, Contenders); 6] = [
+    ("jobs", jobs::contenders),
     ("delivery", delivery::delivery),
     ("fan-out", fan_out::contenders),
     ("fleet", fleet::contenders),

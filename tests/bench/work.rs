@@ -45,6 +45,7 @@ const SEND: SendMessage<'_> = SendMessage {
     max_reconsume_times: None,
     batch: false,
     attempt: None,
+    after: None,
     body: &[],
 };
 
@@ -161,6 +162,7 @@ impl Workload {
                 properties: if is_batch { "" } else { &properties },
                 batch: is_batch,
                 attempt,
+                after: None,
                 body: if is_batch { &batch_body } else { &text },
                 ..SEND
             });

@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { launchEngine } from "./engines/index.mjs";
-import { apacheBroker, connectHere, root, servePackage, startGateway, startServer } from "./support.mjs";
+import { apacheBroker, connectHere, root, servePackage, startGateway, startServer, waitFor } from "./support.mjs";
 import { create, parse, take } from "./steps.mjs";
 
 const text = readFileSync(join(root, "tests/scenarios.txt"), "utf8");
@@ -72,3 +72,18 @@ for (const broker of ["skylark", "apache"]) {
     await client.close();
   });
 }
+
+test("a worker runs and retries jobs on Apache's broker, and warns once", async (t) => {
+  const warn = t.mock.method(console, "warn", () => undefined);
+  const client = await connectHere({ playground: `tcp://${brokers.apache.namesrv}` }, { timeout: 30_000 });
+  t.after(() => client.close());
+  await client.admin.createTopic("jobs", { readQueues: 2, writeQueues: 2 });
+  const [producer, done] = [client.producer({ timeout: 30_000 }), new Set()];
+  for (let n = 0; n < 100; n++) await producer.send({ topic: "jobs", body: `${n}` });
+  client.worker("jobs", (job) => {
+    if (job.text() === "7" && job.reconsumeTimes === 0) throw new Error("declined");
+    done.add(job.text());
+  }, { group: "workers", concurrency: 50, backoff: () => 1000, failed: () => undefined });
+  await waitFor("all jobs", () => done.size === 100, 120_000);
+  assert.equal(warn.mock.calls.filter((call) => call.arguments[0].includes("without leases")).length, 1);
+});

@@ -92,7 +92,11 @@ fn idempotency_key_survives_a_restart_and_a_kill() {
     first.extend(send(&server, 6..8));
     server.kill();
     let server = start(&tmp, settings, &[]);
+    for result in &mut first {
+        assert_eq!(std::mem::replace(&mut result["duplicate"], true.into()), false);
+    }
     assert_eq!(send(&server, 0..8), first);
+    assert_eq!(post(&server.broker, "/topics/t", &["Idempotency-Key: 1"], b"y").ok()["contentDiffers"], true);
     assert_eq!((0..4).map(|queue| server.connect().max_offset("t", queue)).sum::<i64>(), 8);
     let header = format!("Idempotency-Key: {}", "k".repeat(256));
     post(&server.broker, "/topics/t", &[&header], b"x").assert_error(400, "bad_request", "255 bytes");

@@ -267,6 +267,14 @@ impl SingleNode {
         delay
     }
 
+    /// Returns whether any popped message is unacknowledged.
+    #[wasm_bindgen(js_name = hasPoppedMessages)]
+    pub fn has_popped_messages(&self) -> bool {
+        let mut has_any = false;
+        self.broker.with_machine(&mut |broker, _| has_any = broker.has_popped_messages());
+        has_any
+    }
+
     /// Returns whether the hold's group has yet to commit any message of its topics.
     #[wasm_bindgen(js_name = hasHeldMessages)]
     pub fn has_held_messages(&self) -> bool {

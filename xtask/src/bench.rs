@@ -57,7 +57,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
-    let needs_page = args.names.is_empty() || args.names.iter().any(|name| name == "browser");
+    let needs_page = args.names.is_empty() || args.names.iter().any(|name| name == "browser" || name == "jobs");
     if needs_page {
         play::build_page(project, Quality::Release)?;
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// Path of the guarantees page, relative to the repository root.
 const PAGE: &str = "docs/reference/guarantees.md";
-const FAMILIES: [&str; 10] = ["DUR", "ORD", "DEL", "STO", "SIM", "SEC", "WEB", "BRG", "RPC", "CAT"];
+const FAMILIES: [&str; 11] = ["DUR", "ORD", "DEL", "STO", "SIM", "SEC", "WEB", "BRG", "RPC", "CAT", "JOB"];
 
 /// Checks `files`, given as `(path, text)` pairs, and returns each violation with the path of its file.
 pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {

@@ -238,6 +238,7 @@ impl<L: Transport> Cluster<L> {
             max_reconsume_times: None,
             batch: false,
             attempt: None,
+            after: None,
             body: body.as_bytes(),
         };
         self.store(&queue.broker, &Request::Send(send)).await

@@ -41,6 +41,7 @@ impl<L: Transport> Cluster<L> {
             max_reconsume_times: None,
             batch: false,
             attempt: None,
+            after: None,
             body: record.body,
         };
         self.store(&message.queue.broker, &Request::Send(send)).await?;

@@ -465,6 +465,11 @@ impl<S: Store> Broker<S> {
         self.tables.topics.get(name).map(|topic| &topic.config)
     }
 
+    /// Returns whether any popped message is unacknowledged.
+    pub fn has_popped_messages(&self) -> bool {
+        self.tables.offsets.is_in_flight_full(1)
+    }
+
     /// Returns when the broker must next run to deliver a delayed message, check a transaction or redeliver a popped
     /// message, or `None` if none is pending. A host that stops an idle broker must start it again by then.
     pub fn deferred_deadline(&self) -> Option<Instant> {

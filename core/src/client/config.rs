@@ -152,6 +152,22 @@ pub struct SubscribeOptions {
     pub allocation: Allocation,
 }
 
+/// The way in which the application processes a consumer's messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Handling {
+    /// The number of handlers that run at the same time, or 0 if that is unknown.
+    pub concurrency: usize,
+    pub retries: Option<u32>,
+    /// Makes a pop consumer a worker, whose jobs stay invisible for this many ms after their last renewal.
+    pub lease: Option<u64>,
+    /// Whether the application left [`SubscribeOptions::from`] unset.
+    pub has_default_start: bool,
+}
+
+impl Handling {
+    pub const DEFAULT_LEASE_MS: u64 = 600_000;
+}
+
 /// The part of a topic that a consumer reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Source {

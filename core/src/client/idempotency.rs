@@ -15,8 +15,8 @@ impl OutgoingMessage {
         self.property(DEDUP, key)
     }
 
-    /// Sets the key that [`Message::idempotency_key`] returns. Use the same key each time the application sends the
-    /// same message. The broker ignores this key; a consumer drops duplicates by storing the keys that it has processed.
+    /// Sets the key that [`Message::idempotency_key`] returns. The broker ignores this key, so prefer
+    /// [`Self::dedup_key`].
     #[must_use]
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         self.property(IDEMPOTENCY_KEY, key)
@@ -24,6 +24,11 @@ impl OutgoingMessage {
 }
 
 impl Message {
+    /// Returns the key that the sender set with [`OutgoingMessage::dedup_key`] or the HTTP header `Idempotency-Key`.
+    pub fn dedup_key(&self) -> Option<&str> {
+        self.properties.get(crate::record::properties::DEDUP_KEY)
+    }
+
     /// Returns the key that the producer set with [`OutgoingMessage::idempotency_key`], or else the message ID.
     pub fn idempotency_key(&self) -> &str {
         self.properties.get(IDEMPOTENCY_KEY).unwrap_or(&self.message_id)

@@ -18,6 +18,7 @@ mod connections;
 mod consumer;
 mod cursor;
 mod error;
+mod freeze;
 mod heartbeat;
 mod idempotency;
 mod message;
@@ -44,8 +45,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use crate::wire::body::GroupMembers;
+pub use crate::wire::reply::Dedup;
 pub use admin_types::{AdminRequest, AdminResponse, QueueProgress, QueueRange};
-pub use config::{Allocation, ClientConfig, SendOptions, Source, StartFrom, SubscribeOptions};
+pub use config::{Allocation, ClientConfig, Handling, SendOptions, Source, StartFrom, SubscribeOptions};
 pub use consumer::process_queue::QueuePosition;
 pub use consumer::process_queue::RetryPolicy;
 pub use consumer::received::{Envelope, Received};
@@ -69,6 +71,9 @@ use crate::wire::response::Response;
 use connections::{Connections, FailedRequest, Urgency};
 use route_table::Routes;
 use timers::{Timer, Timers};
+
+/// Whether this build only sends raw requests, as the bridge's wasm module does.
+const IS_RAW_ONLY: bool = !cfg!(feature = "client");
 
 /// Identifies a send from [`Client::send`] until its [`Event::Sent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -110,6 +115,8 @@ pub enum Event {
         result: Result<Vec<SendResult>, ClientError>,
         /// The handle for [`AdminRequest::Recall`] if the message is a timer message, and otherwise empty.
         recall_handle: String,
+        /// Set if the message has a deduplication key and its broker supports one.
+        dedup: Option<Dedup>,
     },
     /// A [`LaneStep`] opened or read a lane. `body` is the broker's response, in JSON.
     Lane { id: SendId, body: Vec<u8> },
@@ -146,6 +153,10 @@ pub enum Event {
     /// This client no longer holds the queue's delivered messages, and another member may receive them. The application
     /// must drop those that it has not started, and should cancel the others.
     QueueLost { consumer: ConsumerId, queue: MessageQueue },
+    /// A worker no longer holds a job, which the group will receive again. The application should cancel its handler.
+    LeaseLost { consumer: ConsumerId, queue: MessageQueue, offset: u64 },
+    /// A setting takes effect other than as written. The text names the remedy.
+    Warning { consumer: ConsumerId, text: String },
     /// A rebalance needs the application's custom allocation ([`Allocation::Own`]). The application must call
     /// [`Client::assign_queues`] with this client's queues.
     Allocate {
@@ -215,6 +226,8 @@ enum Purpose {
     Renew(AssignId, u64),
     /// Acks, returns or dead-letters the popped message with this serial number.
     PopOutcome(AssignId, u64),
+    /// Acks several popped messages, of which the first has this serial number.
+    PopAcks(AssignId, u64),
     /// Asks whether a consumer group has an offset on the queue's broker. `version` identifies the subscription.
     Progress {
         group: GroupId,
@@ -256,6 +269,7 @@ pub struct Client {
     traces: trace::Traces,
     events: VecDeque<Event>,
     closing: Option<close::CloseState>,
+    activity: freeze::Activity,
 }
 
 impl Client {
@@ -301,6 +315,7 @@ impl Client {
             traces: trace::Traces::default(),
             events: VecDeque::new(),
             closing: None,
+            activity: freeze::Activity::new(now),
         })
     }
 
@@ -345,16 +360,19 @@ impl Client {
             Purpose::Send(id) => self.on_send_failed(now, id, error, was_sent),
             Purpose::Heartbeat { address, version } => self.heartbeats.on_failed(&address, version),
             Purpose::Members { group, topic } => self.on_members_failed(now, group, &topic, &error),
-            Purpose::QueryOffset(assign)
-            | Purpose::StartOffset(assign)
-            | Purpose::Pull(assign)
-            | Purpose::Pop(assign) => {
+            Purpose::QueryOffset(assign) | Purpose::StartOffset(assign) | Purpose::Pull(assign) => {
                 self.on_read_failed(now, assign, &error);
             }
-            Purpose::SendBack(assign, offset) => self.schedule_redelivery(now, assign, offset),
+            Purpose::Pop(assign) => self.on_pop_failed(now, assign, &error),
+            // A slow broker would store each repeat.
+            Purpose::SendBack(assign, offset) if was_sent && error.kind == ErrorKind::Timeout => {
+                self.schedule_redelivery(now, assign, offset);
+            }
+            Purpose::SendBack(assign, offset) => self.on_send_back_failed(now, assign, offset),
             Purpose::Commit(assign) => self.on_commit_failed(assign),
             Purpose::Renew(assign, serial) => self.on_renewed(now, assign, serial, None),
             Purpose::PopOutcome(assign, serial) => self.on_pop_outcome(now, assign, serial, None),
+            Purpose::PopAcks(assign, serial) => self.on_pop_acks(now, assign, serial, false),
             Purpose::Progress { group, queue, version } => self.on_progress(now, group, &queue, version, Err(error)),
             Purpose::Probe(topic) => self.refresh_route_throttled(now, &topic),
             Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
@@ -392,6 +410,7 @@ impl Client {
         self.heartbeats.reset(address);
         self.on_broker_disconnected(now, address);
         self.lose_lite_messages(now, address);
+        self.rebind_leases(now, address);
     }
 
     fn send_request(
@@ -479,6 +498,7 @@ impl Machine for Client {
                     self.on_route_response(now, topic, default, attempt, response);
                 }
                 Purpose::Authenticate(conn, version) => self.on_authenticated(now, conn, version, response),
+                Purpose::Send(_) | Purpose::Pull(_) | Purpose::Pop(_) | Purpose::Admin { .. } if IS_RAW_ONLY => {}
                 Purpose::CommitStart(assign) => self.on_start_committed(now, assign, response.is_success()),
                 Purpose::SyncLite(assign) => self.on_lite_synced(now, assign, Ok(response)),
                 Purpose::Send(id) => self.on_send_response(now, id, response),
@@ -492,7 +512,8 @@ impl Machine for Client {
                 Purpose::Pull(assign) => self.on_pull_response(now, assign, response),
                 Purpose::Pop(assign) => self.on_pop_response(now, assign, response),
                 Purpose::Renew(assign, serial) => self.on_renewed(now, assign, serial, Some(response)),
-                Purpose::PopOutcome(assign, serial) => self.on_pop_outcome(now, assign, serial, Some(response.code)),
+                Purpose::PopOutcome(assign, serial) => self.on_pop_outcome(now, assign, serial, Some(response)),
+                Purpose::PopAcks(assign, serial) => self.on_pop_acks(now, assign, serial, response.is_success()),
                 Purpose::Progress { group, queue, version } => {
                     self.on_progress(now, group, &queue, version, consumer::progress::parse(&queue, response));
                 }
@@ -538,6 +559,7 @@ impl Machine for Client {
     }
 
     fn handle_timeout(&mut self, now: Now) {
+        self.activity.record(now);
         while let Some(timer) = self.timers.pop(now.mono) {
             match timer {
                 Timer::Requests => {
@@ -553,6 +575,7 @@ impl Machine for Client {
                     let reason = format!("timed out after {} ms", self.config.connect_timeout);
                     self.connections.on_dial_failed(now.mono, &mut self.timers, dial, &reason);
                 }
+                Timer::Watch if IS_RAW_ONLY => {}
                 Timer::Send(id) => self.try_send(now, id),
                 Timer::Routes => {
                     self.timers.set(now.mono.plus_ms(self.config.route_interval), Timer::Routes);

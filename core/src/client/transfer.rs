@@ -36,7 +36,7 @@ pub(super) struct Progress {
     /// When `confirmed` last advanced.
     confirmed_at: Instant,
     /// When the last frame arrived or the last transfer was reported.
-    active_at: Instant,
+    pub(super) active_at: Instant,
     /// Whether the driver has reported a transfer since the last complete frame.
     is_transferring: bool,
     /// When a transfer that took several reads or writes last advanced.

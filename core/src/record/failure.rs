@@ -12,6 +12,18 @@ pub const DLQ_ERROR: &str = "DLQ_ERROR";
 /// Maximum length of a consumer id or an error text in a dead letter, in bytes.
 pub const MAX_TEXT: usize = 512;
 
+/// The property of a retry that counts the attempts which ended without an outcome, possibly because of another message.
+/// They are part of its retry count, but do not use up its retries.
+pub const INTERRUPTIONS: &str = "INTERRUPTIONS";
+/// The number of interruptions after which Skylark's clients process a message only alone.
+pub const ISOLATE_AFTER: i32 = 2;
+
+/// Returns the [`INTERRUPTIONS`] of a record in `topic`. Only a retry is trusted, because a producer can set any property.
+pub fn interruptions(topic: &str, properties: &str) -> Option<i32> {
+    let count = topic.starts_with("%RETRY%").then(|| super::properties::get(properties, INTERRUPTIONS))??;
+    count.parse().ok().filter(|count| *count >= 0)
+}
+
 /// The way in which a delivery failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {

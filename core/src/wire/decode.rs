@@ -311,10 +311,12 @@ const LONG: Names = [
 fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal> {
     // An empty value means that the field is missing.
     let mut values: [&'a [u8]; 13] = [&[]; 13];
-    let mut attempt = None;
+    let (mut attempt, mut after) = (None, &[][..]);
     let mut set = |index: usize, value| {
         if let Some(slot) = values.get_mut(index) {
             *slot = value;
+        } else if index == usize::from(b'y' - b'a') {
+            after = value;
         } else if index == usize::from(b'z' - b'a') {
             attempt = match value {
                 b"1" => Some(Attempt::First),
@@ -350,6 +352,7 @@ fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal
             .filter(|_| frame.version() >= VERSION_MAX_RECONSUME),
         batch: frame.code() == rc::SEND_BATCH_MESSAGE || values[12] == b"true",
         attempt,
+        after: after.strip_prefix(b"+").and_then(|key| core::str::from_utf8(key).ok()),
         body: frame.body(),
     })
 }

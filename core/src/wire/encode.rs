@@ -311,6 +311,9 @@ fn write_send_response<const BINARY: bool>(opaque: i32, sent: &SendResponse, out
     // Call `field` directly for speed. Unlike `int` and `str`, it is inlined, so the key is a compile-time constant.
     w.field("queueId", |out| json::int(out, sent.queue_id.into()));
     w.field("queueOffset", |out| json::int(out, sent.queue_offset as i64));
+    if let Some(dedup) = sent.dedup {
+        w.int("dedup", dedup as i32);
+    }
     if !sent.recall_handle.is_empty() {
         // A handle is Base64, so it needs no escaping.
         w.field("recallHandle", |out| out.extend_from_slice(sent.recall_handle.as_bytes()));
@@ -546,6 +549,9 @@ fn send_fields(w: &mut Writer<'_>, send: &SendMessage<'_>) {
     }
     if send.batch {
         w.bool("m", true);
+    }
+    if let Some(key) = send.after {
+        w.str("y", &["+", key].concat());
     }
     if let Some(attempt) = send.attempt {
         w.int("z", attempt as i32);

@@ -38,6 +38,20 @@ pub struct SendResponse {
     pub unique_key: UniqueKey,
     /// The handle for recalling a timer message. Empty for other messages.
     pub recall_handle: Box<str>,
+    /// Set for an idempotent send that has a deduplication key or the field `after`.
+    pub dedup: Option<Dedup>,
+}
+
+/// Whether a broker already had a message with the deduplication key of a send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dedup {
+    /// The key was new, and the message is stored.
+    New = 1,
+    /// The broker has kept an earlier message with the same body and tag.
+    Duplicate = 2,
+    /// The broker has kept an earlier message with another body or tag, and has dropped this one.
+    ContentDiffers = 3,
 }
 
 impl SendResponse {

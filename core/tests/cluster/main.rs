@@ -16,6 +16,7 @@ mod raft_restart;
 mod raft_tables;
 mod replication;
 mod traces;
+mod workers;
 
 use std::collections::BTreeMap;
 

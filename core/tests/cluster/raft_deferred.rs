@@ -127,6 +127,7 @@ fn pop(world: &mut World, broker: usize, max: i32, order: bool) -> (usize, Strin
         expression: None,
         order,
         attempt: None,
+        lease_ms: None,
     };
     let Some(Reply::Generic(response)) = world.request(broker, Request::Pop(request)) else { panic!("no response") };
     (response.slices.len(), format!("0 {}", world.now.wall.0))

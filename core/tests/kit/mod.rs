@@ -72,6 +72,7 @@ pub fn message<'a>(topic: &'a str, properties: &'a str, body: &'a [u8]) -> SendM
         max_reconsume_times: None,
         batch: false,
         attempt: None,
+        after: None,
         body,
     }
 }

@@ -56,6 +56,8 @@ pub const REQUIRED: &[&str] = &[
     "log tail replayed in recovery",
     "producer received a transaction check",
     "popped message redelivered",
+    "interrupted job redelivered",
+    "worker lost a lease",
     "broker registration failed",
     "send refused",
     "send outcome unknown",

@@ -56,6 +56,8 @@ shape! {
     groups,
     /// Number of pop consumers. They form one additional consumer group.
     poppers,
+/// If not 0, the pop consumers are workers with this concurrency.
+workers,
     /// If 1, each broker has a slave.
     slaves,
     /// Number of nodes in each broker's Raft group. 0 disables Raft.
@@ -374,6 +376,7 @@ impl Plan {
             // The number of pop consumers comes from a separate random generator, so that it does not change the other
             // values generated from this seed.
             poppers: [0, 0, 1, 2][Random::salted(seed, "pop", 0).below(4) as usize],
+            workers: [0, 0, 2, 16][Random::salted(seed, "workers", 0).below(4) as usize],
             slaves: u64::from(replication == 1),
             members: if replication == 2 { 3 } else { 0 },
             in_sync: if replication == 1 && replica_random.once_in(2) { 2 } else { 0 },

@@ -120,6 +120,9 @@ impl PopConsumer {
                 suspend: None,
                 lite: None,
                 failure: None,
+                lease_ms: None,
+                alone: None,
+                max_retries: None,
             }
         } else {
             Pop::Ack { group, queue, receipt, offset, lite: None }
@@ -232,6 +235,7 @@ impl machine::Machine for PopConsumer {
                 expression: Some(tags),
                 order: false,
                 attempt: None,
+                lease_ms: None,
             };
             self.polls[at].request_id = self.send_request(link, request);
             self.polls[at].due = now.mono.plus_ms(3 * POLL_MS);

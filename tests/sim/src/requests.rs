@@ -285,6 +285,7 @@ fn send_request<'a>(
         max_reconsume_times: None,
         batch: false,
         attempt: None,
+        after: None,
         body,
     })
 }

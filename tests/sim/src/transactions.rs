@@ -64,6 +64,7 @@ impl World {
             max_reconsume_times: None,
             batch: false,
             attempt: None,
+            after: None,
             body: &self.body(number),
         });
         let mut frame = Vec::new();

@@ -4,8 +4,8 @@
 //! that the message is intact.
 
 use skylark_core::client::{
-    ConsumerId, ErrorKind, Event as ClientEvent, Message, MessageQueue, OutgoingMessage, RetryPolicy, SendOptions,
-    SendStatus, StartFrom, SubscribeOptions,
+    ConsumerId, ErrorKind, Event as ClientEvent, Handling, Message, MessageQueue, OutgoingMessage, RetryPolicy,
+    SendOptions, SendStatus, Source, StartFrom, SubscribeOptions,
 };
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::wire::codes::Code;
@@ -14,7 +14,7 @@ use skylark_core::wire::reply::{Positions, Reply};
 use crate::node::{Machine, Role, broker_name, broker_of};
 use crate::oracle::{MAX_STALENESS_US, QueuePosition, ReportedPosition};
 use crate::plan::SendFlags;
-use crate::pop_consumer::PoppedMessage;
+use crate::pop_consumer::{PoppedMessage, retry_topic};
 use crate::random::Random;
 use crate::transactions::OpenTransaction;
 use crate::world::{Event, World};
@@ -87,7 +87,10 @@ fn topic_of(name: &str) -> u64 {
     let number = |text: &str| text.parse().unwrap_or(u64::MAX);
     match (name.strip_prefix('t'), name.strip_prefix("%RETRY%g")) {
         (Some(topic), _) => number(topic),
-        (_, Some(group)) => RETRY + number(group),
+        (_, Some(rest)) => match rest.split_once("_t") {
+            Some((group, topic)) => retry_topic(number(group), number(topic)).0,
+            None => RETRY + number(rest),
+        },
         _ if name == topic_name(DISCARDED) => DISCARDED,
         _ => PROBE,
     }
@@ -228,16 +231,25 @@ impl World {
                 Role::Auditor => ("audit".to_owned(), "*", true),
                 _ => return,
             };
+            let is_worker = role == Role::Consumer { group: cluster.groups as usize };
+            // A short lease makes pauses and partitions end it. No number of crashes may turn a job into a dead letter.
+            let worker = Handling {
+                concurrency: cluster.workers as usize,
+                retries: Some(u32::MAX),
+                lease: Some(20_000),
+                has_default_start: false,
+            };
+            let handling = if is_worker { worker } else { Handling::default() };
             let prefetch = if broadcast { 1_000 } else { cluster.prefetch as usize };
             let options = SubscribeOptions {
                 tags: tags.into(),
                 from: StartFrom::First,
                 prefetch,
                 broadcast,
-                ordered: cluster.ordered == 1 && !broadcast,
+                ordered: cluster.ordered == 1 && !broadcast && !is_worker,
                 ..SubscribeOptions::default()
             };
-            match client.subscribe(now, &group, &topic_name(topic), options) {
+            match client.subscribe_with(now, (&group, &topic_name(topic)), options, Source::Topic, handling) {
                 Ok(consumer) => consumers.push((consumer, topic)),
                 Err(error) => return self.record_violation("DEL-1", format!("a subscription was refused: {error}")),
             }
@@ -357,6 +369,7 @@ impl World {
                 }
                 self.coverage.hit_if(self.time > 60_000_000 && !queues.is_empty(), "queues reassigned");
             }
+            ClientEvent::LeaseLost { .. } => self.cover("worker lost a lease"),
             ClientEvent::ConsumerError { .. } => self.cover("consumer reported an error"),
             _ => {}
         }
@@ -419,8 +432,13 @@ impl World {
                 let nack = first && !healing && random.once_in(cluster.nack);
                 self.coverage.hit_if(!first, "message redelivered");
                 self.coverage.hit_if(nack, "message nacked");
+                self.coverage.hit_if(
+                    message.properties.get("INTERRUPTIONS").is_some_and(|count| count != "0"),
+                    "interrupted job redelivered",
+                );
                 let is_last = message.reconsume_times >= POISON_RETRIES as i32;
-                let nack = match (number.checked_rem(cluster.poison), nack) {
+                let nack = match (number.checked_rem(cluster.poison).filter(|_| group < cluster.groups as usize), nack)
+                {
                     (Some(0), _) if is_last => NackMode::Last,
                     (Some(0), _) => NackMode::Always,
                     (_, true) => NackMode::Once,

@@ -175,7 +175,9 @@ impl World {
         let mut roles = vec![Role::Server; (cluster.namesrvs + cluster.brokers) as usize];
         roles.extend((0..cluster.producers).map(|_| Role::Producer));
         roles.extend((0..cluster.consumers).map(|n| Role::Consumer { group: (n % cluster.groups.max(1)) as usize }));
-        roles.extend((0..cluster.poppers).map(|_| Role::PopConsumer { group: cluster.groups as usize }));
+        let group = cluster.groups as usize;
+        let popper = if cluster.workers > 0 { Role::Consumer { group } } else { Role::PopConsumer { group } };
+        roles.extend((0..cluster.poppers).map(|_| popper));
         roles
             .extend((0..cluster.slaves * cluster.brokers).map(|n| Role::Slave { of: (cluster.namesrvs + n) as usize }));
         let others = cluster.members.saturating_sub(1);

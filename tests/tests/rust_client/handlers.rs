@@ -221,3 +221,30 @@ async fn admin_lists_the_groups_of_a_topic_and_their_members() {
     assert_eq!(consumer.ready().await.expect_err("the client is closed").kind, ErrorKind::Closed);
     until(async || admin.group_members("g").await.expect("members").clients.is_empty()).await;
 }
+
+#[tokio::test]
+async fn worker_runs_earlier_jobs_and_retries_with_its_backoff() {
+    let fixture = Fixture::start(2).await;
+    fixture.send_jobs(3).await;
+    let (log, mut attempts) = mpsc::unbounded_channel();
+    let builder = fixture.client.worker("g", "jobs").concurrency(2).retries(1).backoff(|_, _| Duration::ZERO);
+    let worker = builder.start(move |job, _| {
+        log.send((number(&job), job.reconsume_times)).expect("the test is running");
+        async move {
+            match number(&job) {
+                0 => return Err("declined".into()),
+                1 => job.nack_invalid("no such user"),
+                _ => {}
+            }
+            Ok(())
+        }
+    });
+    let mut seen = Vec::new();
+    while seen.len() < 4 {
+        seen.extend(timed(attempts.recv()).await);
+    }
+    timed(worker.expect("a worker").close()).await;
+    seen.sort_unstable();
+    assert_eq!(seen, [(0, 0), (0, 1), (1, 0), (2, 0)]);
+    assert_eq!(fixture.committed("g").await, 3);
+}

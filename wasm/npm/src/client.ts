@@ -13,6 +13,8 @@ import { WasmConsumer } from "./consumer.js";
 import type { AnyConsumerOptions } from "./consumer-source.js";
 import { disposable } from "./dispose.js";
 import { errorFrom, type Failure, SkylarkError, tell, TimeoutError, UsageError } from "./errors.js";
+import type { JobWorker, JobWorkerOptions } from "./job-types.js";
+import { startWorker } from "./job-worker.js";
 import type { ParsedHooks } from "./hooked-producer.js";
 import { type Client as Glue, listeners } from "./load.js";
 import { readMessages, type ReceivedMessage, Sent } from "./message.js";
@@ -25,7 +27,7 @@ import { CLOSE_TIMEOUT_MS, closeTimeout, Deadline, releaseHandler } from "./shut
 import type { TokenSource } from "./token.js";
 import type { AdminRequest, Driver, DriverOptions, Host } from "./wasm/client.js";
 import type {
-  Admin, Client, ClientEvent, ClientState, CloseOptions, Consumer, LiteGroupConsumer, Message, Producer, ProducerOptions, QueueRef, SendResult, SendStatus,
+  Admin, Client, ClientEvent, ClientState, CloseOptions, Consumer, Delivery, LiteGroupConsumer, Message, Producer, ProducerOptions, QueueRef, SendResult, SendStatus,
 } from "./types.js";
 
 /** The results of successful sends, in the order in which the module numbers them. */
@@ -244,6 +246,10 @@ export class WasmClient implements Client {
     return consumer as Consumer as LiteGroupConsumer;
   }
 
+  worker(topic: string, handler: (job: Delivery) => unknown, options: JobWorkerOptions): JobWorker {
+    return startWorker(this, topic, handler, options);
+  }
+
   subscribed(id: number, consumer: WasmConsumer): void {
     this.#consumers.set(id, consumer);
   }
@@ -254,7 +260,10 @@ export class WasmClient implements Client {
 
   close(options?: CloseOptions): Promise<void> {
     const timeout = closeTimeout(options);
-    if (timeout !== undefined || !this.#closing) this.#deadline.add(timeout ?? CLOSE_TIMEOUT_MS);
+    // The default timeout starts when the running jobs have finished.
+    const workers = [...this.#open].filter((consumer) => consumer.isWorker && timeout === undefined);
+    if (workers.length > 0) void Promise.all(workers.map((worker) => worker.closed)).then(() => this.#deadline.add(CLOSE_TIMEOUT_MS));
+    else if (timeout !== undefined || !this.#closing) this.#deadline.add(timeout ?? CLOSE_TIMEOUT_MS);
     // `#closing` is set last, so that `advanceClose` waits until every consumer knows the timeout.
     for (const consumer of [...this.#open]) consumer.drain(timeout);
     this.#closing = true;
@@ -440,6 +449,8 @@ export class WasmClient implements Client {
         const queue = queueOf(number);
         this.codecs.whenLoaded(() => this.#consumers.get(consumer)?.addGap(queue, BigInt(from), BigInt(to)));
       },
+      leaseLost: (consumer, queue, offset) => this.#consumers.get(consumer)?.loseJob(queueOf(queue), BigInt(offset)),
+      warn: (text) => tell(console.warn, `skylark-mq: ${text}`),
       liteRevoked: (consumer, name) => this.#consumers.get(consumer)?.revokeLite(name),
       unsubscribed: (consumer) => take(this.#consumers, consumer)?.finish(),
     };

@@ -8,12 +8,18 @@ import type { BroadcastOptions, ConsumerOptions, LiteGroupOptions, LiteReaderOpt
 /** The group of consumers that have none. Brokers store nothing for it. */
 const READER_GROUP = "SKYLARK_READER";
 
+/** The key of the internal option that makes a consumer a worker. */
+export const WORKER = Symbol();
+
 export type AnyConsumerOptions = ConsumerOptions | BroadcastOptions | LiteReaderOptions | LiteGroupOptions;
 
 /** The fields of all kinds of consumer options. */
 export type ConsumerFields = Omit<ConsumerOptions, "group" | "lite" | "from"> &
   Pick<LiteGroupOptions, "revoked"> &
-  Pick<LiteReaderOptions, "group" | "from"> & { lite?: string | readonly string[] | undefined };
+  Pick<LiteReaderOptions, "group" | "from"> & {
+    lite?: string | readonly string[] | undefined;
+    [WORKER]?: { concurrency: number; lease: number };
+  };
 
 export interface Source {
   readonly kind: "topic" | "lite" | "liteGroup" | "liteWildcard";
@@ -91,7 +97,11 @@ function parseOffset(offset: bigint): number {
   throw new UsageError(`invalid from: expected an offset from 0 to 2^53 - 1, got ${offset}`);
 }
 
-function rejectOptions(options: ConsumerFields, names: readonly (keyof ConsumerFields)[], consumer: string): void {
+function rejectOptions(
+  options: ConsumerFields,
+  names: readonly (keyof ConsumerFields & string)[],
+  consumer: string,
+): void {
   const name = names.find((name) => options[name] !== undefined && options[name] !== false);
   if (name !== undefined) throw invalid(`the option ${name} does not apply to ${consumer}; remove it`);
 }

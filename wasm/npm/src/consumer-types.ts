@@ -49,7 +49,7 @@ export interface ConsumerOptions {
    * sorted queues, the sorted client IDs of all members and this member's ID, and returns this member's queues.
    *
    * "pop" assigns no queues. Each member takes up to `prefetch` messages from each broker, at most 32, and keeps them
-   * from other members until it has processed them. Use `prefetch: 1` for slow jobs. In `assigned`, the queue ID -1
+   * from other members until it has processed them. For jobs, use `client.worker`. In `assigned`, the queue ID -1
    * stands for all queues of a broker.
    */
   allocate?:
@@ -126,7 +126,7 @@ export interface BatchContext {
 export interface CloseOptions {
   /**
    * The time to wait for running handlers and accepted sends, in ms. When the time is up, the handlers' signals abort
-   * and their messages are redelivered to the group. Default: 30,000.
+   * and their messages are redelivered to the group. Default: 30,000, but a worker's jobs have no limit.
    *
    * If this option is set, `close` also waits for a `for await` loop to finish its current message.
    */

@@ -7,7 +7,7 @@
 import { onAbort } from "./abort.js";
 import { maybe, text, time, whole } from "./check.js";
 import type { WasmClient } from "./client.js";
-import { type ConsumerFields, parseSource, type Source } from "./consumer-source.js";
+import { type ConsumerFields, parseSource, type Source, WORKER } from "./consumer-source.js";
 import { SkylarkError, tell, UsageError } from "./errors.js";
 import { GapQueue } from "./gaps.js";
 import { Lease, type Lessee } from "./lease.js";
@@ -60,6 +60,7 @@ export class WasmConsumer implements Consumer, Lessee {
   readonly #options: Pick<ConsumerFields, "broadcast" | "ordered" | "allocate" | "revoked" | "trouble">;
   readonly #kind: Source["kind"];
   readonly isLiteMember: boolean;
+  readonly isWorker: boolean;
   #liteTopics: readonly string[];
   readonly #gaps: GapQueue;
   readonly #joined = new OptionalPromise();
@@ -112,6 +113,8 @@ export class WasmConsumer implements Consumer, Lessee {
     this.#signal = signal;
     this.#retries = maybe(whole, retries, "retries");
     this.#kind = kind;
+    const worker = options[WORKER];
+    this.isWorker = worker !== undefined;
     this.isLiteMember = kind === "liteGroup" || kind === "liteWildcard";
     this.#liteTopics = names;
     this.#options = { broadcast, ordered, allocate: this.isLiteMember ? "pop" : allocate, revoked: options.revoked, trouble: options.trouble };
@@ -129,6 +132,7 @@ export class WasmConsumer implements Consumer, Lessee {
     const subscribe = (): void => {
       const id = client.run((driver) => driver.subscribe(
         group, topic, filter, sql !== undefined, from, ...limits, Boolean(broadcast), Boolean(ordered), allocation, kind, [...this.#liteTopics], offset, stored, tail,
+        this.#retries, options.from === undefined, worker?.concurrency ?? 0, worker?.lease,
       ));
       client.subscribed((this.#id = id), this);
       if (this.#paused) this.pause();
@@ -203,7 +207,9 @@ export class WasmConsumer implements Consumer, Lessee {
   }
 
   async run(handler: (message: Delivery) => unknown, options?: RunOptions): Promise<void> {
-    return this.#start(Runner.single(this.#source, this.#client.hooks.consume, handler, options ?? {}));
+    const runner = Runner.single(this.#source, this.#client.hooks.consume, handler, options ?? {});
+    this.#command((driver, id) => driver.setConcurrency(id, Number(options?.concurrency ?? 1)));
+    return this.#start(runner);
   }
 
   async runBatch(handler: (messages: readonly Delivery[], context: BatchContext) => unknown, options?: RunBatchOptions): Promise<void> {
@@ -291,7 +297,11 @@ export class WasmConsumer implements Consumer, Lessee {
 
   /** Starts the shutdown. A later call with a `timeout` can shorten it. */
   drain(timeout: number | undefined): void {
-    if (timeout !== undefined || !this.#stopped) this.#deadline.add(timeout ?? CLOSE_TIMEOUT_MS);
+    if (timeout !== undefined || !this.#stopped) this.#deadline.add(timeout ?? (this.isWorker ? Infinity : CLOSE_TIMEOUT_MS));
+    if (this.isWorker && timeout === undefined && !this.#stopped) {
+      const text = `skylark-mq: the worker for topic "${this.#topic}" is still waiting for its jobs; pass a timeout to close(), and do not await it in a handler`;
+      void this.closed.then(after(CLOSE_TIMEOUT_MS, () => tell(console.warn, text)));
+    }
     this.#waitsForLoop ||= timeout !== undefined;
     this.#stop();
     this.#leaveIfIdle();
@@ -379,6 +389,19 @@ export class WasmConsumer implements Consumer, Lessee {
     lease.end(lostError(lease.queue));
   }
 
+  /** Drops or aborts one popped message that the consumer no longer holds, and reports the loss. */
+  loseJob(queue: QueueRef, offset: bigint): void {
+    const job = `the job at offset ${offset} of queue ${queue.id} of topic "${queue.topic}" on ${queue.broker}`;
+    const error = new SkylarkError(`lost the lease of ${job}, which may run again; check the connection, or use a worker with a longer lease`, -1, "LEASE_LOST", true);
+    const isLost = (message: ReceivedMessage): boolean => message.queue === queue && message.offset === offset;
+    [this.#ready, this.#head] = [this.#ready.slice(this.#head).filter((message) => !isLost(message)), 0];
+    const running = this.#runners.flatMap((runner) => runner.running).filter(isLost);
+    ReceivedMessage.release(running);
+    for (const message of running) ReceivedMessage.abort(message, error);
+    tell(console.warn, `skylark-mq: ${error.message}`);
+    this.#source.warn(error);
+  }
+
   #release(messages: readonly ReceivedMessage[]): void {
     if (messages.length > 0) this.#command((driver, id) => driver.release(id, ReceivedMessage.release(messages)));
   }
@@ -390,7 +413,7 @@ export class WasmConsumer implements Consumer, Lessee {
     this.#doneCount += 1;
     // Acknowledgements of the same turn of the event loop are passed on together.
     if (this.#doneCount === TOGETHER) this.tellDone();
-    else if (this.#doneCount === 1) setTimeout(this.tellDone);
+    else if (this.#doneCount === 1) this.isWorker ? void Promise.resolve().then(this.tellDone) : setTimeout(this.tellDone);
   }
 
   again(queue: number, offset: number, delay: number | undefined, error: string, isInvalid: boolean): void {
@@ -481,7 +504,7 @@ export class WasmConsumer implements Consumer, Lessee {
       if (message !== undefined) return Promise.resolve({ done: false, value: message });
     }
     // The module reads more messages after it has been told of these acknowledgements.
-    this.tellDone();
+    if (!this.isWorker) this.tellDone();
     return new Promise((resolve, reject) => this.#waiters.push({ resolve, reject, holds }));
   }
 
@@ -521,7 +544,7 @@ export class WasmConsumer implements Consumer, Lessee {
     this.#joined.reject(this.#failure?.error ?? new UsageError("cannot join the consumer group: the consumer was closed"));
     this.#assigned = [];
     clearTimeout(this.#recheck);
-    this.#command((driver, id) => driver.pause(id, true));
+    this.#command((driver, id) => driver.beginClose(id));
     this.#release(this.#drop(() => true));
     // A group commits its position after a gap, so no later consumer would report it.
     if (!this.#options.broadcast) this.#gaps.reportDue();

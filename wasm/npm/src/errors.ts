@@ -3,6 +3,8 @@
 // A caller's mistake is a UsageError and is thrown where it is made. Aborting is not an error of ours: it
 // throws the signal's own reason.
 
+const BRAND = Symbol.for("skylark-mq.error");
+
 /** What the wasm module reports: whose fault (`kind`), a RocketMQ code, its name, and a sentence. */
 export interface Failure {
   readonly kind: "connection" | "timeout" | "refused" | "usage" | "other";
@@ -27,6 +29,17 @@ export class SkylarkError extends Error {
     this.code = code;
     this.codeName = codeName;
     this.retryable = retryable;
+  }
+
+  /** A bundler can give each part of an application its own copy of these classes. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    if (Function.prototype[Symbol.hasInstance].call(this, value)) return true;
+    const name = (value as Record<symbol, unknown> | undefined)?.[BRAND];
+    return name !== undefined && (this === SkylarkError || ({ ConnectionError, TimeoutError, RefusedError, UsageError, BodyError } as Record<string, unknown>)[name as string] === this);
+  }
+
+  static {
+    Object.defineProperty(this.prototype, BRAND, { get(this: Error) { return this.name; } });
   }
 
   /** For logs: an Error's own fields do not hold its message. */

@@ -269,6 +269,10 @@ export class ReceivedMessage implements Delivery {
     return this.properties[IDEMPOTENCY_KEY] ?? this.messageId;
   }
 
+  get dedupKey(): string | undefined {
+    return this.properties["__DEDUP_KEY"];
+  }
+
   get keys(): readonly string[] {
     return this.properties["KEYS"]?.split(" ").filter((key) => key !== "") ?? [];
   }
@@ -312,6 +316,8 @@ export class Sent implements SendResult {
   readonly queue: QueueRef;
   readonly offset: bigint;
   declare readonly recallHandle?: string;
+  declare readonly duplicate?: boolean;
+  declare readonly contentDiffers?: boolean;
 
   /** Reads the fields from a parcel. */
   constructor(parcel: Parcel, status: SendStatus, queue: QueueRef) {
@@ -323,6 +329,9 @@ export class Sent implements SendResult {
     this.offset = BigInt(offset);
     const recallHandle = parcel.text();
     if (recallHandle !== "") this.recallHandle = recallHandle;
+    const dedup = parcel.number();
+    // These are not enumerable, so that the result of a repeated send equals the first.
+    if (dedup > 0) Object.defineProperties(this, { duplicate: { value: dedup > 1 }, contentDiffers: { value: dedup > 2 } });
     Object.freeze(this);
   }
 

@@ -6,6 +6,7 @@ import type {
   AskOptions,
   CloseOptions,
   ConnectOptions,
+  JobWorkerOptions,
   OutgoingMessage,
   ProducerOptions,
   QueryOptions,
@@ -92,7 +93,7 @@ export const TRANSACTION_OPTIONS = namesOf<TransactionOptions>({ by: true });
 
 export const REQUEST_OPTIONS = namesOf<RequestOptions>({ timeout: true, signal: true });
 
-export const CONSUMER_OPTIONS = namesOf<ConsumerFields>({
+export const CONSUMER_OPTIONS = namesOf<Omit<ConsumerFields, symbol>>({
   group: true,
   tags: true,
   sql: true,
@@ -134,3 +135,17 @@ export const TOPIC_OPTIONS = namesOf<TopicOptions>({
 });
 
 export const QUERY_OPTIONS = namesOf<QueryOptions>({ signal: true, unique: true, from: true, to: true, max: true });
+
+export const WORKER_OPTIONS = namesOf<JobWorkerOptions>({
+  group: true,
+  concurrency: true,
+  retries: true,
+  backoff: true,
+  lease: true,
+  timeout: true,
+  failed: true,
+  tags: true,
+  sql: true,
+  signal: true,
+  trouble: true,
+});

@@ -9,7 +9,7 @@ const ALIASES: Readonly<Record<string, string>> = {
   clientId: "name instanceName",
   compress: "compression",
   concurrency: "partitionsConsumedConcurrently",
-  dedupKey: "msgID",
+  dedupKey: "msgID idempotencyKey jobId",
   delayLevel: "delayTimeLevel",
   deliverAt: "deliveryTimestamp",
   from: "fromBeginning deliver_policy consumeFromWhere",
@@ -33,10 +33,11 @@ const ALIASES: Readonly<Record<string, string>> = {
 
 /** Maps a call to the options that programs often pass to another call by mistake. */
 const OWNERS: Readonly<Record<string, string>> = {
-  "the message": "body lite tag keys properties delay deliverAt delayLevel idempotencyKey",
+  "the message": "body lite tag keys properties delay deliverAt delayLevel",
   "the options of send()": "by queue oneway until dedupKey",
   "the options of producer()": "compress check timeout retries",
   "the options of consumer()": "group tags sql from prefetch prefetchBytes broadcast ordered allocate retries lite gap",
+  "the options of worker()": "backoff lease",
   "the options of run()": "concurrency failed timeout",
   "the options of connect()": "clientId accessKey secretKey token outbox trace hooks",
   "the tls option of connect()": "cert passphrase servername",

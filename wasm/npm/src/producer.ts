@@ -331,7 +331,7 @@ function placeOf(queue: QueueRef | undefined): [broker: string | undefined, id: 
 /** The property that makes the broker hold a message back. */
 function waits({ delay, deliverAt, delayLevel }: OutgoingMessage): Record<string, string> | undefined {
   if (delay === undefined && deliverAt === undefined && delayLevel === undefined) return undefined;
-  const wanted = Object.entries({ TIMER_DELAY_MS: delay, TIMER_DELIVER_MS: time(deliverAt), DELAY: delayLevel });
+  const wanted = Object.entries({ TIMER_DELAY_MS: typeof delay === "number" && delay > 0 ? Math.ceil(delay) : delay, TIMER_DELIVER_MS: time(deliverAt), DELAY: delayLevel });
   const given = wanted.filter(([, value]) => value !== undefined);
   if (given.length > 1) throw new UsageError("invalid message: conflicting delays; set only one of delay, deliverAt and delayLevel");
   for (const [, value] of given) {

@@ -14,6 +14,11 @@ const CHECK_INTERVAL_MS = 10_000;
 /** The number of checks that one handler call must outlast before it is reported. The call has then run for 60 s. */
 const SLOW_CHECKS = 7;
 
+/** The key of the internal option that computes a worker's retry delays. */
+export const BACKOFF = Symbol();
+
+export type RunFields = RunOptions & { [BACKOFF]?: (attempt: number, error: unknown) => number | undefined };
+
 type Batch = readonly [ReceivedMessage, ...ReceivedMessage[]];
 
 /** The consumer, as a runner sees it. */
@@ -57,6 +62,7 @@ export class Runner {
   readonly #settings: Settings;
   readonly #slots: readonly Slot[];
   readonly #delay: number | undefined;
+  readonly #backoff: RunFields[typeof BACKOFF];
   readonly #timeout: number | undefined;
   /** Resolves when the last batch has been collected. Collecting one batch at a time keeps the batches full. */
   #collected: Promise<unknown> = Promise.resolve();
@@ -103,7 +109,7 @@ export class Runner {
   private constructor(
     source: MessageSource,
     hook: Hooks["consume"],
-    { concurrency = 1, delay, timeout }: Omit<RunOptions, "failed">,
+    { concurrency = 1, delay, timeout, [BACKOFF]: backoff }: Omit<RunFields, "failed">,
     settings: Settings,
   ) {
     this.#source = source;
@@ -114,8 +120,14 @@ export class Runner {
       checks: 0,
     }));
     this.#delay = maybe(duration, delay, "delay");
-    this.#timeout = maybe(duration, timeout, "timeout");
-    if (this.#timeout === 0) throw new UsageError("invalid timeout: expected more than 0 ms; omit it for no limit");
+    this.#backoff = backoff;
+    checkRunOptions({ timeout });
+    this.#timeout = timeout ?? undefined;
+  }
+
+  /** The messages whose handlers are running. */
+  get running(): ReceivedMessage[] {
+    return this.#slots.flatMap((slot) => slot.messages ?? []);
   }
 
   /** Runs handlers until `closed` resolves. Then rejects if the consumer was stopped by an error or a signal. */
@@ -124,7 +136,11 @@ export class Runner {
     const fail = (error: unknown): void => {
       failure ??= { error };
     };
-    const timer = this.#timeout === undefined ? setInterval(() => this.#reportSlow(), CHECK_INTERVAL_MS) : undefined;
+    // A long job is normal for a worker, and blocks no other.
+    const timer =
+      (this.#timeout ?? this.#backoff) === undefined
+        ? setInterval(() => this.#reportSlow(), CHECK_INTERVAL_MS)
+        : undefined;
     (timer as { unref?: () => void } | undefined)?.unref?.();
     const loops = Promise.all(this.#slots.map((slot) => this.#loop(slot).catch(fail)));
     await closed;
@@ -136,9 +152,7 @@ export class Runner {
 
   /** Aborts the signals of the running handlers. */
   abort(reason: Error): void {
-    for (const { messages = [] } of this.#slots) {
-      for (const message of messages) ReceivedMessage.abort(message, reason);
-    }
+    for (const message of this.running) ReceivedMessage.abort(message, reason);
   }
 
   async #loop(slot: Slot): Promise<void> {
@@ -158,7 +172,7 @@ export class Runner {
         await (this.#timeout === undefined ? this.#call(messages) : this.#callWithin(this.#timeout, messages));
         for (const message of messages) ReceivedMessage.passed(message);
       } catch (error) {
-        for (const message of messages) message.nack({ delay: this.#delay, error });
+        for (const message of messages) message.nack({ delay: this.#delayAfter(message, error), error });
         // A handler that stops because the consumer canceled it has not failed.
         const isCanceled =
           error instanceof SkylarkError && messages.some((m) => ReceivedMessage.isLost(m) && m.signal.reason === error);
@@ -168,6 +182,16 @@ export class Runner {
       }
       slot.messages = undefined;
       source.processed(messages.length);
+    }
+  }
+
+  #delayAfter(message: ReceivedMessage, error: unknown): number | undefined {
+    const failures = Math.max(0, message.reconsumeTimes - (Number(message.properties.INTERRUPTIONS) || 0));
+    try {
+      return maybe(duration, this.#backoff?.(failures + 1, error), "backoff") ?? this.#delay;
+    } catch (cause) {
+      console.error("the backoff function failed, so the default delay applies:", cause);
+      return undefined;
     }
   }
 
@@ -246,6 +270,13 @@ class LazyContext implements BatchContext {
     }
     this.#signal = controller.signal;
     return this.#signal;
+  }
+}
+
+export function checkRunOptions({ timeout, failed = logFailure }: RunOptions): void {
+  checkFunctions(logFailure, failed);
+  if (maybe(duration, timeout, "timeout") === 0) {
+    throw new UsageError("invalid timeout: expected more than 0 ms; omit it for no limit");
   }
 }
 

@@ -119,6 +119,7 @@ class DecodedMessage implements StoredMessage {
   readonly tag: string | undefined;
   readonly keys: readonly string[];
   readonly idempotencyKey: string;
+  readonly dedupKey: string | undefined;
   readonly body: Uint8Array;
   readonly bodyError: string | null;
   readonly properties: Readonly<Record<string, string>>;
@@ -141,6 +142,7 @@ class DecodedMessage implements StoredMessage {
     this.tag = this.properties.TAGS;
     this.keys = this.properties.KEYS?.split(" ").filter((key) => key !== "") ?? [];
     this.idempotencyKey = this.properties[IDEMPOTENCY_KEY] ?? this.messageId;
+    this.dedupKey = this.properties.__DEDUP_KEY;
     this.body = typeof body === "string" ? record.body : body;
     this.bodyError = typeof body === "string" ? body : null;
     this.bornAt = new Date(record.bornTime);

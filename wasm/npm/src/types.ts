@@ -7,10 +7,12 @@ import type { ClientState, CloseOptions, Consumer, ConsumerOptions } from "./con
 import type { SkylarkError } from "./errors.js";
 import type { Hooks } from "./hooks.js";
 import type { BroadcastOptions, LiteGroupConsumer, LiteGroupOptions, LiteReaderOptions } from "./lite-types.js";
+import type { JobWorker, JobWorkerOptions } from "./job-types.js";
 import type { Pem, TlsOptions } from "./tls-types.js";
 
 export type * from "./hooks.js";
 export type * from "./consumer-types.js";
+export type * from "./job-types.js";
 export type * from "./lite-types.js";
 export type * from "./tls-types.js";
 export type * from "./token-types.js";
@@ -140,6 +142,11 @@ export interface Client extends AsyncDisposable {
   consumer(topic: string, options: LiteReaderOptions | BroadcastOptions): Consumer;
   /** Joins a consumer group and receives its share of a topic. */
   consumer(topic: string, options: ConsumerOptions): Consumer;
+  /**
+   * Starts calling `handler` for each job of a topic, from its first message. A job is done when the handler resolves, and is retried if
+   * the handler throws or the process dies. `job.nack({ invalid: true, error })` fails it without retries.
+   */
+  worker(topic: string, handler: (job: Delivery) => unknown, options: JobWorkerOptions): JobWorker;
   /** The user's subject name, if the client authenticates with a token. See `TokenClient`. */
   readonly subject?: string | undefined;
   /** Looks at the cluster, and creates topics. */
@@ -187,8 +194,8 @@ export interface SendOptions {
    */
   queue?: QueueRef | ((queues: readonly QueueRef[]) => QueueRef | undefined) | undefined;
   /**
-   * Messages with the same key here go to one queue, so that consumers get them in order; Java's clients choose the same one. Such a
-   * message is not sent again when its broker fails, since it could come after later ones.
+   * Messages with the same key here go to one queue, so that consumers get them in order; Java's clients choose the same one. Retries
+   * keep the order.
    */
   by?: string | undefined;
   /**
@@ -263,8 +270,7 @@ export interface OutgoingMessage {
   /** When consumers may have it, instead; at once if that is over. */
   deliverAt?: Date | undefined;
   /**
-   * Tells the message from others with the same content. A message may arrive twice; whoever remembers the keys of what is done can drop the
-   * second one.
+   * A label that consumers receive. It does not prevent duplicates; for that, pass `dedupKey` in the options of `send`.
    */
   idempotencyKey?: string | undefined;
   /** One of the broker's delay levels, instead: 1 to 18 are 1s 5s 10s 30s 1m 2m ... 10m 20m 30m 1h 2h, unless it is configured otherwise. A higher one waits as long as the last. */
@@ -288,6 +294,10 @@ export interface SendResult {
   readonly offset: bigint;
   /** What `recall` takes the message back with, if it waits for its time and the broker allows that (`recallMessageEnable`). */
   readonly recallHandle?: string;
+  /** With `dedupKey`: whether the broker already had that key, and stored nothing. Undefined if the broker does not deduplicate. */
+  readonly duplicate?: boolean;
+  /** With `dedupKey`: whether the send was a duplicate whose body or tag differs from the stored message. */
+  readonly contentDiffers?: boolean;
 }
 
 /** One queue of a topic. */
@@ -322,6 +332,8 @@ export interface Message {
   readonly keys: readonly string[];
   /** The key that its producer gave it; otherwise its `messageId`, which stays the same when a client sends it again by itself. */
   readonly idempotencyKey: string;
+  /** The sender's `dedupKey` or `Idempotency-Key` header, if it set one. Use this key to recognize work that is already done. */
+  readonly dedupKey?: string | undefined;
   /** The content. Reading it throws a `BodyError`, which has the stored bytes, if it cannot be decompressed. */
   readonly body: Uint8Array;
   /** The content as UTF-8 text; what is not UTF-8 shows as U+FFFD. */

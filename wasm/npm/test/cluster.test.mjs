@@ -123,7 +123,7 @@ test("a message waits as long as it was told to, and never less", async () => {
   }
   assert.deepEqual(messages.map((message) => message.text()).sort(), Object.keys(wanted).sort());
   await assert.rejects(producer.sendBatch([{ topic: "waiting", body: "x", delay: 5 }]), UsageError);
-  for (const wrong of [{ delay: 1.5 }, { delay: -1 }, { deliverAt: new Date(NaN) }, { delay: 1, delayLevel: 1 }]) {
+  for (const wrong of [{ delayLevel: 1.5 }, { delay: -1 }, { deliverAt: new Date(NaN) }, { delay: 1, delayLevel: 1 }]) {
     await assert.rejects(producer.send({ topic: "waiting", body: "x", ...wrong }), UsageError);
   }
 });

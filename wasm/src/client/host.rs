@@ -63,6 +63,12 @@ extern "C" {
     fn lost(this: &Host, consumer: u32, queue: f64);
     #[wasm_bindgen(method)]
     fn gap(this: &Host, consumer: u32, queue: f64, from: f64, to: f64);
+    #[wasm_bindgen(method, js_name = leaseLost)]
+    fn lease_lost(this: &Host, consumer: u32, queue: f64, offset: f64);
+
+    #[wasm_bindgen(method)]
+    fn warn(this: &Host, text: &str);
+
     #[wasm_bindgen(method, js_name = liteRevoked)]
     fn lite_revoked(this: &Host, consumer: u32, name: &str);
     #[wasm_bindgen(method)]
@@ -106,11 +112,12 @@ impl driver::Host<Event> for JsHost {
     fn deliver(&self, events: Vec<Event>) {
         let mut sent = FieldWriter::default();
         for event in events {
-            if let Event::Sent { id, result: Ok(results), recall_handle } = &event {
+            if let Event::Sent { id, result: Ok(results), recall_handle, dedup } = &event {
                 sent.number(call_id(*id));
                 sent.each(results, |sent, result| {
                     self.write_send_result(sent, result);
                     sent.text(recall_handle);
+                    sent.number(dedup.map_or(0, |dedup| dedup as u8));
                 });
             } else {
                 self.emit(event);
@@ -226,6 +233,10 @@ impl JsHost {
                 host.lost(consumer.0, queue);
                 self.on_settled(consumer.0, queue);
             }
+            Event::LeaseLost { consumer, queue, offset } => {
+                host.lease_lost(consumer.0, self.queue_id(consumer, &queue), offset as f64);
+            }
+            Event::Warning { text, .. } => host.warn(&text),
             Event::Gap { consumer, gap } => {
                 host.gap(consumer.0, self.queue_id(consumer, &gap.queue), gap.from as f64, gap.to as f64);
             }

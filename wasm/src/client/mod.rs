@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use js_sys::Uint8Array;
 use skylark_core::client::{
-    Allocation, Client, ClientConfig, ClientError, ConsumerId, Cursor, ErrorKind, LaneStep, MessageQueue,
+    Allocation, Client, ClientConfig, ClientError, ConsumerId, Cursor, ErrorKind, Handling, LaneStep, MessageQueue,
     OutgoingMessage, QueuePosition, RetryPolicy, SendId, SendOptions, Source, StartFrom, SubscribeOptions,
 };
 use skylark_core::time::{Now, Unix};
@@ -245,7 +245,11 @@ impl Driver {
     }
 
     /// Starts a consumer and returns its id.
-    #[expect(clippy::too_many_arguments, reason = "passing an options object would cost more than the call itself")]
+    #[expect(
+        clippy::too_many_arguments,
+        clippy::fn_params_excessive_bools,
+        reason = "passing an options object would cost more than the call itself"
+    )]
     pub fn subscribe(
         &self,
         group: &str,
@@ -263,6 +267,10 @@ impl Driver {
         offset: Option<f64>,
         stored: Option<f64>,
         tail: u32,
+        retries: Option<u32>,
+        has_default_start: bool,
+        concurrency: usize,
+        lease: Option<f64>,
     ) -> Result<u32, JsValue> {
         let offset = offset.map(|offset| Cursor { offset: offset as u64, stored: stored.map(|ms| Unix(ms as i64)) });
         let source = match source {
@@ -292,9 +300,10 @@ impl Driver {
         let prefetch_bytes = prefetch_bytes.unwrap_or(defaults.prefetch_bytes);
         let options =
             SubscribeOptions { tags, sql, from, prefetch, prefetch_bytes, batch, broadcast, ordered, allocation };
+        let handling = Handling { concurrency, retries, lease: lease.map(|ms| ms as u64), has_default_start };
         let consumer = self
             .driver
-            .command(|client, now| client.subscribe_to(now, group, topic, options, source))
+            .command(|client, now| client.subscribe_with(now, (group, topic), options, source, handling))
             .map_err(|error| to_js_error(&error))?;
         if is_lite_member {
             self.driver.host().queues.borrow_mut().add_lite_member(consumer);
@@ -363,6 +372,18 @@ impl Driver {
     pub fn pause(&self, consumer: u32, paused: bool) {
         let apply = if paused { Client::pause } else { Client::resume };
         self.driver.command(|client, now| apply(client, now, ConsumerId(consumer)));
+    }
+
+    /// Pauses a consumer that waits for its handlers before it unsubscribes.
+    #[wasm_bindgen(js_name = beginClose)]
+    pub fn begin_close(&self, consumer: u32) {
+        self.driver.command(|client, now| client.begin_close(now, ConsumerId(consumer)));
+    }
+
+    /// Reports the number of a consumer's handlers.
+    #[wasm_bindgen(js_name = setConcurrency)]
+    pub fn set_concurrency(&self, consumer: u32, concurrency: usize) {
+        self.driver.command(|client, _| client.set_concurrency(ConsumerId(consumer), concurrency));
     }
 
     /// Acknowledges messages. `messages` contains pairs of queue id and offset.

@@ -147,7 +147,7 @@ const GRPC: &str = "grpc_clients|grpc_examples";
 pub(crate) const SERVER_TESTS: &str = "binary_id(skylark-tests::server)";
 
 /// The files in tests/browser that belong to the `npm` suite. The other files belong to the `browser` suite.
-const NPM_TESTS: [&str; 6] = ["grow", "hosts", "npm", "outbox-sqlite", "runtimes", "up"];
+const NPM_TESTS: [&str; 7] = ["grow", "hosts", "jobs", "npm", "outbox-sqlite", "runtimes", "up"];
 
 /// The files in tests/browser that `--all` leaves to the release tier, because they find the least per minute.
 pub(super) const LONG_FILES: &[&str] =

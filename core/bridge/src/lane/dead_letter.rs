@@ -128,6 +128,7 @@ impl Lane {
             max_reconsume_times: None,
             batch: false,
             attempt: None,
+            after: None,
             body: if is_placeholder {
                 b"The message could not be stored. See the property BRIDGE_ERROR."
             } else {

@@ -262,6 +262,7 @@ impl Lane {
             max_reconsume_times: None,
             batch: batch.count > 1,
             attempt: None,
+            after: None,
             body: &[],
         });
         let mut write_body = |out: &mut Vec<u8>| {

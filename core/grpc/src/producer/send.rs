@@ -142,6 +142,7 @@ fn to_send(draft: &Draft, write_queues: u32) -> SendMessage<'_> {
         max_reconsume_times: None,
         batch: false,
         attempt: None,
+        after: None,
         body: &draft.body,
     }
 }

@@ -11,6 +11,10 @@ use alloc::sync::Arc;
 
 use crate::ids::ConnId;
 use crate::store::consume_queue::TopicKey;
+use crate::time::Instant;
+
+/// The time for which a claim cannot be taken over, in ms.
+const RENEWED_MS: u64 = 8_000;
 
 /// A consumer group, a topic and a queue ID.
 pub type ClaimKey = (Arc<str>, TopicKey, u32);
@@ -18,22 +22,28 @@ pub type ClaimKey = (Arc<str>, TopicKey, u32);
 /// The connection that has claimed each queue.
 #[derive(Debug, Default)]
 pub struct QueueClaims {
-    holders: BTreeMap<ClaimKey, ConnId>,
+    /// Each with the time of its last claim.
+    holders: BTreeMap<ClaimKey, (ConnId, Instant)>,
     by_conn: BTreeMap<ConnId, BTreeSet<ClaimKey>>,
 }
 
 impl QueueClaims {
     pub fn holder(&self, key: &ClaimKey) -> Option<ConnId> {
-        self.holders.get(key).copied()
+        self.holders.get(key).map(|(conn, _)| *conn)
+    }
+
+    /// Returns whether the holder keeps repeating its claim, as a closing consumer does until its timeout.
+    pub fn is_renewed(&self, key: &ClaimKey, now: Instant) -> bool {
+        self.holders.get(key).is_some_and(|(_, at)| now.ms_since(*at) < RENEWED_MS)
     }
 
     /// Makes `conn` the holder. Records nothing if that would exceed `max` claims (SEC-10).
-    pub fn grant(&mut self, key: ClaimKey, conn: ConnId, max: usize) {
+    pub fn grant(&mut self, key: ClaimKey, conn: ConnId, now: Instant, max: usize) {
         if let Some(previous) = self.holder(&key) {
             self.release(&key, previous);
         }
         if self.holders.len() < max {
-            self.holders.insert(key.clone(), conn);
+            self.holders.insert(key.clone(), (conn, now));
             self.by_conn.entry(conn).or_default().insert(key);
         }
     }

@@ -24,6 +24,8 @@ pub(crate) enum PopResponse {
         remaining: i64,
         is_ordered: bool,
         is_retry_topic: bool,
+        /// For a pop with the field `lease`, the number of stored messages that a new group has skipped.
+        skipped: Option<i64>,
     },
     Peek {
         remaining: i64,
@@ -56,10 +58,11 @@ impl<S: Store> Broker<S> {
 
 impl PopResponse {
     fn encode<L>(self, code: Code, batch: Delivered<L>) -> Reply<L> {
-        let [mut rest, mut starts, mut offsets, mut retries] = [const { String::new() }; 4];
+        let [mut rest, mut starts, mut offsets, mut retries, mut skips] = [const { String::new() }; 5];
         let (invisible_ms, is_ordered) = match self {
-            Self::Pop { invisible_ms, remaining, is_ordered, is_retry_topic } => {
+            Self::Pop { invisible_ms, remaining, is_ordered, is_retry_topic, skipped } => {
                 rest = remaining.to_string();
+                skips.extend(skipped.map(|count| count.to_string()));
                 // The client builds its receipt handles from these lists.
                 for queue in
                     batch.messages.chunk_by(|a, b| (a.is_retry_topic, a.queue_id) == (b.is_retry_topic, b.queue_id))
@@ -100,6 +103,7 @@ impl PopResponse {
             ("startOffsetInfo", starts),
             ("msgOffsetInfo", offsets),
             ("orderCountInfo", retries),
+            ("skipped", skips),
         ];
         pop_reply(code, fields.into_iter().filter(|(_, value)| !value.is_empty()), batch.slices)
     }

@@ -3,7 +3,9 @@
 use alloc::string::String;
 use alloc::sync::Arc;
 
+use crate::ids::ConnId;
 use crate::record::failure::{Cause, bounded};
+use crate::time::Instant;
 
 /// Maximum number of error texts that the broker keeps for in-flight messages.
 const MAX_ERRORS: usize = 16_384;
@@ -14,7 +16,25 @@ pub struct Failure {
     pub cause: Cause,
     pub consumer: String,
     pub error: String,
+    pub terms: Terms,
     slot: Option<ErrorSlots>,
+}
+
+/// The conditions under which one of Skylark's clients holds a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Terms {
+    pub lease: Option<Lease>,
+    /// Whether the message may only be waiting, or running beside others, so that an expiry is an interruption.
+    pub is_shared: bool,
+    /// The consumer's retry limit.
+    pub limit: Option<i32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lease {
+    pub conn: ConnId,
+    pub ends_at: Instant,
+    pub probe_at: Instant,
 }
 
 /// Counts the error texts in memory, each of which holds a clone.
@@ -24,12 +44,18 @@ pub struct ErrorSlots(Arc<()>);
 impl Failure {
     /// Returns the failure of a delivery to `consumer` that is never acknowledged.
     pub fn expired(consumer: &str) -> Self {
-        Self { cause: Cause::Expired, consumer: bounded(consumer), error: String::new(), slot: None }
+        Self {
+            cause: Cause::Expired,
+            consumer: bounded(consumer),
+            error: String::new(),
+            terms: Terms::default(),
+            slot: None,
+        }
     }
 
     /// Returns a failure of the same consumer with another cause, for immediate use.
     pub fn with(&self, (cause, error): (Cause, &str)) -> Self {
-        Self { cause, consumer: self.consumer.clone(), error: bounded(error), slot: None }
+        Self { cause, consumer: self.consumer.clone(), error: bounded(error), terms: Terms::default(), slot: None }
     }
 
     /// Gives a delivery another cause. Omits the error text if the broker has too many.

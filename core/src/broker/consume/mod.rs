@@ -5,6 +5,7 @@ pub mod batch;
 #[cfg(feature = "grpc")]
 pub mod delivery;
 pub mod failure;
+pub mod lease;
 pub mod light;
 pub mod offsets;
 pub mod pop;

@@ -133,11 +133,13 @@ impl<S: Store> Broker<S> {
         let other = self.clients.claims.holder(&key).filter(|conn| *conn != call.conn).and_then(client_of);
         match (claim, other) {
             (Claim::Release, _) => self.clients.claims.release(&key, call.conn),
-            (Claim::Acquire, Some(other)) => {
+            (_, Some(other)) if claim == Claim::Acquire || self.clients.claims.is_renewed(&key, self.now.mono) => {
                 let remark = format!("client [{}] is still processing messages of this queue", other.escape_debug());
                 return Err(Refusal::new(Code::ILLEGAL_OPERATION, remark));
             }
-            _ if client_of(call.conn).is_some() => self.clients.claims.grant(key, call.conn, self.config.max_locks),
+            _ if client_of(call.conn).is_some() => {
+                self.clients.claims.grant(key, call.conn, self.now.mono, self.config.max_locks);
+            }
             _ => {}
         }
         self.query_offset(call, group, queue, false)

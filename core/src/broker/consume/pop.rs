@@ -19,7 +19,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::batch::{PopResponse, pop_reply};
-use super::failure::Failure;
+use super::failure::Terms;
+use super::lease;
 use super::scan::{PullBatch, ScanLimits};
 use crate::broker::clients::filter::Filter;
 use crate::broker::clients::quotas::QuotaKey;
@@ -50,6 +51,8 @@ struct PopBatch<L> {
     bytes: usize,
     /// Number of messages left in the scanned queues.
     remaining: i64,
+    /// Number of stored messages that a new group has skipped.
+    skipped: i64,
     /// Whether some queue has unscanned messages left after its scan found nothing that passes the filter.
     has_more: bool,
     /// Whether the remaining queues must wait, for a queue of higher priority or for another response.
@@ -111,6 +114,7 @@ impl<S: Store> Broker<S> {
             delivered: Delivered::empty(now.wall),
             bytes: 0,
             remaining: 0,
+            skipped: 0,
             has_more: false,
             is_closed: false,
             missing: None,
@@ -182,6 +186,7 @@ impl<S: Store> Broker<S> {
             };
             if is_pop {
                 self.tables.offsets.try_commit(self.config.max_offsets, group, topic, id, first)?;
+                batch.skipped += first - min;
             }
             Some(first)
         };
@@ -256,11 +261,12 @@ impl<S: Store> Broker<S> {
         batch.bytes += bytes;
         batch.delivered.slices.append(&mut scanned.slices);
         if let PopKind::Pop(ms) = pop.kind {
+            let (terms, ms) = lease::grant(now, pop.call.conn, pop.lease_ms, ms);
             let (until, offsets) = (now.mono.plus_ms(ms), messages.iter().map(|it| it.offset).collect::<Vec<_>>());
             let times =
                 self.tables.offsets.record_pop(group_queue, next, &offsets, (now.wall, until), pop.order.as_deref());
             if !messages.is_empty() {
-                self.record_attempts(pop, group_queue, &mut messages, &times);
+                self.record_attempts(pop, terms, group_queue, &mut messages, &times);
                 self.deferred.wake_at(until);
                 let (count, bytes) = (messages.len() as u64, bytes as u64);
                 self.statistics.record_get(key, group, count, bytes);
@@ -296,17 +302,27 @@ impl<S: Store> Broker<S> {
 
     /// Records the consumer of newly popped messages. A remoting consumer gets the estimated numbers of earlier orderly
     /// deliveries in `times`, whereas the attempts of a gRPC consumer are exact and replace them.
-    fn record_attempts(&mut self, pop: &HeldPop, queue: &GroupQueue, messages: &mut [DeliveredMessage], times: &[i32]) {
-        let failure: Arc<Failure> = Arc::new(match &pop.protocol {
+    fn record_attempts(
+        &mut self,
+        pop: &HeldPop,
+        terms: Terms,
+        queue: &GroupQueue,
+        messages: &mut [DeliveredMessage],
+        times: &[i32],
+    ) {
+        let mut failure = match &pop.protocol {
             Protocol::Remoting => self.expiry_on(pop.call.conn, &pop.group),
             #[cfg(feature = "grpc")]
-            Protocol::Grpc(receiver) => Failure::expired(&receiver.client),
-        });
+            Protocol::Grpc(receiver) => super::failure::Failure::expired(&receiver.client),
+        };
+        failure.terms = terms;
+        let failure = Arc::new(failure);
         for (message, times) in messages.iter_mut().zip(times) {
             let Some(state) = self.tables.offsets.in_flight_message_mut(queue, message.offset) else { continue };
             state.failure = Some(Arc::clone(&failure));
             if matches!(pop.protocol, Protocol::Remoting) {
                 message.attempt = times.saturating_add(1);
+                state.redeliveries += i32::from(terms.lease.is_some());
             } else if pop.order.is_some() {
                 state.redeliveries = message.attempt - 1;
             }
@@ -363,8 +379,11 @@ impl<S: Store> Broker<S> {
         self.statistics.record_read(&pop.group, has_messages, now.mono.ms_since(pop.started_at));
         let (remaining, is_ordered) = (batch.remaining, pop.order.is_some());
         let is_retry_topic = self.log.queues().topic_name(pop.topic).starts_with(RETRY);
+        let skipped = pop.lease_ms.map(|_| batch.skipped);
         let response = match pop.kind {
-            PopKind::Pop(invisible_ms) => PopResponse::Pop { invisible_ms, remaining, is_ordered, is_retry_topic },
+            PopKind::Pop(invisible_ms) => {
+                PopResponse::Pop { invisible_ms, remaining, is_ordered, is_retry_topic, skipped }
+            }
             _ => PopResponse::Peek { remaining },
         };
         self.deliver_batch(pop.call, pop.protocol, response, code, batch.delivered)

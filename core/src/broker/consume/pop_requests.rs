@@ -5,7 +5,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::batch::{ORDERLY_REVIVE_QUEUE, pop_reply};
-use super::receipt::{Change, Receipt};
+use super::failure::Terms;
+use super::lease;
+use super::receipt::{Change, Receipt, Source};
 use crate::broker::clients::filter::Filter;
 use crate::broker::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::broker::tables::subscription_groups::check_group_name;
@@ -24,6 +26,8 @@ use crate::wire::request::{Pop as Request, QueueRef};
 
 /// Maximum number of messages in one pop response, as in Apache RocketMQ.
 const MAX_MESSAGES: i32 = 32;
+/// Like [`MAX_MESSAGES`], for a pop with a lease.
+const MAX_LEASED_MESSAGES: i32 = 1024;
 /// Maximum long-polling time in milliseconds.
 pub(crate) const MAX_HOLD_MS: i64 = 60_000;
 /// Maximum length in bytes of the `attemptId` of an orderly pop. The id is persisted while the popped messages are in
@@ -51,6 +55,10 @@ impl<S: Store> Broker<S> {
         request: Request<'_>,
     ) -> HandlerResult<S::LogSlice> {
         match request {
+            Request::Receive { group, queue, max: 0, lease_ms: Some(_), .. } => {
+                self.release_leases(now, call.conn, group, queue.topic);
+                Ok(Some(Reply::Done))
+            }
             Request::Receive {
                 group,
                 queue,
@@ -64,11 +72,17 @@ impl<S: Store> Broker<S> {
                 expression,
                 order,
                 attempt,
+                lease_ms,
             } => {
+                let lease_ms = lease_ms.filter(|_| !order);
+                let extra =
+                    if lease_ms.is_some() { max.clamp(MAX_MESSAGES, MAX_LEASED_MESSAGES) - MAX_MESSAGES } else { 0 };
+                let invisible_ms = if lease_ms > Some(0) { 0 } else { invisible_ms };
                 let kind = PopKind::Pop(self.validate_invisible_time(invisible_ms)?);
                 self.check_pull_quota(now.mono, call.conn)?;
                 let order = order.then(|| attempt.unwrap_or_default());
-                let pop = self.validate_pop(now, call, PopRequest { group, queue, kind, max, poll_ms, order })?;
+                let pop =
+                    self.validate_pop(now, call, PopRequest { group, queue, kind, max: max - extra, poll_ms, order })?;
                 let text = expression.filter(|text| !text.is_empty()).unwrap_or("*");
                 let filter =
                     self.clients.filters.for_expression(&self.config, expression_type.unwrap_or_default(), text)?;
@@ -77,7 +91,7 @@ impl<S: Store> Broker<S> {
                     (Some(1), _) => PopStart::Recent,
                     _ => PopStart::First,
                 };
-                self.run_pop(now, HeldPop { filter, start, ..pop })
+                self.run_pop(now, HeldPop { filter, start, lease_ms, max: max as usize, ..pop })
             }
             Request::Peek { group, queue, max } => {
                 let pop = self.validate_pop(
@@ -124,31 +138,7 @@ impl<S: Store> Broker<S> {
                 }
                 self.reply_when_committed(call, Reply::Done)
             }
-            Request::ChangeInvisible {
-                group,
-                queue,
-                receipt: handle,
-                offset,
-                invisible_ms,
-                suspend,
-                failure,
-                lite,
-            } => {
-                let (invisible_ms, failure) =
-                    (self.validate_invisible_time(invisible_ms)?, Cause::parse_report(failure));
-                let receipt = self.parse_receipt(group, queue, lite, handle, offset)?;
-                let change = Change { invisible_ms, suspend: suspend == Some(true), failure, replaces_receipt: true };
-                let popped = self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
-                self.serve_lite_pops(now);
-                let revive_queue = match lite {
-                    None | Some("") => handle.split(' ').nth(3).and_then(|queue| queue.parse().ok()).unwrap_or(0),
-                    Some(_) => ORDERLY_REVIVE_QUEUE.into(),
-                };
-                let invisible = ((now.wall + invisible_ms as i64) - popped).max(0);
-                let fields = [("popTime", popped.0), ("invisibleTime", invisible), ("reviveQid", revive_queue)];
-                let fields = fields.map(|(name, value)| (name, value.to_string()));
-                self.reply_when_committed(call, pop_reply(Code::SUCCESS, fields, Vec::new()))
-            }
+            Request::ChangeInvisible { .. } => self.change_invisible(now, call, request),
             Request::PollingInfo { group, queue } => {
                 let topic = self.existing_topic(queue.topic)?.key;
                 let (key, id) = ((topic, group.into()), u32::try_from(queue.queue_id).ok());
@@ -162,6 +152,50 @@ impl<S: Store> Broker<S> {
             Request::SetMode { mode } => self.set_request_mode(now, call, mode.0),
             Request::Modes => Ok(Some(Reply::Body(self.tables.modes.encode()))),
         }
+    }
+
+    /// Renews, returns or fails a popped message.
+    fn change_invisible(&mut self, now: Now, call: Call, request: Request<'_>) -> HandlerResult<S::LogSlice> {
+        let Request::ChangeInvisible {
+            group,
+            queue,
+            receipt: handle,
+            offset,
+            mut invisible_ms,
+            suspend,
+            failure,
+            lease_ms,
+            alone,
+            max_retries,
+            lite,
+        } = request
+        else {
+            return Ok(None);
+        };
+        // A worker compares the response with its backoff.
+        if max_retries.is_some() || lease_ms > Some(0) {
+            invisible_ms = invisible_ms.min(self.config.timer_max_delay.saturating_mul(1000));
+        }
+        let (terms, invisible_ms) = lease::grant(now, call.conn, lease_ms, self.validate_invisible_time(invisible_ms)?);
+        let (receipt, failure) =
+            (self.parse_receipt(group, queue, lite, handle, offset)?, Cause::parse_report(failure));
+        let change =
+            Change { invisible_ms, suspend: suspend == Some(true), failure, replaces_receipt: lease_ms.is_none() };
+        let popped = self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
+        if let Source::Queue(queue) = &receipt.source {
+            let terms = Terms { is_shared: terms.is_shared && alone != Some(true), limit: max_retries, ..terms };
+            self.tables.offsets.set_terms(queue, offset, terms);
+        }
+        self.serve_lite_pops(now);
+        let revive_queue = match lite {
+            None | Some("") => handle.split(' ').nth(3).and_then(|queue| queue.parse().ok()).unwrap_or(0),
+            Some(_) => ORDERLY_REVIVE_QUEUE.into(),
+        };
+        let invisible = ((now.wall + invisible_ms as i64) - popped).max(0);
+        let fields = [("popTime", popped.0), ("invisibleTime", invisible), ("reviveQid", revive_queue)];
+        let fields = fields.into_iter().chain(lease_ms.map(|ms| ("lease", ms)));
+        let fields = fields.map(|(name, value)| (name, value.to_string()));
+        self.reply_when_committed(call, pop_reply(Code::SUCCESS, fields, Vec::new()))
     }
 
     /// Validates a pop, peek or notification request and converts it to a [`HeldPop`].
@@ -203,6 +237,7 @@ impl<S: Store> Broker<S> {
             filter: Filter::All,
             order: order.map(Into::into),
             start: PopStart::First,
+            lease_ms: None,
             started_at: now.mono,
             protocol: Protocol::Remoting,
             deadline: now.mono.plus_ms(poll_ms.clamp(0, MAX_HOLD_MS) as u64),

@@ -15,9 +15,12 @@ use super::failure::Failure;
 use crate::broker::Broker;
 use crate::broker::deferred::DeliveryPlan;
 use crate::broker::produce::types::PutError;
+use crate::broker::tables::offsets::in_flight::InFlightMessage;
 use crate::broker::tables::topics::{DLQ, RETRY};
 use crate::ids::ConnId;
-use crate::record::failure::{DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR, MAX_TEXT};
+use crate::record::failure::{
+    Cause, DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR, INTERRUPTIONS, ISOLATE_AFTER, MAX_TEXT, interruptions,
+};
 use crate::record::properties::{self, ORIGIN_GROUP, ORIGIN_MESSAGE_ID, RETRY_TOPIC};
 use crate::record::{Record, offset_id};
 use crate::store::Store;
@@ -58,7 +61,7 @@ impl<'a> Original<'a> {
     pub fn dead_letter(&self, group: &str, failure: Option<&Failure>) -> Added {
         let failure = failure.filter(|_| self.properties.len() <= MAX_PROPERTIES_WITH_REASON);
         let mut added = self.copy(failure.map_or([""; 3], |it| [it.cause.name(), &it.consumer, &it.error]));
-        added.push((ORIGIN_GROUP, group.to_string().into()));
+        added.extend([(ORIGIN_GROUP, group.to_string().into()), (INTERRUPTIONS, "".into())]);
         added
     }
 
@@ -69,7 +72,43 @@ impl<'a> Original<'a> {
     }
 }
 
+/// The consequence of an unordered pop whose invisible time has ended.
+pub(super) struct Verdict {
+    pub is_dead_letter: bool,
+    /// Whether the retry count rises.
+    pub is_attempt: bool,
+    /// The retry's [`INTERRUPTIONS`].
+    pub interruptions: Option<i32>,
+}
+
 impl<S: Store> Broker<S> {
+    pub(super) fn judge_expiry(&self, group: &str, record: &Record<'_>, message: &InFlightMessage) -> Verdict {
+        let (before, attempts) =
+            (interruptions(record.topic, record.properties), record.reconsume_times.saturating_add(1));
+        let (count, retry) =
+            (before.unwrap_or(0), Verdict { is_dead_letter: false, is_attempt: true, interruptions: before });
+        match message.failure.as_deref() {
+            _ if message.is_suspended => Verdict { is_attempt: false, ..retry },
+            // The client would have reported the start of such a message.
+            Some(failure) if failure.terms.is_shared && count >= ISOLATE_AFTER => {
+                Verdict { is_attempt: false, ..retry }
+            }
+            Some(failure) if failure.terms.is_shared => Verdict { interruptions: Some(count + 1), ..retry },
+            Some(Failure { cause, terms, .. }) => {
+                // A message that ends without an outcome while it runs alone has caused its interruptions too.
+                let own = if *cause == Cause::Handler && terms.limit.is_some() {
+                    attempts.saturating_sub(count)
+                } else {
+                    attempts
+                };
+                let interruptions = before.or(terms.limit.map(|_| 0));
+                Verdict { is_dead_letter: self.is_exhausted(group, own, terms.limit), interruptions, ..retry }
+            }
+            // A restart has erased the client's limit, which the client applies at the next failure.
+            None => Verdict { is_dead_letter: before.is_none() && self.is_exhausted(group, attempts, None), ..retry },
+        }
+    }
+
     /// Returns whether a message is a dead letter after `attempts` failed ones. A client's `limit` overrides the group's.
     pub(crate) fn is_exhausted(&self, group: &str, attempts: i32, limit: Option<i32>) -> bool {
         limit.or_else(|| Some(self.tables.groups.get(group)?.retry_max)).is_some_and(|max| attempts > max.max(0))

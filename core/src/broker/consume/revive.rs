@@ -23,6 +23,7 @@ use crate::broker::tables::offsets::in_flight::{Expired, GroupQueue, InFlightMes
 use crate::broker::tables::topics::RETRY;
 use crate::planted::{Bug, planted};
 use crate::record::Record;
+use crate::record::failure::INTERRUPTIONS;
 use crate::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP};
 use crate::store::Store;
 use crate::store::consume_queue::{CqUnit, TopicKey};
@@ -50,7 +51,9 @@ impl<S: Store> Broker<S> {
             for entry in expired {
                 let Expired::Message(group_queue, offset, at) = entry else { continue };
                 budget.spend(DELIVERY_COST)?;
-                self.revive_message(now, &group_queue, offset, at, budget)?;
+                if !self.extend_lease(now, &group_queue, offset) {
+                    self.revive_message(now, &group_queue, offset, at, budget)?;
+                }
             }
         }
     }
@@ -87,8 +90,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn retry_plan(&mut self, now: Now, group: &str, record: &Record<'_>, message: &InFlightMessage) -> DeliveryPlan {
-        let (is_copy, is_failure) = (record.topic.starts_with(RETRY), !message.is_suspended);
-        let mut plan = if is_failure && self.is_exhausted(group, record.reconsume_times.saturating_add(1), None) {
+        let (is_copy, verdict) = (record.topic.starts_with(RETRY), self.judge_expiry(group, record, message));
+        let mut plan = if verdict.is_dead_letter {
             dead_letter_plan(group, record, 1, message.failure.as_deref())
         } else {
             let to = match if is_copy { retried_topic(record.topic, group) } else { Some(record.topic) } {
@@ -105,10 +108,12 @@ impl<S: Store> Broker<S> {
             }
             let mut added = Original::of(record, is_copy).retry();
             added.push((ORIGIN_GROUP, group.to_owned().into()));
+            added
+                .push((INTERRUPTIONS, verdict.interruptions.map(|count| count.to_string()).unwrap_or_default().into()));
             DeliveryPlan {
                 topic: Some(to.into()),
                 queue_id,
-                added_retries: is_failure.into(),
+                added_retries: verdict.is_attempt.into(),
                 added,
                 is_carried: false,
             }

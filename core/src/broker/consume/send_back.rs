@@ -56,7 +56,9 @@ impl<S: Store> Broker<S> {
         let (queues, can_consume) = (group.retry_queues, group.consume_enable);
         // A lite group reads no retry topic, so a retry copy would be lost. Its clients retry by not acknowledging.
         let is_lite = bound_topic(group).is_some();
-        if queues <= 0 && !is_lite {
+        // A pop consumer retries without the group's retry queues, and sends back only its dead letters.
+        let is_final = request.level < 0 && request.max_retries == Some(0);
+        if queues <= 0 && !is_lite && !is_final {
             self.finish(request.call, Ok(Some(Reply::Done)));
             return Ok(());
         }
@@ -149,6 +151,7 @@ impl<S: Store> Broker<S> {
             max_reconsume_times: None,
             batch: false,
             attempt: None,
+            after: None,
             body: record.body,
         };
         let props =

@@ -60,6 +60,8 @@ pub struct HeldPop {
     /// The client's attempt id for an orderly pop, which may be an empty string. `None` if the pop is not orderly.
     pub order: Option<String>,
     pub start: PopStart,
+    /// The field `lease` of an unordered pop.
+    pub lease_ms: Option<i64>,
     /// The time at which the request arrived or was last woken.
     pub started_at: Instant,
     /// The latest time to respond.

@@ -20,11 +20,12 @@ use crate::output::Output;
 use crate::record::batch::{self, BatchEntry};
 use crate::record::properties::{self, LITE_TOPIC, REAL_QID, REAL_TOPIC, SystemProperties, TIMER_OUT_MS, UNIQ_KEY};
 use crate::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
+use crate::record::{compression, sys_flag};
 use crate::store::dedup::Fingerprint;
 use crate::store::{CacheMiss, Store};
 use crate::time::Now;
 use crate::wire::codes::Code;
-use crate::wire::reply::{Positions, Reply, SendResponse};
+use crate::wire::reply::{Dedup, Positions, Refusal, Reply, SendResponse};
 use crate::wire::request::{Attempt, SendMessage};
 
 /// Properties that tracing libraries can change for each attempt.
@@ -45,7 +46,42 @@ impl<S: Store> Broker<S> {
         if !is_requested || header.has_lane || self.config.dedup_window_ms == 0 {
             return None;
         }
-        fingerprint(self.owner_of(conn), send, header)
+        fingerprint(self.owner_of(conn), send, header, None)
+    }
+
+    /// Refuses a pipelined send unless the log has its predecessor, so that the client can retry both in order (ORD-2).
+    pub(super) fn check_predecessor(
+        &mut self,
+        conn: ConnId,
+        send: &SendMessage<'_>,
+        header: &SystemProperties<'_>,
+    ) -> Result<(), Refusal> {
+        let Some(key) = send.after.filter(|key| !key.is_empty() && header.fingerprint != 0) else { return Ok(()) };
+        self.log.dedup.link();
+        let stored = fingerprint(self.owner_of(conn), send, header, Some(key)).and_then(|it| self.log.dedup.find(it));
+        stored.map(drop).ok_or_else(|| {
+            Refusal::new(
+                Code::QUERY_NOT_FOUND,
+                "the preceding message with this key is not stored; send that one first",
+            )
+        })
+    }
+
+    /// Lets the next send find a stored one by its message ID. Its deduplication key could name an older message.
+    pub(super) fn record_predecessor(
+        &mut self,
+        conn: ConnId,
+        send: &SendMessage<'_>,
+        header: &SystemProperties<'_>,
+        at: LogPos,
+    ) {
+        if send.after.is_some()
+            && header.dedup_key.is_some()
+            && header.fingerprint != 0
+            && let Some(id) = fingerprint(self.owner_of(conn), send, header, header.unique_key)
+        {
+            self.log.dedup.add(id.0, at, self.now.wall);
+        }
     }
 
     /// Responds to a send and returns `true` if the log already has its messages.
@@ -117,7 +153,18 @@ impl<S: Store> Broker<S> {
             {
                 return Ok(None);
             }
-            first.get_or_insert_with(|| self.response_for(&record));
+            let tag = |text| properties::get(text, properties::TAGS);
+            let dedup = match properties::get(message.properties, properties::DEDUP_KEY) {
+                None => send.after.map(|_| Dedup::New),
+                Some(_)
+                    if has_same_body(&record, send, self.config.max_message_size)
+                        && tag(record.properties) == tag(message.properties) =>
+                {
+                    Some(Dedup::Duplicate)
+                }
+                Some(_) => Some(Dedup::ContentDiffers),
+            };
+            first.get_or_insert_with(|| SendResponse { dedup, ..self.response_for(&record) });
             positions.push(at);
             at = at.plus(record.size() as u64);
         }
@@ -141,20 +188,43 @@ impl<S: Store> Broker<S> {
             queue_offset: record.queue_offset as u64,
             unique_key: key.into(),
             recall_handle: handle.unwrap_or_default().into(),
+            dedup: None,
         }
     }
+}
+
+fn has_same_body(record: &Record<'_>, send: &SendMessage<'_>, max: usize) -> bool {
+    let plain = |flags: i32, body: &[u8]| {
+        if flags & sys_flag::COMPRESSED == 0 {
+            Some(body.to_vec())
+        } else {
+            compression::decompress(flags, body, max).ok()
+        }
+    };
+    record.body == send.body
+        || plain(record.sys_flag, record.body).is_some_and(|body| Some(body) == plain(send.sys_flag, send.body))
+}
+
+/// Returns [`SendResponse::dedup`] for a send that is stored.
+pub(super) fn first_outcome(send: &SendMessage<'_>, header: &SystemProperties<'_>) -> Option<Dedup> {
+    (header.fingerprint != 0 && (send.after.is_some() || header.dedup_key.is_some())).then_some(Dedup::New)
 }
 
 /// Hashes a send's owner, topic, lite topic and key. Records store the result, so it must not change between releases.
 ///
 /// An unmodified client can reuse a message ID, so the content of its messages counts as well.
 #[inline(never)]
-fn fingerprint(owner: (&str, &str), send: &SendMessage<'_>, header: &SystemProperties<'_>) -> Option<Fingerprint> {
+fn fingerprint(
+    owner: (&str, &str),
+    send: &SendMessage<'_>,
+    header: &SystemProperties<'_>,
+    key: Option<&str>,
+) -> Option<Fingerprint> {
     let first = messages(send).next()?.properties;
     let props = if send.batch { &SystemProperties::parse(first) } else { header };
     let lite = props.has_lite.then(|| properties::get(first, LITE_TOPIC)).flatten().unwrap_or_default();
     let mut hasher = Sha1::new();
-    for part in [owner.0, owner.1, send.topic, lite, props.send_key()?] {
+    for part in [owner.0, owner.1, send.topic, lite, key.or(props.send_key())?] {
         hasher.update(part);
         // UTF-8 never has this byte.
         hasher.update([0xFF]);

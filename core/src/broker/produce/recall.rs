@@ -100,6 +100,7 @@ impl<S: Store> Broker<S> {
             max_reconsume_times: None,
             batch: false,
             attempt: None,
+            after: None,
             body: b"0",
         };
         // A cancellation message is never delivered, so the topic need not be writable, and no lite topic is needed.

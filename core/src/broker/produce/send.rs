@@ -15,6 +15,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use super::dedup::first_outcome;
 use super::light::{BatchMessage, without_offsets};
 use super::priority::priority_queue;
 use super::types::{Destination, Diversion, PutError, PutResult, STORE_FAILED, TargetTopic, illegal, unavailable};
@@ -67,6 +68,7 @@ impl<S: Store> Broker<S> {
         self.check_not_sealed(send)?;
         self.check_writable_for(send)?;
         self.check_send_quota(now.mono, call.conn, send.topic)?;
+        self.check_predecessor(call.conn, send, &props)?;
         if send.batch {
             self.store_batch(now, call, send, props)?;
         } else {
@@ -157,6 +159,8 @@ impl<S: Store> Broker<S> {
         }
         let at = Positions::One(stored.log.at);
         let mut response = self.send_response(&stored.log, at, &destination, unique_key);
+        response.dedup = first_outcome(send, &props);
+        self.record_predecessor(call.conn, send, &props, stored.log.at);
         if let Some(due) = stored.due.filter(|_| !send.topic.starts_with(RETRY)) {
             response.recall_handle = self.recall_handle(send.topic, due, unique_key).into();
         }
@@ -324,7 +328,8 @@ impl<S: Store> Broker<S> {
             self.on_lane_appended(lane);
         }
         let at = Positions::Many(self.log.last_positions(count).collect());
-        let response = self.send_response(&stored, at, &destination, "");
+        let response =
+            SendResponse { dedup: first_outcome(send, &header), ..self.send_response(&stored, at, &destination, "") };
         self.park_ack(now, call, &stored, true, Reply::Sent(response));
         Ok(())
     }
@@ -561,6 +566,7 @@ impl<S: Store> Broker<S> {
             queue_offset: stored.first,
             unique_key: unique_key.into(),
             recall_handle: Box::default(),
+            dedup: None,
         }
     }
 

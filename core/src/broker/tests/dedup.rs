@@ -125,3 +125,19 @@ fn recalled_message_is_stored_again() {
     world.request(Request::Producer(ProducerRequest::Recall { group: None, topic: "T", handle: &sent.recall_handle }));
     assert_eq!([stores(&mut world, 1, send), stores(&mut world, 1, send)], [true, false]);
 }
+
+#[test]
+fn pipelined_send_is_stored_only_after_its_predecessor() {
+    let mut world = World::plain();
+    let second = SendMessage { after: Some("A"), ..repeated("UNIQ_KEY\u{1}B", b"2") };
+    assert_eq!(world.request(Request::Send(second)).map(|reply| reply.code()), Some(Code::QUERY_NOT_FOUND));
+    assert!(stores(&mut world, 1, SendMessage { attempt: Some(Attempt::First), ..repeated(ID, b"1") }));
+    assert!(stores(&mut world, 2, second) && !stores(&mut world, 2, second));
+    // A duplicate of an older message proves nothing about the sends before it.
+    for (id, is_new) in [("C", true), ("D", false)] {
+        let (keyed, next) = (format!("UNIQ_KEY\u{1}{id}\u{2}__DEDUP_KEY\u{1}k"), format!("UNIQ_KEY\u{1}after-{id}"));
+        assert_eq!(stores(&mut world, 1, SendMessage { after: Some(""), ..repeated(&keyed, b"3") }), is_new);
+        let reply = world.request(Request::Send(SendMessage { after: Some(id), ..repeated(&next, b"4") }));
+        assert_eq!(matches!(reply, Some(Reply::Sent(_))), is_new);
+    }
+}

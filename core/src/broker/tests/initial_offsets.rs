@@ -47,6 +47,7 @@ impl World {
             expression: None,
             order: false,
             attempt: None,
+            lease_ms: None,
         };
         let Some(Reply::Generic(response)) = self.request(Request::Pop(pop)) else { panic!("no response") };
         let body = |slice: &ChunkSlice| Record::parse(slice.as_ref()).expect("a record").0.body.to_vec();

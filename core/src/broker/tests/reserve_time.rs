@@ -38,6 +38,7 @@ fn pop(order: bool, invisible_ms: i64) -> Request<'static> {
         expression: None,
         order,
         attempt: None,
+        lease_ms: None,
     })
 }
 

@@ -478,6 +478,12 @@ impl Connections {
         self.on_closed(Instant(0), conn)
     }
 
+    /// Closes one connection on which nothing has arrived `since`, and returns its address.
+    pub(super) fn disconnect_silent(&mut self, since: Instant) -> Option<Arc<str>> {
+        let conn = self.conns.values().find(|conn| conn.progress.active_at < since && self.is_up(&conn.address))?;
+        self.disconnect(&conn.address.clone())
+    }
+
     /// Returns the connected addresses.
     pub(super) fn connected(&self) -> impl Iterator<Item = &str> {
         self.by_address.iter().filter(|(_, link)| matches!(link.state, State::Up(_))).map(|(address, _)| &**address)

@@ -44,7 +44,7 @@ impl Batch {
 
     /// Adds the message in a record, or all of its messages if the record is an inner batch. Adds nothing if the record
     /// is corrupt.
-    fn add_record(&mut self, record: &Record<'_>, max_body: usize) -> Result<(), RecordError> {
+    pub(crate) fn add_record(&mut self, record: &Record<'_>, max_body: usize) -> Result<(), RecordError> {
         record.verify()?;
         if record.queue_offset < 0 {
             return Err(RecordError::Malformed);

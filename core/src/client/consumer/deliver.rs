@@ -28,9 +28,7 @@ impl Client {
         if let Some(assign) = self.consumers.assignment(consumer, queue) {
             self.apply_acks(now, assign, offsets);
         } else {
-            for offset in offsets {
-                self.settle_popped(now, consumer, queue, *offset, |_| PopOutcome::Ack);
-            }
+            self.ack_popped(now, consumer, queue, offsets);
         }
         self.process_pending(now);
     }
@@ -57,8 +55,9 @@ impl Client {
             assigned.highest_acked = assigned.highest_acked.max(*offset);
             let group = assigned.group;
             match unacked.state {
-                DeliveryState::Backoff => self.timers.unset(&Timer::Redeliver(assign, *offset)),
-                DeliveryState::SendingBack(_) => {}
+                DeliveryState::Backoff | DeliveryState::Unsent(_) | DeliveryState::SendingBack(_) => {
+                    self.timers.unset(&Timer::Redeliver(assign, *offset));
+                }
                 _ => self.trace_consumed(now, group, &unacked.message, unacked.received_at, true),
             }
         }

@@ -6,7 +6,8 @@
 //! unordered queue starts immediately and may repeat the messages in progress.
 //!
 //! An ordered queue is retained for as long as its message takes. An unordered queue is retained for at most
-//! [`HANDOVER_TIMEOUT_MS`], because a duplicate harms it less than an unbounded delay.
+//! [`HANDOVER_TIMEOUT_MS`], because a duplicate harms it less than an unbounded delay. A closing consumer has a
+//! timeout of its own, and repeats its claim until then.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -44,7 +45,7 @@ impl Client {
                 }
             }
         }
-        self.consumers.assigned.get(&assign).is_none_or(|assigned| can_release(now, assigned))
+        self.consumers.assigned.get(&assign).is_none_or(|assigned| self.can_release(now, assigned))
     }
 
     /// Cancels the handover of a queue that has been assigned to this client again.
@@ -58,7 +59,7 @@ impl Client {
     /// Releases a revoked queue if it no longer waits for a message.
     pub(super) fn advance_revoke(&mut self, now: Now, assign: AssignId) {
         let Some(assigned) = self.consumers.assigned.get(&assign) else { return };
-        if assigned.revoked_at.is_some() && can_release(now, assigned) {
+        if assigned.revoked_at.is_some() && self.can_release(now, assigned) {
             let (group, queue) = (assigned.group, assigned.queue.clone());
             self.remove_queue(now, group, &queue);
             self.report_assignment(group, &queue.topic, true);
@@ -94,7 +95,7 @@ impl Client {
             self.timers.unset(&Timer::Lock(assign));
             self.unlock(now, group_name, &assigned.queue);
         }
-        self.release_popped(now, (assigned.group, group_name), &assigned.popped, leaving.is_none());
+        self.release_popped(now, group_name, &assigned, leaving);
         if let Some(consumer) = leaving {
             self.clear_lite(now, &assigned, group_name, consumer);
         }
@@ -158,11 +159,13 @@ impl Client {
 
     /// Claims a queue again after its broker has restarted or has a new master.
     pub(super) fn renew_claim(&mut self, now: Now, assign: AssignId) {
+        let is_retained =
+            self.consumers.assigned.get(&assign).is_some_and(|at| at.revoked_at.is_some() && self.is_closing(at));
         let assigned = self.consumers.assigned.get_mut(&assign);
         let Some(assigned) = assigned.filter(|at| at.uses_claim() && at.window.is_some()) else { return };
         let Some(group) = self.consumers.groups.get(&assigned.group).map(|group| group.name.clone()) else { return };
         match self.routes.master_or_any(&assigned.queue.broker) {
-            Some(address) if assigned.claimed_on.as_deref() == Some(address) => {
+            Some(address) if assigned.claimed_on.as_deref() == Some(address) && !is_retained => {
                 // A follower serves the queue only until the election ends.
                 let expects_new_master = self.routes.master(&assigned.queue.broker).is_none();
                 if expects_new_master && assigned.has_delivered() {
@@ -211,13 +214,26 @@ impl Client {
         let timers = &mut self.timers;
         self.connections.send_request(now.mono, timers, &address, &request, true, timeout, urgency, Purpose::Notify);
     }
-}
 
-/// Returns `true` if a revoked queue has no message in progress, or may wait no longer.
-fn can_release(now: Now, assigned: &ProcessQueue) -> bool {
-    let may_wait = match assigned.lock {
-        Some(lock) => lock != Lock::Wanted,
-        None => assigned.revoked_at.is_some_and(|at| now.mono.ms_since(at) < HANDOVER_TIMEOUT_MS),
-    };
-    !may_wait || !assigned.has_delivered() && !assigned.is_settling()
+    /// Returns whether a consumer of the queue is closing.
+    fn is_closing(&self, assigned: &ProcessQueue) -> bool {
+        let Some(group) = self.consumers.groups.get(&assigned.group) else { return false };
+        let own = group.subs.get(&assigned.queue.topic).filter(|sub| sub.consumer.is_some());
+        own.map_or_else(|| group.subs.values().any(|sub| sub.is_closing), |sub| sub.is_closing)
+    }
+
+    /// Returns `true` if a revoked queue has no message in progress, or may wait no longer.
+    fn can_release(&self, now: Now, assigned: &ProcessQueue) -> bool {
+        // A broker that has left the route is usually restarting, and still hides its popped messages.
+        if assigned.has_leases {
+            return assigned.popped.is_empty() && assigned.acking.is_empty();
+        }
+        let may_wait = match assigned.lock {
+            Some(lock) => lock != Lock::Wanted,
+            None => assigned
+                .revoked_at
+                .is_some_and(|at| now.mono.ms_since(at) < HANDOVER_TIMEOUT_MS || self.is_closing(assigned)),
+        };
+        !may_wait || !assigned.has_delivered() && !assigned.is_settling()
+    }
 }

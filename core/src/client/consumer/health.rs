@@ -7,10 +7,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::process_queue::{DeliveryState, Lock, ProcessQueue, RetryPolicy};
+use super::warnings::Warning;
 use crate::client::error::{ClientError, ErrorKind};
 use crate::client::timers::Timer;
 use crate::client::{AssignId, Client, Event, GroupId};
 use crate::time::Now;
+use crate::wire::codes::Code;
 
 /// Interval between checks of the assigned queues, in ms.
 pub(super) const WATCH_INTERVAL_MS: u64 = 2_500;
@@ -38,6 +40,11 @@ impl Client {
         if sub.last_error.replace(recorded) != Some(recorded) {
             self.events.push_back(Event::ConsumerError { consumer, error: ClientError { kind, ..error.clone() } });
         }
+        let needs_operator = [Code::NO_PERMISSION, Code::SUBSCRIPTION_GROUP_NOT_EXIST, Code::SUBSCRIPTION_PARSE_FAILED]
+            .map(ErrorKind::Refused);
+        if sub.is_worker() && needs_operator.contains(&kind) {
+            self.warn(id, topic, Warning::Refused, &format!("gets no jobs: {}", error.message));
+        }
     }
 
     /// Reports a recovery after a successful request, unless one of the consumer's queues is still failing.
@@ -61,6 +68,7 @@ impl Client {
             self.renew_claim(now, assign);
             self.sync_lite(now, assign);
             self.return_orphans(now, assign);
+            self.repeat_send_backs(now, assign);
             self.report_stall(now, assign);
             self.advance_revoke(now, assign);
             // A retry queue's released messages may have waited for a paused consumer that has since left.
@@ -101,7 +109,9 @@ impl Client {
         // A queue whose messages only wait for their turn with a busy consumer is not blocked.
         let blocker = assigned.window.as_ref().filter(|window| {
             let is_overtaken = sub.exceeds_span(window) && assigned.highest_acked > window.commit_offset();
-            is_overtaken || sub.is_full(window) && window.iter().all(|at| at.state == DeliveryState::Backoff)
+            is_overtaken
+                || sub.is_full(window)
+                    && window.iter().all(|at| matches!(at.state, DeliveryState::Backoff | DeliveryState::Unsent(_)))
         });
         assigned.blocked = blocker.map(|window| {
             let offset = window.commit_offset();

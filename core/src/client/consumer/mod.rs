@@ -11,6 +11,7 @@ pub mod ack_window;
 pub mod commit;
 pub mod decode;
 pub mod deliver;
+mod dispatch;
 pub mod handover;
 pub mod health;
 pub mod leave;
@@ -28,12 +29,13 @@ pub mod retry;
 pub mod running_info;
 pub mod start;
 pub mod subscribe;
+mod warnings;
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::config::{StartFrom, SubscribeOptions};
+use super::config::{Handling, StartFrom, SubscribeOptions};
 use super::error::{ClientError, ErrorKind};
 use super::message::{MessageQueue, TAGS, parse_tags};
 use super::route_table::DEFAULT_TOPIC;
@@ -67,6 +69,14 @@ pub(super) struct TopicSubscription {
     pub(super) tags: Vec<String>,
     pub(super) version: i64,
     pub(super) paused: bool,
+    /// Whether the application only waits for its handlers before it unsubscribes.
+    is_closing: bool,
+    handling: Handling,
+    pace: dispatch::Pace,
+    /// The number of offsets before the start of a new group.
+    skipped: u64,
+    /// A bit for each kind of warning that was given.
+    warned: u8,
     /// The queues in the topic's first route after subscribing. A queue that appears later contains only messages newer
     /// than the subscription, so it is read from its start.
     pub(super) initial_queues: Option<Set<MessageQueue>>,
@@ -190,6 +200,16 @@ impl Consumers {
         self.groups.get_mut(&group)?.subs.get_mut(topic)
     }
 
+    fn sub_of(&mut self, consumer: ConsumerId) -> Option<&mut TopicSubscription> {
+        let (group, topic) = self.by_id.get(&consumer)?;
+        self.groups.get_mut(group)?.subs.get_mut(topic)
+    }
+
+    /// Returns the subscription to which a queue is assigned.
+    fn sub_at(&self, assign: AssignId) -> Option<&TopicSubscription> {
+        self.assigned.get(&assign).and_then(|assigned| self.sub(assigned.group, &assigned.queue.topic))
+    }
+
     /// Returns the assignment ID of `queue` if the queue is assigned to this client in the consumer's group.
     pub(super) fn assignment(&self, consumer: ConsumerId, queue: &MessageQueue) -> Option<AssignId> {
         let (group, _) = self.find(consumer)?;
@@ -238,7 +258,28 @@ impl Client {
     /// messages that arrive while it is paused, so that other members can take them.
     pub fn pause(&mut self, now: Now, consumer: ConsumerId) {
         self.set_paused(consumer, true);
+        for assign in self.consumers.queues_of(consumer) {
+            self.pop(now, assign);
+        }
         self.process_pending(now);
+    }
+
+    /// Pauses a consumer that will unsubscribe once its handlers have finished. Until then, no handover takes their queues.
+    pub fn begin_close(&mut self, now: Now, consumer: ConsumerId) {
+        if let Some(sub) = self.consumers.sub_of(consumer) {
+            sub.is_closing = true;
+        }
+        self.pause(now, consumer);
+    }
+
+    /// Records the number of a consumer's handlers, so that the client can warn if some would stay idle.
+    pub fn set_concurrency(&mut self, consumer: ConsumerId, concurrency: usize) {
+        let Some((group, topic)) = self.consumers.by_id.get(&consumer).cloned() else { return };
+        let Some(sub) = self.consumers.sub_mut(group, &topic) else { return };
+        sub.handling.concurrency = concurrency;
+        if !sub.unreported {
+            self.check_assignment(group, &topic);
+        }
     }
 
     /// Resumes pulling after [`Self::pause`], and delivers the released messages again.
@@ -254,9 +295,7 @@ impl Client {
     }
 
     fn set_paused(&mut self, consumer: ConsumerId, paused: bool) {
-        if let Some((group, topic)) = self.consumers.by_id.get(&consumer).cloned()
-            && let Some(sub) = self.consumers.sub_mut(group, &topic)
-        {
+        if let Some(sub) = self.consumers.sub_of(consumer) {
             sub.paused = paused;
         }
     }
@@ -285,6 +324,9 @@ impl Client {
         if self.consumers.has_members() || **topic == *DEFAULT_TOPIC {
             self.heartbeat_outdated(now);
         }
+        if self.awaits_broker(topic) {
+            self.timers.set_sooner(now.mono.plus_ms(MISSING_ROUTE_MS), Timer::MissingRoutes);
+        }
         let groups = self.groups_of(topic);
         for group in groups {
             self.rebalance_soon(now, group);
@@ -301,6 +343,22 @@ impl Client {
         }
         for group in self.groups_of(topic) {
             self.report_consumer_error(group, topic, error);
+            // A producer that starts at the same time may be about to create the topic.
+            let is_overdue = |sub: &TopicSubscription| {
+                sub.assigned.is_empty() && now.wall.0 - sub.version >= MISSING_ROUTE_MS as i64 / 2
+            };
+            // A dead-letter topic is normally missing.
+            if error.kind == ErrorKind::NoRoute
+                && !topic.starts_with("%DLQ%")
+                && self.consumers.sub(group, topic).is_some_and(is_overdue)
+            {
+                self.warn(
+                    group,
+                    topic,
+                    warnings::Warning::MissingTopic,
+                    "waits, because no running broker has the topic; check its name, create it, or send to it",
+                );
+            }
         }
         if self.groups_of(topic).iter().any(|id| self.consumers.sub(*id, topic).is_some_and(|s| s.consumer.is_some())) {
             self.timers.set_sooner(now.mono.plus_ms(MISSING_ROUTE_MS), Timer::MissingRoutes);
@@ -314,13 +372,24 @@ impl Client {
         let subs = self.consumers.groups.values().flat_map(|group| &group.subs);
         let topics: Vec<(Arc<str>, bool)> = subs.map(|(topic, sub)| (topic.clone(), sub.consumer.is_some())).collect();
         for (topic, has_consumer) in topics {
-            if self.routes.topic(&topic).read.is_empty() {
+            let awaits_broker = self.awaits_broker(&topic);
+            if self.routes.topic(&topic).read.is_empty() || awaits_broker {
                 self.refresh_route(now, &topic);
-                if has_consumer {
+                if has_consumer || awaits_broker {
                     self.timers.set_sooner(now.mono.plus_ms(MISSING_ROUTE_MS), Timer::MissingRoutes);
                 }
             }
         }
+    }
+
+    /// Returns whether a group consumes a topic of which one broker is down. Its queues would otherwise stay unread from its
+    /// return until the next periodic refresh.
+    fn awaits_broker(&self, topic: &str) -> bool {
+        self.routes
+            .topics
+            .get(topic)
+            .is_some_and(|route| route.keys.iter().any(|queue| !route.brokers.contains(&queue.broker)))
+            && self.consumers.groups.values().any(|group| group.is_member() && group.subs.contains_key(topic))
     }
 
     fn groups_of(&self, topic: &str) -> Vec<GroupId> {
@@ -402,6 +471,11 @@ impl TopicSubscription {
             tags,
             version,
             paused: false,
+            is_closing: false,
+            handling: Handling::default(),
+            pace: dispatch::Pace::default(),
+            skipped: 0,
+            warned: 0,
             initial_queues: None,
             assigned: Map::new(),
             member_query: MemberQuery::Idle,
@@ -410,6 +484,10 @@ impl TopicSubscription {
             unreported: true,
             last_error: None,
         }
+    }
+
+    fn is_worker(&self) -> bool {
+        self.handling.lease.is_some()
     }
 
     /// Returns each assigned queue's share of `prefetch_bytes`. Equal shares keep a blocked queue from stalling others.

@@ -1,6 +1,8 @@
 //! The state of one assigned queue: its unacknowledged messages, its lock and its retry policy.
 
+use alloc::collections::VecDeque;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::ack_window::AckWindow;
@@ -23,10 +25,14 @@ pub(crate) const LOCK_RETRY_MS: u64 = 1_000;
 const RETRY_DELAY_MS: u64 = 1_000;
 /// Initial time for which a popped message is hidden from other consumers, in ms. Java: `popInvisibleTime`.
 const INVISIBLE_MS: u64 = 60_000;
+/// Age at which the invisible time is renewed, in ms. The remaining time covers a broker restart or an election.
+pub(super) const RENEW_MS: u64 = 15_000;
+/// Age at which a lease is renewed, in ms. A busy worker learns of a new leader only through its renewals.
+const RENEW_LEASE_MS: u64 = 2_000;
 /// The queue ID that tells a broker to pop from any of the topic's queues.
 pub(crate) const ANY_QUEUE: i32 = -1;
 /// Default number of redeliveries before the broker moves a message to the dead-letter queue.
-const MAX_RECONSUME: i32 = 16;
+pub(super) const MAX_RECONSUME: i32 = 16;
 /// The broker's default delay levels in seconds, starting at level 1.
 const LEVELS_S: [u64; 18] = [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1_200, 1_800, 3_600, 7_200];
 /// The delay level of the first retry if the consumer specified no delay. Each further retry uses the next level.
@@ -96,6 +102,19 @@ pub(crate) struct ProcessQueue {
     pub(super) is_lock_failing: bool,
     /// Popped messages whose outcome the broker has not confirmed yet.
     pub(crate) popped: Vec<Popped>,
+    /// Popped messages that wait briefly for a free slot, and so need no renewal.
+    pub(super) waiting: VecDeque<Popped>,
+    /// The messages of each batch ack in flight.
+    pub(super) acking: Vec<Vec<Popped>>,
+    /// The lease that a worker has requested, in ms.
+    pub(super) lease: Option<u64>,
+    /// Whether the broker supports leases, isolation and large pops.
+    pub(super) has_leases: bool,
+    /// Whether a worker expects the next pop to return jobs at once.
+    pub(super) has_backlog: bool,
+    /// The number of messages that the last pop asked for, and its place among all pops.
+    pub(super) requested: usize,
+    pub(super) last_pop: u64,
     /// The invisible time that pops and renewals request, in ms.
     pub(super) invisible_ms: u64,
     /// The size of the largest message in the last pop response that had messages, in bytes.
@@ -153,6 +172,13 @@ impl ProcessQueue {
             is_failing: false,
             is_lock_failing: false,
             popped: Vec::new(),
+            waiting: VecDeque::new(),
+            acking: Vec::new(),
+            lease: None,
+            has_leases: false,
+            has_backlog: false,
+            requested: 0,
+            last_pop: 0,
             invisible_ms: INVISIBLE_MS,
             largest_popped: 1,
             lite: LiteSync::default(),
@@ -163,6 +189,16 @@ impl ProcessQueue {
     /// the case once the start offset is known, and while the previous owner hands the queue over.
     pub(crate) fn has_started(&self) -> bool {
         self.window.is_some() || self.uses_claim() && self.waiting_since.is_some()
+    }
+
+    /// Returns whether the broker may have leased jobs to this client.
+    pub(super) fn may_hold_leases(&self) -> bool {
+        self.lease.is_some() && (self.has_leases || !self.has_started())
+    }
+
+    /// Returns the age at which a popped message is renewed, in ms.
+    pub(super) fn renew_ms(&self) -> u64 {
+        self.lease.filter(|_| self.has_leases).map_or(RENEW_MS, |lease| RENEW_LEASE_MS.min(lease / 4))
     }
 
     /// Returns `true` if members hand this queue over with a claim. An ordered queue uses its lock instead.
@@ -178,6 +214,7 @@ impl ProcessQueue {
     /// Returns `true` if the outcome of an acked or nacked message has not reached the broker yet.
     pub(super) fn is_settling(&self) -> bool {
         self.unacked().any(|unacked| matches!(unacked.state, DeliveryState::SendingBack(_)))
+            || !self.acking.is_empty()
             || self.popped.iter().any(|popped| popped.is_busy || popped.outcome.is_some())
     }
 
@@ -219,6 +256,8 @@ pub(crate) enum DeliveryState {
     Delivered,
     /// The message was nacked, and a request that passes it to the broker is in flight.
     SendingBack(RetryPolicy),
+    /// The message was nacked, and its broker is unreachable. The client repeats the request until the local redelivery.
+    Unsent(RetryPolicy),
     /// The message was nacked and waits for its local redelivery.
     Backoff,
 }
@@ -245,9 +284,10 @@ pub(crate) struct Popped {
     /// Identifies this delivery within the client.
     pub(super) serial: u64,
     pub(super) message: Received,
-    /// The receipt handle (`POP_CK`) that identifies this delivery to the broker. Each renewal replaces it.
-    pub(super) receipt: String,
-    /// When the message arrived at this client.
+    /// The receipt handle (`POP_CK`) that identifies this delivery to the broker. A renewal can replace it. If it ends
+    /// with a space, the message's offset follows.
+    pub(super) receipt: Arc<str>,
+    /// When the message arrived at this client or, from then on, when it was delivered.
     pub(super) received_at: Instant,
     /// The report of a nack, which a dead letter records.
     pub(super) failure: String,
@@ -261,9 +301,44 @@ pub(crate) struct Popped {
     pub(super) is_busy: bool,
     /// The application's decision. It waits here while a renewal is in flight, because it needs the new receipt handle.
     pub(super) outcome: Option<PopOutcome>,
+    /// Whether the broker must learn of a new connection or of an isolation.
+    pub(super) must_renew: bool,
+    pub(super) isolation: Isolation,
+}
+
+/// The progress of a message toward running alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Isolation {
+    None,
+    /// The message waits for the running ones.
+    Wanted,
+    /// Renewals tell the broker that the message runs alone.
+    Claimed,
 }
 
 impl Popped {
+    pub(super) const fn is_running(&self) -> bool {
+        self.is_delivered && self.outcome.is_none()
+    }
+
+    /// Returns whether the outcome must wait for a renewal, because a late ack would not reveal a lost lease.
+    pub(super) const fn is_in_doubt(&self) -> bool {
+        self.must_renew && self.is_delivered
+    }
+
+    /// Returns whether the message is isolated because it may have crashed a consumer.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.isolation != Isolation::None && self.message.interruptions() > 0
+    }
+
+    pub(super) fn receipt(&self) -> String {
+        if self.receipt.ends_with(' ') {
+            alloc::format!("{}{}", self.receipt, self.message.offset)
+        } else {
+            (*self.receipt).into()
+        }
+    }
+
     /// Returns `true` if the message counts toward the prefetch limits. One whose outcome is in flight does not, so that
     /// the next pop need not wait for the response.
     pub(super) const fn is_prefetched(&self) -> bool {

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::MemberQuery;
 use super::process_queue::{ANY_QUEUE, ProcessQueue};
+use super::warnings::Warning;
 use crate::client::Cursor;
 use crate::client::config::Allocation;
 use crate::client::connections::Urgency;
@@ -161,6 +162,13 @@ impl Client {
                 return;
             }
         };
+        if allocation.is_empty() && !queues.is_empty() {
+            let text = format!(
+                "is idle, because the group's other members have all {} queues; add queues with `skylark topic update`, or use a worker",
+                queues.len()
+            );
+            self.warn(id, topic, Warning::IdleMember, &text);
+        }
         self.apply_allocation(now, id, topic, &allocation, handover);
     }
 
@@ -253,6 +261,9 @@ impl Client {
         }
         if let Some(sub) = self.consumers.sub_mut(id, topic) {
             sub.unreported = !all_started;
+        }
+        if all_started {
+            self.check_assignment(id, topic);
         }
     }
 }

@@ -100,6 +100,16 @@ impl Deref for Received {
 }
 
 impl Received {
+    /// Returns whether two messages have their bodies in the same buffer.
+    pub(crate) fn shares_batch(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.batch, &other.batch)
+    }
+
+    /// Returns how many of the earlier attempts do not count toward the retry limit.
+    pub(crate) fn interruptions(&self) -> i32 {
+        record::failure::interruptions(&self.queue().topic, self.properties()).unwrap_or(0)
+    }
+
     /// Returns the queue that the message was read from.
     pub fn queue(&self) -> &MessageQueue {
         &self.batch.queue

@@ -7,9 +7,10 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use super::decode;
-use super::process_queue::{DeliveryState, PopOutcome, RetryPolicy, Unacked};
+use super::process_queue::{DeliveryState, PopOutcome, ProcessQueue, RetryPolicy, Unacked};
 use super::received::Received;
 use crate::client::connections::Urgency;
 use crate::client::message::{
@@ -64,16 +65,23 @@ impl Client {
         policy: RetryPolicy,
         error: (Cause, &str),
     ) {
+        let (is_worker, is_ordered) =
+            self.consumers.sub_of(consumer).map_or((false, false), |sub| (sub.is_worker(), sub.options.ordered));
+        if let Some(delay) = policy.delay.filter(|_| !is_worker && !is_ordered) {
+            self.check_delay(consumer, delay, policy.delay_ms(1), "use a worker, whose delays are exact");
+        }
         if let Some(assign) = self.consumers.assignment(consumer, queue) {
             self.retry(now, assign, offset, policy, error);
         } else {
             self.settle_popped(now, consumer, queue, offset, |popped| {
                 popped.failure = report(&popped.message, error);
-                let times = popped.message.reconsume_times;
+                let excused = if is_worker { popped.message.interruptions() } else { 0 };
+                let times = popped.message.reconsume_times.saturating_sub(excused);
                 if times >= policy.retries() {
                     PopOutcome::DeadLetter
                 } else {
-                    PopOutcome::Retry(policy.delay_ms(times.saturating_add(1)))
+                    let exact = policy.delay.filter(|_| is_worker).map(|ms| ms.min(1 << 53));
+                    PopOutcome::Retry(exact.unwrap_or_else(|| policy.delay_ms(times.saturating_add(1))))
                 }
             });
         }
@@ -83,6 +91,7 @@ impl Client {
     /// Redelivers a message after `delay_ms` without counting a retry. In a lite group or an ordered queue, the following
     /// messages of its lite topic or queue wait as well.
     pub fn suspend(&mut self, now: Now, consumer: ConsumerId, queue: &MessageQueue, offset: u64, delay_ms: u64) {
+        self.check_delay(consumer, delay_ms, MAX_SUSPEND_MS, "suspend the message again when it returns");
         let delay_ms = delay_ms.min(MAX_SUSPEND_MS);
         if let Some(assign) = self.consumers.assignment(consumer, queue) {
             let unacked = self.consumers.assigned.get_mut(&assign).and_then(|assigned| assigned.unacked_mut(offset));
@@ -127,7 +136,7 @@ impl Client {
         unacked.state = DeliveryState::SendingBack(policy);
         let (message, failure) = (unacked.message.clone(), unacked.failure.clone());
         let Some(address) = master.map(ToString::to_string) else {
-            return self.schedule_redelivery(now, assign, offset);
+            return self.on_send_back_failed(now, assign, offset);
         };
         let request = Request::SendBack {
             position: message.position.0 as i64,
@@ -157,6 +166,7 @@ impl Client {
                 self.on_retry_copy_sent(now, assign, offset, true);
                 self.find_retry_topic(now, assign);
             }
+            Code::SERVICE_NOT_AVAILABLE => self.on_send_back_failed(now, assign, offset),
             Code::REQUEST_CODE_NOT_SUPPORTED => self.schedule_redelivery(now, assign, offset),
             _ => self.send_retry_copy(now, assign, offset),
         }
@@ -220,6 +230,32 @@ impl Client {
         }
     }
 
+    /// Keeps a message whose send-back got no response. Its local delay can be hours, during which the queue's offset could
+    /// not advance, so [`Self::repeat_send_backs`] passes it to the broker once that is reachable.
+    pub(crate) fn on_send_back_failed(&mut self, now: Now, assign: AssignId, offset: u64) {
+        let Some(unacked) = self.consumers.assigned.get_mut(&assign).and_then(|at| at.unacked_mut(offset)) else {
+            return;
+        };
+        let DeliveryState::SendingBack(policy) = unacked.state else { return };
+        unacked.state = DeliveryState::Unsent(policy);
+        unacked.message.detach();
+        let delay_ms = policy.delay_ms(unacked.message.reconsume_times.saturating_add(1));
+        self.timers.set_sooner(now.mono.plus_ms(delay_ms), Timer::Redeliver(assign, offset));
+        self.advance_revoke(now, assign);
+    }
+
+    pub(super) fn repeat_send_backs(&mut self, now: Now, assign: AssignId) {
+        let unacked = self.consumers.assigned.get(&assign).into_iter().flat_map(ProcessQueue::unacked);
+        let unsent = unacked.filter_map(|unacked| match unacked.state {
+            DeliveryState::Unsent(policy) => Some((unacked.message.offset, policy)),
+            _ => None,
+        });
+        for (offset, policy) in unsent.collect::<Vec<_>>() {
+            self.send_back(now, assign, offset, policy);
+            self.watch_soon(now, assign);
+        }
+    }
+
     /// Schedules a local redelivery of a message that could not be sent back.
     pub(crate) fn schedule_redelivery(&mut self, now: Now, assign: AssignId, offset: u64) {
         let unacked = self.consumers.assigned.get_mut(&assign).and_then(|assigned| assigned.unacked_mut(offset));
@@ -241,7 +277,9 @@ impl Client {
     pub(crate) fn redeliver(&mut self, now: Now, assign: AssignId, offset: u64) {
         let unacked = self.consumers.assigned.get_mut(&assign).and_then(|assigned| assigned.unacked_mut(offset));
         // The timer may date from before the client lost the queue and read the message again.
-        if let Some(unacked) = unacked.filter(|unacked| unacked.state == DeliveryState::Backoff) {
+        if let Some(unacked) =
+            unacked.filter(|unacked| matches!(unacked.state, DeliveryState::Backoff | DeliveryState::Unsent(_)))
+        {
             unacked.state = DeliveryState::Queued;
             unacked.message.reconsume_times = unacked.message.reconsume_times.saturating_add(1);
             self.deliver_queued(now, assign);

@@ -6,8 +6,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::lite_group::{LiteSet, normalize};
+use super::process_queue::MAX_RECONSUME;
 use super::{Group, MISSING_ROUTE_MS, TopicSubscription, health};
-use crate::client::config::{Allocation, Source, StartFrom, SubscribeOptions};
+use crate::client::config::{Allocation, Handling, Source, StartFrom, SubscribeOptions};
 use crate::client::error::ClientError;
 use crate::client::message::{RETRY_PREFIX, check_group, check_lite, check_topic};
 use crate::client::timers::Timer;
@@ -48,10 +49,34 @@ impl Client {
         now: Now,
         group: &str,
         topic: &str,
-        mut options: SubscribeOptions,
+        options: SubscribeOptions,
         source: Source,
     ) -> Result<ConsumerId, ClientError> {
+        self.subscribe_with(now, (group, topic), options, source, Handling::default())
+    }
+
+    /// Like [`Self::subscribe_to`], but can also start a worker, which pops from the first message regardless of `options`.
+    ///
+    /// # Errors
+    /// As for [`Self::subscribe`].
+    pub fn subscribe_with(
+        &mut self,
+        now: Now,
+        (group, topic): (&str, &str),
+        mut options: SubscribeOptions,
+        source: Source,
+        mut handling: Handling,
+    ) -> Result<ConsumerId, ClientError> {
         self.check_open()?;
+        if let Some(lease) = handling.lease {
+            if !(1_000..=86_400_000).contains(&lease) || !(1..=10_000).contains(&handling.concurrency) {
+                return Err(ClientError::usage(
+                    "invalid worker options: `lease` must be 1 second to 24 hours, and `concurrency` 1 to 10,000",
+                ));
+            }
+            (options.allocation, options.from) = (Allocation::Pop, StartFrom::First);
+            handling.retries.get_or_insert(MAX_RECONSUME as u32);
+        }
         let tail = if let Source::LiteTail { count, .. } = source { count } else { 0 };
         let start_offset = if let Source::Lite { offset, .. } = source { offset } else { None };
         let is_member = group != READER_GROUP && !matches!(source, Source::Lite { .. } | Source::LiteTail { .. });
@@ -122,8 +147,13 @@ impl Client {
             entry.subs.get_or_insert_with(retry.clone(), || TopicSubscription::new(None, retry_options, version));
             names.push(retry);
         }
-        let sub =
-            TopicSubscription { lite, start_offset, tail, ..TopicSubscription::new(Some(consumer), options, version) };
+        let sub = TopicSubscription {
+            lite,
+            start_offset,
+            tail,
+            handling,
+            ..TopicSubscription::new(Some(consumer), options, version)
+        };
         entry.subs.insert(topic.clone(), sub);
         if is_member {
             entry.min_version = self.heartbeats.bump_version();

@@ -17,6 +17,7 @@ use crate::client::trace::SendTrace;
 use crate::client::{Client, Event, SendId, refused};
 use crate::time::Now;
 use crate::wire::codes::Code;
+use crate::wire::reply::Dedup;
 use crate::wire::response::Response;
 
 /// Maximum time for which a send waits for the broker that may have its message, in ms.
@@ -46,6 +47,11 @@ impl Client {
             Code::FLUSH_DISK_TIMEOUT => SendStatus::FlushDiskTimeout,
             Code::FLUSH_SLAVE_TIMEOUT => SendStatus::FlushSlaveTimeout,
             Code::SLAVE_NOT_AVAILABLE => SendStatus::SlaveNotAvailable,
+            Code::QUERY_NOT_FOUND if !send.after.is_empty() => {
+                send.out_of_turn = send.out_of_turn.saturating_add(1);
+                self.producers.wake_next(&mut self.timers, id);
+                return self.try_send(now, id);
+            }
             // No client waits for this reply any more. An error would make the consumer handle the request again.
             _ if send.is_reply && is_requester_gone(response) => return self.finish_without_offset(now, id),
             code => {
@@ -55,8 +61,8 @@ impl Client {
                 if code == Code::TOPIC_NOT_EXIST {
                     self.routes.unpin_lite_broker(&send.topic);
                 }
-                // A send with a fixed queue or a sharding key is never retried, because later sends could overtake it.
-                let may_wait = self.tokens.is_some() && send.fixed_queue.is_none() && send.hash.is_none();
+
+                let may_wait = self.tokens.is_some() && !send.has_one_attempt();
                 if let Some(delay) = response.quota_delay_ms().filter(|_| may_wait) {
                     self.on_send_throttled(now, id, error, delay);
                 } else if is_retryable_code(code) {
@@ -67,7 +73,11 @@ impl Client {
                 return;
             }
         };
+        let dedup = (send.dedup_hash.is_some() || send.is_chained()).then(|| response.field("dedup")).flatten();
         if let Some(queue) = &send.queue {
+            if send.is_chained() {
+                self.producers.ordering_brokers.insert(queue.broker.clone(), dedup.is_some());
+            }
             let latency = now.mono.ms_since(send.sent_at);
             self.producers.faulty.record_success(now.mono, &queue.broker, latency, self.config.avoid_slow);
         }
@@ -76,6 +86,12 @@ impl Client {
         if let Some(first) = send.dedup_hash.and_then(|_| response.send_receipt().ok())
             && !first.transaction_id.is_empty()
         {
+            send.dedup = dedup.map(|outcome| match outcome {
+                "3" => Dedup::ContentDiffers,
+                // This client's own retry is not the application's duplicate.
+                "2" if keys != [first.transaction_id] => Dedup::Duplicate,
+                _ => Dedup::New,
+            });
             keys = Vec::from([first.transaction_id.into()]);
         }
         let result =
@@ -93,6 +109,7 @@ impl Client {
         if maybe_stored && error.kind != ErrorKind::Refused(Code::SYSTEM_BUSY) {
             self.producers.overtake(&mut self.timers, id);
         }
+        let keeps_order = self.producers.sends.get(&id).is_some_and(|send| self.producers.keeps_order(send));
         self.producers.wake_next(&mut self.timers, id);
         let Some(send) = self.producers.sends.get_mut(&id) else { return };
         let topic = send.topic.clone();
@@ -102,12 +119,16 @@ impl Client {
         if let Some(queue) = send.queue.as_ref().filter(|_| is_broker_fault(error.kind)) {
             self.producers.faulty.record_failure(now.mono, &queue.broker);
         }
+        // A stalled broker can cost several connections, and giving up would let this send arrive after later ones.
+        let is_free = keeps_order && is_broker_fault(error.kind) && send.attempts_left > 1;
         send.in_flight = None;
         send.error = Some(error);
         send.failures += 1;
-        // A send with a fixed queue or a sharding key gets only one attempt, because later sends could overtake it
-        // during a backoff (ORD-2).
-        send.attempts_left -= u32::from(maybe_stored || send.fixed_queue.is_some() || send.hash.is_some());
+        send.attempts_left -= u32::from(maybe_stored && !is_free || send.has_one_attempt());
+        // Another broker would store a repeated keyed send twice.
+        if is_in_doubt && send.hash.is_some() && !keeps_order {
+            send.attempts_left = 0;
+        }
         // A possible duplicate is better than a failure, so other brokers get the last third of the time, and the last of
         // several retries.
         if send.pinned_until.is_none() {
@@ -200,7 +221,9 @@ impl Client {
         }
         match send.origin {
             SendOrigin::Internal => {}
-            SendOrigin::User => self.events.push_back(Event::Sent { id, result, recall_handle: send.recall_handle }),
+            SendOrigin::User => {
+                self.events.push_back(Event::Sent { id, result, recall_handle: send.recall_handle, dedup: send.dedup });
+            }
             SendOrigin::SendBack(assign, offset) => {
                 // The nacked message was copied to the retry topic. If the copy's flush or replication timed out, the
                 // copy can still be lost, so do not ack the original.

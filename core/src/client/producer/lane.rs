@@ -77,7 +77,12 @@ impl Client {
         self.take_send(id);
         let (message_id, offset_message_id) = (String::new(), String::new());
         let result = SendResult { status: SendStatus::SendOk, message_id, offset_message_id, queue, offset: None };
-        self.events.push_back(Event::Sent { id, result: Ok(Vec::from([result])), recall_handle: String::new() });
+        self.events.push_back(Event::Sent {
+            id,
+            result: Ok(Vec::from([result])),
+            recall_handle: String::new(),
+            dedup: None,
+        });
     }
 
     /// Handles the response to a [`LaneStep::Open`] or [`LaneStep::Read`] from `queue`'s broker.

@@ -12,7 +12,7 @@
 
 mod complete;
 pub mod lane;
-mod lite;
+mod order;
 pub mod select_queue;
 pub mod send_result;
 
@@ -40,9 +40,10 @@ use crate::record::{batch, java_hash, sys_flag};
 use crate::sorted::{Map, Set};
 use crate::time::{Instant, Now, Unix};
 use crate::wire::body::placement::{MAX_KEY_ROUTE_AGE_MS, dedup_broker};
+use crate::wire::reply::Dedup;
 use crate::wire::request::{Attempt, Request, SendMessage};
 use lane::LaneStep;
-use lite::LiteTarget;
+use order::LiteTarget;
 use select_queue::{FaultyBrokers, by_hash, select_by_key, select_queue, sharding_hash};
 
 /// The producer group that sends nacked messages to the retry topic.
@@ -94,13 +95,17 @@ struct PendingSend {
     pinned_until: Option<Instant>,
     lite: Option<LiteTarget>,
     step: Option<Box<LaneStep>>,
-    /// Whether the send waits for other sends to its lite topic.
+    /// Whether the send waits for other sends of its sequence.
     awaits_turn: bool,
+    /// The message ID of the preceding send of the sequence, while that one is unacknowledged.
+    after: String,
+    /// The number of attempts that were refused because that send was not stored.
+    out_of_turn: u8,
     /// The earliest time of the next attempt, if a rate quota has delayed this send or an earlier one to its lite topic.
     throttled_until: Option<Instant>,
     oneway: bool,
     /// Remaining number of attempts. An attempt that certainly did not store the message does not count, unless the
-    /// send has a fixed queue or a sharding key.
+    /// send [is never retried](Self::has_one_attempt).
     attempts_left: u32,
     failures: usize,
     deadline: Instant,
@@ -112,6 +117,7 @@ struct PendingSend {
     queue: Option<MessageQueue>,
     error: Option<ClientError>,
     recall_handle: String,
+    dedup: Option<Dedup>,
 }
 
 #[derive(Debug)]
@@ -135,6 +141,10 @@ pub(super) struct Producers {
     /// The time of the latest retry that was scheduled because of a rate quota.
     throttled_until: Instant,
     faulty: FaultyBrokers,
+    /// Whether each broker has checked the order of the last send that asked for it.
+    ordering_brokers: Map<Arc<str>, bool>,
+    /// `false` if no send waits for its turn.
+    may_have_waiters: bool,
 }
 
 impl PendingSend {
@@ -163,6 +173,8 @@ impl PendingSend {
             lite: None,
             step: None,
             awaits_turn: false,
+            after: String::new(),
+            out_of_turn: 0,
             throttled_until: None,
             oneway: false,
             attempts_left: config.send_retries.saturating_add(1),
@@ -174,6 +186,7 @@ impl PendingSend {
             queue: None,
             error: None,
             recall_handle: String::new(),
+            dedup: None,
         })
     }
 
@@ -193,7 +206,12 @@ impl PendingSend {
         if self.dedup_hash.is_some() || self.pinned_until.is_some() {
             return Some(Attempt::Repeated);
         }
-        (self.attempts_left > 1).then_some(Attempt::First)
+        (self.attempts_left > 1 || self.is_chained()).then_some(Attempt::First)
+    }
+
+    /// Returns whether later sends could overtake a retry (ORD-2).
+    fn has_one_attempt(&self) -> bool {
+        self.fixed_queue.is_some() || self.hash.is_some() && !self.is_chained()
     }
 }
 
@@ -214,6 +232,8 @@ impl Producers {
             retry_at: Instant(0),
             throttled_until: Instant(0),
             faulty: FaultyBrokers::default(),
+            ordering_brokers: Map::new(),
+            may_have_waiters: false,
         }
     }
 
@@ -412,7 +432,8 @@ impl Client {
                 ),
             ));
         }
-        if options.queue.is_some() || send.hash.is_some() || options.oneway {
+        (send.fixed_queue, send.oneway) = (options.queue.clone(), options.oneway);
+        if send.has_one_attempt() || options.oneway {
             send.attempts_left = 1;
         } else if let Some(retries) = options.retries {
             send.attempts_left = retries.saturating_add(1);
@@ -420,13 +441,14 @@ impl Client {
         if let Some(timeout) = options.timeout {
             (send.deadline, send.timeout) = (now.mono.plus_ms(timeout), timeout);
         }
-        (send.fixed_queue, send.oneway) = (options.queue.clone(), options.oneway);
+
         if !is_registered {
             send.group = self.add_producer_group(&send.group);
         }
         if send.expects_callback {
             self.heartbeats.enable();
         }
+        self.reconnect_after_freeze(now);
         let id = self.enqueue_send(now, send);
         self.process_pending(now);
         Ok(id)
@@ -535,10 +557,18 @@ impl Client {
             let queue = select_by_key(topic, hash, &mut self.events);
             let broker = queue.as_ref().map(|queue| &queue.broker);
             let is_down = topic.write_queues_on(broker).is_empty();
+            // Only the broker that may have the message can recognize its retry.
+            if send.pinned_until.is_some()
+                && broker.is_some()
+                && broker != send.queue.as_ref().map(|queue| &queue.broker)
+            {
+                return self.fail_send(now, id);
+            }
             if is_down && !topic.write.is_empty() {
-                // The broker may have returned, so the send waits for one more route before it fails.
-                if send.error.replace(no_master(&send.topic, broker.map(|name| &**name))).is_some() {
-                    return self.fail_send(now, id);
+                // The broker may have returned, so the first attempt waits for one more route.
+                let error = no_master(&send.topic, broker.map(|name| &**name));
+                if send.error.replace(error.clone()).is_some() {
+                    return self.on_send_failed(now, id, error, false);
                 }
             }
             queue.filter(|_| is_recent && !is_down)
@@ -586,6 +616,7 @@ impl Client {
             max_reconsume_times: send.max_reconsume_times,
             batch: send.batch,
             attempt: send.attempt(),
+            after: send.is_chained().then_some(&send.after),
             body: &send.body,
         };
         let request = if send.is_reply { Request::SendReply(request) } else { Request::Send(request) };
@@ -625,7 +656,7 @@ impl Client {
             return self.finish_send(now, id, Err(ClientError::new(ErrorKind::NoBroker, reason)));
         }
         if let Some(broker) = entry.lite_broker.as_ref().filter(|_| send.lite.is_some() && !entry.write.is_empty()) {
-            let error = lite::unavailable(&topic, broker);
+            let error = order::unavailable(&topic, broker);
             return self.on_send_failed(now, id, error, false);
         }
         entry.waiting.push_back(id);

@@ -58,7 +58,7 @@ fn broker_that_the_namesrv_omits_keeps_its_keys_for_a_while() {
     let send = |world: &mut World, key: &str| {
         let (now, message) = (world.time(), OutgoingMessage::new("T", "x").by(key));
         let id = world.client.send(now, "p", message, &SendOptions::default()).unwrap();
-        world.run();
+        world.advance(4_000);
         world.sent(id).map_or("-".into(), |sent| sent[0].queue.broker.clone())
     };
     let brokers = |world: &mut World| ["0", "1"].map(|key| send(world, key)).concat();
@@ -256,11 +256,10 @@ fn attempt_counts_match_javascript_reference() {
         }
         let queue = MessageQueue { topic: "T".into(), broker: "a".into(), id: 0 };
         let fixed = SendOptions { queue: Some(queue), ..SendOptions::default() };
-        for count in
-            [attempts(name, &fixed, message(), false), attempts(name, &default_options, message().by("key"), false)]
-        {
-            assert!(matches_doc(count, fixed_queue_attempts), "{name} with a chosen queue: {count} times");
-        }
+        let count = attempts(name, &fixed, message(), false);
+        assert!(matches_doc(count, fixed_queue_attempts), "{name} with a chosen queue: {count} times");
+        let count = attempts(name, &default_options, message().by("key"), false);
+        assert!(matches_doc(count, default_attempts), "{name} with a key: {count} times");
     }
 }
 
@@ -617,4 +616,26 @@ fn first_send_fails_over_from_a_silent_namesrv() {
         world.advance(3_000);
         assert_eq!(world.sent(id).map(|results| results.len()), Ok(1));
     }
+}
+
+#[test]
+fn keyed_send_that_may_be_stored_is_not_repeated_without_deduplication() {
+    let mut world = World::new(&["a"]).topic("T", 1);
+    let (now, address) = (world.time(), world.address("a"));
+    world.cluster.refusals.insert(address, [Code::SYSTEM_ERROR].into());
+    let id = world.client.send(now, "p", OutgoingMessage::new("T", "x").by("k"), &SendOptions::default()).unwrap();
+    world.advance(4_000);
+    assert!(world.sent(id).is_err() && world.count("send T/0") == 1);
+}
+
+#[test]
+fn first_send_after_a_freeze_uses_new_connections() {
+    let mut world = World::new(&["a"]).topic("T", 1);
+    send(&mut world, "T", "before");
+    let dials = world.dials;
+    world.now = world.now.plus_ms(150_000);
+    let (now, message) = (world.time(), OutgoingMessage::new("T", "x").by("k"));
+    let id = world.client.send(now, "p", message, &SendOptions::default()).unwrap();
+    world.run();
+    assert!(world.sent(id).is_ok() && world.dials == dials + 2);
 }

@@ -26,6 +26,25 @@ pub struct BatchAck {
     pub offsets: Vec<i64>,
 }
 
+/// Encodes the body of `BATCH_ACK_MESSAGE` for a Skylark broker. The offsets of each ack must be consecutive.
+pub fn encode_acks(acks: &[BatchAck]) -> Vec<u8> {
+    encode_object(|o| {
+        o.list("acks", acks, |out, ack| {
+            let mut bits = alloc::vec![u8::MAX; ack.offsets.len() / 8];
+            bits.push((1 << (ack.offsets.len() % 8)) - 1);
+            json::object(out, |o| {
+                o.str("b", &crate::wire::id::base64(&bits));
+                o.str("c", &ack.group);
+                o.put("pt", &ack.popped_at);
+                o.put("q", &ack.queue_id);
+                o.str("r", if ack.retry { "1" } else { "0" });
+                o.put("so", ack.offsets.first().unwrap_or(&0));
+                o.str("t", &ack.topic);
+            });
+        });
+    })
+}
+
 /// Decodes the body of `BATCH_ACK_MESSAGE`: `{"acks":[..]}`. Accepts both short and long keys.
 pub fn acks(bytes: &[u8]) -> Result<Vec<BatchAck>, WireError> {
     read_member(bytes, "acks", |r| {
@@ -67,8 +86,8 @@ fn base64(text: &str) -> Result<Vec<u8>, WireError> {
             b'A'..=b'Z' => byte - b'A',
             b'a'..=b'z' => byte - b'a' + 26,
             b'0'..=b'9' => byte - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
+            b'+' | b'-' => 62,
+            b'/' | b'_' => 63,
             _ => return Err(WireError::Malformed { item: "base64", at: 0 }),
         };
         (buffer, bits) = (buffer << 6 | u32::from(value), bits + 6);

@@ -64,6 +64,9 @@ pub struct SendMessage<'a> {
     pub batch: bool,
     /// Set if the sender asks for deduplication. Apache's broker ignores the field.
     pub attempt: Option<Attempt>,
+    /// Set for a send whose order matters: the message ID of the unacknowledged send that must be stored first, or else empty. The
+    /// header field `y` has it after a `+`.
+    pub after: Option<&'a str>,
     /// The message body or the encoded batch.
     pub body: &'a [u8],
 }

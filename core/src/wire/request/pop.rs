@@ -37,6 +37,10 @@ family! {
             order: bool = "order",
             /// The attempt id. A repeated ordered request with the same id gets the same messages.
             attempt: Option<&'a str> = "attemptId",
+            /// Skylark's extension: the time for which the messages stay invisible while the connection is open, in place of
+            /// `invisible_ms`. With any value, including 0, an expiry counts as an interruption. If `max` is 0, the request
+            /// only ends the connection's leases.
+            lease_ms: Option<i64> = "lease",
         },
         /// Acknowledges a popped message (code 200051).
         Ack = ACK_MESSAGE {
@@ -73,6 +77,12 @@ family! {
             suspend: Option<bool> = "suspend",
             /// The reason to record if this was the last attempt: a cause, and optionally `:` and an error text.
             failure: Option<&'a str> = "failure",
+            /// Makes the request a renewal that keeps the receipt handle. The value is as in [`Receive`](Self::Receive).
+            lease_ms: Option<i64> = "lease",
+            /// Whether the renewed message is processed alone, so that an expiry is its own failure.
+            alone: Option<bool> = "alone",
+            /// The consumer's retry limit, which overrides the group's.
+            max_retries: Option<i32> = "maxReconsumeTimes",
             /// The lite topic, as in [`Ack`](Self::Ack).
             lite: Option<&'a str> = "liteTopic",
         },

@@ -97,6 +97,7 @@ impl Node {
             max_reconsume_times: None,
             batch: false,
             attempt: None,
+            after: None,
             body,
         };
         assert_eq!(self.request(&Request::Send(send)).map(|(code, _)| code), Some(Code::SUCCESS));

@@ -277,6 +277,7 @@ impl Harness {
             max_reconsume_times: None,
             batch: false,
             attempt: None,
+            after: None,
             body: &body,
         }))
     }

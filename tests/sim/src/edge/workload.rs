@@ -107,6 +107,7 @@ impl World {
                 max_reconsume_times: None,
                 batch: style == Style::Batch,
                 attempt: None,
+                after: None,
                 body: &body,
             };
             if style != Style::Delayed {

@@ -135,6 +135,7 @@ impl LightClient {
             max_reconsume_times: None,
             batch: flags.is_batch(),
             attempt: None,
+            after: None,
             body: &[],
         };
         if flags.is_batch() {

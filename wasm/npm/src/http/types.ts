@@ -50,6 +50,10 @@ export interface SendResult {
   /** Absent for a lite topic or a delayed message, as is `offset`. */
   queue?: number;
   offset?: number;
+  /** Whether the broker already had the `dedupKey`, possibly from an earlier attempt of this call. */
+  duplicate?: boolean;
+  /** Whether a duplicate's body or tag differs from the stored message. */
+  contentDiffers?: boolean;
 }
 
 /** A received message. */
@@ -75,6 +79,7 @@ export interface Message {
   contentType?: string;
   /** The subject of the sender's token. */
   subject?: string;
+  dedupKey?: string;
   properties: Record<string, string>;
   /** The position after this message, for the option `after`. The main client's cursors have another format. */
   cursor: string;

@@ -81,7 +81,7 @@ export class ObservedClients {
   #observe(consumer: WasmConsumer, topic: string, options: ConsumerFields): void {
     const group = options.broadcast ? undefined : options.group;
     const member = { consumer, topic, group, isInLoop: false };
-    this.hasMonotonicDelays ||= consumer.isLiteMember || options.allocate === "pop";
+    this.hasMonotonicDelays ||= consumer.isLiteMember;
     const retry = consumer.again.bind(consumer);
     consumer.again = (queue, offset, delay, ...rest) => {
       const isLong = delay !== undefined && delay > SHORT_DELAY_MS;

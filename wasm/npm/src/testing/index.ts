@@ -50,7 +50,8 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
     openNode(brokerGlue, options),
     scheduler.advance(STARTUP_MS, Number.POSITIVE_INFINITY),
   ]);
-  scheduler.nextDeliveryMs = () => node.nextDeliveryMs();
+  // A popped message waits for the monotonic clock, which a skip does not move.
+  scheduler.nextDeliveryMs = () => (node.hasPoppedMessages() ? 0 : node.nextDeliveryMs());
   const dial = (address: string): object => {
     scheduler.checkOpen();
     const { port1, port2 } = new Channel((task) => clock.post(task));

@@ -4,13 +4,15 @@ import { tell, UsageError } from "../errors.js";
 import type { Consumer, Delivery } from "../types.js";
 import { andThen, isPromise, type MaybePromise, ValidationError } from "./schema.js";
 
-/** Changes `consumer` so that each message gets the `data` that `parse` returns, or is nacked if `parse` throws. */
-export function validateMessages(
-  consumer: Consumer,
+type Check = (message: Delivery) => MaybePromise<boolean>;
+
+/** Returns a function that gives a message the `data` that `parse` returns, or nacks it if `parse` throws. */
+export function checker(
   parse: (message: Delivery) => unknown,
   invalid: (error: ValidationError, message: Delivery) => void,
-): void {
-  const check = (message: Delivery): MaybePromise<boolean> => {
+): Check {
+  if (typeof invalid !== "function") throw new UsageError("invalid option invalid: expected a function");
+  return (message) => {
     const accept = (data: unknown): boolean => Reflect.set(message, "data", data);
     const reject = (error: unknown): boolean => {
       // A validator that throws may succeed later, for example if it queries a database.
@@ -27,6 +29,16 @@ export function validateMessages(
       return reject(error);
     }
   };
+}
+
+/** Returns a handler that passes only valid messages to `handler`. */
+export function onlyValid(check: Check, handler: (message: Delivery) => unknown): typeof handler {
+  checkHandler(handler);
+  return (message) => andThen(check(message), (isValid) => isValid && handler(message));
+}
+
+/** Changes `consumer` so that it delivers only valid messages. */
+export function validateMessages(consumer: Consumer, check: Check): void {
   const { next, run, runBatch } = consumer;
   const nextValid: Consumer["next"] = async () => {
     for (;;) {
@@ -41,10 +53,7 @@ export function validateMessages(
     previous = result.catch(() => undefined);
     return result;
   };
-  consumer.run = async (handler, options) => {
-    checkHandler(handler);
-    return run.call(consumer, (message) => andThen(check(message), (isValid) => isValid && handler(message)), options);
-  };
+  consumer.run = async (handler, options) => run.call(consumer, onlyValid(check, handler), options);
   consumer.runBatch = async (handler, options) => {
     checkHandler(handler);
     const handleValid: typeof handler = (messages, context) => {

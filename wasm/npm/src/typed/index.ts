@@ -2,8 +2,16 @@
 
 import { BodyError, UsageError } from "../errors.js";
 import { SEND_OPTIONS } from "../option-names.js";
-import type { Client, ConsumerOptions, Message, OutgoingMessage, Producer } from "../types.js";
-import { validateMessages } from "./consumer.js";
+import type {
+  Client,
+  ConsumerOptions,
+  Delivery,
+  JobWorkerOptions,
+  Message,
+  OutgoingMessage,
+  Producer,
+} from "../types.js";
+import { checker, onlyValid, validateMessages } from "./consumer.js";
 import { andThen, type MaybePromise, type Schema, ValidationError, validate } from "./schema.js";
 import type { MessageFields, TypedSendOptions, TypedTopic, ValidationOptions } from "./types.js";
 
@@ -47,10 +55,14 @@ export function defineTopic<Input, Output>(name: string, schema: Schema<Input, O
     },
     consumer(client: Client, given: ConsumerOptions & ValidationOptions) {
       const { invalid = logInvalid, ...options } = given ?? {};
-      if (typeof invalid !== "function") throw new UsageError("invalid option invalid: expected a function");
+      const check = checker(parse, invalid);
       const consumer = client.consumer(name, options);
-      validateMessages(consumer, parse, invalid);
+      validateMessages(consumer, check);
       return consumer;
+    },
+    worker(client: Client, handler: (job: Delivery) => unknown, given: JobWorkerOptions & ValidationOptions) {
+      const { invalid = logInvalid, ...options } = given ?? {};
+      return client.worker(name, onlyValid(checker(parse, invalid), handler), options);
     },
   } as TypedTopic<Input, Output>;
 }

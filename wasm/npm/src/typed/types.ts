@@ -6,6 +6,8 @@ import type {
   Consumer,
   ConsumerOptions,
   Delivery,
+  JobWorker,
+  JobWorkerOptions,
   LiteDelivery,
   LiteGroupConsumer,
   LiteGroupOptions,
@@ -42,6 +44,12 @@ export interface TypedTopic<Input, Output = Input> {
   message(data: Input, fields?: MessageFields): Promise<OutgoingMessage & { body: string }>;
   /** Returns the data of a message from `history` or `skylark-mq/http`, or rejects with a `ValidationError`. */
   parse(message: Pick<Message, "text"> | { body?: string }): Promise<Output>;
+  /** Starts a worker. An invalid job becomes a dead letter without retries. */
+  worker(
+    client: Client,
+    handler: (job: TypedDelivery<Output>) => unknown,
+    options: JobWorkerOptions & ValidationOptions,
+  ): JobWorker;
   /** Joins a lite group. An invalid message becomes a dead letter without retries. */
   consumer(
     client: Client,

@@ -66,6 +66,8 @@ export class SingleNode {
   acceptSocket(address: string, port: object): void;
   /** Returns the time until the broker has work to do for a deferred message, if one is pending. */
   nextDeliveryMs(): number | undefined;
+  /** Whether any popped message is unacknowledged. */
+  hasPoppedMessages(): boolean;
   /** Returns whether the hold's group has yet to commit any message of its topics. */
   hasHeldMessages(): boolean;
   /** Gives the store as a file, in pieces. Rejects with a sentence. */

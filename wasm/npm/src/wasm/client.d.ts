@@ -64,6 +64,10 @@ export interface Host {
   gap(consumer: number, queue: number, from: number, to: number): void;
   /** An exclusive lite group gave a lite topic to another member. */
   liteRevoked(consumer: number, name: string): void;
+  /** A consumer no longer holds this popped message. */
+  leaseLost(consumer: number, queue: number, offset: number): void;
+  /** A setting takes effect other than as written. */
+  warn(text: string): void;
   /** A consumer has left its group. */
   unsubscribed(consumer: number): void;
   /** The client has closed. This is the last call. */
@@ -155,6 +159,7 @@ export class Driver {
     group: string, topic: string, tags: string, sql: boolean, from: string | number, prefetch: number | undefined,
     prefetchBytes: number | undefined, broadcast: boolean, ordered: boolean, allocation: string,
     source: "topic" | "lite" | "liteGroup" | "liteWildcard", lite: string[], offset: number | undefined, stored: number | undefined, tail: number,
+    retries: number | undefined, hasDefaultStart: boolean, concurrency: number, lease: number | undefined,
   ): number;
   /** Replaces the lite topics that a member of a lite group subscribes to. */
   setLiteTopics(consumer: number, names: string[]): void;
@@ -172,6 +177,10 @@ export class Driver {
   release(consumer: number, messages: Float64Array): void;
   /** Pauses or resumes pulling. */
   pause(consumer: number, paused: boolean): void;
+  /** Pauses a consumer that waits for its handlers before it unsubscribes. */
+  beginClose(consumer: number): void;
+  /** Reports the number of a consumer's handlers. */
+  setConcurrency(consumer: number, concurrency: number): void;
   /** Returns true if a connection to at least one server is open. */
   isConnected(): boolean;
   /** Gives a message back. It comes again after so many ms, at most so often. */

@@ -21,7 +21,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{ConsumerOffsets, touch};
-use crate::broker::consume::failure::Failure;
+use crate::broker::consume::failure::{Failure, Terms};
 use crate::time::{Instant, Now, Unix};
 use crate::wire::body::MAX_ENTRIES;
 use crate::wire::body::tables::{InFlightRange, SavedInFlight};
@@ -42,7 +42,8 @@ pub struct InFlightMessage {
     pub popped_at: Unix,
     /// The end of the invisible time.
     pub expires_at: Instant,
-    /// The number of times that earlier orderly pops have already delivered this message.
+    /// The number of times that earlier orderly pops have already delivered this message. After an unordered pop, 1 marks a
+    /// leased message, so that the mark is saved and replicated in the existing formats.
     pub redeliveries: i32,
     /// Whether the consumer returned the message unprocessed, so that the next delivery does not count as a retry. This
     /// flag is neither persisted nor replicated.
@@ -52,6 +53,11 @@ pub struct InFlightMessage {
 }
 
 impl InFlightMessage {
+    /// Returns whether a message of an unordered pop has a lease.
+    pub fn is_leased(&self) -> bool {
+        self.redeliveries == 1
+    }
+
     /// Adds this message, which is at `offset`, to a list of ranges in ascending order.
     pub(super) fn add_to(&self, ranges: &mut Vec<InFlightRange>, offset: i64, now: Now) {
         let range = InFlightRange {
@@ -370,6 +376,22 @@ impl ConsumerOffsets {
     /// Like [`Self::in_flight_message`], to change a message that has just been popped or delayed.
     pub fn in_flight_message_mut(&mut self, group_queue: &GroupQueue, offset: i64) -> Option<&mut InFlightMessage> {
         self.in_flight.table.get_mut(group_queue)?.messages.get_mut(&offset)
+    }
+
+    /// Returns a group's in-flight messages in all queues of a topic. The caller may only postpone their expiry.
+    pub fn in_flight_of_topic(&mut self, group: &str, topic: &str) -> impl Iterator<Item = &mut InFlightMessage> {
+        let queues = (group.into(), topic.into(), 0)..=(group.into(), topic.into(), u32::MAX);
+        self.in_flight.table.range_mut(queues).flat_map(|(_, state)| state.messages.values_mut())
+    }
+
+    /// Sets the terms of a message whose invisible time has just changed, unless it is from an orderly pop.
+    pub fn set_terms(&mut self, group_queue: &GroupQueue, offset: i64, terms: Terms) {
+        let state = self.in_flight.table.get_mut(group_queue).filter(|state| state.order.is_none());
+        let Some(message) = state.and_then(|state| state.messages.get_mut(&offset)) else { return };
+        message.redeliveries = terms.lease.is_some().into();
+        if let Some(failure) = message.failure.as_mut().filter(|failure| failure.terms != terms) {
+            Arc::make_mut(failure).terms = terms;
+        }
     }
 
     /// Returns the number of failed attempts of the message at `offset`, for an ordered gRPC delivery with the id

@@ -142,6 +142,9 @@ impl LiteWorld {
             suspend,
             lite,
             failure: None,
+            lease_ms: None,
+            alone: None,
+            max_retries: None,
         };
         self.request(ConnId(1), Request::Pop(change)).code()
     }

@@ -44,6 +44,7 @@ impl PopArgs {
             expression: self.tags,
             order: self.attempt.is_some(),
             attempt: self.attempt,
+            lease_ms: None,
         })
     }
 }
@@ -89,6 +90,9 @@ impl Popped {
             suspend: None,
             lite: None,
             failure: None,
+            lease_ms: None,
+            alone: None,
+            max_retries: None,
         })
     }
 }
@@ -409,6 +413,7 @@ fn colliding_names_get_separate_retry_topics() {
             expression,
             order,
             attempt,
+            lease_ms: None,
         })
     };
     for (_, topic) in pairs {

@@ -15,7 +15,7 @@ use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};
 use skylark_core::ids::LogPos;
-use skylark_core::record::properties::{KEYS, LITE_TOPIC, SHARDING_KEY, SUBJECT, TAGS, UNIQ_KEY};
+use skylark_core::record::properties::{DEDUP_KEY, KEYS, LITE_TOPIC, SHARDING_KEY, SUBJECT, TAGS, UNIQ_KEY};
 use skylark_core::record::{self, Record, sys_flag};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
@@ -252,6 +252,7 @@ fn describe(record: &Record<'_>, queue: usize, offset: i64) -> Value {
             SHARDING_KEY => fields["orderKey"] = value.into(),
             LITE_TOPIC => fields["lite"] = value.into(),
             SUBJECT => fields["subject"] = value.into(),
+            DEDUP_KEY => fields["dedupKey"] = value.into(),
             CONTENT_TYPE_PROPERTY => fields["contentType"] = value.into(),
             _ if is_user_property(name) => drop(properties.insert(name.into(), value.into())),
             _ => {}

@@ -13,7 +13,7 @@ use hyper::StatusCode;
 use hyper::body::{Body, Bytes, Incoming};
 use serde_json::json;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::{Reply, SendResponse};
+use skylark_core::wire::reply::{Dedup, Reply, SendResponse};
 use skylark_core::wire::request::{Attempt, Request, SendMessage};
 
 use super::auth::Caller;
@@ -53,6 +53,7 @@ pub(super) async fn send(
         max_reconsume_times: None,
         batch: false,
         attempt: params.dedup_hash.map(|_| Attempt::Repeated),
+        after: None,
         body: &[],
     };
     caller.permit(&Request::Send(message))?;
@@ -132,6 +133,10 @@ fn receipt(broker: &BrokerTopics, target: &Target, params: &SendParams, sent: &S
     value["messageId"] = String::from_utf8_lossy(sent.unique_key.as_bytes()).into();
     value["topic"] = target.topic.as_str().into();
     value["broker"] = broker.name.as_str().into();
+    if let Some(dedup) = sent.dedup {
+        (value["duplicate"], value["contentDiffers"]) =
+            ((dedup != Dedup::New).into(), (dedup == Dedup::ContentDiffers).into());
+    }
     if let Some(lite) = &target.lite {
         value["lite"] = lite.as_str().into();
     } else if !params.is_delayed {
