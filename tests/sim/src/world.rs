@@ -89,6 +89,8 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     pub events: u64,
+    /// Bytes that arrived on all connections.
+    pub bytes: u64,
     /// Peak length of the event queue.
     pub max_queued: u64,
     /// Peak size of a socket's receive buffer, in bytes.
@@ -339,6 +341,7 @@ impl World {
         match event {
             Event::Bytes { to, bytes } => {
                 self.hash.write_bytes(&bytes);
+                self.stats.bytes += bytes.len() as u64;
                 self.on_bytes(to, &bytes);
             }
             Event::Closed { to } => self.on_closed(to),

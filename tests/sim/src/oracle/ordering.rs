@@ -43,7 +43,11 @@ impl Oracle {
                 format!("message {number} at {queue_pos:?} before message {unacked} at {} was consumed", before.offset);
             return Err(("ORD-4", format!("group {group} received {description}")));
         }
-        if let Some((after, later)) = delivery_order.range(queue_pos..=queue.at(u64::MAX)).next() {
+        // A group skips a message that its master has deleted, and can replay it from a promoted slave that kept it.
+        let was_deleted =
+            self.seen.get(&queue_pos).is_some_and(|it| self.is_deleted_or_corrupt(queue_pos, it.position));
+        let after = delivery_order.range(queue_pos..=queue.at(u64::MAX)).next();
+        if let Some((after, later)) = after.filter(|_| !was_deleted) {
             let description = format!("message {number} at {queue_pos:?} after message {later} at {}", after.offset);
             return Err(("ORD-4", format!("group {group} received {description}")));
         }

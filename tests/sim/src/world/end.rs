@@ -100,7 +100,7 @@ impl World {
     }
 
     fn check_resource_use(&mut self) {
-        let Stats { max_queued, max_buffered, events, sent, .. } = self.stats;
+        let Stats { max_queued, max_buffered, events, bytes, sent, .. } = self.stats;
         // The simulated network has no receive window, so a whole burst of large messages can wait in one buffer.
         let buffer_limit = (32 << 20) + self.large_bodies.values().sum::<u64>();
         if max_queued > 100_000 || max_buffered > buffer_limit {
@@ -110,8 +110,8 @@ impl World {
             );
         }
         // Detect busy loops: report a violation if the simulator processed far more events than the number of messages
-        // and the simulated time can explain.
-        if events > 200 * sent + 1_000 * (self.time / 1_000_000) {
+        // and the simulated time can explain. A node that copies a log adds three events for each fragment of 4 KiB.
+        if events > 200 * sent + bytes / 1024 + 1_000 * (self.time / 1_000_000) {
             self.record_violation(
                 "SIM-9",
                 format!("{events} events for {sent} messages: an expired deadline is probably never cleared"),
