@@ -7,8 +7,9 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { buildOnce } from "./build-once.mjs";
-import { builtPackage, target } from "./support.mjs";
 
+// support.mjs would start the test runner, whose hooks slow down every promise.
+const target = process.env.CARGO_TARGET_DIR ?? join(import.meta.dirname, "../../target");
 const PEERS = ["bullmq@5.58.0", "nats@2.29.3"];
 const CONCURRENCY = 64;
 const BODY = "x".repeat(128);
@@ -24,7 +25,7 @@ function requirePeer(name) {
 /** Each system's `work` starts a worker, and returns a function that waits until the server has its acks. */
 const systems = {
   async Skylark() {
-    const { connect } = await import(pathToFileURL(join(builtPackage(), "index.js")));
+    const { connect } = await import(pathToFileURL(join(target, "npm/skylark-mq/index.js")));
     const client = await connect(`tcp://${address}`);
     const producer = client.producer({ timeout: 30_000 });
     return {

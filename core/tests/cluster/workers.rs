@@ -386,7 +386,7 @@ fn pipelined_keyed_and_lite_sends_are_stored_once_and_in_order() {
             let (key, step) = body.split_once(' ').expect("two parts");
             by_key.entry(key.into()).or_default().push(step.parse().expect("a number"));
         }
-        assert_eq!(Vec::from_iter(by_key.into_values()), vec![Vec::from_iter(0..40); 5], "{fault:?}");
+        assert_eq!(by_key.into_values().collect::<Vec<_>>(), vec![(0..40).collect::<Vec<_>>(); 5], "{fault:?}");
     }
 }
 
