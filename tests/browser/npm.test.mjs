@@ -228,5 +228,8 @@ test("the links of the README and the manual lead to files in the package", () =
     assert.ok(page.startsWith(installed) && existsSync(page), `${page} is not in the package`);
     for (const [, link] of readFileSync(page, "utf8").matchAll(/\]\(([\w./-]+\.md)[#)]/g)) pages.add(join(dirname(page), link));
   }
+  for (const file of ["README.md", "server.mjs", "public/index.html"]) {
+    assert.ok(existsSync(join(installed, "examples/private-chat", file)), `the tutorial's app lacks ${file}`);
+  }
   assert.ok(pages.size > 1);
 });

@@ -42,10 +42,11 @@ pub(crate) fn build(project: &Project, site: &Path) -> Result<()> {
     project.run(project.command("mdbook").env("MDBOOK_LOG", "warn").arg("build").arg(&book).arg("--dest-dir").arg(site))
 }
 
-/// Writes the npm package's README into `package`, with the Markdown pages under docs that its links lead to.
+/// Writes the npm package's README into `package`, with the manual's Markdown pages and the tutorial's app.
 pub(crate) fn add_to_package(project: &Project, package: &Path) -> Result<()> {
     remove_dir(&package.join("docs"))?;
-    copy_pages(project, package, |path| path.starts_with("docs/") && has_extension(path, "md"))?;
+    remove_dir(&package.join("examples"))?;
+    copy_pages(project, package, is_in_package)?;
     let readme = fs::read_to_string(project.root.join("wasm/npm/README.md"))?;
     Ok(fs::write(package.join("README.md"), readme.replace("](../../", "]("))?)
 }
@@ -66,6 +67,13 @@ fn copy_pages(project: &Project, dir: &Path, is_selected: fn(&str) -> bool) -> R
         }
     }
     Ok(paths)
+}
+
+fn is_in_package(path: &str) -> bool {
+    // Running the app leaves its secrets and its store in the same directory.
+    let is_source = ["md", "mjs", "js", "html", "css"].iter().any(|extension| has_extension(path, extension));
+    (path.starts_with("docs/") && has_extension(path, "md"))
+        || (path.starts_with("examples/private-chat/") && is_source)
 }
 
 fn is_in_site(path: &str) -> bool {
