@@ -27,9 +27,10 @@ impl<S: Store> Broker<S> {
     pub(crate) fn restore_locks(&mut self, saved: LockTable) {
         let now = self.now.mono;
         for LockHolder { group, client, topic, queue_ids } in saved.holders {
-            let Some(topic) = self.tables.topics.get(&topic) else { continue };
+            // A deleted topic can be created again while a consumer still relies on its lock.
+            let topic = self.log.topic(&topic);
             for id in queue_ids {
-                self.clients.locks.restore(now, &group, (topic.key, id), &client);
+                self.clients.locks.restore(now, &group, (topic, id), &client);
             }
         }
         if self.saves_locks() {

@@ -3,7 +3,7 @@
 use super::send_back::lock_body;
 use super::*;
 use crate::wire::body::locked_queues;
-use crate::wire::request::{Body, Group};
+use crate::wire::request::{Admin, Body, Group};
 
 fn world_with_topic() -> World {
     let mut world = World::plain();
@@ -53,6 +53,17 @@ fn restarted_broker_reserves_only_the_locked_queues() {
     world.advance(70_000);
     let mut world = restart(&world, BrokerConfig::default());
     assert_eq!(lock(&mut world, "c", &[0, 1, 2, 3]), Some(vec![0, 1, 2, 3]), "expired locks are not restored");
+}
+
+#[test]
+fn lock_survives_a_restart_while_its_topic_is_deleted() {
+    let mut world = world_with_topic();
+    assert_eq!(lock(&mut world, "a", &[0]), Some(vec![0]));
+    assert_eq!(world.request(Request::Admin(Admin::DeleteTopic { topic: "T" })), Some(Reply::Done));
+    let mut world = restart(&world, BrokerConfig::default());
+    assert!(world.broker.tables.topics.get("T").is_none());
+    world.send_ok("T", "a", b"2");
+    assert_eq!(lock(&mut world, "b", &[0, 1]), Some(vec![1]));
 }
 
 #[test]
