@@ -262,6 +262,12 @@ impl LightQueues {
     pub fn reserve(&mut self, at: LogPos, topic: &str, texts: &[&str]) {
         for Membership { name, offset, is_first } in memberships(topic, texts) {
             let reservation = Reservation { at, key: self.table.intern(name), offset, is_first };
+            // A salvaged queue can end after records that are still in the log. Until a Raft node dispatches them, readers
+            // must not be told that they are gone.
+            let head = &mut self.table[reservation.key].head;
+            if head.last_at >= at && head.min == head.max && (head.base.max(1)..head.max).contains(&offset) {
+                (head.min, head.max) = (offset, offset);
+            }
             self.reserved.push_back(reservation);
             self.newest.insert(reservation.key, reservation);
             self.is_used = true;

@@ -538,3 +538,15 @@ fn an_index_in_memory_needs_no_load_and_shrinks_with_the_log() {
     assert_eq!((fixture.read(&lite(0), 0, 1), fixture.loads), ((7500, vec![entry(15_000 * RECORD)]), 0));
     assert!(fixture.queues.index.tail.bytes.len() < size / 2);
 }
+
+#[test]
+fn a_salvaged_queue_reports_no_gap_for_records_that_await_dispatch() {
+    let mut fixture = Fixture::new();
+    // This is the result of a salvage if the index lacks the block with offset 5, the first one in the log.
+    let key = fixture.queues.table.intern(&lite(0));
+    fixture.queues.table.set_head(key, Head { min: 7, max: 7, last_at: LogPos(RECORD), ..Head::default() });
+    (5..7).for_each(|offset| fixture.append_at(&lite(0), offset, false));
+    assert_eq!((fixture.read(&lite(0), 5, 2), fixture.queues.next_offset(&lite(0))), ((5, vec![]), 7));
+    fixture.show();
+    assert_eq!(fixture.read(&lite(0), 5, 2), (5, vec![entry(0), entry(RECORD)]));
+}
