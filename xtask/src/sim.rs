@@ -85,7 +85,7 @@ pub(crate) fn run_seeds(project: &Project, few: bool) -> Result<()> {
         &["--seeds 30 --minutes 5", "--edge --seeds 10"]
     } else {
         &[
-            "--seeds 200 --minutes 10 --marks",
+            "--seeds 240 --minutes 10 --marks",
             "--storms --seeds 20 --minutes 5",
             "--drills --seeds 30 --minutes 5",
             "--edge --seeds 100 --marks",
