@@ -33,6 +33,8 @@ pub enum BridgeEvent {
     StartedLate { queue: SourceQueue, offset: u64 },
     /// A destination without lanes has confirmed the messages before `offset`, but the lane cannot find their copies.
     CopiesNotFound { queue: SourceQueue, offset: u64 },
+    /// The destination has too many messages with one `UNIQ_KEY` to find a copy among them, so the lane may repeat some.
+    SearchInconclusive { queue: SourceQueue },
     /// The source lost messages that were already copied. The lane continues at `offset`.
     SteppedBack { queue: SourceQueue, offset: u64 },
     /// An outward lane has left the log of `broker`, and continues in another one at `offset`.
@@ -90,6 +92,10 @@ impl fmt::Display for BridgeEvent {
             Self::CopiesNotFound { queue, offset } => write!(
                 f,
                 "cannot find the copies of the messages before offset {offset} of {queue}, and assuming that they expired; if the destination lost them, rename the bridge to resend them"
+            ),
+            Self::SearchInconclusive { queue } => write!(
+                f,
+                "messages of {queue} may repeat: too many messages at the destination share one message ID to find their copies; give each message its own ID"
             ),
             Self::SteppedBack { queue, offset } => write!(
                 f,

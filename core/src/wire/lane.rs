@@ -21,6 +21,8 @@ pub const MAX_READ: u32 = 256;
 pub const MAX_ADDED_BYTES: usize = 64;
 /// The start of the remark of a `LANE_CONFLICT` response if another writer has taken the lane.
 pub const TAKEN_REMARK: &str = "another writer opened lane";
+/// The remark of `QUERY_NOT_FOUND` if `FIND_COPY` has not examined every message with the key.
+pub const INCONCLUSIVE_REMARK: &str = "copy not found among the newest messages with its key";
 
 /// Returns whether `name` has 1 to [`MAX_NAME`] characters from `A-Za-z0-9_-.:/%|`.
 pub fn is_valid_name(name: &str) -> bool {

@@ -16,6 +16,7 @@ use skylark_core::record::Record;
 use skylark_core::record::properties::{self, BRIDGE_AT, UNIQ_KEY};
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::lane::INCONCLUSIVE_REMARK;
 use skylark_core::wire::request::{Lane as LaneRequest, QueryMessage, QueueRef, Request};
 use skylark_core::wire::response::Response;
 
@@ -55,6 +56,8 @@ pub struct Search {
     stride: u64,
     /// Whether the destination has indexed any message.
     has_index: bool,
+    /// Whether a broker had too many messages with a key to rule out a copy.
+    is_inconclusive: bool,
     /// In a search by origin, the masters to ask, and the index of the one whose turn it is.
     masters: Vec<(String, Arc<str>)>,
     turn: usize,
@@ -104,6 +107,7 @@ impl Lane {
             probe: 0,
             stride: 1,
             has_index: false,
+            is_inconclusive: false,
             masters,
             turn: 0,
         };
@@ -161,6 +165,9 @@ impl Lane {
         let offset = response.offset().ok().filter(|_| response.is_success()).map(|offset| offset.max(0) as u64);
         let is_absent =
             matches!(response.code, Code::QUERY_NOT_FOUND | Code::TOPIC_NOT_EXIST | Code::REQUEST_CODE_NOT_SUPPORTED);
+        if response.remark == INCONCLUSIVE_REMARK && !core::mem::replace(&mut search.is_inconclusive, true) {
+            cx.events.push_back(BridgeEvent::SearchInconclusive { queue: self.queue.clone() });
+        }
         let next = match search.awaits {
             Awaits::Commit if offset.is_some() || is_absent || response.code == Code::SUBSCRIPTION_GROUP_NOT_EXIST => {
                 search.hint = offset.unwrap_or(0);

@@ -13,6 +13,7 @@ use crate::store::index::{IndexResult, keys};
 use crate::store::{CacheMiss, Store};
 use crate::time::Unix;
 use crate::wire::codes::Code;
+use crate::wire::lane::INCONCLUSIVE_REMARK;
 use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::QueryMessage;
 
@@ -186,7 +187,8 @@ impl<S: Store> Broker<S> {
                 let reason = "the key was not found, but the index is still being built; retry later";
                 Refusal::new(Code::SYSTEM_BUSY, reason)
             } else if query.copy.is_some() {
-                Refusal::new(Code::QUERY_NOT_FOUND, "copy not found")
+                let is_complete = candidates.positions.len() < MAX_CANDIDATES;
+                Refusal::new(Code::QUERY_NOT_FOUND, if is_complete { "copy not found" } else { INCONCLUSIVE_REMARK })
             } else if query.tag_scan.as_ref().is_some_and(|scan| scan.is_truncated) {
                 let reason = "the tag was not found in the newest messages of the time range, and the range has too many to search; narrow it";
                 Refusal::new(Code::QUERY_NOT_FOUND, reason)

@@ -285,12 +285,17 @@ impl World {
             coverage.hit("message repeated because a move changed its queue and its copy expired");
             return Ok(());
         }
-        let is_reported = crossing.sources.iter().any(|source| self.has_reported(hop, source, Report::MayRepeat));
-        if is_reported && copies.iter().filter(|copy| !self.nodes[copy.broker].is_retired).count() <= sources {
+        let is_reported = |kind| crossing.sources.iter().any(|source| self.has_reported(hop, source, kind));
+        if is_reported(Report::MayRepeat)
+            && copies.iter().filter(|copy| !self.nodes[copy.broker].is_retired).count() <= sources
+        {
             coverage.hit("message repeated after its broker was retired");
             return Ok(());
         }
-        if is_reported && migrated.max(copies.len() - migrated) <= sources && self.exceeds_key_limit(&hop.to.1) {
+        if is_reported(Report::Inconclusive)
+            && migrated.max(copies.len() - migrated) <= sources
+            && self.exceeds_key_limit(&hop.to.1)
+        {
             coverage.hit("message repeated after a move because too many messages share a key");
             return Ok(());
         }

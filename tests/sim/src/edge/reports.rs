@@ -19,6 +19,8 @@ pub(super) enum Report {
     NotFound,
     /// A broker that has left the center may have stored the messages without confirming them.
     MayRepeat,
+    /// The destination could not tell whether it has copies of the messages.
+    Inconclusive,
 }
 
 impl World {
@@ -35,6 +37,7 @@ impl World {
                 (Report::MayRepeat, BridgeEvent::Moved { queue, offset, may_repeat: true, .. }) => {
                     (queue, *offset..u64::MAX)
                 }
+                (Report::Inconclusive, BridgeEvent::SearchInconclusive { queue }) => (queue, 0..u64::MAX),
                 _ => return false,
             };
             range.contains(&source.record.offset)
