@@ -12,6 +12,8 @@ use crate::world::World;
 /// Time within which the bridges must catch up after the last fault, in seconds (BRG-8). It allows for an idle bridge
 /// that has to notice a silent connection or a new queue.
 const CATCH_UP_SECONDS: u64 = 900;
+/// The slowest link that a bridge supports, in bytes per second. An upload times out only when it is slower.
+const MIN_UPLOAD_RATE: u64 = 4_000;
 /// The longest delay of a delayed message, in seconds, plus time for its broker to start.
 const DELAY_SECONDS: u64 = 8;
 /// The number of extra downloads of each record that are allowed if bridges resume by key and keys repeat. Each query
@@ -42,7 +44,8 @@ impl World {
     /// Runs the simulation until every bridge has copied everything and reports so.
     fn await_catch_up(&mut self) -> CheckResult<Comparison> {
         let start = self.time;
-        let deadline = start + (CATCH_UP_SECONDS + self.transfer_seconds()) * 1_000_000;
+        let deadline =
+            start + (self.transfer_seconds() + CATCH_UP_SECONDS.max(self.upload_timeout_seconds())) * 1_000_000;
         loop {
             self.run_until(self.time + 1_000_000 + (self.time - start) / 4);
             if self.violation.is_some() {
@@ -92,6 +95,12 @@ impl World {
                 self.kill(broker, false, 0);
             }
         }
+    }
+
+    /// Returns the time in which a bridge gives up on the upload of the largest record and reconnects, in seconds.
+    fn upload_timeout_seconds(&self) -> u64 {
+        let records = self.edges.histories.values().flat_map(|history| &history.records);
+        records.map(|record| (record.body_len + record.properties_len) as u64).max().unwrap_or(0) / MIN_UPLOAD_RATE + 90
     }
 
     /// Returns the time that an uplink needs for everything that the brokers have stored, in seconds.
