@@ -66,7 +66,7 @@ impl Lane {
         if self.placement.handover.is_some() { self.set_floor_below(cx, at.offset) } else { self.relocate(cx, at) }
     }
 
-    fn set_floor_below(&mut self, cx: &mut Context, offset: u64) {
+    pub(super) fn set_floor_below(&mut self, cx: &mut Context, offset: u64) {
         match offset.checked_sub(1) {
             Some(last) => self.take_floor_step(cx, Step::Set(last)),
             None => self.set_floor(cx, None),
@@ -139,6 +139,7 @@ impl Lane {
             placement.choice.generation += 1;
             // New messages must follow the migrated ones, which have kept their queue ID.
             let kept = (handover == Some(Handover::Replaced)).then(|| target.broker.clone());
+            placement.is_floor_unverified = placement.heir.is_some();
             let next = placement.heir.take().or(kept);
             if next.as_ref() != Some(&target.broker) {
                 (placement.choice.replaced_at, placement.choice.peers) = (0, Vec::new());

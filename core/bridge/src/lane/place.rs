@@ -26,7 +26,7 @@ use super::{Lane, Phase};
 use crate::cluster::Fault;
 use crate::config::Side;
 use crate::context::Context;
-use crate::position::mix_text;
+use crate::position::{Position, mix_text};
 use crate::routes::{ALL_BROKERS, TEMPLATE_TOPIC, WRITE};
 use crate::topic::RETIRE_REMEDY;
 
@@ -56,6 +56,8 @@ pub struct Placement {
     pub has_located: bool,
     /// Whether the target's queue comes from a survey. A lane that has lost its saved choice may have used another one.
     pub is_queue_unverified: bool,
+    /// Whether the floor comes from copies on the target. After a restore of the edge, the lane itself may have written them.
+    pub is_floor_unverified: bool,
     /// The target to use unless a survey finds the lane on another broker.
     candidate: Option<Target>,
     /// Whether the choice has yet to be saved.
@@ -87,6 +89,8 @@ enum Action {
     Locate,
     /// Reads the target's entries from this index, for the queue of the last message.
     FindQueue(u64),
+    /// Reads the target's first entry, which must be above the floor.
+    FindStart,
     /// Gets the end of the lane of the saved choice.
     PrepareSave,
     /// Saves the choice at this index.
@@ -326,6 +330,17 @@ impl Lane {
         true
     }
 
+    /// Starts to verify the floor of a lane that has `end` entries. Returns `false` if that is unnecessary.
+    pub(super) fn verify_floor(&mut self, cx: &mut Context, end: u64) -> bool {
+        self.placement.is_floor_unverified &= end > 0;
+        let Some(address) = self.destination.clone().filter(|_| self.placement.is_floor_unverified) else {
+            return false;
+        };
+        let broker = self.placement.choice.target.as_ref().map(|it| it.broker.clone()).unwrap_or_default();
+        self.take_step(cx, Step { action: Action::FindStart, brokers: Vec::from([(broker, address)]) });
+        true
+    }
+
     /// Sends the step's request to its first broker, or finishes the step if no broker is left.
     pub(super) fn take_step(&mut self, cx: &mut Context, step: Step) {
         let Some((broker, address)) = step.brokers.first() else {
@@ -348,6 +363,7 @@ impl Lane {
                     self.record_destination(cx);
                 }
                 Action::Locate => {}
+                Action::FindStart => self.placement.is_floor_unverified = false,
                 Action::FindQueue(_) => self.placement.is_queue_unverified = false,
                 Action::PrepareSave | Action::Save(_) => self.placement.is_dirty = false,
             }
@@ -359,7 +375,7 @@ impl Lane {
         let (topic, lane) = (&*topic, &*lane);
         let position = self.choice_for(broker).encode();
         let (side, request) = match step.action {
-            Action::Survey | Action::Locate => {
+            Action::Survey | Action::Locate | Action::FindStart => {
                 let (topic, lane) = (&*self.names.destination, &*self.placement.name);
                 (self.queue.side.other(), LaneRequest::Read { topic, lane, from: 0, max: 1 })
             }
@@ -418,6 +434,20 @@ impl Lane {
                     self.placement.correct_queue(&broker, queue_id.into());
                 }
             }
+            (Code::SUCCESS, Action::FindStart) => {
+                let entries = decode_entries(response.body).map_err(|_| self.malformed("invalid lane entries"))?;
+                // The lane must resend its own copies if the target loses them. A marker stands for no copy.
+                let start = entries
+                    .first()
+                    .and_then(|it| Some(Position::parse(&it.position)?.offset + u64::from(it.queue_id.is_none())));
+                if let Some(start) =
+                    start.filter(|start| self.placement.choice.floor.is_some_and(|it| *start <= it.position.offset))
+                {
+                    self.placement.handover = None;
+                    self.set_floor_below(cx, start);
+                    return Ok(());
+                }
+            }
             (Code::SUCCESS, Action::PrepareSave) => {
                 step.action = Action::Save(state()?.end);
                 self.take_step(cx, step);
@@ -429,7 +459,7 @@ impl Lane {
             {
                 self.placement.is_deferred = true;
             }
-            (_, Action::Survey | Action::Locate | Action::FindQueue(_)) => {
+            (_, Action::Survey | Action::Locate | Action::FindQueue(_) | Action::FindStart) => {
                 let request = format!("cannot look for the lane on {} broker '{broker}'", self.queue.side.other());
                 return Err(Fault::refused(&request, response, "the bridge needs Pub on the destination topic"));
             }

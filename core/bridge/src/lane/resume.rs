@@ -97,7 +97,7 @@ impl Lane {
             return Ok(());
         }
         self.placement.may_have_sent = last.is_some();
-        if self.verify_queue(cx, state.end) {
+        if self.verify_queue(cx, state.end) || self.verify_floor(cx, state.end) {
             return Ok(());
         }
         if self.record_destination(cx) {
