@@ -62,6 +62,8 @@ pub struct Edges {
     change: Option<Change>,
     /// The topics in which the center's move has dead-lettered a message.
     topics_with_gaps: BTreeSet<String>,
+    /// The originals of the migrated records, with their brokers, by message number.
+    originals: BTreeMap<u64, Vec<(usize, history::Stored)>>,
     /// The number of times that each broker of the center was renamed.
     renames: BTreeMap<usize, u64>,
     /// The edge brokers whose `maxLogBytes` the operator has doubled.

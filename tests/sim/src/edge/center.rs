@@ -229,10 +229,14 @@ impl World {
         let refused: BTreeSet<_> = copies.iter().filter(|it| is_dead_letter(&it.topic)).map(|it| it.number).collect();
         for broker in self.brokers() {
             let History { records, lost, .. } = self.history(broker);
-            records.retain(|it| !moved.contains(&(it.number, it.topic.clone(), it.via.clone())));
+            let originals: Vec<_> =
+                records.extract_if(.., |it| moved.contains(&(it.number, it.topic.clone(), it.via.clone()))).collect();
             let dead: Vec<_> = records.extract_if(.., |it| refused.contains(&it.number)).collect();
             lost.extend_from_slice(&dead);
             self.edges.topics_with_gaps.extend(dead.into_iter().map(|it| it.topic));
+            for record in originals {
+                self.edges.originals.entry(record.number).or_default().push((broker, record));
+            }
         }
         for edge in (0..self.plan.cluster.edges as usize).filter(|_| !keeps_address) {
             let bridge = edge_node(&self.plan.cluster, edge, EdgeNode::Bridge);

@@ -194,7 +194,12 @@ impl World {
             if is_dead {
                 return Err(("BRG-7", format!("{} dead-lettered {first}, which its destination accepts", hop.bridge)));
             }
-            if retained.filter(|source| !self.is_abandoned(hop, crossing, source)).count() <= surviving {
+            let was_deleted = |source: &&Located<'_>| {
+                self.original(source).is_some_and(|it| self.has_reported(hop, &it, Report::Deleted))
+            };
+            if retained.clone().filter(|source| !was_deleted(source)).count() <= surviving {
+                coverage.hit("bridge reported the offset of a lost message");
+            } else if retained.filter(|source| !self.is_abandoned(hop, crossing, source)).count() <= surviving {
                 coverage.hit("bridge reported that it does not resend a confirmed message");
             } else if is_running {
                 comparison.missing.get_or_insert_with(|| format!("{} has not copied {first}", hop.bridge));
@@ -222,6 +227,18 @@ impl World {
             comparison.missing.get_or_insert_with(describe);
         }
         Ok(())
+    }
+
+    /// Returns the record of the old center from which `copy` was migrated.
+    fn original(&self, copy: &Located<'_>) -> Option<Located<'_>> {
+        let Stored { number, topic, via, is_migrated, .. } = copy.record;
+        let (broker, record) = self
+            .edges
+            .originals
+            .get(number)?
+            .iter()
+            .find(|(_, it)| *is_migrated && (&it.topic, &it.via) == (topic, via))?;
+        Some(Located { broker: *broker, record, is_lost: false })
     }
 
     /// Returns whether a destination that the bridge cannot ask has lost a copy, and the bridge has reported the risk.
@@ -335,7 +352,7 @@ impl World {
         crossings: &BTreeMap<(u64, String), Crossing<'_>>,
         coverage: &mut Coverage,
     ) -> CheckResult {
-        let mut previous: BTreeMap<(usize, i32), Located<'_>> = BTreeMap::new();
+        let mut previous: BTreeMap<(usize, i32), (Located<'_>, Located<'_>)> = BTreeMap::new();
         let mut copied_offsets = BTreeSet::new();
         for source in sources {
             let Some(crossing) =
@@ -367,7 +384,11 @@ impl World {
             {
                 continue;
             }
-            if let Some(before) = previous.insert(queue, *copy)
+            // Brokers become read-only one after another, so a lane can change brokers just before the move.
+            let has_changed =
+                |before| self.original(&before).zip(self.original(copy)).is_some_and(|(a, b)| a.broker != b.broker);
+            if let Some((earlier, before)) = previous.insert(queue, (*source, *copy))
+                && !(has_changed(before) && self.has_reported(hop, &earlier, Report::LeftBehind))
                 && (!self.is_leaving(before.broker) || self.is_leaving(copy.broker))
                 && (!is_merged(&before) || is_merged(copy))
                 && ((before.broker, before.record.queue) != (copy.broker, copy.record.queue)
