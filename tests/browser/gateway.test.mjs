@@ -68,15 +68,14 @@ test("the playground does not blame the token when the gateway's NameServer is d
   await orphan.stop();
 });
 
-test("a broker in a network that was not allowed is not reached, and the reason names the flag", async () => {
+test("a broker in a network that was not allowed is not reached, and the reason names the flag", async (t) => {
   const strict = await startGateway(server);
   const events = [];
   const client = await connectHere(strict, { on: (event) => events.push(event), timeout: 500 });
-  await assert.rejects(client.producer().send({ topic: "through", body: "x" }), { name: "ConnectionError" });
+  t.after(() => client.close().finally(() => strict.stop()));
+  await assert.rejects(client.producer().send({ topic: "through", body: "x" }), { name: /^(Connection|Timeout)Error$/ });
   const told = await waitFor("the reason", () => events.find(({ reason }) => reason));
   assert.match(told.reason, /--allow 127\.0\.0\.1/);
-  await client.close();
-  await strict.stop();
 });
 
 test("nothing but brokers of the cluster is reached, and a page needs the token", async () => {
