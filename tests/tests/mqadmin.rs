@@ -127,20 +127,11 @@ const ACL_COMMANDS: &str =
 /// reason.
 const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("clusterList", "DefaultCluster broker-a", "the version is Skylark's"),
-    (
-        "brokerStatus",
-        "ThreadPoolQueueCapacity|remainTransientStoreBufferNumbs|dispatchMaxBuffer",
-        "no thread pool or transient buffer sizes, because Skylark has neither",
-    ),
+    ("brokerStatus", "ThreadPoolQueueCapacity", "only the thread pool sizes that rocketmq-exporter needs, as 0"),
     (
         "brokerStatus",
         "commitLogDiskRatio_",
         "no per-directory `commitLogDiskRatio`, because the commit log has one directory",
-    ),
-    (
-        "brokerStatus",
-        "startAcceptSendRequestTimeStamp",
-        "no `startAcceptSendRequestTimeStamp`, because Skylark has no such setting",
     ),
     (
         "brokerStatus",

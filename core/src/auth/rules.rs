@@ -21,6 +21,7 @@ use crate::wire::body::pop::{self, AssignmentQuery, RequestMode};
 use crate::wire::body::{GroupConfig, topic_configs};
 use crate::wire::codes::Code;
 use crate::wire::light::{LiteTopic, addressed_topic};
+use crate::wire::names::TOOLS_GROUP;
 use crate::wire::names::{BROKER_ONLY, HOLD_ATTRIBUTE, READER_GROUP, held_topics, retried_topic};
 use crate::wire::reply::Refusal;
 #[cfg(feature = "grpc")]
@@ -103,7 +104,9 @@ pub(super) fn check_request(
             | ProducerRequest::PushReply { .. } => Ok(()),
         },
         Request::Pull(pull) => {
-            topic(&addressed_topic(pull.topic, pull.lite), SUB)?;
+            // `Sub` on a group would also let a viewer of its dead letters take its messages.
+            let is_view = pull.group == TOOLS_GROUP && Resource::topic(pull.topic).group().is_some();
+            topic(&addressed_topic(pull.topic, pull.lite), if is_view { READ } else { SUB })?;
             // The broker stores nothing for the reader group, so its readers share nothing.
             if pull.group == READER_GROUP { Ok(()) } else { require(group(pull.group), SUB) }
         }
@@ -111,7 +114,7 @@ pub(super) fn check_request(
         Request::QueryOffset { group: name, queue, .. } => {
             topic(queue.topic, READ).and_then(|()| require(group(name), READ))
         }
-        Request::ClaimQueue { group: name, queue, .. } => {
+        Request::ClaimQueue { group: name, queue, .. } | Request::ReportFailure { group: name, queue, .. } => {
             topic(queue.topic, SUB).and_then(|()| require(group(name), SUB))
         }
         Request::UpdateOffset { group: name, queue, .. } => {
@@ -353,8 +356,20 @@ fn check_group(request: &Group<'_>, cluster: &str, require: &mut dyn FnMut(Resou
             configs.iter().try_for_each(|config| check_group_update(config, require))
         }
         Group::Configs => require(Resource(ResourceKind::Cluster, cluster), GET_OR_LIST),
-        Group::Delete { group: name, .. } => require(group(name), DELETE),
-        Group::Config { group: name } => require(group(name), GET),
+        Group::Delete { group: name, .. } | Group::Unsubscribe { group: name, .. } => require(group(name), DELETE),
+        Group::Config { group: name } | Group::Activity { group: Some(name) } => require(group(name), GET),
+        Group::Activity { group: None } => require(Resource(ResourceKind::Cluster, cluster), GET),
+        Group::Inspect { group: name, queue, .. } => {
+            let topic = whole_topic(original_topic(queue.topic, name.unwrap_or_default()));
+            let (resource, actions) = topic_permission(topic, cluster, READ);
+            require(resource, actions).and_then(|()| name.map_or(Ok(()), |name| require(group(name), GET)))
+        }
+        // The dead letter is readable by the group, so the sender must be allowed to read the message.
+        Group::Skip { group: name, queue, .. } => {
+            let (resource, actions) = topic_permission(original_topic(queue.topic, name), cluster, SUB);
+            require(resource, actions).and_then(|()| require(group(name), UPDATE))
+        }
+
         Group::Forbidden { group: name, topic, readable } => {
             let actions = if readable.is_some() { UPDATE } else { GET };
             require(Resource::topic(topic), actions).and_then(|()| require(group(name), actions))

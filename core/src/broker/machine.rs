@@ -14,6 +14,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::net::SocketAddr;
 
+use super::activity::state::Observations;
 use super::bridge_status::reports::BridgeReports;
 use super::catalog::CatalogState;
 use super::clients::Clients;
@@ -142,6 +143,7 @@ pub struct Broker<S: Store> {
     pub(super) defaults: MessageDefaults,
     pub(super) statistics: Statistics,
     pub(super) history: History,
+    pub(super) observations: Observations,
     pub(super) bridges: BridgeReports,
     pub(super) edges: Contacts,
     scan_at: Instant,
@@ -276,6 +278,7 @@ impl<S: Store> Broker<S> {
             deliveries: super::consume::delivery::GrpcDeliveries::default(),
             parked: ParkedRequests::default(),
             statistics: Statistics::new(now),
+            observations: Observations::default(),
             bridges: BridgeReports::default(),
             edges: Contacts::default(),
             scan_at: now.mono.plus_ms(SCAN_MS),
@@ -632,6 +635,7 @@ impl<S: Store> Machine for Broker<S> {
             self.scan_at = now.mono.plus_ms(SCAN_MS);
             self.expire_locks();
             self.expire_losses();
+            self.observe_groups();
             self.log.dedup.expire(now.wall + -(self.config.dedup_window_ms as i64));
             drop(core::mem::take(&mut self.parked.dedup_loads));
             self.scan_lite_groups(now);
@@ -751,6 +755,9 @@ impl<S: Store> Broker<S> {
             Request::QueryMessage(query) => self.query(call, &query),
             Request::QueryOffset { group, queue, zero_if_none } => self.query_offset(call, group, queue, zero_if_none),
             Request::ClaimQueue { group, queue, claim } => self.claim_queue(call, group, queue, claim),
+            Request::ReportFailure { group, queue, offset, delay_ms, failure } => {
+                self.report_failure(call.conn, group, (queue, offset), (failure, delay_ms))
+            }
             Request::UpdateOffset { group, queue, offset, last_read } => {
                 self.update_offset(call, group, queue, offset, last_read)
             }

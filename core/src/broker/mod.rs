@@ -21,6 +21,7 @@
 //! | `replication` | master-slave replication and Raft |
 //! | `registration` | NameServer connections |
 //! | `catalog` | this broker's part in the cluster's catalog |
+//! | `activity` | the lag, failures and waiting retries of consumer groups |
 //! | `admin` | requests from admin tools |
 //! | [`metrics`] | counters and Prometheus metrics |
 //! | `history` | an hour of traffic and lag samples, and recent events |
@@ -28,6 +29,7 @@
 //! A file either defines state and never names `Broker`, or contains `impl Broker` handlers. Framing is in the `wire`
 //! and `session` modules, and file I/O is in the drivers.
 
+mod activity;
 mod admin;
 mod bridge_status;
 mod catalog;

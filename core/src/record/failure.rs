@@ -35,6 +35,8 @@ pub enum Cause {
     Invalid,
     /// The consumer disconnected while it held the message.
     Disconnected,
+    /// An operator skipped the message.
+    Skipped,
 }
 
 impl Cause {
@@ -44,7 +46,13 @@ impl Cause {
             Self::Expired => "expired",
             Self::Invalid => "invalid",
             Self::Disconnected => "disconnected",
+            Self::Skipped => "skipped",
         }
+    }
+
+    /// Returns whether the consumer itself has reported the failure.
+    pub const fn is_reported(self) -> bool {
+        matches!(self, Self::Handler | Self::Invalid)
     }
 
     /// Returns the value of a request's `failure` field.

@@ -232,6 +232,10 @@ requests! {
     READ_RECORDS = 190_037, "Skylark", "", Supported, "read a topic's records from all its queues in log order";
     IMPORT_RECORDS = 190_038, "Skylark", "", Supported, "store records of a draining broker";
     REPORT_LOSSES = 190_039, "Skylark", "", Supported, "list the abandoned messages of a retired broker as lost";
+    GET_GROUP_ACTIVITY = 190_050, "Skylark", "", Supported, "get the lag, failures and waiting retries of consumer groups";
+    INSPECT_MESSAGE = 190_051, "Skylark", "", Supported, "get the state of a message in a consumer group, or of a deferred message";
+    SKIP_MESSAGE = 190_052, "Skylark", "", Supported, "move a group's next message in a queue to its dead-letter topic";
+    REMOVE_SUBSCRIPTION = 190_053, "Skylark", "", Supported, "remove a group's offsets in one topic";
     POP_MESSAGE = 200_050, "client", "5.0", Supported, "receive (pop) messages and hide them from other consumers until a timeout";
     ACK_MESSAGE = 200_051, "client", "5.0", Supported, "acknowledge a popped message";
     PEEK_MESSAGE = 200_052, "mqadmin, proxy", "5.0", Supported, "read messages without consuming them";

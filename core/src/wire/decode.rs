@@ -164,6 +164,13 @@ impl<'a> Request<'a> {
         Ok(match frame.code() {
             rc::PULL_MESSAGE | rc::LITE_PULL_MESSAGE => Self::Pull(pull(frame)?),
             rc::QUERY_MESSAGE => Self::QueryMessage(query(frame)?),
+            rc::QUERY_CONSUMER_OFFSET if frame.field("failure").is_some() => Self::ReportFailure {
+                group: frame.str("consumerGroup")?,
+                queue: frame.queue()?,
+                offset: frame.long("offset")?,
+                delay_ms: frame.long("delay")?,
+                failure: frame.str("failure")?,
+            },
             rc::QUERY_CONSUMER_OFFSET if frame.field("claim").is_some() => {
                 let name = frame.str("claim")?;
                 let claim = [Claim::Acquire, Claim::TakeOver, Claim::Release].into_iter().find(|c| c.name() == name);

@@ -334,7 +334,9 @@ impl Request<'_> {
             Self::SendReply(_) => rc::SEND_REPLY_MESSAGE_V2,
             Self::Pull(_) => rc::PULL_MESSAGE,
             Self::QueryMessage(_) => rc::QUERY_MESSAGE,
-            Self::QueryOffset { .. } | Self::ClaimQueue { .. } => rc::QUERY_CONSUMER_OFFSET,
+            Self::QueryOffset { .. } | Self::ClaimQueue { .. } | Self::ReportFailure { .. } => {
+                rc::QUERY_CONSUMER_OFFSET
+            }
             Self::UpdateOffset { .. } => rc::UPDATE_CONSUMER_OFFSET,
             Self::SearchOffset { .. } => rc::SEARCH_OFFSET_BY_TIMESTAMP,
             Self::MaxOffset(_) => rc::GET_MAX_OFFSET,
@@ -426,6 +428,13 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
             w.str("consumerGroup", group);
             w.queue(queue);
             w.bool("setZeroIfNotFound", *zero_if_none);
+        }
+        Request::ReportFailure { group, queue, offset, delay_ms, failure } => {
+            w.str("consumerGroup", group);
+            w.queue(queue);
+            w.int("offset", *offset);
+            w.int("delay", *delay_ms);
+            w.str("failure", failure);
         }
         Request::ClaimQueue { group, queue, claim } => {
             w.str("consumerGroup", group);

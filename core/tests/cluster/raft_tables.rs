@@ -166,8 +166,8 @@ fn node_with_the_longest_log_but_no_tables_hands_its_log_to_a_peer() {
     world.run(20_000);
     assert_eq!(send(&mut world, &members, b"next").map(|(node, _)| node), Some(other));
     for member in [absent, other] {
-        assert!(read(&mut world, member, "T").ends_with(&[b"last".to_vec(), b"next".to_vec()]));
         assert_eq!(state(&mut world, member), expected);
+        assert!(read(&mut world, member, "T").ends_with(&[b"last".to_vec(), b"next".to_vec()]));
     }
 }
 

@@ -233,6 +233,10 @@ impl<S: Store> Broker<S> {
     pub(crate) fn all_offsets(&self) -> HandlerResult<S::LogSlice> {
         let mut table = self.tables.offsets.table(self.now, 0);
         let mut body = table.to_file();
+        if body.len() > MAX_FRAME - 1024 {
+            table.subscriptions.clear();
+            body = table.to_file();
+        }
         if body.len() > MAX_FRAME - 1024 && !table.light.is_empty() {
             table.light.clear();
             body = table.to_file();

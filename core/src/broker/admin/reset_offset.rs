@@ -134,7 +134,7 @@ impl<S: Store> Broker<S> {
                 })?;
                 *offset = if reset.force { *offset } else { current.min(*offset) };
             }
-            self.send_client_reset(&reset, &targets)?;
+            self.send_client_reset((group, topic), (reset.at, reset.force), &targets)?;
         }
         self.record_offset_reset(group, topic, !self.config.server_side_reset);
         if self.config.server_side_reset {
@@ -151,8 +151,12 @@ impl<S: Store> Broker<S> {
     }
 
     /// Sends the new offsets to a group's connected consumers. Fails if none is online.
-    fn send_client_reset(&mut self, reset: &PendingReset, targets: &[(u32, i64)]) -> Result<(), Refusal> {
-        let (group, topic) = (&*reset.group, &*reset.topic);
+    pub(crate) fn send_client_reset(
+        &mut self,
+        (group, topic): (&str, &str),
+        (timestamp, force): (i64, bool),
+        targets: &[(u32, i64)],
+    ) -> Result<(), Refusal> {
         let connected = self.clients.groups.consumers(group);
         let members: Vec<(ConnId, bool)> = connected
             .into_iter()
@@ -168,7 +172,7 @@ impl<S: Store> Broker<S> {
         let bodies = [encode_queue_offsets(&table), encode_queue_offset_list(&table)];
         for (conn, wants_list) in members {
             let offsets = Body(&bodies[usize::from(wants_list)]);
-            let request = Admin::ResetClient { group, topic, timestamp: reset.at, force: reset.force, offsets };
+            let request = Admin::ResetClient { group, topic, timestamp, force, offsets };
             let mut frame = Vec::new();
             encode::request(&Request::Admin(request), self.links.next_request_id(), true, &mut frame);
             self.out.push_back(Output::SendFrame { conn, frame });

@@ -57,7 +57,10 @@ impl<S: Store> Broker<S> {
         if self.drain_state() != DrainState::Active {
             add("drainState", self.drain_state().name().into());
         }
-        if let lost @ 1.. = self.losses.messages() {
+        if let Some(reason) = self.unhealthy_reason() {
+            add("unreadyReason", reason.into());
+        }
+        if let lost @ 1.. = self.losses.messages(true) {
             add("lostMessages", lost.to_string());
         }
         // Skylark has no thread pool queues, so these values are always 0. A request is handled at once, suspended, or
@@ -65,6 +68,17 @@ impl<S: Store> Broker<S> {
         for pool in ["send", "pull", "ack", "litePull", "query"] {
             add(&format!("{pool}ThreadPoolQueueSize"), "0".into());
             add(&format!("{pool}ThreadPoolQueueHeadWaitTimeMills"), "0".into());
+        }
+        // rocketmq-exporter drops all runtime metrics if one of these keys is missing.
+        for key in [
+            "dispatchMaxBuffer",
+            "pullThreadPoolQueueCapacity",
+            "queryThreadPoolQueueCapacity",
+            "remainTransientStoreBufferNumbs",
+            "sendThreadPoolQueueCapacity",
+            "startAcceptSendRequestTimeStamp",
+        ] {
+            add(key, "0".into());
         }
         add("EndTransactionQueueSize", "0".into());
         add("pageCacheLockTimeMills", "0".into());
@@ -100,9 +114,8 @@ impl<S: Store> Broker<S> {
             add("refusedSends", self.hold_counts().refused.to_string());
             add("droppedMessages", self.hold_counts().dropped.to_string());
         }
-        if let Some(at) = self.oldest_store_time() {
-            entries.push(("earliestMessageTimeStamp".into(), at.to_string()));
-        }
+        // Apache's broker also reports an unknown time as -1.
+        entries.push(("earliestMessageTimeStamp".into(), self.oldest_store_time().unwrap_or(-1).to_string()));
         Ok(Some(Reply::Body(KeyValues { entries }.encode())))
     }
 

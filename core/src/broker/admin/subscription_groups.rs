@@ -58,6 +58,18 @@ impl<S: Store> Broker<S> {
                 self.tables.groups.set_forbidden(now.wall, group, topic, !is_readable)?;
                 self.reply_when_committed(call, reply)
             }
+            Group::Activity { group } => self.activity(call, group),
+            Group::Inspect { group, queue, offset } => self.with_record(
+                call,
+                ((group.unwrap_or_default().into(), queue.topic.into(), queue.queue_id as u32), offset),
+                false,
+                0,
+            ),
+            Group::Skip { group, queue, offset } => {
+                self.check_group_topic(call, queue.topic)?;
+                self.with_record(call, ((group.into(), queue.topic.into(), queue.queue_id as u32), offset), true, 0)
+            }
+            Group::Unsubscribe { group, topic } => self.remove_subscription(call, group, topic),
             Group::Lock { queues } => self.lock_queues(now, call, queues.0, true),
             Group::Unlock { queues } => self.lock_queues(now, call, queues.0, false),
             Group::CheckClient { check } => {
@@ -78,6 +90,7 @@ impl<S: Store> Broker<S> {
             self.record_change(EventKind::GroupDeleted, group, "");
         }
         self.tables.groups.remove(now.wall, group);
+        self.statistics.outcomes.remove(group);
         self.sync_lite_groups([group]);
         if with_offsets {
             self.delete_group_offsets(now, group);

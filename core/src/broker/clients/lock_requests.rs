@@ -55,6 +55,7 @@ impl<S: Store> Broker<S> {
             ));
         }
         let knows_all = self.knows_all_locks() && self.clients.locks.incomplete_until.is_none_or(|at| at <= now.mono);
+        queues.retain(|((_, id), queue)| !self.has_missed_skip(group, &queue.topic, *id));
         let locks = &mut self.clients.locks;
         queues
             .retain(|(key, _)| (knows_all || locks.contains(group, *key)) && locks.lock(now.mono, group, *key, client));

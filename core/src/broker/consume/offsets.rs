@@ -110,6 +110,12 @@ impl<S: Store> Broker<S> {
         if committed.is_none() {
             // The consumer now chooses its start, which may be the end of the queue.
             self.mark_verified(group, &source);
+            if let Source::Queue(_, id) = source
+                && self.is_member(call.conn, group)
+                && self.tracks_subscription(group, queue.topic)
+            {
+                self.tables.offsets.expect_start(self.now.wall, group, queue.topic, id);
+            }
         }
         match committed {
             Some(offset) => Ok(Some(Reply::Offset(offset))),

@@ -187,9 +187,15 @@ impl<S: Store> Broker<S> {
             if is_pop {
                 self.tables.offsets.try_commit(self.config.max_offsets, group, topic, id, first)?;
                 batch.skipped += first - min;
+                if first > 0 && self.tracks_subscription(group, topic) {
+                    self.tables.offsets.expect_start(now.wall, group, topic, id);
+                }
             }
             Some(first)
         };
+        if let Some(start) = start.filter(|_| is_pop) {
+            self.tables.offsets.record_start(group, topic, id, start);
+        }
         let full = is_pop && self.tables.offsets.is_in_flight_full(self.config.max_in_flight);
         let Some(mut start) = start.filter(|start| *start < max && !full) else { return Ok(None) };
         if start < min {
@@ -261,6 +267,13 @@ impl<S: Store> Broker<S> {
         batch.bytes += bytes;
         batch.delivered.slices.append(&mut scanned.slices);
         if let PopKind::Pop(ms) = pop.kind {
+            // An orderly pop delivers an expired message again in place.
+            let expired = self
+                .tables
+                .offsets
+                .in_flight_message(group_queue, start)
+                .filter(|it| !it.is_suspended && it.expires_at <= now.mono);
+            self.count_expiry(group, expired.and_then(|it| it.failure.clone()).as_deref());
             let (terms, ms) = lease::grant(now, pop.call.conn, pop.lease_ms, ms);
             let (until, offsets) = (now.mono.plus_ms(ms), messages.iter().map(|it| it.offset).collect::<Vec<_>>());
             let times =

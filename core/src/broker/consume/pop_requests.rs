@@ -86,6 +86,7 @@ impl<S: Store> Broker<S> {
                 let text = expression.filter(|text| !text.is_empty()).unwrap_or("*");
                 let filter =
                     self.clients.filters.for_expression(&self.config, expression_type.unwrap_or_default(), text)?;
+                self.record_subscription(group, queue.topic, expression_type.unwrap_or_default(), text);
                 let start = match (init_mode, exact_end) {
                     (Some(1), Some(true)) => PopStart::End,
                     (Some(1), _) => PopStart::Recent,

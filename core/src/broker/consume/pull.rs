@@ -147,6 +147,9 @@ impl<S: Store> Broker<S> {
         let source = self.readable_source(QueueRef { topic: name, queue_id: pull.queue_id }, is_light)?;
         self.check_reader_stays(pull, name)?;
         let filter = self.pull_filter(pull)?;
+        if !is_light && self.tracks_subscription(group, name) {
+            self.record_pull_subscription(pull);
+        }
         let unfiltered_at = self.clients.groups.consumers(pull.group).and_then(|group| group.unfiltered_at);
         let follows_unfiltered = unfiltered_at.is_some_and(|at| now.mono.ms_since(at) < HOLD_AFTER_UNFILTERED_MS);
         let max_hold = match pull.group {
@@ -175,6 +178,16 @@ impl<S: Store> Broker<S> {
             follows_until: (pull.sys_flag & pull_flag::FOLLOW != 0 && group == READER_GROUP).then_some(deadline),
             rejects_large: pull.sys_flag & pull_flag::NO_LARGE != 0,
         })
+    }
+
+    fn record_pull_subscription(&mut self, pull: &PullMessage<'_>) {
+        let listed = self.clients.groups.consumers(pull.group).and_then(|group| group.subscription(pull.topic));
+        let (kind, expression) = match listed.filter(|_| pull.sys_flag & pull_flag::SUBSCRIPTION == 0) {
+            Some(listed) => (&*listed.expression_type, &*listed.expression),
+            None => (pull.expression_type.unwrap_or_default(), pull.subscription.unwrap_or("*")),
+        };
+        self.tables.offsets.record_use(self.now.wall, (pull.group, pull.topic), kind == "SQL92", expression);
+        self.tables.offsets.record_start(pull.group, pull.topic, pull.queue_id as u32, pull.offset);
     }
 
     /// Returns the group that a pull counts as. A group that does not exist reads a light queue as [`READER_GROUP`],

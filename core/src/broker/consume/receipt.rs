@@ -1,6 +1,7 @@
 //! Acknowledges or delays one delivered message, whether it came from a queue or from a lite topic.
 
 use alloc::format;
+use alloc::sync::Arc;
 
 use super::failure::Failure;
 use crate::broker::Broker;
@@ -80,6 +81,21 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Records the cause with which a delivery fails unless it is acknowledged, and counts a newly reported failure.
+    pub(crate) fn update_failure(
+        &mut self,
+        group: &str,
+        mut failure: Option<Arc<Failure>>,
+        change: Change<'_>,
+    ) -> Option<Arc<Failure>> {
+        let was_reported = failure.as_ref().is_some_and(|it| it.cause.is_reported());
+        Failure::update(&mut failure, change.failure, &self.error_slots);
+        if let Some(new) = failure.as_ref().filter(|it| it.cause.is_reported() && !was_reported && !change.suspend) {
+            self.count_failure(group, &new.with(change.failure));
+        }
+        failure
+    }
+
     /// Changes the invisible time of a message. Returns the pop time of its receipt from now on, or `None` if the delivery
     /// is not in flight.
     pub(super) fn change_delivery(&mut self, now: Now, receipt: &Receipt, change: Change<'_>) -> Option<Unix> {
@@ -91,7 +107,9 @@ impl<S: Store> Broker<S> {
         let (offsets, until) = (&mut self.tables.offsets, now.mono.plus_ms(change.invisible_ms));
         let new = if change.replaces_receipt { now.wall } else { popped_at };
         let popped_at = offsets.change_invisible_time(queue, offset, popped_at, (new, until), change.suspend)?;
-        Failure::update(&mut offsets.in_flight_message_mut(queue, offset)?.failure, change.failure, &self.error_slots);
+        let failure = offsets.in_flight_message_mut(queue, offset)?.failure.take();
+        self.tables.offsets.in_flight_message_mut(queue, offset)?.failure =
+            self.update_failure(&queue.0, failure, change);
         self.deferred.wake_at(until);
         Some(popped_at)
     }

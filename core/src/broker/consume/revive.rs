@@ -28,6 +28,7 @@ use crate::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP};
 use crate::store::Store;
 use crate::store::consume_queue::{CqUnit, TopicKey};
 use crate::time::{Instant, Now, Unix};
+use crate::wire::names::RETRY_PREFIX;
 use crate::wire::names::retried_topic;
 
 /// Maximum number of popped messages to collect for redelivery in one batch, after their invisible time has expired.
@@ -84,6 +85,10 @@ impl<S: Store> Broker<S> {
                     .then(|| broker.retry_plan(now, group, record, &message))
             })?;
             self.tables.offsets.required_flush_pos = self.log.end();
+            // One crash interrupts many messages, so only a repeated interruption counts as a failure.
+            let failure =
+                message.failure.as_deref().filter(|it| !it.terms.is_shared || topic.starts_with(RETRY_PREFIX));
+            self.count_expiry(group, failure.filter(|_| !message.is_suspended));
         }
         self.tables.offsets.acknowledge(group_queue, offset, at);
         Ok(())

@@ -18,6 +18,7 @@ use crate::broker::Broker;
 use crate::broker::produce::types::{Destination, PutError};
 use crate::broker::tables::group_attributes::bound_topic;
 use crate::broker::tables::topics::{DLQ, RETRY, WRITE};
+use crate::ids::ConnId;
 use crate::ids::{Call, LogPos};
 use crate::record::Record;
 use crate::record::failure::Cause;
@@ -157,11 +158,25 @@ impl<S: Store> Broker<S> {
         let props =
             SystemProperties { delay: level.unwrap_or(0), half: false, timer: false, ..SystemProperties::parse(&text) };
         let stored = self.put(now, record.born_host, &send, &props, &destination, &added)?;
+        // An operator resends a dead letter with the same request.
+        if !record.topic.starts_with(DLQ) {
+            self.count_failure(&request.group, &request.failure);
+        }
         if level.is_none() {
             self.count_dead_letter(&request.group, original.topic);
         }
         self.park_ack(now, request.call, &stored.log, true, Reply::Done);
         Ok(())
+    }
+
+    /// Counts the failure behind a copy that a consumer has sent to its group's retry or dead-letter topic.
+    #[cold]
+    pub(crate) fn count_retry_copy(&mut self, conn: ConnId, topic: &str) {
+        if let Some(group) =
+            topic.strip_prefix(RETRY).or(topic.strip_prefix(DLQ)).filter(|group| self.is_member(conn, group))
+        {
+            self.count_failure(group, &self.expiry_on(conn, group).with((Cause::Handler, "")));
+        }
     }
 
     /// Chooses a queue of a retry or dead-letter topic round-robin. A missing topic is created, unless the topic limit

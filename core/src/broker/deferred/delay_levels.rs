@@ -1,7 +1,10 @@
 //! Tracks the delivery of delay-level messages. Each level is a queue of [`SCHEDULE_TOPIC`] that is ordered by due
 //! time, so only its head needs checking.
 
+use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::progress::DeliveryProgress;
 use crate::ids::QueueOffset;
@@ -9,15 +12,26 @@ use crate::planted::{Bug, planted};
 use crate::record::SCHEDULE_TOPIC;
 use crate::store::consume_queue::{ConsumeQueues, TopicKey};
 use crate::time::{Instant, Now};
+use crate::wire::names::RETRY_PREFIX;
 
 /// The delivery progress of one delay level.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Level {
     /// The queue offset of the next message to deliver.
     next: QueueOffset,
     /// The offset of this level's first undelivered message, and the latest time to deliver it, on the monotonic clock.
     /// This deadline keeps the message from being delayed further if the wall clock is set back.
     head: Option<(QueueOffset, Instant)>,
+    /// The offsets that `retries` covers. The count starts over unless they begin at `next`.
+    counted: Range<QueueOffset>,
+    /// The number of waiting messages, by retry topic.
+    retries: BTreeMap<String, u64>,
+}
+
+impl Level {
+    fn first_uncounted(&self) -> QueueOffset {
+        if self.counted.start == self.next { self.counted.end } else { self.next }
+    }
 }
 
 /// The master's position in each delay level. It includes deliveries that are not durable yet.
@@ -37,7 +51,7 @@ impl DelayProgress {
             let next = u8::try_from(index).map_or(0, |index| progress.next_in_level(index));
             let range = topic.map_or(0..0, |key| queues.range(key, index as u32));
             let next = if planted(Bug::LostDelay) { range.end } else { next };
-            Level { next: next.clamp(range.start, range.end), head: None }
+            Level { next: next.clamp(range.start, range.end), ..Level::default() }
         };
         Self { topic, levels: (0..count.max(used)).map(level).collect() }
     }
@@ -78,6 +92,43 @@ impl DelayProgress {
         level.head = Some((level.next, latest));
         let wait = due.saturating_sub(now.wall.0 + if planted(Bug::EarlyDelay) { 2000 } else { 0 });
         (wait > 0 && latest > now.mono).then(|| latest.min(now.mono.plus_ms(wait as u64)))
+    }
+
+    /// Returns the level and the offset of a waiting message that [`Self::count`] has not seen.
+    pub fn next_uncounted(&self, queues: &ConsumeQueues) -> Option<(usize, QueueOffset)> {
+        let (topic, mut offsets) = (self.topic?, self.levels.iter().map(Level::first_uncounted).enumerate());
+        offsets.find(|(index, offset)| *offset < queues.range(topic, *index as u32).end)
+    }
+
+    /// Counts the waiting message at `offset`, if all earlier ones are counted.
+    pub fn count(&mut self, index: usize, offset: QueueOffset, destination: &str) {
+        let Some(level) = self.levels.get_mut(index).filter(|level| level.first_uncounted() == offset) else { return };
+        if offset == level.next {
+            level.retries.clear();
+        }
+        level.counted = level.next..offset + 1;
+        if destination.starts_with(RETRY_PREFIX) {
+            *level.retries.entry(destination.into()).or_default() += 1;
+        }
+    }
+
+    /// Removes a message that is being delivered from the count. Repeating the call has no effect.
+    pub fn uncount(&mut self, index: usize, offset: QueueOffset, destination: &str) {
+        let Some(level) = self.levels.get_mut(index).filter(|it| it.counted.start == offset && !it.counted.is_empty())
+        else {
+            return;
+        };
+        level.counted.start += 1;
+        match level.retries.get_mut(destination) {
+            Some(count @ 2..) => *count -= 1,
+            _ => _ = level.retries.remove(destination),
+        }
+    }
+
+    /// Returns the number of messages that wait to enter a retry topic, or `None` until all are counted.
+    pub fn retries(&self, topic: &str, queues: &ConsumeQueues) -> Option<u64> {
+        let counted = self.levels.iter().filter(|level| level.counted.start == level.next);
+        self.next_uncounted(queues).is_none().then(|| counted.filter_map(|level| level.retries.get(topic)).sum())
     }
 
     /// Moves the delivery offset of the delay level at `index` past the message at `offset`.

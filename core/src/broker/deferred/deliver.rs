@@ -182,6 +182,11 @@ impl<S: Store> Broker<S> {
                     if !is_expected {
                         broker.skip_undeliverable(record.position);
                     }
+                    broker.deferred.levels.uncount(
+                        index,
+                        offset,
+                        properties::get(record.properties, REAL_TOPIC).unwrap_or_default(),
+                    );
                     is_expected.then(DeliveryPlan::default)
                 })?;
             }

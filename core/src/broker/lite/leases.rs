@@ -96,6 +96,12 @@ impl Leases {
         self.table.get(key)
     }
 
+    /// Returns the number of a group's lite topics whose first message waits for a retry.
+    pub fn failed(&self, group: &str) -> usize {
+        let leases = self.table.range((group.into(), "".into())..).take_while(|(key, _)| *key.0 == *group);
+        leases.filter(|(_, lease)| lease.failure.as_ref().is_some_and(|it| it.cause.is_reported())).count()
+    }
+
     pub fn is_blocked(&self, key: &GroupTopic) -> bool {
         self.get(key).is_some_and(|lease| !lease.is_expired)
     }

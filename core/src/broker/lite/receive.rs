@@ -259,6 +259,8 @@ impl<S: Store> Broker<S> {
         self.log.record_corruption(core::mem::take(&mut scanned.corrupt));
         let previous = self.lite.leases.take(key);
         let failure = previous.as_ref().and_then(|lease| lease.failure.clone());
+        let has_failed = previous.as_ref().and_then(|lease| lease.messages.first()).is_some_and(|it| !it.is_suspended);
+        self.count_expiry(group, failure.as_deref().filter(|_| has_failed));
         let until = now.mono.plus_ms(pop.invisible_ms);
         let mut messages = Vec::with_capacity(scanned.slices.len());
         for slice in scanned.slices {
@@ -367,7 +369,7 @@ impl<S: Store> Broker<S> {
         }
         // The later messages of a failed batch are returned or renewed, which must not hide the failure.
         if !change.suspend && (index == 0 || change.failure.0 != Cause::Expired) {
-            Failure::update(&mut lease.failure, change.failure, &self.error_slots);
+            lease.failure = self.update_failure(&key.0, lease.failure.take(), change);
         }
         lease.is_expired = false;
         self.lite.leases.put(key.clone(), lease);

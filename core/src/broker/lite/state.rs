@@ -11,7 +11,7 @@ use crate::time::{Instant, earliest};
 #[derive(Debug, Default)]
 pub struct LiteState {
     pub(super) members: Members,
-    pub(super) leases: Leases,
+    pub leases: Leases,
     pub(super) pops: ParkedReads<LitePop>,
     /// The lite topics that may have become ready to pop, and have yet to be offered to clients.
     pub(super) unoffered: Fifo<GroupTopic>,

@@ -28,7 +28,17 @@ const LISTED_MS: i64 = 24 * 3_600_000;
 
 impl<S: Store> Broker<S> {
     pub(super) fn report_loss(&mut self, loss: Loss) {
-        let loss = Loss { at: self.now.wall.0, position: None, ..loss };
+        let (group, topic) = (&*loss.group, &*loss.topic);
+        // Offsets from an earlier release have no time of use. Saving one keeps a restart from renewing it.
+        if self.tables.offsets.queue_offsets(group, topic).is_some()
+            && self.tracks_subscription(group, topic)
+            && self.tables.offsets.subscriptions.get(group, topic).is_none()
+        {
+            let row = self.tables.offsets.subscription_or_new(self.statistics.started.wall, group, topic);
+            self.tables.offsets.put_subscription(row);
+        }
+        let is_unused = self.is_unused(group, topic).then_some(true);
+        let loss = Loss { at: self.now.wall.0, position: None, is_unused, ..loss };
         let is_new = self.losses.add(loss.clone());
         if is_new {
             self.history.events.push(self.now.wall, EventKind::MessagesLost, &loss.topic, &loss.group);
@@ -136,16 +146,28 @@ impl<S: Store> Broker<S> {
     }
 
     pub(super) fn acknowledge_losses(&mut self, call: Call, until: Unix) -> HandlerResult<S::LogSlice> {
-        self.forget_losses(until);
+        self.forget_losses(&|loss| loss.at <= until.0);
         Ok((!self.writer.wait(Table::Losses, call)).then_some(Reply::Done))
     }
 
+    /// Forgets old losses. The loss of an unused subscription needs attention again once a consumer returns.
     pub(super) fn expire_losses(&mut self) {
-        self.forget_losses(self.now.wall + -LISTED_MS);
+        let until = self.now.wall + -LISTED_MS;
+        self.forget_losses(&|loss| loss.at <= until.0);
+        let mut losses = core::mem::take(&mut self.losses.table.losses);
+        for Loss { group, topic, is_unused, .. } in &mut losses {
+            let is_back = |_: &mut bool| {
+                self.tables.offsets.queue_offsets(group, topic).is_some() && !self.is_unused(group, topic)
+            };
+            if is_unused.take_if(is_back).is_some() {
+                self.writer.mark_changed(Table::Losses);
+            }
+        }
+        self.losses.table.losses = losses;
     }
 
-    fn forget_losses(&mut self, until: Unix) {
-        if self.losses.table.losses.extract_if(.., |loss| loss.at <= until.0).count() > 0 {
+    pub(super) fn forget_losses(&mut self, is_selected: &dyn Fn(&Loss) -> bool) {
+        if self.losses.table.losses.extract_if(.., |loss| is_selected(loss)).count() > 0 {
             self.writer.mark_changed(Table::Losses);
         }
     }

@@ -8,6 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::latency::LatencyHistogram;
+use super::outcomes::Outcomes;
 use crate::broker::tables::topics::DLQ;
 use crate::ids::Call;
 use crate::record::properties::SystemProperties;
@@ -217,6 +218,7 @@ pub struct Statistics {
     pub failed: u64,
     /// Number of sends that stored nothing because they repeated an earlier one.
     pub duplicates: u64,
+    pub outcomes: Outcomes,
     /// Number of runtime configuration changes.
     pub config_changes: i64,
     /// Send latency.
@@ -328,6 +330,7 @@ impl Statistics {
         }
         let amount = Amount { count, bytes };
         self.total[1].add(amount);
+        self.outcomes.record(group, count, None);
         if let Some(counter) = self.group(topic, group) {
             counter.add(amount);
         }
@@ -366,6 +369,7 @@ impl Statistics {
     /// Samples all counters. Must be called every 10 s.
     pub fn sample(&mut self, now: Unix) {
         self.sample_count += 1;
+        self.outcomes.next_interval();
         if self.sample_count.is_multiple_of(SAMPLES_PER_MINUTE) {
             self.send_latency.rotate_minute();
         }

@@ -2,4 +2,5 @@
 
 pub(super) mod counters;
 pub(super) mod latency;
+pub(super) mod outcomes;
 pub mod prometheus;

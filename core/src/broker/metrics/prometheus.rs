@@ -121,6 +121,19 @@ const QUEUEING: MetricDesc = gauge(
 );
 const READY: MetricDesc = gauge("rocketmq_consumer_ready_messages", "Messages that a consumer group has not fetched");
 
+const WAITING: MetricDesc =
+    gauge("skylark_consumer_waiting_milliseconds", "Age of the oldest message that is neither committed nor popped");
+const BLOCKED: MetricDesc = gauge(
+    "skylark_consumer_blocked_milliseconds",
+    "Longest time that an ordered queue has spent at its current message",
+);
+const CONFLICT: MetricDesc =
+    gauge("skylark_consumer_conflict", "1 if a group's consumers have different subscriptions, and 0 if not");
+const FAILURES: MetricDesc = counter("skylark_consumer_failures_total", "Failed deliveries");
+const RECENT_DELIVERIES: MetricDesc = gauge("skylark_consumer_recent_deliveries", "Recent deliveries");
+const RECENT_FAILURES: MetricDesc = gauge("skylark_consumer_recent_failures", "Recent failed deliveries");
+const RETRYING: MetricDesc = gauge("skylark_consumer_retrying_messages", "Failed messages that wait for a retry");
+
 /// Metrics are collected in batches. This cursor records where the next batch starts.
 #[derive(Debug, Default)]
 enum CollectCursor {
@@ -142,6 +155,13 @@ pub struct Metrics {
 impl Metrics {
     fn add(&mut self, metric: MetricDesc, labels: &str, value: u64) {
         self.samples.add(metric, "", labels, value);
+    }
+
+    /// Omits an unknown value.
+    fn add_known(&mut self, metric: MetricDesc, labels: &str, value: Option<u64>) {
+        if let Some(value) = value {
+            self.add(metric, labels, value);
+        }
     }
 
     fn add_histogram(&mut self, metric: MetricDesc, labels: &str, bounds: Buckets, values: &Histogram) {
@@ -221,6 +241,7 @@ impl<S: Store> Broker<S> {
         match core::mem::take(&mut metrics.cursor) {
             CollectCursor::Broker => {
                 self.collect_broker_metrics(now, metrics);
+                self.start_activity_loads();
                 metrics.cursor = CollectCursor::Topics(None);
             }
             CollectCursor::Topics(after) => {
@@ -229,6 +250,9 @@ impl<S: Store> Broker<S> {
             }
             CollectCursor::Groups(after) => {
                 let last = self.collect_group_metrics(now, after, metrics);
+                if last.is_none() {
+                    self.start_activity_loads();
+                }
                 metrics.cursor = if last.is_some() { CollectCursor::Groups(last) } else { CollectCursor::Edges(None) };
             }
             CollectCursor::Edges(after) => {
@@ -269,7 +293,7 @@ impl<S: Store> Broker<S> {
         for (cause, total) in LossCause::ALL.into_iter().zip(self.losses.totals) {
             metrics.add(LOST, &label("cause", cause.name()), total);
         }
-        metrics.add(LOST_LISTED, "", self.losses.messages());
+        metrics.add(LOST_LISTED, "", self.losses.messages(false));
         metrics.add(TOPICS, "", self.tables.topics.len() as u64);
         metrics.add(GROUPS, "", self.tables.groups.len() as u64);
         metrics.add(LIGHT_QUEUES, "", self.log.light_count(None) as u64);
@@ -382,6 +406,23 @@ impl<S: Store> Broker<S> {
         last
     }
 
+    /// Only a master reports these, so that a sum over brokers counts each delivery once.
+    fn collect_activity_metrics(&mut self, group: &str, metrics: &mut Metrics) {
+        if self.is_slave() || crate::wire::names::is_system_group(group) {
+            return;
+        }
+        let name = label("consumer_group", group);
+        let activity = self.group_activity(group, true, &mut |topic, ms| {
+            metrics.add(WAITING, &(name.clone() + &label("topic", topic)), ms);
+        });
+        metrics.add(BLOCKED, &name, activity.blocked.map_or(0, |queue| queue.value));
+        metrics.add(CONFLICT, &name, activity.has_conflict.into());
+        metrics.add(RECENT_DELIVERIES, &name, activity.recent_deliveries);
+        metrics.add(RECENT_FAILURES, &name, activity.recent_failures);
+        metrics.add_known(FAILURES, &name, activity.failures);
+        metrics.add_known(RETRYING, &name, activity.retrying);
+    }
+
     /// Collects metrics for the next batch of consumer groups, starting after the group named `last`. Returns the last
     /// group visited, or `None` once all groups are done.
     fn collect_group_metrics(&mut self, now: Now, mut last: Option<String>, metrics: &mut Metrics) -> Option<String> {
@@ -402,14 +443,15 @@ impl<S: Store> Broker<S> {
                     metrics.add(CONSUMERS, &labels, count);
                 }
             }
+            self.collect_activity_metrics(&group, metrics);
             for topic in self.topics_of_group(&group) {
                 let Some((key, queues)) = self.read_queues(&topic) else { continue };
-                let (mut in_flight, mut ready, mut oldest, mut queueing) = (0, 0, 0, 0);
+                let (mut in_flight, mut ready, mut oldest, mut queueing) = (0, 0, Some(0), Some(0));
                 let lite = self.lite_progress(&group, &topic);
                 if let Some(lite) = lite {
                     (in_flight, ready) = (lite.in_flight as i64, lite.lag.saturating_sub(lite.in_flight) as i64);
-                    oldest = lite.oldest.map_or(0, |at| now.wall.0 - at.0);
-                    queueing = if ready > 0 { oldest } else { 0 };
+                    oldest = lite.oldest.map(|at| (now.wall - at).max(0) as u64).or((lite.lag == 0).then_some(0));
+                    queueing = if ready > 0 { oldest } else { Some(0) };
                 }
                 for id in (0..queues).filter(|_| lite.is_none()) {
                     let Some(committed) = self.tables.offsets.get(&group, &topic, id) else { continue };
@@ -431,9 +473,10 @@ impl<S: Store> Broker<S> {
                     let unfetched = unfetched.max(expired);
                     in_flight += count.min(unfetched - expired);
                     ready += (end - unfetched).max(0);
-                    for (age, from) in [(&mut oldest, committed), (&mut queueing, unfetched)] {
-                        let at = self.cached_store_time(key, id, Some(from as u64));
-                        *age = (*age).max(if at > 0 { now.wall.0 - at } else { 0 });
+                    for (age, from, is_unfetched) in [(&mut oldest, committed, false), (&mut queueing, unfetched, true)]
+                    {
+                        let own = self.age_at(key, ((group.clone(), topic.clone(), id), is_unfetched), from, true);
+                        *age = age.zip(own).map(|(a, b)| a.max(b));
                     }
                 }
                 let is_retry = topic.starts_with(RETRY);
@@ -441,11 +484,11 @@ impl<S: Store> Broker<S> {
                 let labels =
                     format!("{name}{},is_retry=\"{is_retry}\",is_system=\"{is_system}\"", label("topic", &topic));
                 let delivered = self.statistics.group_get_total(key, &group);
+                metrics.add_known(LAG_LATENCY, &labels, oldest);
+                metrics.add_known(QUEUEING, &labels, queueing);
                 for (name, value) in [
                     (LAG, (in_flight + ready) as u64),
-                    (LAG_LATENCY, oldest.max(0) as u64),
                     (IN_FLIGHT, in_flight as u64),
-                    (QUEUEING, queueing.max(0) as u64),
                     (READY, ready as u64),
                     (OUT, delivered.count),
                     (BYTES_OUT, delivered.bytes),

@@ -82,7 +82,10 @@ impl<S: Store> Broker<S> {
             self.finish(call, response);
         }
         match result {
-            Ok(_) => self.deferred.request_rescan(),
+            Ok(_) => {
+                self.deferred.request_rescan();
+                self.continue_activity_loads();
+            }
             Err(_) => self.deferred.retry_later(now),
         }
         if let (true, CacheMiss::Log { at, len: 0 }) = (HAS_REPLICATION, missing) {

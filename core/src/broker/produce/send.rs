@@ -154,6 +154,9 @@ impl<S: Store> Broker<S> {
         );
         self.defaults.default_properties = default_properties;
         let stored = stored?;
+        if send.reconsume_times > 0 {
+            self.count_retry_copy(call.conn, send.topic);
+        }
         if let Some((lane, _)) = lane {
             self.on_lane_appended(lane);
         }
@@ -249,6 +252,9 @@ impl<S: Store> Broker<S> {
         let tags = diversion.due.unwrap_or_else(|| tag_code(props.tags));
         let kind = if diversion.topic == HALF_TOPIC { MessageKind::Transaction } else { MessageKind::Delay };
         let log = self.append(&mut [(record, tags, props)], &diversion.destination, kind)?;
+        if diversion.due.is_some() {
+            self.deferred.levels.count(diversion.destination.queue_id as usize, log.first, send.topic);
+        }
         self.deferred.resolve_topics(self.log.queues());
         let due = diversion
             .timer_out

@@ -251,7 +251,7 @@ fn only_a_producer_with_forced_cleanup_displaces_uncommitted_messages_of_its_top
     assert_eq!((world.fill("T").0, world.losses().len()), (19, 0));
     world.broker.config.retention.clean_forcibly = true;
     world.send_large("T", 1);
-    assert_eq!(world.broker.losses.messages(), 20);
+    assert_eq!(world.broker.losses.messages(true), 20);
 }
 
 #[test]

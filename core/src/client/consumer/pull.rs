@@ -198,7 +198,11 @@ impl Client {
         let previous_position = window.position();
         let next = result.next.max(0) as u64;
         let group = assigned.group;
-        let moved_in_place = response.code == Code::PULL_OFFSET_MOVED && next == previous_position;
+        // An operator has moved the group past a message that this consumer has fetched, which may block it.
+        let skips = response.remark == "OFFSET_RESET"
+            && window.commit_offset() < next
+            && (next <= previous_position || assigned.lock.is_some());
+        let moved_in_place = response.code == Code::PULL_OFFSET_MOVED && next == previous_position && !skips;
         let is_repeat = core::mem::replace(&mut assigned.moved_in_place, moved_in_place);
         // A replica responds like this if it serves no reads, or if only its master may have the position.
         let is_redirect = response.code == Code::PULL_RETRY_IMMEDIATELY && next <= previous_position;
@@ -227,12 +231,12 @@ impl Client {
             }
             Code::PULL_OFFSET_MOVED => {
                 let mut to = next;
-                if next > previous_position {
+                if next > previous_position && !skips {
                     window.advance(next);
                 } else {
                     // The broker truncated the queue at `next`, so discard the delivered messages from that offset
                     // onward. Earlier messages are still valid; pull the unacked ones again.
-                    to = next.min(window.commit_offset());
+                    to = if skips { next } else { next.min(window.commit_offset()) };
                     *window = AckWindow::new(to);
                     (assigned.highest_acked, assigned.is_served) = (0, false);
                     self.report_lost(group, &queue);

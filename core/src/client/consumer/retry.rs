@@ -22,6 +22,7 @@ use crate::record::failure::Cause;
 use crate::record::properties;
 use crate::time::Now;
 use crate::wire::codes::Code;
+use crate::wire::request::QueueRef;
 use crate::wire::request::Request;
 use crate::wire::response::Response;
 
@@ -114,9 +115,13 @@ impl Client {
         };
         unacked.state = DeliveryState::SendingBack(policy);
         unacked.failure = report(&unacked.message, error);
-        let (message, received_at) = (unacked.message.clone(), unacked.received_at);
+        let (message, received_at, failure) = (unacked.message.clone(), unacked.received_at, unacked.failure.clone());
         self.trace_consumed(now, group, &message, received_at, false);
-        match policy.ordered_delay_ms(message.reconsume_times).filter(|_| in_order) {
+        let delay = policy.ordered_delay_ms(message.reconsume_times).filter(|_| in_order);
+        if delay.is_some() || is_broadcast {
+            self.report_failure(now, assign, offset, delay.unwrap_or(0), &failure);
+        }
+        match delay {
             Some(delay) => self.redeliver_after(now, assign, offset, delay),
             // A broadcast group has no dead-letter queue, so the consumer skips the message.
             None if is_broadcast && message.reconsume_times >= policy.retries() => {
@@ -125,6 +130,32 @@ impl Client {
             None if is_broadcast => self.schedule_redelivery(now, assign, offset),
             None => self.send_back(now, assign, offset, policy),
         }
+    }
+
+    /// Tells the broker about a failure that it would otherwise not see.
+    fn report_failure(&mut self, now: Now, assign: AssignId, offset: u64, delay_ms: u64, failure: &str) {
+        let Some(ProcessQueue { queue, group, .. }) = self.consumers.assigned.get(&assign) else { return };
+        let group = self.consumers.groups.get(group).filter(|group| group.is_member());
+        let (Some(group), Some(address)) = (group, self.routes.master(&queue.broker)) else { return };
+        let queue = QueueRef { topic: &queue.topic, queue_id: queue.id };
+        let request = Request::ReportFailure {
+            group: &group.name,
+            queue,
+            offset: offset as i64,
+            delay_ms: delay_ms as i64,
+            failure,
+        };
+        let (timers, timeout) = (&mut self.timers, self.config.request_timeout);
+        self.connections.send_request(
+            now.mono,
+            timers,
+            address,
+            &request,
+            true,
+            timeout,
+            Urgency::Background,
+            Purpose::Notify,
+        );
     }
 
     /// Asks the broker to redeliver a message later.

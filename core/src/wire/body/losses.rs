@@ -33,6 +33,8 @@ objects! {
         ranges: String = "ranges",
         /// Empty if it is unknown.
         topic: String = "topic",
+        /// Set while the group has not read the topic for so long that the loss needs no attention.
+        is_unused: Option<bool> = "unused",
     }
 }
 

@@ -8,6 +8,7 @@
 //! A body has an `encode_*` function instead of a struct if the struct would only repeat the arguments. The macros in
 //! `object` generate the codecs of plain objects.
 
+pub mod activity;
 pub mod bridge;
 pub mod broker_stats;
 pub mod catalog;

@@ -10,6 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use super::activity::SavedSubscription;
 use super::object::{Value, codecs, encode_object, members, read_sorted, write_nonempty};
 use super::try_push;
 use crate::sorted;
@@ -28,6 +29,8 @@ pub struct OffsetTable {
     pub in_flight: Vec<SavedInFlight>,
     /// The offsets in light queues. Only Skylark brokers read this.
     pub light: Vec<LightGroupOffsets>,
+    /// Only Skylark brokers read this.
+    pub subscriptions: Vec<SavedSubscription>,
 }
 
 /// A consumer group's offsets in the light queues whose names start with the same prefix.
@@ -153,6 +156,9 @@ impl OffsetTable {
             if !self.light.is_empty() {
                 o.object("lightOffsets", |o| self.light.iter().for_each(|offsets| offsets.write(o)));
             }
+            if !self.subscriptions.is_empty() {
+                o.put("subscriptions", &self.subscriptions);
+            }
             o.object("offsetTable", |o| {
                 for entry in &self.entries {
                     let key = |out: &mut Vec<u8>| {
@@ -184,6 +190,7 @@ impl OffsetTable {
                     let saved = SavedInFlight::read(&key, r)?;
                     try_push(&mut table.in_flight, saved)
                 })?,
+                "subscriptions" => table.subscriptions = Vec::read(r)?,
                 "lightOffsets" => {
                     r.object(|r, key| LightGroupOffsets::read(&key, r).map(|offsets| table.light.push(offsets)))?;
                 }

@@ -1,5 +1,6 @@
 //! Requests about consumer groups: settings, queue locks and subscription checks.
 
+use super::QueueRef;
 use super::macros::{Body, family};
 
 family! {
@@ -48,6 +49,27 @@ family! {
             topic: &'a str = "topic",
             /// The new read permission, or `None` to leave it unchanged.
             readable: Option<bool> = "readable",
+        },
+        /// Gets the activity of one consumer group, or of all (code 190050).
+        Activity = GET_GROUP_ACTIVITY {
+            group: Option<&'a str> = "group",
+        },
+        /// Gets the state of a message in a group, or without a group that of a deferred message (code 190051).
+        Inspect = INSPECT_MESSAGE {
+            group: Option<&'a str> = "group",
+            queue: QueueRef<'a> = "queueId",
+            offset: i64 = "offset",
+        },
+        /// Dead-letters a message, if it is still the group's next one in its queue (code 190052).
+        Skip = SKIP_MESSAGE {
+            group: &'a str = "group",
+            queue: QueueRef<'a> = "queueId",
+            offset: i64 = "offset",
+        },
+        /// Removes a group's offsets in one topic (code 190053).
+        Unsubscribe = REMOVE_SUBSCRIPTION {
+            group: &'a str = "group",
+            topic: &'a str = "topic",
         },
     }
 }

@@ -223,6 +223,16 @@ pub enum Request<'a> {
         queue: QueueRef<'a>,
         claim: Claim,
     },
+    /// Reports a failed delivery that the consumer retries by itself. It is a one-way request with code 14 and the extra
+    /// field `failure`, which other brokers ignore.
+    ReportFailure {
+        group: &'a str,
+        queue: QueueRef<'a>,
+        offset: i64,
+        /// The time until the next attempt.
+        delay_ms: i64,
+        failure: &'a str,
+    },
     /// Commits a consumer offset (code 15).
     UpdateOffset {
         /// The consumer group.

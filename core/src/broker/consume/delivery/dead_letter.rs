@@ -48,6 +48,7 @@ impl<S: Store> Broker<S> {
             let reason = "cannot write to the dead-letter topic now, so the message stays in flight; retry the request, and check the broker's disk if the error persists";
             return Err(Refusal::new(Code::SYSTEM_BUSY, reason));
         }
+        self.count_failure(group, &failure);
         self.ack_received(now, call, &receipt)
     }
 

@@ -95,6 +95,7 @@ impl<S: Store> Broker<S> {
         } else {
             self.clients.filters.for_expression(&self.config, expression_type, expression)?
         };
+        self.record_subscription(group, topic, expression_type, expression);
         if let Filter::Tags(_) = filter {
             if expression.len() > MAX_TAG_EXPRESSION_LEN {
                 let reason = format!(

@@ -56,8 +56,14 @@ impl<S: Store> Broker<S> {
                     | Admin::CloneOffsets { .. }
             ),
             Request::Group(group) => {
-                matches!(group, Group::Update { .. } | Group::UpdateList { .. } | Group::Delete { .. })
-                    || matches!(group, Group::Forbidden { readable: Some(_), .. }) && self.is_raft_node()
+                matches!(
+                    group,
+                    Group::Update { .. }
+                        | Group::UpdateList { .. }
+                        | Group::Delete { .. }
+                        | Group::Skip { .. }
+                        | Group::Unsubscribe { .. }
+                ) || matches!(group, Group::Forbidden { readable: Some(_), .. }) && self.is_raft_node()
             }
             Request::Lite(lite) => {
                 matches!(lite, Lite::Receive { .. } | Lite::Subscribe { .. } | Lite::Dispatch { .. })

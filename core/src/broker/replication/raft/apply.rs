@@ -152,6 +152,8 @@ fn apply_to(tables: &mut Tables, now: Now, change: &Change, intern: impl FnOnce(
         Change::Group(config) => tables.groups.put(now.wall, config.clone()),
         Change::GroupRemoved(name) => tables.groups.remove(now.wall, name),
         Change::GroupOffsetsRemoved(name) => tables.offsets.remove_group(name),
+        Change::Subscription(row) => tables.offsets.put_subscription((**row).clone()),
+        Change::SubscriptionRemoved(group, topic) => tables.offsets.remove_subscription(group, topic),
         Change::Forbidden(pair, mask) => tables.groups.put_forbidden(now.wall, pair.clone(), *mask),
         // The leader has enforced the same size limit.
         Change::Mode((topic, group), mode) => _ = tables.modes.set(topic.clone(), group.clone(), *mode),

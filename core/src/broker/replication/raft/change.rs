@@ -20,6 +20,7 @@ use crate::broker::tables::offsets::replicate::InFlightUpdate;
 use crate::catalog::HAS_CATALOG;
 use crate::ids::QueueOffset;
 use crate::time::Unix;
+use crate::wire::body::activity::SavedSubscription;
 use crate::wire::body::catalog::{CatalogFile, Kind};
 use crate::wire::body::edge::{Edge, EdgeId};
 use crate::wire::body::pop::ConsumeMode;
@@ -39,6 +40,8 @@ const EDGE_MARKER: &str = "\0edge";
 const CATALOG_MARKER: &str = "\0catalog";
 /// Like [`EDGE_MARKER`], for [`Change::LocksStart`] and [`Change::LocksEnd`].
 const LOCKS_MARKER: &str = "\0locks";
+/// Like [`EDGE_MARKER`], for [`Change::Subscription`] and [`Change::SubscriptionRemoved`].
+const SUBSCRIPTION_MARKER: &str = "\0subscription";
 
 /// Returns the highest kind that a node of protocol `version` can read. A new kind needs a new version: one release
 /// learns to read it, and a later one raises [`MIN_VERSION`] and writes it.
@@ -99,6 +102,9 @@ pub enum Change {
     TimerMark(TimerMark),
     /// An edge's last report. `None` removes the edge.
     Edge(EdgeId, Option<Box<Edge>>),
+    Subscription(Box<SavedSubscription>),
+    /// The removal of a group's offsets in a topic.
+    SubscriptionRemoved(String, String),
     /// The head of the catalog, or one of its rows.
     Catalog(Box<CatalogFile>),
 }
@@ -129,6 +135,10 @@ impl Change {
                 let (is_secret, text) = (part.rows.iter().any(|row| row.kind == Kind::User), part.encode());
                 w.bytes(CATALOG_MARKER).int(is_secret.into());
                 (7, w.bytes(if is_secret { keys::seal(seal(), &text) } else { text }))
+            }
+            Self::Subscription(row) => (7, w.bytes(SUBSCRIPTION_MARKER).int(1).bytes(row.encode())),
+            Self::SubscriptionRemoved(group, topic) => {
+                (7, w.bytes(SUBSCRIPTION_MARKER).int(0).bytes(group).bytes(topic))
             }
             Self::GroupOffsetsRemoved(group) => (8, w.bytes(group)),
             Self::Forbidden((group, topic), mask) => (9, w.bytes(group).bytes(topic).int((*mask).into())),
@@ -203,6 +213,13 @@ impl Change {
                 marker if HAS_CATALOG && marker == CATALOG_MARKER && !r.0.is_empty() => {
                     let text = if r.flag()? { keys::open(keys, r.bytes()?) } else { Some(r.bytes()?.into()) };
                     Self::Catalog(text.and_then(|text| CatalogFile::decode(&text).ok()).unwrap_or_default().into())
+                }
+                marker if marker == SUBSCRIPTION_MARKER && !r.0.is_empty() => {
+                    if r.flag()? {
+                        Self::Subscription(SavedSubscription::decode(r.bytes()?).ok()?.into())
+                    } else {
+                        Self::SubscriptionRemoved(r.text()?, r.text()?)
+                    }
                 }
                 marker if marker == LOCKS_MARKER && !r.0.is_empty() => r
                     .int::<i64>()?
@@ -347,6 +364,8 @@ mod tests {
             Change::GroupRemoved("G".into()),
             Change::GroupRemoved(EDGE_MARKER.into()),
             Change::Edge(EdgeId::default(), Some(Box::default())),
+            Change::Subscription(Box::default()),
+            Change::SubscriptionRemoved("G".into(), "T".into()),
             Change::Edge(("u".into(), "s".into(), "n".into()), None),
             Change::GroupOffsetsRemoved("G".into()),
             Change::Forbidden(Clone::clone(&pair), 4),

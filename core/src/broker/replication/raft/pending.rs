@@ -31,6 +31,7 @@ pub enum Row {
     Deleted(String, usize),
     TopicRemoved(String),
     GroupOffsetsRemoved(String),
+    SubscriptionRemoved((String, String)),
     Topic(String),
     InFlight(GroupQueue),
     Offset(GroupQueue),
@@ -49,6 +50,7 @@ pub enum Row {
     /// and retention uses the last number.
     TimerMark(usize),
     Edge(EdgeId),
+    Subscription((String, String)),
     /// A row of the catalog, or else its head. These follow the tables that they have changed.
     Catalog(Option<Key>),
     SnapshotEnd,
@@ -127,6 +129,9 @@ impl LeaderState {
         let offsets = tables.offsets.changes.take().into_iter().map(Row::Offset);
         let light = tables.offsets.light_changes.take().into_iter().map(Row::LightOffset);
         topics.chain(groups).chain(forbidden).chain(offsets).chain(light).for_each(|row| self.mark(row));
+        for pair in tables.offsets.subscriptions.changes.take() {
+            self.mark(Row::Subscription(pair));
+        }
         self.mark_in_flight(tables.offsets.take_in_flight_changes().into_iter());
     }
 
@@ -148,6 +153,9 @@ impl LeaderState {
             .chain(groups.groups.into_iter().map(|group| Row::Group(group.name)))
             .chain(groups.forbidden.into_iter().map(|(group, topic, _)| Row::Forbidden((group, topic))))
             .chain(tables.modes.keys().cloned().map(Row::Mode))
+            .chain(
+                tables.offsets.subscriptions.iter().map(|it| Row::Subscription((it.group.clone(), it.topic.clone()))),
+            )
             .chain(tables.edges.rows.keys().cloned().map(Row::Edge))
             .chain(tables.access.users().names().map(|name| Row::User(name.into())));
         rows.for_each(|row| self.mark(row));
@@ -223,6 +231,10 @@ impl LeaderState {
             Row::Mode(pair) => {
                 let mode = tables.modes.get(&pair.0, &pair.1);
                 Change::Mode(pair, mode)
+            }
+            Row::SubscriptionRemoved((group, topic)) => Change::SubscriptionRemoved(group, topic),
+            Row::Subscription((group, topic)) => {
+                Change::Subscription(tables.offsets.subscriptions.get(&group, &topic)?.clone().into())
             }
             Row::Edge(id) => {
                 let edge = tables.edges.rows.get(&id).cloned();

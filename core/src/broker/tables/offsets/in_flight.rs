@@ -58,6 +58,11 @@ impl InFlightMessage {
         self.redeliveries == 1
     }
 
+    /// Returns `false` if a restart has erased whether a consumer still holds the message or has failed it.
+    pub fn is_known(&self) -> bool {
+        self.failure.is_some() || self.is_suspended
+    }
+
     /// Adds this message, which is at `offset`, to a list of ranges in ascending order.
     pub(super) fn add_to(&self, ranges: &mut Vec<InFlightRange>, offset: i64, now: Now) {
         let range = InFlightRange {
@@ -467,6 +472,20 @@ impl ConsumerOffsets {
     pub fn group_in_flight(&self, group: &str) -> usize {
         let queues = self.in_flight.table.range((group.into(), String::new(), 0)..);
         queues.take_while(|(queue, _)| queue.0 == group).map(|(_, state)| state.messages.len()).sum()
+    }
+
+    /// Returns the number of a group's popped messages that wait for a retry, if the state of each is known.
+    pub fn failed_in_flight(&self, group: &str) -> Option<usize> {
+        let queues = self.in_flight.table.range((group.into(), String::new(), 0)..);
+        let messages = queues.take_while(|(queue, _)| queue.0 == group).flat_map(|(_, state)| state.messages.values());
+        let has_failed =
+            |it: &InFlightMessage| !it.is_suspended && it.failure.as_ref().is_some_and(|it| it.cause.is_reported());
+        messages.map(|it| it.is_known().then(|| usize::from(has_failed(it)))).sum()
+    }
+
+    /// Returns the queues that an orderly pop blocks.
+    pub fn ordered_queues(&self) -> impl Iterator<Item = &GroupQueue> {
+        self.in_flight.table.iter().filter(|(_, state)| state.order.is_some()).map(|(queue, _)| queue)
     }
 
     /// Returns whether pops must wait: either `max` messages are in flight, or the offsets file cannot hold another

@@ -8,6 +8,7 @@ pub mod in_flight;
 pub mod light;
 #[cfg(feature = "raft")]
 pub mod replicate;
+pub mod subscriptions;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -59,6 +60,7 @@ pub struct ConsumerOffsets {
     pull_offset_count: usize,
     in_flight: InFlight,
     pub light: LightOffsets,
+    pub subscriptions: subscriptions::Subscriptions,
     /// The (group, light queue) pairs whose offset was changed or removed.
     pub light_changes: ChangeSet<(String, String)>,
     /// The queues whose offset or pending reset has changed.
@@ -243,6 +245,7 @@ impl ConsumerOffsets {
 
     /// Removes all consumer groups' state for a topic.
     pub fn remove_topic(&mut self, topic: &str) {
+        self.subscriptions.remove(None, Some(topic));
         if self.light.remove_parent(topic) {
             (self.dirty, self.touched) = (true, None);
         }
@@ -269,11 +272,27 @@ impl ConsumerOffsets {
         if self.light.remove_group(group) {
             (self.dirty, self.touched) = (true, None);
         }
-        self.in_flight.retain(|(other, ..)| other != group);
-        self.resets.retain(|(other, ..), _| other != group);
-        self.pull_offset_count -=
-            self.pull_offsets.remove(group).iter().flat_map(BTreeMap::values).map(BTreeMap::len).sum::<usize>();
-        for (topic, queues) in self.table.remove(group).into_iter().flatten() {
+        self.remove_offsets(group, None);
+    }
+
+    /// Removes a consumer group's state in the ordinary queues of one topic.
+    pub fn remove_subscription(&mut self, group: &str, topic: &str) {
+        self.remove_offsets(group, Some(topic));
+    }
+
+    fn remove_offsets(&mut self, group: &str, only: Option<&str>) {
+        let is_kept = |topic: &str| only.is_some_and(|only| only != topic);
+        let take = |table: &mut Table| {
+            let mut topics = table.remove(group).unwrap_or_default();
+            let taken: Vec<_> = topics.extract_if(.., |topic, _| !is_kept(topic)).collect();
+            table.extend((!topics.is_empty()).then(|| (group.into(), topics)));
+            taken
+        };
+        self.subscriptions.remove(Some(group), only);
+        self.in_flight.retain(|(other, topic, _)| other != group || is_kept(topic));
+        self.resets.retain(|(other, topic, _), _| other != group || is_kept(topic));
+        self.pull_offset_count -= take(&mut self.pull_offsets).iter().map(|(_, queues)| queues.len()).sum::<usize>();
+        for (topic, queues) in take(&mut self.table) {
             self.touch_all();
             self.count = (self.count.0 - 1, self.count.1 - queues.len());
             self.dirty = true;
@@ -327,7 +346,13 @@ impl ConsumerOffsets {
             }
         }
         let version = DataVersion { state_version: self.reset_count.saturating_add(1), timestamp: now.wall.0, counter };
-        OffsetTable { version, entries, in_flight: self.in_flight.save(now), light: self.light.save() }
+        OffsetTable {
+            version,
+            entries,
+            in_flight: self.in_flight.save(now),
+            light: self.light.save(),
+            subscriptions: self.subscriptions.iter().cloned().collect(),
+        }
     }
 
     /// Restores the table and clamps each offset in an ordinary queue to the queue's end. Ignores negative queue ids and offsets.
@@ -346,6 +371,9 @@ impl ConsumerOffsets {
             }
         }
         offsets.light.restore(table.light);
+        for row in table.subscriptions {
+            offsets.put_subscription(row);
+        }
         offsets.dirty = false;
         offsets.in_flight = InFlight::restore(table.in_flight, now, &end);
         offsets.clamp(end);

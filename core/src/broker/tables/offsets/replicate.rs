@@ -30,6 +30,7 @@ impl ConsumerOffsets {
     pub fn start_tracking(&mut self) {
         self.changes.start();
         self.light_changes.start();
+        self.subscriptions.changes.start();
         self.in_flight.changes.0 = Some(BTreeMap::new());
     }
 

@@ -1,0 +1,160 @@
+//! A broker's evidence about consumer groups: the responses to `GET_GROUP_ACTIVITY` and `INSPECT_MESSAGE`.
+//!
+//! A value that the broker does not know is absent.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::object::{Value, objects};
+use crate::wire::WireError;
+use crate::wire::json::{self, Reader};
+
+objects! {
+    ActivityTable {
+        groups: Vec<GroupActivity> = "groups",
+    }
+
+    /// A consumer group on one broker. Its unused subscriptions count only in `unused_topics`.
+    GroupActivity {
+        /// The ordered queue whose first message has been in progress for the longest time, with that time in ms.
+        blocked: Option<QueueHead> = "blocked",
+        /// The number of messages committed in the last 15 s.
+        committed: Option<u64> = "committed",
+        has_conflict: bool = "conflict",
+        consumers: u64 = "consumers",
+        is_disabled: bool = "disabled",
+        /// The latest distinct errors, newest first.
+        errors: Vec<DeliveryError> = "errors",
+        /// The number of failed deliveries since the broker started.
+        failures: Option<u64> = "failures",
+        group: String = "group",
+        /// The queue with the highest lag, with that lag.
+        hottest: Option<QueueHead> = "hottest",
+        lag: u64 = "lag",
+        /// The change of the lag in the last minute.
+        lag_change: Option<i64> = "lagChange",
+        /// The number of queues that the consumers divide among themselves.
+        queues: u64 = "queues",
+        recent_deliveries: u64 = "recentDeliveries",
+        recent_failures: u64 = "recentFailures",
+        /// The number of failed messages that wait for their next attempt.
+        retrying: Option<u64> = "retrying",
+        unused_topics: Vec<String> = "unusedTopics",
+        /// The age of the oldest message that is neither committed nor popped.
+        waiting_ms: Option<u64> = "waitingMs",
+    }
+
+    /// A group's first uncommitted message in a queue.
+    QueueHead {
+        broker: String = "broker",
+        offset: i64 = "offset",
+        queue: u32 = "queue",
+        topic: String = "topic",
+        /// The figure for which the queue was selected.
+        value: u64 = "value",
+    }
+
+    DeliveryError {
+        at: i64 = "at",
+        /// The name of a [`Cause`](crate::record::failure::Cause).
+        cause: String = "cause",
+        consumer: String = "consumer",
+        /// Empty unless the client reports its errors.
+        text: String = "text",
+    }
+
+    /// The state of one record in one consumer group, or of a deferred message.
+    Inspection {
+        /// The number of uncommitted messages before a waiting one.
+        ahead: u64 = "ahead",
+        /// The time of the next attempt or of the delivery, in Unix ms.
+        due_at: Option<i64> = "dueAt",
+        error: Option<String> = "error",
+        state: MessageState = "state",
+    }
+
+    /// A group's filter and start in a topic. It is part of `consumerOffset.json`.
+    SavedSubscription {
+        /// Absent if it is unknown or too long.
+        filter: Option<String> = "filter",
+        /// By queue ID, the offset from which `filter` has applied. The default is 0.
+        filter_from: Vec<i64> = "filterFrom",
+        group: String = "group",
+        is_sql: bool = "sql",
+        /// By queue ID, an offset below which the group has read nothing, or -1 while a consumer chooses it.
+        starts: Vec<i64> = "starts",
+        topic: String = "topic",
+        /// The time of the last read in Unix ms, to the hour.
+        used_at: i64 = "usedAt",
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MessageState {
+    #[default]
+    Unknown,
+    Waiting,
+    InFlight,
+    /// A delivery has failed, and another one follows.
+    Failed,
+    DeadLettered,
+    Filtered,
+    BeforeStart,
+    /// The group's offset has passed the message, which does not prove that a handler succeeded.
+    Passed,
+}
+
+impl MessageState {
+    const ALL: [Self; 7] = [
+        Self::Waiting,
+        Self::InFlight,
+        Self::Failed,
+        Self::DeadLettered,
+        Self::Filtered,
+        Self::BeforeStart,
+        Self::Passed,
+    ];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::Waiting => "waiting",
+            Self::InFlight => "inFlight",
+            Self::Failed => "failed",
+            Self::DeadLettered => "deadLettered",
+            Self::Filtered => "filtered",
+            Self::BeforeStart => "beforeStart",
+            Self::Passed => "passed",
+        }
+    }
+}
+
+impl Value for MessageState {
+    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let name = r.string()?;
+        Ok(Self::ALL.into_iter().find(|state| state.name() == name).unwrap_or_default())
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        json::string(out, self.name());
+    }
+}
+
+impl Inspection {
+    /// Returns the state of the message at `offset` if only the group's committed and fetched offsets are known.
+    pub fn from_offsets(offset: i64, committed: i64, fetched: i64) -> Self {
+        match offset - committed {
+            ..0 => MessageState::Passed.into(),
+            ahead => {
+                let state = if offset < fetched { MessageState::InFlight } else { MessageState::Waiting };
+                Self { ahead: ahead as u64, ..state.into() }
+            }
+        }
+    }
+}
+
+impl From<MessageState> for Inspection {
+    fn from(state: MessageState) -> Self {
+        Self { state, ..Self::default() }
+    }
+}
