@@ -10,9 +10,11 @@
 mod catalog;
 mod cluster;
 mod commands;
+pub mod diagnosis;
 mod fan_out;
 mod groups;
 mod history;
+pub mod json;
 mod lite;
 mod messages;
 pub mod operator;
@@ -30,9 +32,9 @@ pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
 pub use fan_out::expected_slaves;
 use serde_json::{Map, Value, json};
 use skylark_core::wire::WireError;
-use skylark_core::wire::body::{BrokerData, ClusterInfo, TopicRoute};
+use skylark_core::wire::body::{BrokerData, ClusterInfo, placement};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::Request;
+use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::sign::Credentials;
 pub use transport::{AdminResponse, Transport, send_request};
 
@@ -139,6 +141,7 @@ pub fn unreadable_queues_warning(topic: &str, counts: impl Iterator<Item = u64>)
 }
 
 /// The flags and context of one command execution.
+#[derive(Clone)]
 pub struct Invocation<L> {
     /// Flag values by long name. A switch has the value `true`. Timestamps are Unix milliseconds.
     pub flags: BTreeMap<String, String>,
@@ -341,6 +344,10 @@ impl<L: Transport> Invocation<L> {
         if masters.is_empty() {
             return Err(no_brokers(cluster_filter));
         }
+        let registered =
+            info.brokers.iter().filter(|broker| cluster_filter.is_none_or(|cluster| broker.cluster == cluster));
+        let departed = self.departed(cluster_filter).await;
+        self.note_absent(&mut registered.map(|broker| &broker.name).chain(&departed), &masters);
         Ok(masters)
     }
 
@@ -356,8 +363,30 @@ impl<L: Transport> Invocation<L> {
         pick: fn(&BrokerData) -> Option<&str>,
     ) -> Result<Vec<(String, String)>, CommandError> {
         let response = self.request_namesrv(&Request::Route { topic, standard_json: true, zone: None }).await?;
-        let route = TopicRoute::decode(&response.body)?;
-        Ok(route.brokers.iter().filter_map(|broker| Some((broker.name.clone(), pick(broker)?.to_owned()))).collect())
+        let route = placement::decode_route(&response.body)?;
+        let brokers: Vec<_> =
+            route.brokers.iter().filter_map(|broker| Some((broker.name.clone(), pick(broker)?.to_owned()))).collect();
+        self.note_absent(&mut route.queues.iter().map(|queues| &queues.broker), &brokers);
+        Ok(brokers)
+    }
+
+    /// Returns the broker names of which a replica has left and is not retired. Apache's NameServer reports none.
+    async fn departed(&self, cluster: Option<&str>) -> Vec<String> {
+        let response = self.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await;
+        let departed = response.and_then(|response| response.json()).unwrap_or_default();
+        let own =
+            departed.as_array().into_iter().flatten().filter(|it| cluster.is_none_or(|name| it["cluster"] == name));
+        own.filter_map(|broker| broker["name"].as_str()).map(String::from).collect()
+    }
+
+    /// Warns once about each of the `known` brokers that is not among those that a command has `reached`.
+    fn note_absent(&self, known: &mut dyn Iterator<Item = &String>, reached: &[(String, String)]) {
+        for name in known.filter(|name| reached.iter().all(|(other, _)| other != *name)) {
+            let note = format!("warning: broker {name} is down, so the result omits it");
+            if !self.notes.borrow().contains(&note) {
+                self.note(note);
+            }
+        }
     }
 
     fn note(&self, message: impl Into<String>) {

@@ -88,15 +88,23 @@ pub async fn send_request<T: Transport>(
     } else {
         ""
     };
-    let no_response = |reason: &str| CommandError::Failed(format!("no response from {address}: {reason}{remedy}"));
+    let response = try_request(transport, address, request, credentials).await;
+    response.map_err(|reason| CommandError::Failed(format!("no response from {address}: {reason}{remedy}")))
+}
+
+/// Like [`send_request`], but the error has only the cause.
+pub(crate) async fn try_request(
+    transport: &impl Transport,
+    address: &str,
+    request: &Request<'_>,
+    credentials: Option<&Credentials>,
+) -> Result<AdminResponse, String> {
     let frame = sign::request(request, RequestId(1), false, credentials);
-    let mut bytes = transport.exchange(address, frame).await.map_err(|reason| no_response(&reason))?;
+    let mut bytes = transport.exchange(address, frame).await?;
     let mut session = Session::new(ConnId(1));
-    session
-        .split(&mut bytes)
-        .map_err(|error| no_response(&format!("the server does not speak the RocketMQ protocol: {error}")))?;
+    session.split(&mut bytes).map_err(|error| format!("the server does not speak the RocketMQ protocol: {error}"))?;
     let Some(Incoming::Response(_, response)) = session.get(0, &bytes) else {
-        return Err(no_response("the server replied with something other than a RocketMQ response"));
+        return Err("the server replied with something other than a RocketMQ response".into());
     };
     let name = request_name(request.code());
     Ok(AdminResponse {

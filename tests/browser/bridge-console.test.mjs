@@ -18,7 +18,7 @@ test("the Overview shows each bridged topic's state, backlog and last error", as
   const send = (count) =>
     Promise.all(Array.from({ length: count }, () => producer.send({ topic: "orders", body: "x" })));
   const orders = row(page, "out orders:all-orders");
-  const issue = page.getByTestId("attention").locator('[data-kind="bridge"]');
+  const issue = page.getByTestId("attention").locator('[data-kind^="bridge-"]');
 
   await send(5);
   // The cells are the direction, the state, the lag, the age and the number of copied messages.

@@ -7,8 +7,8 @@ import { connect, createServer } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
 import { assertAccessible, goTo, openConsole, row, submitDialog } from "./console-support.mjs";
-import { runCommands } from "./groups-support.mjs";
-import { folder, live, openPage, serve, stage, startGateway, startServerIn } from "./support.mjs";
+import { expectText, runCommands } from "./groups-support.mjs";
+import { folder, live, openPage, serve, stage, startGateway, startServerIn, waitFor } from "./support.mjs";
 
 const USERS = `authenticationEnabled=true
 initAuthenticationUser={"username":"admin","password":"correct-horse"}
@@ -236,6 +236,47 @@ test("a user who lacks permissions sees which, and never a healthy cluster", asy
   await page.getByTestId("status").getByText("Access denied").waitFor();
 
   await run("admin createAcl -s User:alice -r 'Cluster:*' -a Get,List");
-  await page.getByTestId("attention").locator('[data-kind="groupsUnknown"]').getByText("billing").waitFor();
+  await page.getByTestId("attention").locator('[data-kind="groups-unchecked"]').getByText("billing").waitFor();
   assert.equal(await page.getByTestId("status").locator("[data-tone]").getAttribute("data-tone"), "warn");
+});
+
+test("a read-only user works from a shared link", async (t) => {
+  const settings = `${USERS}authorizationEnabled=true\n`;
+  const namesrv = await start(t, ["namesrv"], { settings });
+  for (const name of ["a", "b"]) await start(t, ["broker", "--name", name, "--namesrv", namesrv.namesrv], { settings });
+  const run = (command, user = "admin") =>
+    runCommands(`skylark ${command} -n ${namesrv.namesrv} --access-key ${user} --secret-key correct-horse`);
+  await waitFor("both brokers", () => run("status --expect a,b").catch(() => false));
+  for (const command of [
+    "topic create orders --queues 1 -b b",
+    "group create billing",
+    "group reset billing --topic orders --to earliest --yes",
+    "admin sendMessage -t orders -k order-1 -p apple",
+    "group skip billing --topic orders --broker b --queue 0 --yes",
+    "admin createUser -u viewer -p correct-horse",
+    "user grant viewer --console",
+  ])
+    await run(command);
+  const { page } = await during(
+    t,
+    openPage(set.browser, `http://${namesrv.namesrv}/#place=groups&item=billing&tab=dlq`),
+  );
+  await page.getByTestId("open-sign-in").click();
+  await page.getByTestId("access-key").fill("viewer");
+  await page.getByTestId("secret-key").fill("correct-horse");
+  await submitDialog(page);
+  await expectText(page.getByTestId("dead-letters"), /order-1.*apple/s);
+  await expectText(page.getByTestId("status"), /^1 issue$/);
+  await goTo(page, { place: "messages", q: "order-1" });
+  await expectText(page.getByTestId("journey"), /billing · Moved/);
+  assert.equal(await page.getByTestId("partial").count(), 0);
+  for (const command of [
+    "dlq resend billing --all",
+    "dlq dismiss billing --all",
+    "group unsubscribe billing -t orders",
+    "group reset billing --to earliest",
+    "topic delete orders",
+  ]) {
+    await assert.rejects(run(`${command} --yes`, "viewer"), /NO_PERMISSION/, command);
+  }
 });

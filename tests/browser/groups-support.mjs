@@ -75,7 +75,7 @@ export async function explainLag(page, cluster) {
   await sendAll(cluster.client, "parcels", numbered(30));
   const clicks = await countClicks(page, async () => {
     await clickIssue(page, /couriers.* 30 /);
-    await expectText(page.getByTestId("diagnosis"), /No consumer is connected[\s\S]*Lagging since \d\d:\d\d:\d\d/);
+    await expectText(page.getByTestId("diagnosis"), /No consumer is connected[\s\S]*waited since \d\d:\d\d:\d\d/);
   });
   assert.equal(clicks, 1);
   await expectText(page.getByTestId("stat-lag"), /\b30\b/);

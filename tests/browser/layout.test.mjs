@@ -117,7 +117,7 @@ test("the keyboard alone leads from the Overview to a dead letter, with the focu
   };
   await tabTo(page.getByRole("button", { name: "Skip to content" }));
   await page.keyboard.press("Enter");
-  await tabTo(page.getByTestId("attention").locator('[data-kind="deadLetters"]'));
+  await tabTo(page.getByTestId("attention").locator('[data-kind="dead-letters"]'));
   await page.keyboard.press("Enter");
   const resend = page.locator("tbody").getByRole("button").first();
   await tabTo(resend);

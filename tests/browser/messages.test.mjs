@@ -274,8 +274,8 @@ test("a message's journey lists its retry before its dead letter, with each grou
     "Stored on broker-a in queue 0",
     "billing · Retry 1",
     "billing · Moved to the dead-letter queue",
-    "shipping · Consumed",
-    "absent · Not consumed yet",
+    "shipping · Offset passed",
+    "absent · Waiting",
   ]);
   await hasText("properties", "regioneu");
   await hasText("trace", /Sent.*Processedbilling[\d.:]+Failed/s);

@@ -216,7 +216,7 @@ test("a message's trace and outcomes show what each group did with it", async (t
   );
   const message = await operator.getMessage(sent);
   const outcomes = async () => (await operator.messageOutcomes(message)).groups;
-  await waitFor("all groups", async () => (await outcomes()).length === 3);
+  await waitFor("all groups", async () => (await outcomes())[1]?.status === "filtered");
   assert.deepEqual(
     (await outcomes()).map(({ group, state, ahead }) => [group, state, ahead]),
     [

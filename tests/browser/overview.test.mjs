@@ -38,7 +38,7 @@ test("a dead Raft leader stays visible, and the charts continue through the fail
   const leader = cluster.brokers.find(({ role }) => role === "leader");
   process.kill(leader.pid, "SIGKILL");
 
-  const issue = page.getByTestId("attention").locator('[data-kind="down"]');
+  const issue = page.getByTestId("attention").locator('[data-kind="member-down"]').filter({ hasText: "is the leader" });
   await t.test("the Overview names the dead node and the new leader, also after a reload", async () => {
     await issue.waitFor();
     await page.reload();
@@ -120,7 +120,10 @@ test("messages that retention took from a group need attention", async (t) => {
   await client.close();
   const { page, close } = await openConsole(browser, server);
   t.after(close);
-  await expectText(page.locator("[data-kind=loss]"), /billing lost \d+ messages of orders.*reached maxLogBytes/s);
+  await expectText(
+    page.locator("[data-kind=messages-lost]"),
+    /billing lost \d+ messages of orders.*reached maxLogBytes/s,
+  );
 });
 
 test("one broker with sample traffic", async (t) => {

@@ -12,6 +12,7 @@ use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 
 /// Sends frames through a JavaScript function: `(address, frame, isIsolated) => Promise<response>`.
+#[derive(Clone)]
 pub(crate) struct JsTransport(pub Function);
 
 impl Transport for JsTransport {

@@ -6,7 +6,7 @@ import { replicaSets } from "../src/data/monitor/brokers.ts";
 import { addRates, type EdgeSummary } from "../src/data/monitor/edges.ts";
 import { type ClusterEvent, mergeEvents } from "../src/data/monitor/events.ts";
 import type { GroupSummary } from "../src/data/monitor/index.ts";
-import { findIssues } from "../src/data/monitor/issues.ts";
+
 import { formatTopology, parseTopology } from "../src/lab/from-map.ts";
 import type { Area } from "../src/ui/diagram/geometry.ts";
 import { pathOf } from "../src/ui/diagram/routing.ts";
@@ -32,7 +32,19 @@ const group = (n: number, lag = 0): GroupSummary => ({
   ],
   rate: 1,
   deadLetters: 0,
-  diagnosis: { cause: { kind: lag > 0 ? "slow" : "none" }, isLagging: lag > 0, since: null, perMinute: null },
+  waitingSince: null,
+  diagnosis: {
+    cause: lag > 0 ? "slow" : "none",
+    isLagging: lag > 0,
+    isPartial: false,
+    waitingMs: null,
+    lagChange: null,
+    recent: null,
+    retrying: 0,
+    errors: [],
+    head: null,
+    unusedTopics: [],
+  },
 });
 
 const edge = (n: number): EdgeSummary => ({
@@ -60,7 +72,20 @@ function cluster(names: number, replicas: number, groups: readonly GroupSummary[
   );
   const [sets, edges] = [replicaSets(readings.flat(), []), times(edgeCount, edge)];
   const producers = times(names, (n) => ({ ...member(n), group: `p${n}` }));
-  const issues = findIssues(sets, groups, "", [], [], edges);
+  const issues = groups
+    .filter(({ lag }) => lag)
+    .map(
+      ({ group }) =>
+        ({
+          status: "healthy",
+          severity: "warning",
+          kind: "group-lagging",
+          subject: group,
+          group,
+          message: "",
+          remedy: "",
+        }) as const,
+    );
   return { namesrvs: ["a:1", "b:1"], sets, producers, groups, edges, bridges: [], issues, rate: () => 5 };
 }
 

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { mergeBridges } from "../src/data/monitor/bridges.ts";
+import { mergeBridges, worstTopic } from "../src/data/monitor/bridges.ts";
 import { quorum, type Reading, replicaSets } from "../src/data/monitor/brokers.ts";
 import { mergeEvents } from "../src/data/monitor/events.ts";
 import { History } from "../src/data/monitor/history.ts";
-import { findIssues } from "../src/data/monitor/issues.ts";
+
 import type { Bridge, BridgedTopic, Replication, ReportedMember, ReportedSample } from "../src/data/monitor/reports.ts";
 
 const sample = (at: number, count: number, more: Partial<ReportedSample> = {}): ReportedSample => ({
@@ -147,8 +147,7 @@ test("a bridge's running report wins over an outdated one, and its worst topic i
     remote: "",
     topics: states.map((state) => ({ direction: "out", source: state, destination: state, state, ...counts })),
   });
-  const issuesOf = (...reports: Bridge[]) =>
-    findIssues([], [], "", mergeBridges(reports)).flatMap((one) => (one.kind === "bridge" ? one.topic.source : []));
+  const issuesOf = (...reports: Bridge[]) => mergeBridges(reports).flatMap((one) => worstTopic(one)?.source ?? []);
   assert.deepEqual(issuesOf(bridge("stopped"), bridge("synced"), bridge("stopped")), []);
   assert.deepEqual(issuesOf(bridge("copying", "offline", "paused")), ["paused"]);
 });

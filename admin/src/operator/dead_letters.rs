@@ -1,4 +1,4 @@
-//! Reads dead-letter queues, and records which dead letters have been resent.
+//! Reads dead-letter queues, and records which dead letters have been resent or dismissed.
 //!
 //! Brokers cannot delete single messages, so a dead letter stays in its queue until retention removes it. Each broker
 //! therefore has a resend log: a topic whose messages list the offsets that were resent. An entry is later in the commit
@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use serde_json::json;
 use skylark_core::record::compression::decompress;
+use skylark_core::record::failure::{DLQ_CAUSE, DLQ_ERROR};
 use skylark_core::record::properties::{self, ORIGIN_MESSAGE_ID, RETRY_TOPIC, UNIQ_KEY};
 use skylark_core::record::{MAX_BODY, Record, sys_flag};
 use skylark_core::sorted::sort;
@@ -29,6 +30,11 @@ use crate::{CommandError, Transport};
 /// The number of dead-letter topics that are read concurrently on one broker.
 const CONCURRENT_TOPICS: usize = 8;
 
+/// The property of a log entry whose dead letters were dismissed. Earlier releases count them as resent.
+const DISMISSED: &str = "DISMISSED";
+/// The maximum number of offset ranges in one log entry.
+const RANGES_PER_ENTRY: usize = 1000;
+
 /// One queue of a group's dead-letter topic.
 #[derive(Clone, Debug)]
 pub struct DeadLetterQueue {
@@ -37,8 +43,10 @@ pub struct DeadLetterQueue {
     pub id: i32,
     /// The offsets of all stored dead letters.
     pub stored: Range<i64>,
-    /// The offsets of the dead letters that have not been resent, in ascending order.
+    /// The offsets of the dead letters that are neither resent nor dismissed, in ascending order.
     pub pending: Vec<Range<i64>>,
+    /// The offsets of those that are dismissed and not resent.
+    pub dismissed: Vec<Range<i64>>,
     /// The store time of the newest dead letter in Unix milliseconds, or 0 if the broker does not report it.
     pub last_stored_at: i64,
 }
@@ -58,8 +66,33 @@ pub struct DeadLetter<'a> {
     pub record: Record<'a>,
 }
 
+/// Conditions that a dead letter must all meet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeadLetterFilter {
+    /// One of its keys, or its ID.
+    pub key: Option<String>,
+    /// A part of its cause or error, ignoring ASCII case.
+    pub reason: Option<String>,
+    /// Inclusive bounds of the time at which it became a dead letter, in Unix ms.
+    pub since: Option<i64>,
+    pub until: Option<i64>,
+}
+
+impl DeadLetterFilter {
+    fn matches(&self, message: &DeadLetter<'_>) -> bool {
+        let text = |name| message.property(name).unwrap_or_default();
+        let reason = format!("{}: {}", text(DLQ_CAUSE), text(DLQ_ERROR)).to_ascii_lowercase();
+        self.key
+            .as_ref()
+            .is_none_or(|key| message.id() == *key || text(properties::KEYS).split(' ').any(|own| own == key))
+            && self.reason.as_ref().is_none_or(|part| reason.contains(&part.to_ascii_lowercase()))
+            && (self.since.unwrap_or(0)..=self.until.unwrap_or(i64::MAX)).contains(&message.record.stored_at.0)
+    }
+}
+
 /// An entry of the resend log.
 struct LogEntry {
+    is_dismissal: bool,
     stored_at: i64,
     group: String,
     queue: i32,
@@ -67,7 +100,7 @@ struct LogEntry {
 }
 
 impl DeadLetterQueue {
-    /// Selects the dead letters that have not been resent, or all of them if `include_resent` is set.
+    /// Selects the pending dead letters, or all of them if `include_resent` is set.
     pub fn select(&self, include_resent: bool) -> Selection<'_> {
         Selection {
             queue: self,
@@ -114,18 +147,27 @@ impl DeadLetter<'_> {
     }
 
     pub fn is_resent(&self) -> bool {
-        !self.queue.pending.iter().any(|range| range.contains(&self.record.queue_offset))
+        !self.is_pending() && !self.is_dismissed()
+    }
+
+    pub fn is_dismissed(&self) -> bool {
+        self.queue.dismissed.iter().any(|range| range.contains(&self.record.queue_offset))
+    }
+
+    fn is_pending(&self) -> bool {
+        self.queue.pending.iter().any(|range| range.contains(&self.record.queue_offset))
     }
 
     /// Returns the decompressed body, or `None` if it is corrupt.
     pub fn body(&self) -> Option<Vec<u8>> {
-        let is_compressed = self.record.sys_flag & sys_flag::COMPRESSED != 0;
-        if is_compressed {
-            decompress(self.record.sys_flag, self.record.body, MAX_BODY).ok()
-        } else {
-            Some(self.record.body.to_vec())
-        }
+        decoded_body(&self.record)
     }
+}
+
+/// Returns a record's decompressed body, or `None` if it is corrupt.
+pub fn decoded_body(record: &Record<'_>) -> Option<Vec<u8>> {
+    let is_compressed = record.sys_flag & sys_flag::COMPRESSED != 0;
+    if is_compressed { decompress(record.sys_flag, record.body, MAX_BODY).ok() } else { Some(record.body.to_vec()) }
 }
 
 /// Returns the topic that the producer sent a dead letter to.
@@ -152,8 +194,12 @@ impl<L: Transport> Cluster<L> {
     /// NameServer, which sends far less data than the brokers' topic tables, but learns of a new topic slightly later.
     pub async fn routed_dead_letter_queues(&self) -> Result<Vec<DeadLetterQueue>> {
         let topics = TopicList::decode(&self.cmd.request_namesrv(&Request::TopicList).await?.body)?.topics;
-        let queues = self.on_each(async |broker| self.broker_dead_letter_queues(broker, &topics).await);
-        Ok(queues.await.into_iter().flat_map(|(_, queues)| queues).collect())
+        Ok(self.dead_letter_queues_in(&topics).await)
+    }
+
+    pub(crate) async fn dead_letter_queues_in(&self, topics: &[String]) -> Vec<DeadLetterQueue> {
+        let queues = self.on_each(async |broker| self.broker_dead_letter_queues(broker, topics).await);
+        queues.await.into_iter().flat_map(|(_, queues)| queues).collect()
     }
 
     pub(super) async fn broker_dead_letter_queues(
@@ -173,6 +219,7 @@ impl<L: Transport> Cluster<L> {
                     id,
                     stored: stats.min..stats.max,
                     pending: Vec::new(),
+                    dismissed: Vec::new(),
                     last_stored_at: stats.last_update,
                 }));
             }
@@ -188,6 +235,9 @@ impl<L: Transport> Cluster<L> {
                 entries.retain(|entry| entry.stored_at >= first_stored_at);
             }
             queue.pending = subtract(&queue.stored, entries.iter().flat_map(|entry| entry.offsets.iter().copied()));
+            let resent =
+                entries.iter().filter(|entry| !entry.is_dismissal).flat_map(|entry| entry.offsets.iter().copied());
+            queue.dismissed = subtract(&queue.stored, resent.chain(queue.pending.iter().map(|it| (it.start, it.end))));
         }
         Ok(queues)
     }
@@ -198,7 +248,8 @@ impl<L: Transport> Cluster<L> {
             let visit = async |record: Record<'_>| {
                 // Ignoring a foreign message can only leave a dead letter pending.
                 if let Ok((group, queue, offsets)) = serde_json::from_slice(record.body) {
-                    entries.push(LogEntry { stored_at: record.stored_at.0, group, queue, offsets });
+                    let is_dismissal = properties::get(record.properties, DISMISSED).is_some();
+                    entries.push(LogEntry { is_dismissal, stored_at: record.stored_at.0, group, queue, offsets });
                 }
                 Ok(true)
             };
@@ -221,7 +272,55 @@ impl<L: Transport> Cluster<L> {
     }
 
     /// Records that the selected dead letters have been resent.
-    pub(super) async fn append_to_resend_log(&self, Selection { queue, offsets }: &Selection<'_>) -> Result<()> {
+    pub(super) async fn append_to_resend_log(&self, selection: &Selection<'_>) -> Result<()> {
+        self.append_entry(selection.queue, &selection.offsets, None).await
+    }
+
+    /// Marks dead letters as no longer pending, and returns their number. They stay stored, and can still be resent.
+    pub async fn dismiss(&self, selections: &[Selection<'_>]) -> u64 {
+        let mut count = 0;
+        for &Selection { queue, ref offsets } in selections {
+            for offsets in offsets.chunks(RANGES_PER_ENTRY).take_while(|_| !self.has_failed(&queue.broker)) {
+                let append = async {
+                    self.create_resend_log(&queue.broker).await?;
+                    self.append_entry(queue, offsets, Some((DISMISSED, "true"))).await
+                };
+                if self.record(&queue.broker.name, append.await).is_some() {
+                    count += Selection { queue, offsets: offsets.into() }.count();
+                }
+            }
+        }
+        count
+    }
+
+    /// Returns the part of a selection that matches a filter, and calls `on_read` for each message that it reads.
+    pub async fn filter_dead_letters<'a>(
+        &self,
+        selection: Selection<'a>,
+        filter: &DeadLetterFilter,
+        on_read: &dyn Fn(),
+    ) -> Selection<'a> {
+        if *filter == DeadLetterFilter::default() {
+            return selection;
+        }
+        let mut matches = Selection { queue: selection.queue, offsets: Vec::new() };
+        let visit = |message: DeadLetter<'_>| {
+            on_read();
+            if filter.matches(&message) {
+                matches.push(message.record.queue_offset);
+            }
+            true
+        };
+        self.read_dead_letters(&selection, visit).await;
+        matches
+    }
+
+    async fn append_entry(
+        &self,
+        queue: &DeadLetterQueue,
+        offsets: &[Range<i64>],
+        property: Option<(&str, &str)>,
+    ) -> Result<()> {
         let offsets: Vec<_> = offsets.iter().map(|range| (range.start, range.end)).collect();
         let body = json!([queue.group, queue.id, offsets]).to_string();
         let send = SendMessage {
@@ -233,7 +332,7 @@ impl<L: Transport> Cluster<L> {
             sys_flag: 0,
             born_at: Unix(queue.last_stored_at),
             flag: 0,
-            properties: &properties::encode([(properties::WAIT, "true")]),
+            properties: &properties::encode([(properties::WAIT, "true")].into_iter().chain(property)),
             reconsume_times: 0,
             max_reconsume_times: None,
             batch: false,
@@ -278,7 +377,7 @@ impl<L: Transport> Cluster<L> {
                 let origin = message.property(ORIGIN_MESSAGE_ID).map(ToOwned::to_owned);
                 for id in [message.id(), message.offset_id()].into_iter().chain(origin).filter(|id| ids.contains(id)) {
                     let place = (index, message.record.queue_offset);
-                    matches.entry(id).or_default().push((message.is_resent(), message.record.stored_at, place));
+                    matches.entry(id).or_default().push((!message.is_pending(), message.record.stored_at, place));
                 }
                 true
             };

@@ -215,7 +215,15 @@ impl Comparison {
         topics: &[(&Server, BTreeMap<String, TopicConfig>)],
     ) {
         for name in masters.iter().flat_map(|(_, groups)| groups.keys()).collect::<BTreeSet<_>>() {
-            for found in group_differences(name, masters.iter().map(|(server, all)| (&*server.name, all.get(name)))) {
+            // A lite group is bound only on the brokers that have its topic.
+            let bound = masters.iter().find_map(|(_, all)| super::lite::bound_topic(all.get(name)?));
+            let lacks_topic = |server: &Server| {
+                topics
+                    .iter()
+                    .any(|(it, all)| it.name == server.name && bound.is_some_and(|topic| !all.contains_key(topic)))
+            };
+            let hosts = masters.iter().filter(|(server, _)| !lacks_topic(server));
+            for found in group_differences(name, hosts.map(|(server, all)| (&*server.name, all.get(name)))) {
                 let is_fault = found.property == HOLD_ATTRIBUTE && lacks_hold(&found, topics);
                 self.differences.push(Difference { is_fault, ..found });
             }

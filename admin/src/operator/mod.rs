@@ -6,6 +6,7 @@
 //!
 //! Invariant: every server that is missing from a result is listed in [`Cluster::failures`].
 
+mod activity;
 mod broker_settings;
 mod catalog;
 mod dead_letters;
@@ -15,8 +16,10 @@ mod edges;
 mod group;
 mod group_settings;
 mod lite;
+mod locate;
 mod messages;
 mod move_keys;
+mod outcomes;
 mod replace;
 mod resend;
 mod resend_bridged;
@@ -29,15 +32,17 @@ use std::collections::BTreeMap;
 
 pub use broker_settings::BrokerSetting;
 pub use catalog::CatalogCopy;
-pub use dead_letters::{DeadLetter, DeadLetterQueue, Selection, original_topic};
+pub use dead_letters::{DeadLetter, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic};
 pub use differences::{Comparison, Difference, ObjectKind};
 pub use drain::{Drain, DrainHost, DrainReport};
 pub use edges::EdgeState;
 use futures::future::{FutureExt as _, LocalBoxFuture};
 pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
 pub use group_settings::GroupUpdate;
+pub use locate::{DeferredMessage, MessageCopy};
 pub use messages::parse_records;
 pub use move_keys::{KeyMove, has_paused_keys};
+pub use outcomes::Outcome;
 pub use replace::{Retirement, stamp_brokers};
 pub use resend::{ConsumerMode, ResendProgress, Unrecorded};
 pub use servers::{Server, ServerRole};
@@ -65,7 +70,7 @@ pub struct Broker {
     pub address: String,
 }
 
-/// A server that an operation could not read or change.
+/// A server that an operation could not read or change, or a topic or group that a search could not read.
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub server: String,
@@ -84,6 +89,8 @@ pub struct Cluster<L> {
     namesrvs: Vec<String>,
     /// Whether the caller selected no brokers.
     is_whole: bool,
+    /// All brokers in the topic's route, if the brokers were found from one.
+    hosts: Vec<String>,
 }
 
 impl<L: Transport> Cluster<L> {
@@ -99,7 +106,7 @@ impl<L: Transport> Cluster<L> {
         registered.retain(|broker| cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster));
         let all = registered.clone();
         let is_named = |broker: &BrokerData, name: &String| broker.name == *name || broker.master() == Some(name);
-        let (mut brokers, mut lite_home) = (Vec::new(), None);
+        let (mut brokers, mut lite_home, mut hosts) = (Vec::new(), None, Vec::new());
         for name in selected.iter().filter(|name| !registered.iter().any(|broker| is_named(broker, name))) {
             if !name.contains(':') {
                 let known: Vec<&str> = registered.iter().map(|broker| &*broker.name).collect();
@@ -116,6 +123,7 @@ impl<L: Transport> Cluster<L> {
             let route = merged_route(&cmd, &fan_out.namesrvs, topic).await;
             registered.retain(|broker| route.brokers.is_empty() || !placement::is_absent(&route, &broker.name));
             lite_home = placement::lite_broker(&route).map(String::from);
+            hosts.extend(route.queues.into_iter().map(|queues| queues.broker));
         }
         let mut failures = Vec::new();
         for broker in registered {
@@ -134,6 +142,7 @@ impl<L: Transport> Cluster<L> {
             registered: all,
             namesrvs: fan_out.namesrvs,
             is_whole: selected.is_empty(),
+            hosts,
         })
     }
 
@@ -160,6 +169,7 @@ impl<L: Transport> Cluster<L> {
             registered: Vec::new(),
             namesrvs: Vec::new(),
             is_whole: false,
+            hosts: Vec::new(),
         }
     }
 
@@ -213,10 +223,36 @@ impl<L: Transport> Cluster<L> {
 
     /// Returns the brokers that have left the cluster and are not retired. Apache's NameServer reports none.
     pub async fn departed_brokers(&self) -> Vec<String> {
-        let response = self.cmd.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await;
-        let departed = response.and_then(|response| response.json()).unwrap_or_default();
-        let names = departed.as_array().into_iter().flatten().filter_map(|broker| broker["name"].as_str());
-        names.filter(|name| self.brokers.iter().all(|broker| broker.name != *name)).map(String::from).collect()
+        let mut names = self.cmd.departed(None).await;
+        names.retain(|name| self.brokers.iter().all(|broker| broker.name != *name));
+        names
+    }
+
+    /// Returns the known brokers that the selection would include if they were registered.
+    async fn absent_brokers(&self) -> Vec<String> {
+        let (mut names, cluster) = (self.hosts.clone(), self.cmd.get("clusterName"));
+        // A route does not name the cluster of an absent broker.
+        if self.is_whole && (names.is_empty() || cluster.is_some()) {
+            names = self.cmd.departed(cluster).await;
+            names.extend(self.catalog().await.iter().flat_map(crate::CatalogView::absent).map(String::from));
+            names.retain(|name| self.hosts.is_empty() || self.hosts.contains(name));
+        }
+        names.retain(|name| self.registered.iter().all(|broker| broker.name != *name));
+        names
+    }
+
+    /// Lists the brokers that are down as failures. Every read of messages or offsets needs this, whereas a change of
+    /// settings reaches such brokers through the catalog.
+    pub async fn require_absent(&self) {
+        for name in self.absent_brokers().await {
+            let reason = "it is down; start it, or remove it with `skylark retire`";
+            self.record::<()>(&name, Err(CommandError::Failed(reason.into())));
+        }
+    }
+
+    /// Warns about the brokers that are down, for an operation that succeeds without them.
+    pub async fn warn_absent(&self) {
+        self.cmd.note_absent(&mut self.absent_brokers().await.iter(), &[]);
     }
 
     /// Sends one request. An error is returned, and not recorded as a failure.
@@ -265,7 +301,7 @@ impl<L: Transport> Cluster<L> {
 
 /// Runs futures concurrently, and returns their outputs in order. Boxing them lets all callers share one instance of
 /// `futures::future::join_all`, which keeps the wasm module small.
-async fn join_all<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
+pub(crate) async fn join_all<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
     let mut slots: Vec<_> = futures.map(|future| (Some(future), None)).collect();
     let mut tasks: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
     for (future, output) in &mut slots {

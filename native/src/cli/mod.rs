@@ -91,6 +91,8 @@ enum Command {
     Consume(commands::consume::Consume),
     /// Find messages by key or message ID.
     Query(commands::query::Query),
+    /// Show the state of a message, and what each consumer group has done with it.
+    Where(commands::locate::Where),
     /// List, create, describe, update and delete topics.
     Topic(commands::topic::Topic),
     /// Show consumer lag, reset offsets, and delete consumer groups.
@@ -311,6 +313,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Produce(produce) => produce.run().await,
             Command::Consume(consume) => consume.run().await,
             Command::Query(query) => query.run().await,
+            Command::Where(locate) => locate.run().await,
             Command::Topic(topic) => topic.run().await,
             Command::Group(group) => group.run().await,
             Command::Dlq(dlq) => dlq.run().await,

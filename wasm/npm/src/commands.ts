@@ -117,4 +117,5 @@ function moment(value: unknown, flag: string): string {
 
 export { ConnectionError, RefusedError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
 export type * from "./operator-types.js";
+export type * from "./diagnosis-types.js";
 export type { BridgedTopic } from "./bridge-types.js";

@@ -1,31 +1,22 @@
 // Finds out what happened to a message: its trace records, and its outcome in each consumer group.
 
-import { SkylarkError } from "./errors.js";
-import { DLQ_PREFIX } from "./message-pages.js";
 import * as args from "./operator-args.js";
-import { type Backend, call, type KnownBroker, mapConcurrently, mergeFailures } from "./operator-calls.js";
-import type {
-  ConsumerGroup,
-  GroupQueue,
-  MessageOutcome,
-  MessageOutcomes,
-  MessagePosition,
-  MessageTrace,
-  PartialResult,
-  TopicDescription,
-  TraceRecord,
-} from "./operator-types.js";
-import { decodeMessage, lightOffset, messageIdOf, readRecords } from "./stored-message.js";
-import type { Message, QueueRef } from "./types.js";
+import { type Backend, call } from "./operator-calls.js";
+import type { MessageOutcome, MessageOutcomes, MessagePosition, MessageTrace, TraceRecord } from "./operator-types.js";
+import { decodeMessage, readRecords } from "./stored-message.js";
+import type { Message } from "./types.js";
 
 const TRACE_TOPIC = "RMQ_SYS_TRACE_TOPIC";
-const CONCURRENT_GROUPS = 8;
-
-/** A consumer group as the wasm module reports it. */
-export interface GroupState extends ConsumerGroup {
-  /** The topics whose filter expression is SQL92. */
-  readonly sqlTopics: readonly string[];
-}
+const STATES: Readonly<Record<MessageOutcome["status"], MessageOutcome["state"]>> = {
+  waiting: "pending",
+  inFlight: "pending",
+  failed: "retrying",
+  deadLettered: "deadLettered",
+  filtered: "filtered",
+  beforeStart: "consumed",
+  passed: "consumed",
+  unknown: "unknown",
+};
 
 type TracedMessage = MessagePosition & Pick<Message, "messageId" | "tag"> & Partial<Pick<Message, "properties">>;
 
@@ -100,90 +91,20 @@ export async function messageOutcomes(
   message: TracedMessage,
   signal: AbortSignal | undefined,
 ): Promise<MessageOutcomes> {
-  const { topic } = args.position(message);
-  args.name(message.messageId, "messageId");
-  const description = await call<TopicDescription>(backend, "describeTopic", { topic, routeOf: topic }, { signal });
-  const { brokers, groups, failures } = description;
-  // Without the message's broker, every outcome would be a guess.
-  if (!brokers.some(({ broker }) => broker === message.queue.broker)) return { groups: [], failures };
-  const results = await mapConcurrently(groups, CONCURRENT_GROUPS, async ({ group }) => {
-    try {
-      return await groupOutcome(backend, message, group, brokers, signal);
-    } catch (error) {
-      signal?.throwIfAborted();
-      if (!(error instanceof SkylarkError)) throw error;
-      // A user may have access to only some of the groups.
-      return { outcomes: [], failures: [{ server: message.queue.broker, message: error.message }] };
-    }
+  const position = args.position(message);
+  const pairs = Object.entries({ TAGS: message.tag ?? "", ...message.properties });
+  const properties = pairs.map((pair) => `${pair.join("\u0001")}\u0002`).join("");
+  const request = {
+    ...position,
+    routeOf: position.topic,
+    messageId: args.name(message.messageId, "messageId"),
+    properties,
+  };
+  const { groups, ...rest } = await call<MessageOutcomes>(backend, "outcomes", request, { signal });
+  const complete = ({ retries, ...outcome }: MessageOutcome): MessageOutcome => ({
+    ...outcome,
+    state: outcome.status === "inFlight" && retries.length > 0 ? "retrying" : STATES[outcome.status],
+    retries: retries.map((ms) => new Date(ms)),
   });
-  return { groups: results.flatMap(({ outcomes }) => outcomes), failures: mergeFailures(description, ...results) };
-}
-
-async function groupOutcome(
-  backend: Backend,
-  message: TracedMessage,
-  group: string,
-  known: readonly KnownBroker[],
-  signal: AbortSignal | undefined,
-): Promise<PartialResult & { outcomes: MessageOutcome[] }> {
-  const { topic } = message.queue;
-  const copies = async (copyTopic: string) => {
-    const query = { known, topic: copyTopic, key: message.messageId, unique: true };
-    const { messages, failures } = await readRecords(backend, "query", query, signal);
-    const own = messages.filter((record) => messageIdOf(record) === message.messageId);
-    return { failures, records: own.map(({ queue, offset, storeTime }) => ({ queue, offset, storeTime })) };
-  };
-  const [state, dead, pulled, shared, unique] = await Promise.all([
-    call<GroupState>(backend, "describeGroup", { known, group }, { signal }),
-    copies(DLQ_PREFIX + group),
-    copies(`%RETRY%${group}`),
-    copies(`%RETRY%${group}_${topic}`),
-    copies(`%RETRY%%${group.length}%${group}_${topic}`),
-  ]);
-  const popped = unique.records.length > 0 ? unique : shared;
-  /** Returns the number of messages before a position that the group has not consumed, or -1 if it has passed it. */
-  const aheadOf = async ({ queue, offset }: MessagePosition): Promise<number> => {
-    const isSame = ({ queue: other }: { queue: QueueRef }) =>
-      other.topic === queue.topic && other.broker === queue.broker && other.id === queue.id;
-    const read = () =>
-      call<{ queues: GroupQueue[] }>(backend, "groupQueues", { known, group, topic: queue.topic }, { signal });
-    const position = state.queues.find(isSame) ?? (await read()).queues.find(isSame);
-    return Math.max(-1, Number(offset) - (position?.offset ?? 0));
-  };
-  const isLiteGroup = state.brokers.some(({ settings }) => settings.attributes["lite.bind.topic"] === topic);
-  const lite = message.properties?.__LITE_TOPIC;
-  const aheadInLiteTopic = async (): Promise<number> => {
-    const offset = lightOffset(message.properties ?? {}, `%LMQ%$${topic}$${lite}`) ?? 0;
-    const request = { known: known.filter(({ broker }) => broker === message.queue.broker), group, lite };
-    const committed = await call<{ offset: number }>(backend, "liteOffset", request, { signal });
-    return Math.max(-1, offset - committed.offset);
-  };
-  const retries = [...pulled.records, ...popped.records].sort((a, b) => a.storeTime - b.storeTime);
-  const lastRetry = retries.at(-1);
-  const deadAt = Math.max(0, ...dead.records.map(({ storeTime }) => storeTime));
-  let outcome: MessageOutcome["state"];
-  let ahead = 0;
-  if (deadAt > 0 && deadAt >= (lastRetry?.storeTime ?? 0)) outcome = "deadLettered";
-  else if (lastRetry !== undefined) outcome = (await aheadOf(lastRetry)) < 0 ? "consumed" : "retrying";
-  else if (isFilteredOut(state, message)) outcome = "filtered";
-  else if (state.broadcasting || (isLiteGroup && message.properties === undefined)) outcome = "unknown";
-  else if (isLiteGroup && lite === undefined) outcome = "filtered";
-  else {
-    ahead = await (isLiteGroup ? aheadInLiteTopic() : aheadOf(message));
-    outcome = ahead < 0 ? "consumed" : "pending";
-  }
-  const result = {
-    group,
-    state: outcome,
-    ahead: Math.max(ahead, 0),
-    retries: retries.map(({ storeTime }) => new Date(storeTime)),
-    deadLetteredAt: deadAt > 0 ? new Date(deadAt) : null,
-  };
-  return { outcomes: [result], failures: mergeFailures(state, dead, pulled, popped) };
-}
-
-function isFilteredOut({ subscriptions, sqlTopics }: GroupState, { queue, tag }: TracedMessage): boolean {
-  const expression = Object.hasOwn(subscriptions, queue.topic) ? subscriptions[queue.topic]?.trim() : undefined;
-  if (!expression || expression === "*" || sqlTopics.includes(queue.topic)) return false;
-  return !expression.split("||").some((allowed) => allowed.trim() === tag);
+  return { groups: groups.map(complete), ...rest };
 }

@@ -1,14 +1,13 @@
 // Reads the messages of topics and dead-letter queues for the operator API.
 
 import { maybe, text, whole } from "./check.js";
+import { count, DLQ_PREFIX, deadLetterQueues } from "./dead-letter-queues.js";
 import { UsageError } from "./errors.js";
 import { unpack } from "./message.js";
 import * as args from "./operator-args.js";
-import { type Backend, call } from "./operator-calls.js";
+import { type Backend, call, mapConcurrently } from "./operator-calls.js";
 import type {
   DeadLetter,
-  DeadLetterCount,
-  DeadLetterCounts,
   DeadLetterOptions,
   DeadLetterPage,
   MessageOptions,
@@ -17,15 +16,11 @@ import type {
   StoredMessage,
   TopicDescription,
 } from "./operator-types.js";
-import { countOffsets, type MergeRequest, mergeQueues, type OffsetRange, type Source } from "./queue-merge.js";
+import { type MergeRequest, mergeQueues, type OffsetRange, type Source } from "./queue-merge.js";
 import { decodeMessage, readRecords, type StoredRecord } from "./stored-message.js";
 
-export const DLQ_PREFIX = "%DLQ%";
-
-interface DeadLetterQueue extends Omit<Source, "ranges"> {
-  readonly group: string;
-  readonly pending: readonly OffsetRange[];
-}
+const CONCURRENT_QUEUES = 16;
+const JSON_ESCAPE = /\\(u[\da-fA-F]{4}|["\\/bfnrt])/g;
 
 type Queues = Pick<MergeRequest<unknown>, "topic" | "sources" | "failures">;
 
@@ -45,6 +40,8 @@ export async function listMessages(backend: Backend, topic: string, options: Mes
   const limit = args.pageLimit(options.limit);
   const cursor = maybe(text, options.cursor, "cursor");
   const until = maybe(args.timestamp, options.until, "until");
+  const since = maybe(args.timestamp, options.since, "since");
+  const [property, value] = maybe(text, options.property, "property")?.split(/=(.*)/s) ?? [];
   const tag = maybe(text, options.tag, "tag") || undefined;
   const contains = maybe(text, options.contains, "contains")?.toLowerCase() || undefined;
   const lite = maybe(args.name, options.lite, "lite");
@@ -55,15 +52,38 @@ export async function listMessages(backend: Backend, topic: string, options: Mes
     lite === undefined
       ? await topicQueues(backend, topic, options)
       : await call<Queues>(backend, "liteQueue", { topic, routeOf: topic, lite }, { signal });
+  const isWanted = (record: StoredRecord): boolean => {
+    const properties = unpack(record.properties);
+    const hasProperty =
+      !property || (value === undefined ? Object.hasOwn(properties, property) : properties[property] === value);
+    return hasProperty && (tag === undefined || properties.TAGS === tag) && record.storeTime >= (since ?? 0);
+  };
+  const clip = async (source: Source): Promise<Source> => {
+    if (since === undefined) return source;
+    const request = { known: [source], queue: { topic: queues.topic, id: source.id }, timestamp: since };
+    // If the broker has failed, its pull reports that.
+    const found = await call<{ offset: number }>(backend, "offsetAt", request, { signal }).catch(() => null);
+    return {
+      ...source,
+      ranges: [{ start: Math.max(source.stored.start, found?.offset ?? 0), end: source.stored.end }],
+    };
+  };
+  const sources = await mapConcurrently(queues.sources, CONCURRENT_QUEUES, clip);
   const select = async (record: StoredRecord) => {
-    if (tag !== undefined && unpack(record.properties).TAGS !== tag) return { item: undefined, bytes: 0 };
+    if (!isWanted(record)) return { item: undefined, bytes: 0 };
     const message = await decodeMessage(record, backend.codecs);
-    const matches =
-      contains === undefined || (message.bodyError === null && message.text().toLowerCase().includes(contains));
+    const matches = contains === undefined || (message.bodyError === null && hasText(message.text(), contains));
     return { item: matches ? message : undefined, bytes: message.body.length };
   };
-  const isFiltered = tag !== undefined || contains !== undefined;
-  return mergeQueues(backend, { ...queues, cursor, until, limit, isFiltered, signal, select });
+  const isFiltered = Boolean(tag || contains || property);
+  return mergeQueues(backend, { ...queues, sources, cursor, until, limit, isFiltered, signal, select });
+}
+
+function hasText(body: string, lowercase: string): boolean {
+  const has = (form: string): boolean => form.toLowerCase().includes(lowercase);
+  return (
+    has(body) || (body.includes("\\") && has(body.replace(JSON_ESCAPE, (sequence) => JSON.parse(`"${sequence}"`))))
+  );
 }
 
 async function topicQueues(backend: Backend, topic: string, { queue, signal }: MessageOptions): Promise<Queues> {
@@ -91,27 +111,6 @@ export async function getMessage(
   return record === undefined ? null : decodeMessage(record, backend.codecs);
 }
 
-function deadLetterQueues(backend: Backend, group: string | undefined, signal: AbortSignal | undefined) {
-  return call<{ queues: DeadLetterQueue[] }>(backend, "deadLetterQueues", { group }, { signal });
-}
-
-function count(queues: readonly DeadLetterQueue[]): DeadLetterCount {
-  return {
-    pending: countOffsets(queues.flatMap(({ pending }) => pending)),
-    total: countOffsets(queues.map(({ stored }) => stored)),
-  };
-}
-
-export async function countDeadLetters(backend: Backend, signal: AbortSignal | undefined): Promise<DeadLetterCounts> {
-  const { queues, ...rest } = await deadLetterQueues(backend, undefined, signal);
-  const groups = [...new Set(queues.map(({ group }) => group))].sort().map((group) => {
-    const own = queues.filter((queue) => queue.group === group);
-    const newest = Math.max(...own.map(({ lastStoredAt }) => lastStoredAt?.getTime() ?? 0));
-    return { group, ...count(own), lastStoredAt: newest > 0 ? new Date(newest) : null };
-  });
-  return { groups, ...rest };
-}
-
 export async function listDeadLetters(
   backend: Backend,
   group: string,
@@ -119,21 +118,32 @@ export async function listDeadLetters(
 ): Promise<DeadLetterPage> {
   const { signal, pendingOnly = false } = options;
   const [limit, cursor] = [args.pageLimit(options.limit), maybe(text, options.cursor, "cursor")];
-  const { queues, failures } = await deadLetterQueues(backend, group, signal);
-  const sources = queues.map((queue) => ({ ...queue, ranges: pendingOnly ? queue.pending : [queue.stored] }));
+  const filter = {
+    key: maybe(text, options.key, "key") || undefined,
+    reason: maybe(text, options.reason, "reason") || undefined,
+    since: maybe(args.timestamp, options.since, "since"),
+    until: maybe(args.timestamp, options.until, "until"),
+  };
+  const { queues, failures } = await deadLetterQueues(
+    backend,
+    { group, pendingOnly: Boolean(pendingOnly), ...filter },
+    signal,
+  );
   const select = async (record: StoredRecord) => {
     const { queue, offset, originalTopic } = record;
     const source = queues.find(({ broker, id }) => broker === queue.broker && id === queue.id);
-    const resent = !source?.pending.some(({ start, end }) => start <= offset && offset < end);
+    const covers = ({ start, end }: OffsetRange): boolean => start <= offset && offset < end;
+    const dismissed = source?.dismissed.some(covers) ?? false;
+    const resent = !dismissed && !source?.pending.some(covers);
     const message = await decodeMessage(record, backend.codecs);
     const originalMessageId = message.properties.ORIGIN_MESSAGE_ID ?? message.messageId;
-    const item: DeadLetter = Object.assign(message, { resent, originalTopic, originalMessageId });
+    const item: DeadLetter = Object.assign(message, { resent, dismissed, originalTopic, originalMessageId });
     return { item, bytes: message.body.length };
   };
   const topic = DLQ_PREFIX + group;
   const page = await mergeQueues(backend, {
     topic,
-    sources,
+    sources: queues,
     failures,
     cursor,
     limit,
@@ -141,5 +151,16 @@ export async function listDeadLetters(
     signal,
     select,
   });
-  return { messages: page.messages, older: page.older, ...count(queues), failures: page.failures };
+  const positions = ({ broker, id, ranges }: Source): MessagePosition[] =>
+    ranges.flatMap(({ start, end }) =>
+      Array.from({ length: end - start }, (_, n) => ({ queue: { topic, broker, id }, offset: start + n })),
+    );
+  const isFiltered = Object.values(filter).some((condition) => condition !== undefined);
+  return {
+    messages: page.messages,
+    ...(isFiltered && { matches: queues.flatMap(positions) }),
+    older: page.older,
+    ...count(queues),
+    failures: page.failures,
+  };
 }

@@ -4,6 +4,7 @@ import { onAbort } from "./abort.js";
 import type { CodecLoader } from "./codecs.js";
 import { RefusedError, SkylarkError, UsageError } from "./errors.js";
 import type { PartialResult, ServerFailure } from "./operator-types.js";
+import type { OffsetRange } from "./queue-merge.js";
 import type * as Glue from "./wasm/admin.js";
 
 /** The error that the module reports instead of a result. */
@@ -93,4 +94,8 @@ export async function mapConcurrently<T, U>(
   };
   await Promise.all(Array.from({ length: limit }, work));
   return results;
+}
+
+export function countOffsets(ranges: readonly OffsetRange[]): number {
+  return ranges.reduce((sum, { start, end }) => sum + end - start, 0);
 }

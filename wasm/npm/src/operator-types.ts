@@ -1,6 +1,12 @@
 // The public types of `Commands.operator`.
 
 import type { BridgedTopic } from "./bridge-types.js";
+import type {
+  ClusterDiagnosis,
+  DiagnosedGroupList,
+  DiagnosisOptions,
+  GroupDiagnosisOptions,
+} from "./diagnosis-types.js";
 import type { Message, QueueRef } from "./types.js";
 
 /**
@@ -11,6 +17,9 @@ import type { Message, QueueRef } from "./types.js";
  * signal's reason. Reading creates no topic, group or offset. A plan changes nothing until it is applied.
  */
 export interface Operator {
+  /** Checks the whole cluster, as `skylark status` does. */
+  diagnose(options?: DiagnosisOptions): Promise<ClusterDiagnosis>;
+
   /** Describes a topic. The result has no `brokers` if the topic does not exist. */
   describeTopic(topic: string, options?: OperatorOptions): Promise<TopicDescription>;
   /**
@@ -28,6 +37,8 @@ export interface Operator {
 
   /** Describes all consumer groups except system groups, sorted by name. Sends about two requests per group and broker. */
   listGroups(options?: OperatorOptions): Promise<GroupList>;
+  /** Like `listGroups`, but also finds out whether each group fails or lags, and why. */
+  diagnoseGroups(options?: GroupDiagnosisOptions): Promise<DiagnosedGroupList>;
   /** Describes a consumer group. */
   describeGroup(group: string, options?: OperatorOptions): Promise<GroupDescription>;
   /**
@@ -49,6 +60,12 @@ export interface Operator {
    * or if a consumer is connected, because it would recreate the group.
    */
   deleteGroup(group: string): Promise<ChangeResult>;
+  /** Finds the first message in a queue that a group has not committed or acknowledged, or else the queue's end. */
+  nextPosition(group: string, queue: QueueRef, options?: OperatorOptions): Promise<MessagePosition>;
+  /** Moves a group's next message in a queue to its dead letters. Rejects if that is no longer the one at `position`. */
+  skipMessage(group: string, position: MessagePosition): Promise<ChangeResult>;
+  /** Removes a group's offsets in one topic. Rejects if a consumer subscribes to it, or if a broker is unavailable. */
+  unsubscribeGroup(group: string, topic: string): Promise<ChangeResult>;
   /** Lists the 20 lite topics in which a lite group lags most. `topic` is the group's `lite.bind.topic`. */
   listLiteLag(group: string, topic: string, options?: OperatorOptions): Promise<LiteLagList>;
   /** Lists the connected producers, sorted by group and client ID. A producer is listed after its first heartbeat. */
@@ -73,11 +90,15 @@ export interface Operator {
     selection: "pending" | readonly MessagePosition[],
     options?: ResendOptions,
   ): Promise<ResendResult>;
+  /** Marks dead letters as no longer pending, without delivering them. They stay stored, and can still be resent. */
+  dismissDeadLetters(group: string, selection: "pending" | readonly MessagePosition[]): Promise<DismissResult>;
 
   /** Reads a page of a topic's messages, merged from all queues by store time, newest first. */
   listMessages(topic: string, options?: MessageOptions): Promise<MessagePage>;
   /** Reads one message. Resolves with null if the queue has no message at that offset. */
   getMessage(position: MessagePosition, options?: OperatorOptions): Promise<StoredMessage | null>;
+  /** Finds the messages with a key or ID that have not reached their topic. Needs `Get` on the cluster. */
+  findDeferredMessages(key: string, options?: DeferredOptions): Promise<DeferredMessageList>;
   /** Reads the trace records that clients reported for a message. */
   traceMessage(messageId: string, options?: OperatorOptions): Promise<MessageTrace>;
   /** Finds out what each consumer group of the message's topic has done with it. */
@@ -121,7 +142,7 @@ export interface OperatorOptions {
 
 /** A server that an operation could not read or change. */
 export interface ServerFailure {
-  /** A broker's name, or `NameServer HOST:PORT`. */
+  /** A broker's name, `NameServer HOST:PORT`, or a part of a search such as `group billing`. */
   readonly server: string;
   /** The cause. */
   readonly message: string;
@@ -363,10 +384,12 @@ export interface ResetPlan extends PartialResult {
 
 /** The number of a group's dead letters. */
 export interface DeadLetterCount {
-  /** The number of dead letters that have not been resent. */
+  /** The number of dead letters that are neither resent nor dismissed. */
   readonly pending: number;
   /** The number of stored dead letters. A resent one stays stored until retention removes it. */
   readonly total: number;
+  /** The number of dismissed dead letters. Absent if there are none. */
+  readonly dismissed?: number;
 }
 
 /** The result of `countDeadLetters`. */
@@ -375,20 +398,30 @@ export interface DeadLetterCounts extends PartialResult {
   readonly groups: readonly (DeadLetterCount & { readonly group: string; readonly lastStoredAt: Date | null })[];
 }
 
-/** The options of `listDeadLetters`. */
+/** The options of `listDeadLetters`. With a filter, each call reads all dead letters that it could match. */
 export interface DeadLetterOptions extends OperatorOptions {
   /** The maximum number of dead letters, from 1 to 1,000. Default: 50. */
   readonly limit?: number | undefined;
   /** The `older` cursor of the previous page. */
   readonly cursor?: string | undefined;
-  /** Whether to omit dead letters that have been resent. Default: false. */
+  /** Whether to omit dead letters that have been resent or dismissed. Default: false. */
   readonly pendingOnly?: boolean | undefined;
+  /** Returns only dead letters with this key or message ID. */
+  readonly key?: string | undefined;
+  /** Returns only dead letters whose cause or error contains this text, ignoring ASCII case. */
+  readonly reason?: string | undefined;
+  /** Returns only those that became dead letters at or after this time. */
+  readonly since?: Date | undefined;
+  /** Returns only those that became dead letters at or before this time. */
+  readonly until?: Date | undefined;
 }
 
 /** A message in a dead-letter queue. Its `reconsumeTimes` is the number of failed deliveries. */
 export interface DeadLetter extends StoredMessage {
   /** Whether it has been resent. */
   readonly resent: boolean;
+  /** Whether it has been dismissed and not resent. */
+  readonly dismissed: boolean;
   /** The topic that the producer sent it to. */
   readonly originalTopic: string;
   /** The ID of the original message: the `offsetMessageId` or `messageId`, whichever the broker recorded. */
@@ -399,6 +432,8 @@ export interface DeadLetter extends StoredMessage {
 export interface DeadLetterPage extends DeadLetterCount, PartialResult {
   /** The dead letters, newest first. */
   readonly messages: readonly DeadLetter[];
+  /** With a filter, the positions of the matches on all pages. */
+  readonly matches?: readonly MessagePosition[];
   /** The cursor of the next page, or null if this is the last. */
   readonly older: string | null;
 }
@@ -417,6 +452,34 @@ export interface ResendResult extends PartialResult {
   readonly resent: number;
 }
 
+/** The result of `dismissDeadLetters`. */
+export interface DismissResult extends PartialResult {
+  /** The number of dismissed dead letters. */
+  readonly dismissed: number;
+}
+
+/** The options of `findDeferredMessages`. */
+export interface DeferredOptions extends OperatorOptions {
+  /** Finds only the messages for this topic. */
+  readonly topic?: string | undefined;
+}
+
+/** A message that a broker has accepted, but has not delivered to its topic. */
+export interface DeferredMessage extends Pick<Message, "messageId" | "topic" | "storedAt"> {
+  /** The broker's name. */
+  readonly broker: string;
+  /** `discarded` means that its transaction stayed open through all of the broker's checks. */
+  readonly state: "scheduled" | "uncommitted" | "recalled" | "rolledBack" | "discarded" | "unknown";
+  /** The delivery time, or null if it has none or it is unknown. */
+  readonly dueAt: Date | null;
+}
+
+/** The result of `findDeferredMessages`. */
+export interface DeferredMessageList extends PartialResult {
+  /** The messages. */
+  readonly messages: readonly DeferredMessage[];
+}
+
 /** The position of a stored message. Every `Message` is one. */
 export interface MessagePosition {
   /** The queue. */
@@ -431,7 +494,7 @@ export interface StoredMessage extends Message {
   readonly bodyError: string | null;
 }
 
-/** The options of `listMessages`. With a `cursor`, pass the same `queue`, `lite`, `tag` and `contains` as before. */
+/** The options of `listMessages`. With a `cursor`, pass the same `queue`, `lite` and filters as before. */
 export interface MessageOptions extends OperatorOptions {
   /** The maximum number of messages, from 1 to 1,000. Default: 50. */
   readonly limit?: number | undefined;
@@ -443,9 +506,13 @@ export interface MessageOptions extends OperatorOptions {
   readonly lite?: string | undefined;
   /** Starts at the newest message that was stored at or before this time. Ignored if there is a `cursor`. */
   readonly until?: Date | undefined;
+  /** Returns only messages that were stored at or after this time. */
+  readonly since?: Date | undefined;
+  /** Returns only messages with this property: `NAME=VALUE`, or `NAME` for any value. */
+  readonly property?: string | undefined;
   /** Returns only messages with this tag. */
   readonly tag?: string | undefined;
-  /** Returns only messages whose body contains this text, ignoring case. */
+  /** Returns only messages whose body contains this text, ignoring case. JSON escapes also match in decoded form. */
   readonly contains?: string | undefined;
 }
 
@@ -505,13 +572,29 @@ export interface MessageOutcome {
   /** The group's name. */
   readonly group: string;
   /**
-   * - `pending`: the group's offset has not passed the message.
-   * - `consumed`: the offset has passed it, and any retries that are stored. A reset that skips it has the same effect.
-   * - `filtered`: the group's tag filter excludes it.
-   * - `retrying`: a retry is stored that the group has not consumed yet.
+   * - `waiting`: the broker has not delivered it.
+   * - `inFlight`: a consumer has it, and has not committed or acknowledged it.
+   * - `failed`: a delivery has failed, and another one follows.
    * - `deadLettered`: its latest copy is in the dead-letter queue.
-   * - `unknown`: the group is broadcasting, so brokers do not know its offsets.
+   * - `filtered`: the group's filter excludes it.
+   * - `beforeStart`: the group began to read after it.
+   * - `passed`: the group's offset has passed it and its retries. A reset that skips it has the same effect.
+   * - `unknown`: the group is broadcasting, or a broker or a permission is missing.
    */
+  readonly status:
+    | "waiting"
+    | "inFlight"
+    | "failed"
+    | "deadLettered"
+    | "filtered"
+    | "beforeStart"
+    | "passed"
+    | "unknown";
+  /** The time at which the next delivery is due, or null. */
+  readonly nextAttemptAt: Date | null;
+  /** The last consumer's error, or null if the broker has none. */
+  readonly error: string | null;
+  /** A coarser form of `status`. `consumed` means only that the group's offset has passed the message. */
   readonly state: "pending" | "consumed" | "filtered" | "retrying" | "deadLettered" | "unknown";
   /** The number of messages ahead of it in its queue, if it is pending. Otherwise 0. */
   readonly ahead: number;

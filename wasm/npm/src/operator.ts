@@ -1,9 +1,8 @@
 // Implements `Commands.operator` with the operations of the admin module.
 
 import { maybe, text } from "./check.js";
+import { countDeadLetters, DLQ_PREFIX } from "./dead-letter-queues.js";
 import { tell, UsageError } from "./errors.js";
-import { type GroupState, messageOutcomes, traceMessage } from "./message-history.js";
-import { countDeadLetters, DLQ_PREFIX, getMessage, listDeadLetters, listMessages } from "./message-pages.js";
 import * as args from "./operator-args.js";
 import { type Backend, call, mergeFailures } from "./operator-calls.js";
 import type {
@@ -22,6 +21,10 @@ import { warnUnknown } from "./unknown-options.js";
 
 type ResetMoves = Pick<ResetPlan, "queues"> & PartialResult;
 
+// A page that only monitors a cluster does not load the code that reads messages.
+const pages = (): Promise<typeof import("./message-pages.js")> => import("./message-pages.js");
+const history = (): Promise<typeof import("./message-history.js")> => import("./message-history.js");
+
 export function createOperator(backend: Backend): Operator {
   const unrecorded = new Map<string, readonly Unrecorded[]>();
   /** Runs an operation that only takes a signal. */
@@ -29,6 +32,12 @@ export function createOperator(backend: Backend): Operator {
     call<T>(backend, operation, request, { signal: options.signal });
 
   return {
+    async diagnose(options = {}) {
+      warnUnknown("operator.diagnose", options, ["signal", "expect"]);
+      for (const broker of options.expect ?? []) args.name(broker?.name, "expect[].name");
+      return read("diagnose", { expect: options.expect }, options);
+    },
+
     async describeTopic(topic, options) {
       return read("describeTopic", topicScope(topic), options);
     },
@@ -54,11 +63,14 @@ export function createOperator(backend: Backend): Operator {
     },
 
     async listGroups(options) {
-      const { groups, ...rest } = await read<{ groups: GroupState[] }>("listGroups", {}, options);
-      return { groups: groups.map(publicGroup), ...rest };
+      return read("listGroups", {}, options);
+    },
+    async diagnoseGroups(options = {}) {
+      warnUnknown("operator.diagnoseGroups", options, ["signal", "group"]);
+      return read("diagnoseGroups", { group: maybe(args.name, options.group, "group") }, options);
     },
     async describeGroup(group, options) {
-      return publicGroup(await read<GroupState & { exists: boolean }>("describeGroup", groupScope(group), options));
+      return read("describeGroup", groupScope(group), options);
     },
     async planGroup(group, change, options = {}) {
       const request = { ...groupScope(group), change: args.groupChange(change), ...planScope("planGroup", options) };
@@ -83,6 +95,17 @@ export function createOperator(backend: Backend): Operator {
     async deleteGroup(group) {
       return read("deleteGroup", groupScope(group));
     },
+    async nextPosition(group, queue, options) {
+      const request = { ...groupScope(group), queue: args.position({ queue, offset: 0 }), selected: [queue.broker] };
+      return { queue, offset: (await read<{ offset: number }>("nextOffset", request, options)).offset };
+    },
+    async skipMessage(group, position) {
+      const { offset, ...queue } = args.position(position);
+      return read("skip", { ...groupScope(group), selected: [queue.broker], queue, offset });
+    },
+    async unsubscribeGroup(group, topic) {
+      return read("unsubscribe", { ...groupScope(group), ...topicScope(topic) });
+    },
     async listLiteLag(group, topic, options) {
       return read("liteLag", { ...groupScope(group), ...topicScope(topic) }, options);
     },
@@ -94,27 +117,47 @@ export function createOperator(backend: Backend): Operator {
       return countDeadLetters(backend, options?.signal);
     },
     async listDeadLetters(group, options = {}) {
-      warnUnknown("operator.listDeadLetters", options, ["signal", "limit", "cursor", "pendingOnly"]);
-      return listDeadLetters(backend, args.name(group, "group"), options);
+      warnUnknown("operator.listDeadLetters", options, [
+        "signal",
+        "limit",
+        "cursor",
+        "pendingOnly",
+        "key",
+        "reason",
+        "since",
+        "until",
+      ]);
+      return (await pages()).listDeadLetters(backend, args.name(group, "group"), options);
     },
     async resendDeadLetters(group, selection, options = {}) {
       warnUnknown("operator.resendDeadLetters", options, ["signal", "onProgress"]);
       return resend(backend, unrecorded, args.name(group, "group"), selection, options);
     },
+    async dismissDeadLetters(group, selection) {
+      return read("dismiss", { ...groupScope(group), positions: positionsOf(group, selection) });
+    },
 
     async listMessages(topic, options = {}) {
-      const known = ["signal", "limit", "cursor", "queue", "lite", "until", "tag", "contains"];
+      const known = ["signal", "limit", "cursor", "queue", "lite", "until", "tag", "contains", "since", "property"];
       warnUnknown("operator.listMessages", options, known);
-      return listMessages(backend, args.name(topic, "topic"), options);
+      return (await pages()).listMessages(backend, args.name(topic, "topic"), options);
     },
     async getMessage(position, options) {
-      return getMessage(backend, position, options?.signal);
+      return (await pages()).getMessage(backend, position, options?.signal);
+    },
+    async findDeferredMessages(key, options = {}) {
+      warnUnknown("operator.findDeferredMessages", options, ["signal", "topic"]);
+      return read(
+        "findDeferred",
+        { key: args.name(key, "key"), routeOf: maybe(args.name, options.topic, "topic") },
+        options,
+      );
     },
     async traceMessage(messageId, options) {
-      return traceMessage(backend, args.name(messageId, "messageId"), options?.signal);
+      return (await history()).traceMessage(backend, args.name(messageId, "messageId"), options?.signal);
     },
     async messageOutcomes(message, options) {
-      return messageOutcomes(backend, message, options?.signal);
+      return (await history()).messageOutcomes(backend, message, options?.signal);
     },
 
     async listEdges(options = {}) {
@@ -177,10 +220,6 @@ function planScope(method: string, options: PlanOptions): { create: boolean; sel
   return { create: options.create === true, selected: maybe(args.names, options.brokers, "brokers") };
 }
 
-function publicGroup<T extends GroupState>({ sqlTopics: _, ...group }: T): Omit<T, "sqlTopics"> {
-  return group;
-}
-
 /** Returns the names of the brokers that a plan changes. */
 function planBrokers(entries: readonly { readonly broker: string }[] | undefined): string[] {
   if (!Array.isArray(entries) || entries.length === 0) {
@@ -212,6 +251,18 @@ function summarizeReset(group: string, to: ResetPlan["to"], moves: ResetMoves): 
   return { group, to, ...moves, replayed: sum(-1), skipped: sum(1) };
 }
 
+function positionsOf(group: string, selection: "pending" | readonly MessagePosition[]): object[] | undefined {
+  if (selection !== "pending" && !Array.isArray(selection)) {
+    throw new UsageError('invalid selection: expected "pending" or an array of dead letters');
+  }
+  const given = selection === "pending" ? undefined : selection.map(args.position);
+  const foreign = given?.find(({ topic }) => topic !== DLQ_PREFIX + group);
+  if (foreign !== undefined) {
+    throw new UsageError(`invalid selection: a message of ${foreign.topic} is not a dead letter of group ${group}`);
+  }
+  return given && [...new Map(given.map((position) => [JSON.stringify(position), position])).values()];
+}
+
 /** Resent dead letters that their broker failed to record. The next resend records them first, and so skips them. */
 interface Unrecorded {
   readonly broker: string;
@@ -227,15 +278,7 @@ async function resend(
   { signal, onProgress }: ResendOptions,
 ): Promise<ResendResult> {
   signal?.throwIfAborted();
-  if (selection !== "pending" && !Array.isArray(selection)) {
-    throw new UsageError('invalid selection: expected "pending" or an array of dead letters');
-  }
-  const given = selection === "pending" ? undefined : selection.map(args.position);
-  const foreign = given?.find(({ topic }) => topic !== DLQ_PREFIX + group);
-  if (foreign !== undefined) {
-    throw new UsageError(`invalid selection: a message of ${foreign.topic} is not a dead letter of group ${group}`);
-  }
-  const positions = given && [...new Map(given.map((position) => [JSON.stringify(position), position])).values()];
+  const positions = positionsOf(group, selection);
   let reported = -1;
   const progress = (resent: number, selected: number): boolean => {
     if (resent !== reported && onProgress !== undefined) tell(onProgress, resent, selected);

@@ -4,7 +4,7 @@
 // also holds a bound on the store time of each queue's next message, so a page reads only the queues that can contribute.
 
 import { SkylarkError, UsageError } from "./errors.js";
-import { type Backend, call, type KnownBroker, mapConcurrently } from "./operator-calls.js";
+import { type Backend, call, countOffsets, type KnownBroker, mapConcurrently } from "./operator-calls.js";
 import type { ServerFailure } from "./operator-types.js";
 import { pulledOffset, readRecords, type StoredRecord } from "./stored-message.js";
 
@@ -291,10 +291,6 @@ function rangesFrom(ranges: readonly OffsetRange[], position: number, isForward:
   const clip = ({ start, end }: OffsetRange) =>
     isForward ? { start: Math.max(start, position), end } : { start, end: Math.min(end, position) };
   return ranges.map(clip).filter(({ start, end }) => start < end);
-}
-
-export function countOffsets(ranges: readonly OffsetRange[]): number {
-  return ranges.reduce((sum, { start, end }) => sum + end - start, 0);
 }
 
 function countFrom(ranges: readonly OffsetRange[], position: number, isForward: boolean): number {

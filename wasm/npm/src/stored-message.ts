@@ -49,7 +49,7 @@ export async function readRecords(
 }
 
 /** Returns a message's offset in a light queue such as `%LMQ%$inbox$alice`, or undefined if it is not in that queue. */
-export function lightOffset(properties: Readonly<Record<string, string>>, queue: string): number | undefined {
+function lightOffset(properties: Readonly<Record<string, string>>, queue: string): number | undefined {
   const index = properties.INNER_MULTI_DISPATCH?.split(",").indexOf(queue) ?? -1;
   return index < 0 ? undefined : Number(properties.INNER_MULTI_QUEUE_OFFSET?.split(",")[index]);
 }
@@ -57,10 +57,6 @@ export function lightOffset(properties: Readonly<Record<string, string>>, queue:
 /** Returns the offset of a record in the queue of `topic` that it was pulled from. */
 export function pulledOffset(record: StoredRecord, topic: string): number {
   return topic === record.queue.topic ? record.offset : (lightOffset(unpack(record.properties), topic) ?? -1);
-}
-
-export function messageIdOf(record: StoredRecord): string {
-  return unpack(record.properties).UNIQ_KEY ?? record.offsetMessageId;
 }
 
 export async function decodeMessage(record: StoredRecord, codecs: CodecLoader): Promise<StoredMessage> {

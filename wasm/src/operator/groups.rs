@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use skylark_admin::CommandError;
+
 use skylark_admin::operator::{GroupState, GroupUpdate, Member, QueueLag, QueueReset, ResetPlan, merge_attributes};
 use skylark_core::wire::body::GroupConfig;
 
@@ -62,7 +63,6 @@ fn group_json(group: &GroupState) -> Value {
         ("members", group.members.iter().map(|(id, member)| member_json(id, member)).collect()),
         ("topics", topics.into_iter().collect()),
         ("subscriptions", dictionary(&subscriptions)),
-        ("sqlTopics", group.sql_topics.iter().map(String::as_str).collect()),
         ("broadcasting", group.is_broadcasting.into()),
         ("conflict", group.conflict.as_deref().into()),
         ("lag", group.lag().into()),
@@ -72,6 +72,19 @@ fn group_json(group: &GroupState) -> Value {
 
 pub(super) async fn list(cluster: &JsCluster) -> Value {
     object([("groups", cluster.groups().await.iter().map(group_json).collect())])
+}
+
+pub(super) async fn diagnose(cluster: &JsCluster, args: Args<'_>) -> Value {
+    let mut groups = match args.0["group"].as_str() {
+        Some(name) => vec![cluster.group(name).await],
+        None => cluster.groups().await,
+    };
+    groups.retain(GroupState::exists);
+    let mut rows: Vec<_> = groups.iter().map(group_json).collect();
+    for (row, diagnosis) in rows.iter_mut().zip(cluster.diagnose_groups(&groups).await) {
+        row["diagnosis"] = diagnosis.to_json();
+    }
+    object([("groups", rows.into())])
 }
 
 pub(super) async fn producers(cluster: &JsCluster) -> Value {
@@ -88,11 +101,6 @@ pub(super) async fn describe(cluster: &JsCluster, args: Args<'_>) -> Value {
     let mut json = group_json(&group);
     json["exists"] = group.exists().into();
     json
-}
-
-pub(super) async fn queues(cluster: &JsCluster, args: Args<'_>) -> Value {
-    let queues = cluster.group_queues(args.text("group"), args.text("topic")).await;
-    object([("queues", queues.iter().map(queue_json).collect())])
 }
 
 pub(super) async fn plan(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {

@@ -1,6 +1,7 @@
 //! Reads arguments and builds results. These functions compile to far less code than `json!` and derived serializers.
 
 use serde_json::{Map, Value};
+pub(super) use skylark_admin::json::{object, queue_ref};
 
 /// A JSON object of arguments. A missing field reads as empty.
 #[derive(Clone, Copy)]
@@ -42,28 +43,12 @@ impl<'a> Args<'a> {
     }
 }
 
-pub(super) fn object<const N: usize>(mut fields: [(&str, Value); N]) -> Value {
-    fn build(fields: &mut [(&str, Value)]) -> Value {
-        let mut map = Map::new();
-        for (key, value) in fields {
-            map.insert((*key).into(), value.take());
-        }
-        Value::Object(map)
-    }
-    build(&mut fields)
-}
-
 pub(super) fn dictionary(pairs: &[(String, String)]) -> Value {
     let mut map = Map::new();
     for (key, value) in pairs {
         map.insert(key.clone(), (**value).into());
     }
     Value::Object(map)
-}
-
-/// Returns a `QueueRef`.
-pub(super) fn queue_ref(topic: &str, broker: &str, id: i32) -> Value {
-    object([("topic", topic.into()), ("broker", broker.into()), ("id", id.into())])
 }
 
 /// Returns a `SettingsChange`.

@@ -46,12 +46,6 @@ pub(super) async fn queue(cluster: &JsCluster, args: Args<'_>) -> Result<Value> 
     Ok(object([("topic", topic.queue().into()), ("sources", source.into_iter().collect())]))
 }
 
-/// Returns a group's committed offset in a lite topic.
-pub(super) async fn offset(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
-    let info = cluster.lite_group(args.text("group"), Some(args.text("lite"))).await?;
-    Ok(object([("offset", info.position.map_or(0, |position| position.committed.max(0)).into())]))
-}
-
 pub(super) async fn lag(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
     let row = |at: LiteLag| {
         object([("name", at.lite.into()), ("lag", at.lag.into()), ("oldestAt", at.oldest_unconsumed.into())])

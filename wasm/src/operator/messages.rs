@@ -8,14 +8,15 @@ use std::pin::pin;
 use js_sys::{Array, Function, Uint8Array};
 use serde_json::Value;
 use skylark_admin::operator::{
-    Broker, DeadLetterQueue, ResendProgress, Selection, Unrecorded, original_topic, parse_records,
+    Broker, DeadLetterFilter, DeadLetterQueue, DeferredMessage, MessageCopy, Outcome, ResendProgress, Selection,
+    Unrecorded, original_topic, parse_records,
 };
 use skylark_core::wire::id::offset_id;
 use skylark_core::wire::request::QueueRef;
 use wasm_bindgen::JsValue;
 
 use super::json::{Args, object, queue_ref};
-use super::{JsCluster, Result, not_found};
+use super::{JsCluster, Result, changed, not_found};
 
 /// Appends the records in `bytes` to `messages`, and their bodies to `bodies`.
 fn add_records(broker: &Broker, bytes: &[u8], messages: &mut Vec<Value>, bodies: &Array) -> Result<()> {
@@ -72,31 +73,63 @@ pub(super) async fn dead_letter_queues(cluster: &JsCluster, args: Args<'_>) -> R
         group => cluster.dead_letter_queues(group).await,
     };
     let range = |range: &Range<i64>| object([("start", range.start.into()), ("end", range.end.into())]);
-    let queue = |queue: &DeadLetterQueue| {
-        object([
+    let (text, time) = (|key| args.0[key].as_str().map(String::from), |key| args.0[key].as_i64());
+    let filter =
+        DeadLetterFilter { key: text("key"), reason: text("reason"), since: time("since"), until: time("until") };
+    let mut rows = Vec::new();
+    for queue in &queues {
+        let selection =
+            cluster.filter_dead_letters(queue.select(args.flag("pendingOnly") != Some(true)), &filter, &|| ()).await;
+        rows.push(object([
             ("group", (*queue.group).into()),
             ("broker", (*queue.broker.name).into()),
             ("address", (*queue.broker.address).into()),
             ("id", queue.id.into()),
             ("stored", range(&queue.stored)),
             ("pending", queue.pending.iter().map(range).collect()),
+            ("dismissed", queue.dismissed.iter().map(range).collect()),
+            ("ranges", selection.offsets.iter().map(range).collect()),
             ("lastStoredAt", queue.last_stored_at.into()),
-        ])
-    };
-    Ok(object([("queues", queues.iter().map(queue).collect())]))
+        ]));
+    }
+    Ok(object([("queues", rows.into())]))
 }
 
-/// Resends the dead letters at `positions`, or all pending ones if there is no such argument.
-pub(super) async fn resend(cluster: &JsCluster, args: Args<'_>, report: &Function) -> Value {
-    let mut queues = cluster.dead_letter_queues(Some(args.text("group"))).await;
-    for earlier in args.list("unrecorded") {
-        let is_named = |queue: &&DeadLetterQueue| {
-            earlier.text("broker") == queue.broker.name && earlier.int("id") == Some(queue.id)
-        };
-        let Some(queue) = queues.iter().find(is_named) else { continue };
-        let offsets = earlier.list("offsets").filter_map(|at| at.0.as_i64()).map(|offset| offset..offset + 1).collect();
-        cluster.record_resent(&Selection { queue, offsets }).await;
-        queues = cluster.dead_letter_queues(Some(args.text("group"))).await;
+pub(super) async fn next_offset(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+    let (broker, queue) = source(cluster, args)?;
+    Ok(object([("offset", cluster.next_offset(broker, args.text("group"), queue).await?.into())]))
+}
+
+pub(super) async fn skip(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+    let (broker, queue) = source(cluster, args)?;
+    cluster.skip_message(broker, args.text("group"), queue, args.number("offset")).await?;
+    Ok(changed(cluster))
+}
+
+pub(super) async fn find_deferred(cluster: &JsCluster, args: Args<'_>) -> Value {
+    let messages = cluster.find_deferred(args.text("key"), args.0["routeOf"].as_str()).await;
+    object([("messages", messages.iter().map(DeferredMessage::to_json).collect())])
+}
+
+pub(super) async fn outcomes(cluster: &JsCluster, args: Args<'_>) -> Value {
+    let text = |key| args.text(key).into();
+    let message = MessageCopy {
+        broker: text("broker"),
+        topic: text("topic"),
+        queue: args.int("id").unwrap_or_default(),
+        offset: args.number("offset"),
+        id: text("messageId"),
+        properties: text("properties"),
+        ..MessageCopy::default()
+    };
+    object([("groups", cluster.outcomes(&message).await.iter().map(Outcome::to_json).collect())])
+}
+
+/// Selects the dead letters at `positions`, or all pending ones if there is no such argument.
+async fn select<'a>(cluster: &JsCluster, queues: &'a [DeadLetterQueue], args: Args<'_>) -> Vec<Selection<'a>> {
+    let is_readable = |at: Args<'_>| queues.iter().any(|queue| queue.broker.name == at.text("broker"));
+    if args.0["positions"].is_null() || !args.list("positions").all(is_readable) {
+        cluster.require_absent().await;
     }
     let select = |queue| {
         let mut selection = DeadLetterQueue::select(queue, false);
@@ -112,7 +145,26 @@ pub(super) async fn resend(cluster: &JsCluster, args: Args<'_>, report: &Functio
         }
         selection
     };
-    let selections: Vec<_> = queues.iter().map(select).collect();
+    queues.iter().map(select).collect()
+}
+
+pub(super) async fn dismiss(cluster: &JsCluster, args: Args<'_>) -> Value {
+    let queues = cluster.dead_letter_queues(Some(args.text("group"))).await;
+    object([("dismissed", cluster.dismiss(&select(cluster, &queues, args).await).await.into())])
+}
+
+pub(super) async fn resend(cluster: &JsCluster, args: Args<'_>, report: &Function) -> Value {
+    let mut queues = cluster.dead_letter_queues(Some(args.text("group"))).await;
+    for earlier in args.list("unrecorded") {
+        let is_named = |queue: &&DeadLetterQueue| {
+            earlier.text("broker") == queue.broker.name && earlier.int("id") == Some(queue.id)
+        };
+        let Some(queue) = queues.iter().find(is_named) else { continue };
+        let offsets = earlier.list("offsets").filter_map(|at| at.0.as_i64()).map(|offset| offset..offset + 1).collect();
+        cluster.record_resent(&Selection { queue, offsets }).await;
+        queues = cluster.dead_letter_queues(Some(args.text("group"))).await;
+    }
+    let selections = select(cluster, &queues, args).await;
     let selected = match args.0["positions"].as_array() {
         Some(positions) => positions.len() as u64,
         None => selections.iter().map(Selection::count).sum(),

@@ -3,6 +3,7 @@
 //! Arguments and results are JSON in the shapes of `wasm/npm/src/operator-types.ts`, with times in Unix milliseconds.
 //! The TypeScript validates the arguments.
 
+mod diagnosis;
 mod groups;
 mod json;
 mod lite;
@@ -22,6 +23,23 @@ use crate::commands::{JsTransport, error_json};
 type Result<T> = std::result::Result<T, CommandError>;
 type JsCluster = Cluster<JsTransport>;
 
+/// The operations whose result is incomplete while a known broker is down.
+const NEED_ALL_BROKERS: &[&str] = &[
+    "topicQueues",
+    "describeTopic",
+    "listGroups",
+    "diagnoseGroups",
+    "listProducers",
+    "describeGroup",
+    "planReset",
+    "unsubscribe",
+    "deadLetterQueues",
+    "query",
+    "findDeferred",
+    "outcomes",
+    "listEdges",
+];
+
 /// Runs an operation. Returns its result with `failures` and `warnings`, or `{failure, usage, refusal}`. The bodies of
 /// the messages in the result are appended to `bodies`. A resend calls `progress(resent, selected)`, and stops if that
 /// returns true.
@@ -40,6 +58,7 @@ pub async fn operate(
         "createUser" | "updateUser" | "deleteUser" | "disconnectUser" | "grant" | "revoke" => {
             users::change(&operation, Args(&args), &invocation).await
         }
+        "diagnose" => Ok(diagnosis::run(&invocation(), Args(&args)).await),
         _ => run(&operation, Args(&args), invocation(), &bodies, &progress).await,
     };
     result.unwrap_or_else(|error| error_json(&error)).to_string()
@@ -53,6 +72,9 @@ async fn run(
     progress: &Function,
 ) -> Result<Value> {
     let cluster = &connect(operation, args, invocation).await?;
+    if NEED_ALL_BROKERS.contains(&operation) {
+        cluster.require_absent().await;
+    }
     let result = match operation {
         "topicQueues" => topics::describe(cluster, args, false).await,
         "describeTopic" => topics::describe(cluster, args, true).await,
@@ -61,12 +83,17 @@ async fn run(
         "deleteTopic" => topics::delete(cluster, args).await?,
         "liteTopics" => lite::list(cluster, args).await?,
         "liteQueue" => lite::queue(cluster, args).await?,
-        "liteOffset" => lite::offset(cluster, args).await?,
+
         "liteLag" => lite::lag(cluster, args).await?,
         "listGroups" => groups::list(cluster).await,
+        "diagnoseGroups" => groups::diagnose(cluster, args).await,
         "listProducers" => groups::producers(cluster).await,
         "describeGroup" => groups::describe(cluster, args).await,
-        "groupQueues" => groups::queues(cluster, args).await,
+        "unsubscribe" => {
+            require_complete(cluster, "nothing was changed. ")?;
+            cluster.unsubscribe(args.text("group"), args.text("topic")).await;
+            changed(cluster)
+        }
         "planGroup" => groups::plan(cluster, args).await?,
         "applyGroup" => groups::apply(cluster, args).await?,
         "planReset" => groups::plan_reset(cluster, args).await?,
@@ -74,6 +101,11 @@ async fn run(
         "deleteGroup" => groups::delete(cluster, args).await?,
         "deadLetterQueues" => messages::dead_letter_queues(cluster, args).await?,
         "resend" => messages::resend(cluster, args, progress).await,
+        "dismiss" => messages::dismiss(cluster, args).await,
+        "nextOffset" => messages::next_offset(cluster, args).await?,
+        "skip" => messages::skip(cluster, args).await?,
+        "findDeferred" => messages::find_deferred(cluster, args).await,
+        "outcomes" => messages::outcomes(cluster, args).await,
         "pull" => messages::pull(cluster, args, bodies).await?,
         "offsetAt" => messages::offset_at(cluster, args).await?,
         "query" => messages::query(cluster, args, bodies).await?,

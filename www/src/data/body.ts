@@ -53,6 +53,14 @@ export function isJson(text: string): boolean {
   }
 }
 
+/** Decodes the Unicode escapes of visible characters in JSON. */
+function decodeEscapes(json: string): string {
+  return json.replace(/\\\\|\\u[dD][89abAB][\da-fA-F]{2}\\u[\da-fA-F]{4}|\\u[\da-fA-F]{4}/g, (sequence) => {
+    const character = JSON.parse(`"${sequence}"`) as string;
+    return /[\p{C}\p{Z}"\\]/u.test(character) ? sequence : character;
+  });
+}
+
 export interface JsonToken {
   readonly kind: "key" | "string" | "literal" | "syntax";
   readonly text: string;
@@ -60,7 +68,7 @@ export interface JsonToken {
 
 /**
  * Indents valid JSON and stops after `limit` characters. It copies the text's own tokens instead of printing the parsed
- * value, so 64-bit integers, repeated keys and escapes appear as they were sent.
+ * value, so 64-bit integers and repeated keys appear as they were sent.
  */
 export function formatJson(json: string, limit: number): { tokens: JsonToken[]; isComplete: boolean } {
   const tokens: JsonToken[] = [];
@@ -78,7 +86,7 @@ export function formatJson(json: string, limit: number): { tokens: JsonToken[]; 
       return { kind: "syntax", text: ": " };
     }
     if (/^[{[]/.test(text)) return { kind: "syntax", text: text.replace(/\s/g, "") };
-    return { kind: text.startsWith('"') ? "string" : "literal", text };
+    return { kind: text.startsWith('"') ? "string" : "literal", text: decodeEscapes(text) };
   };
   for (const match of splitJson(json)) {
     const { kind, text } = layOut(match);
@@ -111,7 +119,7 @@ export function preview(bytes: Uint8Array): string {
     const hex = Array.from(bytes.subarray(0, PREVIEW_HEX_BYTES), hexByte).join(" ");
     return bytes.length > PREVIEW_HEX_BYTES ? `${hex} …` : hex;
   }
-  const characters = [...text.replace(/\s+/g, " ").trim()];
+  const characters = [...(/^\s*[{["]/.test(text) ? decodeEscapes(text) : text).replace(/\s+/g, " ").trim()];
   const isCut = characters.length > PREVIEW_CHARACTERS || head.length < bytes.length;
   return characters.slice(0, PREVIEW_CHARACTERS).join("") + (isCut ? "…" : "");
 }

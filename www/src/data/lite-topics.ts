@@ -1,6 +1,6 @@
 // Reads the lite topics of a topic.
 
-import type { LiteTopic, Operator, ServerFailure, TopicDescription } from "skylark-mq/admin";
+import type { ConsumerGroup, LiteTopic, Operator, ServerFailure, TopicDescription } from "skylark-mq/admin";
 import type { Accessor } from "solid-js";
 import { poll } from "./poll.ts";
 import type { Session } from "./session.ts";
@@ -48,4 +48,9 @@ export async function readLiteTopics(
     cursor = page.next ?? undefined;
     onProgress({ rows: [...rows.values()], total: page.total, hasMore: page.next !== null, failures: page.failures });
   } while (cursor !== undefined && rows.size < MAX_ROWS);
+}
+
+/** Returns the topic that a lite consumer group is bound to, or undefined for another group. */
+export function liteParent({ brokers }: ConsumerGroup): string | undefined {
+  return brokers.map(({ settings }) => settings.attributes["lite.bind.topic"]).find(Boolean);
 }

@@ -21,22 +21,22 @@ const INDEX_DELAY_MS = 1_500;
 
 export interface MessageSummary
   extends MessagePosition,
-    Pick<Message, "messageId" | "offsetMessageId" | "storedAt" | "tag" | "keys" | "lite"> {
+    Pick<Message, "messageId" | "offsetMessageId" | "storedAt" | "tag" | "keys" | "lite" | "bornAt" | "bornHost"> {
   readonly preview: string;
   readonly size: number;
   readonly bodyError: string | null;
 }
 
 export function summarize(message: Message): MessageSummary {
-  const { queue, offset, messageId, offsetMessageId, storedAt, tag, keys, lite } = message;
+  const { queue, offset, messageId, offsetMessageId, storedAt, tag, keys, lite, bornAt, bornHost } = message;
   const { bytes, error } = readBody(message);
   const body = { preview: preview(bytes), size: bytes.length, bodyError: error };
-  return { queue, offset, messageId, offsetMessageId, storedAt, tag, keys, lite, ...body };
+  return { queue, offset, messageId, offsetMessageId, storedAt, tag, keys, lite, bornAt, bornHost, ...body };
 }
 
-export type Filters = Pick<MessageOptions, "queue" | "lite" | "tag" | "contains">;
+export type Filters = Pick<MessageOptions, "queue" | "lite" | "tag" | "contains" | "property">;
 
-export interface PageQuery extends Filters, Pick<MessageOptions, "until"> {
+export interface PageQuery extends Filters, Pick<MessageOptions, "until" | "since"> {
   /** The cursor to read from, toward older or newer messages. At most one is set. */
   readonly older?: string | undefined;
   readonly newer?: string | undefined;
@@ -102,7 +102,7 @@ export async function advanceTail(
   let page = await read(tail?.cursor);
   let { rows, skipped } = tail ?? { rows: [], skipped: 0 };
   let backlog = tail === null ? 0 : page.remaining;
-  if (backlog > (filters.tag || filters.contains ? MAX_FILTERED_BACKLOG : TAIL_SIZE)) {
+  if (backlog > (filters.tag || filters.contains || filters.property ? MAX_FILTERED_BACKLOG : TAIL_SIZE)) {
     const behind = page.scanned + backlog;
     page = await read();
     [rows, skipped, backlog] = [[], skipped + Math.max(0, behind - page.scanned), 0];

@@ -17,3 +17,8 @@ export function parsePosition({ topic, broker, queue = "", offset = "" }: Route)
 export function positionId({ queue, offset }: MessagePosition): string {
   return `${queue.topic}/${queue.broker}/${queue.id}@${offset}`;
 }
+
+/** Returns the view in which one dead letter can be resent or dismissed. */
+export function deadLetterRoute(group: string, messageId: string): Route {
+  return { place: "groups", item: group, tab: "dlq", show: "all", key: messageId };
+}

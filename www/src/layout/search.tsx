@@ -117,9 +117,14 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
           : object(group, common().group, groupRoute(group)),
       ),
       ...groups
-        .filter(({ deadLetters }) => deadLetters > 0)
+        .filter(({ deadLetters }) => deadLetters)
         .map(({ group, deadLetters }) =>
-          object(group, `${common().deadLetters} ${f().count(deadLetters)}`, groupRoute(group, "dlq"), DEAD_LETTERS),
+          object(
+            group,
+            `${common().deadLetters} ${f().count(deadLetters ?? 0)}`,
+            groupRoute(group, "dlq"),
+            DEAD_LETTERS,
+          ),
         ),
       ...monitor
         .topics()

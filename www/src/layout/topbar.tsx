@@ -90,7 +90,10 @@ function Health(): JSX.Element {
     if (state() === "connecting") return ["neutral", s().status.connecting];
     if (state() === "waiting") return ["bad", s().status.waiting];
     if (state() !== "live") return ["neutral", s().status.token];
-    return issues[0] ? [issues[0].severity, s().issues(issues.length)] : ["good", s().healthy];
+    if (issues === null) return ["neutral", s().checking];
+    return issues[0]
+      ? [issues[0].severity === "error" ? "bad" : "warn", s().issues(issues.length)]
+      : ["good", s().healthy];
   };
   return (
     <a class="health" href={href({ place: "overview" })} data-testid="status" data-state={state()}>

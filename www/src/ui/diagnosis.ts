@@ -1,12 +1,19 @@
-// Puts a lag diagnosis into words, for the Overview and the group's own view.
+// Puts a group's diagnosis into words, for the Overview and the group's own view.
 
-import type { Cause, Diagnosis } from "../data/monitor/diagnosis.ts";
+import type { GroupDiagnosis } from "skylark-mq/admin";
 import { f } from "../i18n/index.ts";
 import { defineStrings, sentences } from "../i18n/strings.ts";
 
 const s = defineStrings({
   en: {
-    none: "The group has consumed every message.",
+    failing: (failures: string, deliveries: string): string =>
+      `${failures} of the last ${deliveries} deliveries failed.`,
+    blocked: (queue: string): string => `One message blocks ${queue}. Fix the consumer, or skip the message.`,
+    behind: "Consumers are slow or blocked.",
+    unknown: "The state is unknown, because a broker's figures are missing.",
+    unused: "The group has read nothing for two days.",
+    retrying: "The group keeps up, but some failed messages wait for a retry.",
+    none: "No message is waiting.",
     keepingUp: "The group is keeping up with its producers.",
     noConsumers: "No consumer is connected. Start one, or delete the group if it is no longer used.",
     bridge: "A bridge has not copied these messages yet. Check that it is running and online.",
@@ -16,14 +23,19 @@ const s = defineStrings({
     catchingUp: "Consumers are catching up.",
     hotQueue: (queue: string): string => `Most of the lag is in ${queue}. Look for a hot key or a blocked consumer.`,
     queue: (topic: string, broker: string, id: number): string => `queue ${id} of ${topic} on ${broker}`,
-    idleConsumers: (consumers: number, queues: number): string =>
-      `Only ${queues} of ${consumers} consumers have a queue. Add queues or reduce processing time.`,
-    since: (time: string, span: string): string => `Lagging since ${time} (${span}).`,
+    idleConsumers: "There are more consumers than queues. Add queues or reduce processing time.",
+    since: (time: string, span: string): string => `Messages have waited since ${time} (${span}).`,
     rising: (count: string): string => `Lag is rising by ${count}/min.`,
     falling: (count: string): string => `Lag is falling by ${count}/min.`,
   },
   zh: {
-    none: "所有消息均已消费。",
+    failing: (failures, deliveries) => `最近 ${deliveries} 次投递中有 ${failures} 次失败。`,
+    blocked: (queue) => `一条消息阻塞了 ${queue}。请修复 Consumer 或跳过该消息。`,
+    behind: "Consumer 消费缓慢或已阻塞。",
+    unknown: "缺少部分 Broker 的数据，状态未知。",
+    unused: "该组已有两天未读取消息。",
+    retrying: "消费跟得上生产，但有失败的消息等待重试。",
+    none: "没有等待消费的消息。",
     keepingUp: "消费速度跟得上生产速度。",
     noConsumers: "没有 Consumer 在线。请启动 Consumer；若该组已废弃，可以删除。",
     bridge: "桥接尚未复制这些消息。请确认它正在运行且已联网。",
@@ -33,27 +45,33 @@ const s = defineStrings({
     catchingUp: "Consumer 正在追赶堆积。",
     hotQueue: (queue) => `堆积集中在 ${queue}，请排查热点 Key 或阻塞的 Consumer。`,
     queue: (topic, broker, id) => `${broker} 上 ${topic} 的队列 ${id}`,
-    idleConsumers: (consumers, queues) =>
-      `${consumers} 个 Consumer 中只有 ${queues} 个分到了队列。请增加队列或降低消费耗时。`,
-    since: (time, span) => `自 ${time} 起堆积（已持续 ${span}）。`,
+    idleConsumers: "Consumer 数量多于队列数。请增加队列或降低消费耗时。",
+    since: (time, span) => `最早的消息自 ${time} 起等待（${span}）。`,
     rising: (count) => `堆积每分钟增加 ${count} 条。`,
     falling: (count) => `堆积每分钟减少 ${count} 条。`,
   },
 });
 
-/** Returns the cause of the lag and its remedy. */
-export function describeCause(cause: Cause): string {
-  if (cause.kind === "idleConsumers") return s().idleConsumers(cause.consumers, cause.queues);
-  if (cause.kind !== "hotQueue") return s()[cause.kind];
-  const { topic, broker, id } = cause.queue.queue;
-  return s().hotQueue(s().queue(topic, broker, id));
+/** Returns the cause and its remedy. */
+export function describeCause({ cause, recent, head }: GroupDiagnosis): string {
+  if (cause === "failing") return recent ? s().failing(f().count(recent.failures), f().count(recent.deliveries)) : "";
+  if (cause !== "hotQueue" && cause !== "blocked") return s()[cause];
+  return head ? s()[cause](s().queue(head.queue.topic, head.queue.broker, head.queue.id)) : "";
 }
 
-/** Returns when the lag began and how it changes, or "" if the group does not lag. */
-export function describeTrend({ isLagging, since, perMinute }: Diagnosis, now: number): string {
+/** Returns how long messages wait and how the lag changes, or "" if the group does not lag. */
+export function describeTrend(
+  { isLagging, lagChange, waitingMs }: GroupDiagnosis,
+  since: number | null,
+  now: number,
+): string {
   if (!isLagging) return "";
-  const change = Math.round(perMinute ?? 0);
-  const start = since !== null && s().since(f().moment(since, now), f().span(Math.max(0, now - since)));
-  const trend = change !== 0 && (change > 0 ? s().rising : s().falling)(f().count(Math.abs(change)));
+  const start = since !== null && waitingMs !== null && s().since(f().moment(since, now), f().span(waitingMs));
+  const trend = lagChange ? (lagChange > 0 ? s().rising : s().falling)(f().count(Math.abs(lagChange))) : null;
   return sentences(start, trend);
+}
+
+/** Formats a total. If a broker is missing from it, it is a minimum, and 0 is unknown. */
+export function formatTotal(total: number | null, isPartial: boolean): string {
+  return total === null || (isPartial && total === 0) ? "–" : `${isPartial ? "≥ " : ""}${f().count(total)}`;
 }

@@ -8,13 +8,13 @@ import { Notice, UserText } from "./display.tsx";
 
 const s = defineStrings({
   en: {
-    missing: "Some servers did not respond, so their data is missing",
+    missing: "Some data is missing",
     incomplete: (failures: string): string => `The change did not reach every server. Submit it again. ${failures}`,
     unchanged: (failures: string): string => `Nothing was changed. Try again when every broker responds. ${failures}`,
   },
   zh: {
     unchanged: (failures) => `未做任何变更，请在所有 Broker 恢复后重试。${failures}`,
-    missing: "部分服务器无响应，数据不完整",
+    missing: "数据不完整",
     incomplete: (failures) => `变更未同步到所有服务器，请重新提交。${failures}`,
   },
 });

@@ -110,6 +110,7 @@ impl Broker {
         let rotate_token = self.server.new_token && restart.ports.is_none();
         let token = load_token(Some(Path::new(&config.store_dir)), rotate_token)?;
         let router = HttpRouter::new(false, token.clone(), vec![], &self.server.origin);
+        let router = router.with_consoles(&config.namesrvs);
         let router = Arc::new(router.with_advertised(config.advertise.as_deref()).with_acl(&acl));
         let ports = (address, config.ha_port);
         let running = RunningBroker::start(config, opened, listener, replication, router, connector)?;

@@ -3,8 +3,9 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use skylark_admin::CatalogView;
+use skylark_admin::diagnosis::{OVERRIDE_REMEDY, describe_override};
 use skylark_admin::operator::{CatalogCopy, Difference};
-use skylark_core::wire::body::catalog::{Kind, Row};
+use skylark_core::wire::body::catalog::Row;
 
 use super::scope::{Cluster, Scope, broker_names, check_plan, print_sentence};
 use crate::cli::CommandError;
@@ -189,16 +190,4 @@ async fn show(scope: &Scope, cluster: &Cluster) -> Result<(), CommandError> {
             print_sentence(&format!("Remedy: {OVERRIDE_REMEDY}"));
         }
     })
-}
-
-pub(super) const OVERRIDE_REMEDY: &str = "unless this is deliberate, run `skylark catalog unify KIND NAME --from BROKER`, or `skylark topic update` for a topic";
-
-pub(super) fn describe_override(row: &Row) -> String {
-    let places = row.overrides().map(|entry| match &entry.value {
-        Some(value) if row.kind == Kind::Setting => format!("is {} on {}", value.0, entry.broker),
-        Some(_) => format!("has its own settings on {}", entry.broker),
-        None => format!("is missing on {}", entry.broker),
-    });
-    let rest = if row.definition.is_none() { ", and other brokers do not get it" } else { "" };
-    format!("{} {} {}{rest}", row.kind.name(), row.name, places.collect::<Vec<_>>().join(", and "))
 }

@@ -102,7 +102,7 @@ impl Edge {
 
 impl List {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover(&[], None).await?;
+        let cluster = self.scope.discover_all(&[], None).await?;
         let mut edges = self.owner.select(&cluster, None).await?;
         let summary = format!("{} {}", pluralize(edges.len(), "edge"), health_summary(&edges));
         edges.retain(|state| !self.unhealthy || state.edge.health.is_unhealthy());
@@ -117,7 +117,7 @@ impl List {
 
 impl Describe {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover(&[], None).await?;
+        let cluster = self.scope.discover_all(&[], None).await?;
         let state = self.owner.select(&cluster, Some(&self.name)).await?.remove(0);
         self.scope.report(&cluster, state.to_json(), || {
             let (edge, report, mut fields) = (&state.edge, &state.edge.report, Table::default());

@@ -15,6 +15,7 @@ pub(crate) mod drain;
 pub(crate) mod edge;
 pub(crate) mod gateway;
 pub(crate) mod group;
+pub(crate) mod locate;
 pub(crate) mod migrate;
 pub(crate) mod namesrv;
 pub(crate) mod produce;

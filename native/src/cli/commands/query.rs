@@ -4,6 +4,7 @@ use clap::Args;
 use skylark_core::time::Unix;
 
 use super::consume;
+use super::scope::Scope;
 use crate::cli::args::name::TopicName;
 use crate::cli::args::time;
 use crate::cli::{ClusterArgs, CommandError};
@@ -43,7 +44,7 @@ pub(crate) struct Query {
     json: bool,
 }
 
-fn parse_bound(text: &str) -> Result<Unix, String> {
+pub(super) fn parse_bound(text: &str) -> Result<Unix, String> {
     Ok(match time::parse_position(text)? {
         StartFrom::First => Unix(0),
         StartFrom::Last => Unix(i64::MAX),
@@ -63,6 +64,7 @@ impl Query {
             client.admin().query_messages(self.topic.get(), &self.key, self.unique_key, from..=to, max).await;
         client.close().await;
         let messages = messages?;
+        Scope { cluster: None, json: false, connection: self.cluster }.warn_absent(Some(self.topic.get())).await;
         for message in &messages {
             let line = if self.json { consume::format_json(message) } else { consume::format_text(message) };
             if !crate::cli::print_line(&line) {
@@ -72,7 +74,7 @@ impl Query {
         if messages.is_empty() {
             let (key, topic) = (&self.key, self.topic.get());
             let reason = format!(
-                "no message with key '{key}' found in topic '{topic}'; keys must match exactly and are case-sensitive"
+                "no message with key '{key}' found in topic '{topic}'; keys must match exactly and are case-sensitive, and only `skylark where` finds scheduled and uncommitted messages"
             );
             return Err(CommandError::Failed(reason));
         }

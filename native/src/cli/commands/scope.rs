@@ -3,6 +3,8 @@
 //! Invariant: a result that lacks a server names that server and has exit code 1. In JSON, `complete` is then `false`.
 
 use std::collections::BTreeMap;
+use std::io::{IsTerminal as _, Write as _};
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -49,6 +51,21 @@ impl Scope {
     /// Finds the `selected` brokers. If none is selected, finds the brokers that host `topic`, or else all brokers.
     pub(super) async fn discover(&self, selected: &[String], topic: Option<&str>) -> Result<Cluster, CommandError> {
         Ok(Cluster::discover(self.invocation(KeepAlive::default())?, selected, topic).await?)
+    }
+
+    /// Like [`Self::discover`], but a known broker that is down makes the result incomplete.
+    pub(super) async fn discover_all(&self, selected: &[String], topic: Option<&str>) -> Result<Cluster, CommandError> {
+        let cluster = self.discover(selected, topic).await?;
+        cluster.require_absent().await;
+        Ok(cluster)
+    }
+
+    /// Warns about the brokers that are down, for a command that reads through the client.
+    pub(super) async fn warn_absent(&self, topic: Option<&str>) {
+        if let Ok(cluster) = self.discover(&[], topic).await {
+            cluster.warn_absent().await;
+            print_notes(cluster.take_notes());
+        }
     }
 
     /// Sends one request and returns its successful response.
@@ -141,4 +158,20 @@ pub(super) fn broker_names(cluster: &Cluster) -> Vec<&str> {
 /// Prints a sentence that contains names from the user or from a server.
 pub(super) fn print_sentence(text: &str) {
     print_line(&escape::line(text));
+}
+
+/// Runs `work` and reports `status` on stderr: in one updated line on a terminal, and every 5 seconds otherwise.
+pub(super) async fn with_progress<T>(work: impl Future<Output = T>, status: impl Fn() -> String) -> T {
+    let is_terminal = std::io::stderr().is_terminal();
+    let interval = Duration::from_millis(if is_terminal { 250 } else { 5000 });
+    let (start, end) = if is_terminal { ("\r\x1b[K", "") } else { ("", "\n") };
+    let mut work = std::pin::pin!(work);
+    loop {
+        let result = tokio::time::timeout(interval, &mut work).await;
+        let line = if result.is_ok() { String::new() } else { status() + end };
+        let _ = write!(std::io::stderr(), "{start}{line}");
+        if let Ok(value) = result {
+            return value;
+        }
+    }
 }

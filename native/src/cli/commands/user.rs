@@ -119,7 +119,6 @@ struct Delete {
 }
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("resources").args(["topic", "group", "resource"]).required(true).multiple(true))]
 struct Resources {
     /// Topic name, `PREFIX*`, `*` or `PARENT/LITE_TOPIC`; can be repeated. `${sub}` stands for a token's subject,
     /// and `PARENT/${grant}` for the lite topics that a token grants.
@@ -134,11 +133,15 @@ struct Resources {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("granted").args(["topic", "group", "resource", "console"]).required(true).multiple(true))]
 struct Grant {
+    /// Grant what the console needs to show the whole cluster and all messages, without the right to change anything.
+    #[arg(long, conflicts_with_all = ["topic", "group", "resource", "actions", "deny"])]
+    console: bool,
     #[command(flatten)]
     resources: Resources,
     /// Comma-separated actions: pub, sub, create, update, delete, get, list or all.
-    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = parse_action, required = true)]
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = parse_action, required_unless_present = "console")]
     actions: Vec<String>,
     /// Deny the actions instead of allowing them.
     #[arg(long)]
@@ -151,6 +154,7 @@ struct Grant {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("resources").args(["topic", "group", "resource"]).required(true).multiple(true))]
 struct Revoke {
     #[command(flatten)]
     resources: Resources,
@@ -197,7 +201,10 @@ impl User {
                 Ok(())
             }
             UserCommand::Delete(delete) => delete.run().await,
-            UserCommand::Grant(Grant { resources, actions, deny, source_ip, target }) => {
+            UserCommand::Grant(Grant { console: true, source_ip, target, .. }) => {
+                target.grant_console(&source_ip).await
+            }
+            UserCommand::Grant(Grant { resources, actions, deny, source_ip, target, .. }) => {
                 let verb = format!("{} {} on", if deny { "Denied" } else { "Granted" }, actions.join(","));
                 let change = PermissionChange::Grant { actions, is_allowed: !deny, source_ips: source_ip };
                 target.change_permissions(&verb, &resources, &change).await
@@ -332,6 +339,25 @@ impl Target {
         let result = invocation.change_permissions(&self.name, &resources, change).await;
         print_notes(invocation.notes.take());
         self.print_change(&format!("{verb} {} for", resources.join(", ")), &result?);
+        Ok(())
+    }
+
+    /// Consuming needs `Sub` on a group too, and the tools group has no offsets that an application depends on.
+    async fn grant_console(&self, source_ips: &[String]) -> Result<(), CommandError> {
+        let (invocation, mut servers) = (self.scope.invocation(Tcp)?, Vec::new());
+        for (resource, actions) in [
+            ("Cluster:*", "Get List"),
+            ("Group:*", "Get List"),
+            ("Group:TOOLS_CONSUMER", "Get Sub"),
+            ("Topic:*", "Get List Sub"),
+        ] {
+            let actions = actions.split(' ').map(String::from).collect();
+            let change = PermissionChange::Grant { actions, is_allowed: true, source_ips: source_ips.into() };
+            invocation.notes.take();
+            servers = invocation.change_permissions(&self.name, &[resource.into()], &change).await?;
+        }
+        print_notes(invocation.notes.take());
+        self.print_change("Granted read access to the console for", &servers);
         Ok(())
     }
 

@@ -60,6 +60,8 @@ pub struct HttpRouter {
     playground_addrs: Vec<SocketAddr>,
     /// Additional allowed origins, in lowercase: `http://host:port`.
     origins: Vec<String>,
+    /// The `host:port` of each NameServer whose console may open a WebSocket if authentication is enabled.
+    consoles: Vec<String>,
     /// Allowed host names, in addition to those in `origins`.
     host_names: Vec<String>,
     /// Brokers (`host:port`) that the playground may connect to, in addition to any port on its own host.
@@ -83,6 +85,7 @@ impl HttpRouter {
             playground_addrs,
             origins,
             host_names,
+            consoles: Vec::new(),
             brokers: Mutex::default(),
             relayed_networks: Vec::new(),
             acl: Arc::default(),
@@ -93,6 +96,16 @@ impl HttpRouter {
     #[must_use]
     pub fn with_advertised(mut self, advertised: Option<&str>) -> Self {
         self.host_names.extend(advertised.map(|name| host_name(name).to_ascii_lowercase()));
+        self
+    }
+
+    /// Admits the consoles of a broker's NameServers, which connect directly for a user without the token (SEC-12).
+    #[must_use]
+    pub fn with_consoles(mut self, namesrvs: &[String]) -> Self {
+        for namesrv in namesrvs {
+            self.consoles.push(namesrv.to_ascii_lowercase());
+            self.consoles.extend(namesrv.parse().into_iter().flat_map(origin_forms));
+        }
         self
     }
 
@@ -197,7 +210,9 @@ impl HttpRouter {
                     origin_forms(SocketAddr::new(ip, address.port())).any(|form| name == Some(&form))
                 })
         };
-        if origin != "null" && (self.origins.iter().any(|o| o == origin) || is_own_origin()) {
+        let is_console =
+            request.path == "/ws" && self.acl.is_enabled() && self.consoles.iter().any(|it| name == Some(it));
+        if is_console || origin != "null" && (self.origins.iter().any(|o| o == origin) || is_own_origin()) {
             return Ok(());
         }
         Err("This origin is not allowed. To allow it, start the server with --origin and the origin of the web app."

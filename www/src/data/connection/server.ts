@@ -57,6 +57,9 @@ export class ServerAccess {
 
   /** Returns the relay's reason for closing the last connection to a broker, or to the NameServer by default. */
   closeReason(address = ""): string {
+    if (address !== "" && this.token === null && this.#isDirect(address)) {
+      return `${address} is unreachable from this browser, or refuses this page; start the broker with --origin ${location.origin}, or serve the console with skylark gateway --users`;
+    }
     return this.#closeReasons.get(address) ?? "";
   }
 

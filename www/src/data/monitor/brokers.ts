@@ -1,6 +1,6 @@
 // Combines what the NameServer and the brokers report into one list of brokers, including those that are down.
 
-import type { Bridge, DepartedBroker, Loss, Replication, ReportedMember } from "./reports.ts";
+import type { Bridge, DepartedBroker, Replication, ReportedMember } from "./reports.ts";
 
 /** One poll of a registered broker. */
 export interface Reading {
@@ -14,7 +14,6 @@ export interface Reading {
   /** Null for a broker that does not report it, such as Apache's. */
   readonly replication: Replication | null;
   readonly bridges?: readonly Bridge[];
-  readonly losses?: readonly Loss[];
 }
 
 /** One broker process. */
@@ -49,10 +48,10 @@ export interface ReplicaSet {
   readonly master: BrokerNode | null;
 }
 
-/** Parses a number from runtime statistics. */
+/** Parses a number from runtime statistics, in which -1 means unknown. */
 export function infoNumber(info: Readonly<Record<string, string>> | null, key: string): number | null {
   const value = Number.parseFloat(info?.[key] ?? "");
-  return Number.isFinite(value) ? value : null;
+  return Number.isFinite(value) && value >= 0 ? value : null;
 }
 
 /** Returns the number of a Raft group's voters, how many are up, and how many more can fail (negative without a quorum). */

@@ -1,7 +1,7 @@
 // Reads a cluster's state. One collector serves one cluster, across reconnections. Collecting changes nothing in it.
 
 import type { BrokerRef, Client } from "skylark-mq";
-import type { Commands, ConsumerGroup, DeadLetterCounts } from "skylark-mq/admin";
+import type { Commands, DeadLetterCounts, DiagnosedGroup, PartialResult } from "skylark-mq/admin";
 import { describe, describeFailures } from "../session.ts";
 import { isSystemTopic } from "../system-topics.ts";
 import { infoNumber, type Reading } from "./brokers.ts";
@@ -26,9 +26,12 @@ export interface BrokerState {
   readonly topics: readonly { readonly name: string; readonly isSystem: boolean }[];
 }
 
-export interface GroupState {
-  readonly groups: readonly ConsumerGroup[];
-  readonly deadLetters: DeadLetterCounts["groups"];
+export interface GroupState extends PartialResult {
+  /** The time of the reading, on the brokers' clock. */
+  readonly at: number;
+  readonly groups: readonly DiagnosedGroup[];
+  /** Null if they cannot be read. */
+  readonly deadLetters: DeadLetterCounts["groups"] | null;
   /** Why some or all groups are missing, or "". */
   readonly error: string;
 }
@@ -136,8 +139,8 @@ export class Collector {
 
   async collectGroups({ operator }: Commands, signal: AbortSignal): Promise<GroupState> {
     const [{ groups, failures }, deadLetters] = await Promise.all([
-      operator.listGroups({ signal }),
-      operator.countDeadLetters({ signal }),
+      operator.diagnoseGroups({ signal }),
+      operator.countDeadLetters({ signal }).catch(describe),
     ]);
     const now = this.now();
     const answered = this.#readings.filter(
@@ -155,7 +158,10 @@ export class Collector {
       }
       this.history.setLag(broker, now, lags);
     }
-    return { groups, deadLetters: deadLetters.groups, error: describeFailures({ failures }) };
+    const read = { groups, at: now, failures, error: describeFailures({ failures }) };
+    if (typeof deadLetters === "string") return { ...read, deadLetters: null, error: read.error || deadLetters };
+    const partial = { failures: failures.length > 0 ? failures : deadLetters.failures };
+    return { ...read, ...partial, deadLetters: deadLetters.groups, error: describeFailures(partial) };
   }
 
   async #departed(commands: Commands): Promise<readonly DepartedBroker[] | null> {
@@ -201,8 +207,8 @@ export class Collector {
         if (isUnsupported(error)) this.#reportedAt.set(address, null);
       }
     }
-    const { replication = null, bridges = [], losses = [] } = report ?? {};
-    return { reading: { ...broker, info, error: "", replication, bridges, losses }, report };
+    const { replication = null, bridges = [] } = report ?? {};
+    return { reading: { ...broker, info, error: "", replication, bridges }, report };
   }
 
   #addReports(

@@ -1,7 +1,7 @@
 // The live state of the connected cluster. All views read the same samples, so their figures agree.
 
 import { ConnectionError, RefusedError } from "skylark-mq";
-import type { ConsumerGroup } from "skylark-mq/admin";
+import type { DiagnosedGroup, PartialResult, Problem } from "skylark-mq/admin";
 import { type Accessor, createEffect, createMemo, createSignal, on, onCleanup } from "solid-js";
 import { isAuthenticationError } from "../connection/server.ts";
 import { repeat } from "../poll.ts";
@@ -9,11 +9,9 @@ import { describe, describeFailures, type Session } from "../session.ts";
 import { mergeBridges } from "./bridges.ts";
 import { type BrokerNode, type ReplicaSet, replicaSets } from "./brokers.ts";
 import { type BrokerState, Collector, type GroupState } from "./collector.ts";
-import { type Diagnosis, diagnose } from "./diagnosis.ts";
 import { addRates, type EdgeSummary } from "./edges.ts";
 import type { ClusterEvent } from "./events.ts";
-import { type History, INTERVAL_MS, mean, type SeriesKey, sum } from "./history.ts";
-import { findIssues, type Issue } from "./issues.ts";
+import { type History, INTERVAL_MS, mean, type SeriesKey } from "./history.ts";
 import type { Bridge } from "./reports.ts";
 
 export interface TopicSummary {
@@ -28,12 +26,13 @@ export interface TopicSummary {
   readonly groups: readonly { readonly group: string; readonly lag: number }[];
 }
 
-export interface GroupSummary extends ConsumerGroup {
+export interface GroupSummary extends DiagnosedGroup {
   /** Committed messages per second. */
   readonly rate: number | null;
-  /** The number of dead letters that have not been resent. */
-  readonly deadLetters: number;
-  readonly diagnosis: Diagnosis;
+  /** The number of pending dead letters, or null if it is unknown. */
+  readonly deadLetters: number | null;
+  /** The store time of the oldest waiting message in Unix ms, or null. */
+  readonly waitingSince: number | null;
 }
 
 export interface Monitor {
@@ -56,7 +55,10 @@ export interface Monitor {
   readonly groups: Accessor<readonly GroupSummary[] | null>;
   /** Why some or all groups are missing, or "". */
   readonly groupsError: Accessor<string>;
-  readonly issues: Accessor<readonly Issue[]>;
+  /** The brokers that the figures of the groups omit. */
+  readonly partial: Accessor<PartialResult | null>;
+  /** The problems and warnings of `skylark status`, worst first. Null until the cluster has been checked. */
+  readonly issues: Accessor<readonly Problem[] | null>;
   /** Newest first. */
   readonly events: Accessor<readonly ClusterEvent[]>;
   /** The samples. Reading them through this accessor tracks new ones. */
@@ -71,7 +73,7 @@ export interface Monitor {
   refresh(): void;
   /** Sends one request to the NameServer, and polls the brokers now if one has joined, left or changed its role. */
   checkRegistrations(): Promise<void>;
-  /** Restarts a group's rate and trend. Call it after resetting the group's offsets. */
+  /** Restarts a group's rate. Call it after resetting the group's offsets. */
   noteReset(group: string, topic: string): void;
   /** Stops listing a broker that is down, in this browser, until it registers again. */
   dismiss(node: BrokerNode): void;
@@ -81,6 +83,8 @@ const POLL_MS = 2_000;
 const EDGES_POLL_MS = 5_000;
 /** Each broker sends about 600 bytes per edge, so this pause per report limits the traffic to about 150 kB/s. */
 const PAUSE_PER_REPORT_MS = 4;
+/** A diagnosis reads the settings of every topic. */
+const PAUSE_PER_TOPIC_MS = 5;
 /** The number of failed polls in a row after which the session reconnects. */
 const MAX_FAILURES = 3;
 const OVERDUE_MS = 10_000;
@@ -90,6 +94,11 @@ const RATE_MS = 3 * INTERVAL_MS;
 const DISMISSED_KEY = "skylark.dismissedBrokers";
 const MAX_DISMISSED = 100;
 
+/** Returns the issue for something that this page cannot read. */
+function unreadable(kind: string, message: string): Problem {
+  return { status: "unknown", severity: "warning", kind, subject: "", message, remedy: "" };
+}
+
 export function createMonitor(session: Session): Monitor {
   const collector = createMemo(on(session.choice, () => new Collector()));
   const [brokerState, setBrokerState] = createSignal<BrokerState | null>(null);
@@ -98,9 +107,10 @@ export function createMonitor(session: Session): Monitor {
   const [edges, setEdges] = createSignal<readonly EdgeSummary[] | null>(null);
   const [edgesError, setEdgesError] = createSignal("");
   const [dismissed, setDismissed] = createSignal(localStorage.getItem(DISMISSED_KEY)?.split(" ") ?? []);
+  const [findings, setFindings] = createSignal<readonly Problem[] | null>(null);
   const [refusal, setRefusal] = createSignal("");
   const [overdue, setOverdue] = createSignal<readonly { readonly at: number }[]>([]);
-  let triggers: Partial<Record<"brokers" | "groups" | "edges", () => void>> = {};
+  let triggers: Partial<Record<"brokers" | "groups" | "edges" | "diagnosis", () => void>> = {};
 
   createEffect(
     on(collector, () => {
@@ -108,6 +118,7 @@ export function createMonitor(session: Session): Monitor {
       setGroupState(null);
       setGroupsError("");
       setEdges(null);
+      setFindings(null);
       setEdgesError("");
       setRefusal("");
     }),
@@ -140,7 +151,14 @@ export function createMonitor(session: Session): Monitor {
           setGroupState(state);
           setGroupsError(state.error);
         } catch (error) {
-          if (!signal.aborted) setGroupsError(describe(error));
+          if (signal.aborted) return;
+          setGroupsError(describe(error));
+          // The groups stay listed, but their last verdicts no longer hold.
+          const outdated = (group: DiagnosedGroup): DiagnosedGroup => ({
+            ...group,
+            diagnosis: { ...group.diagnosis, cause: "unknown", isPartial: true },
+          });
+          setGroupState((last) => last && { ...last, groups: last.groups.map(outdated) });
         }
       };
       const pollEdges = async (): Promise<void> => {
@@ -154,6 +172,18 @@ export function createMonitor(session: Session): Monitor {
           if (!signal.aborted) setEdgesError(describe(error));
         }
       };
+      const pollDiagnosis = async (): Promise<void> => {
+        try {
+          const { operator } = await session.commands("monitor");
+          // Apache's NameServer forgets a broker that this page has seen leave.
+          const { problems, notes } = await operator.diagnose({ signal, expect: departed() });
+          if (!signal.aborted) setFindings([...problems, ...notes]);
+        } catch (error) {
+          if (!signal.aborted) setFindings([unreadable("unchecked", describe(error))]);
+        }
+      };
+      const diagnosisInterval = (): number =>
+        Math.max(POLL_MS, PAUSE_PER_TOPIC_MS * (brokerState()?.topics.length ?? 0));
       const edgesInterval = (): number =>
         Math.max(EDGES_POLL_MS, PAUSE_PER_REPORT_MS * (edges() ?? []).flatMap(({ brokers }) => brokers).length);
       const watched = (task: () => Promise<void>) => async (): Promise<void> => {
@@ -166,6 +196,7 @@ export function createMonitor(session: Session): Monitor {
       triggers = {
         brokers: repeat(watched(pollBrokers), POLL_MS, signal),
         groups: repeat(watched(pollGroups), POLL_MS, signal),
+        diagnosis: repeat(watched(pollDiagnosis), diagnosisInterval, signal),
         edges: repeat(pollEdges, edgesInterval, signal),
       };
     }),
@@ -182,37 +213,39 @@ export function createMonitor(session: Session): Monitor {
   const rate = (key: SeriesKey, broker?: string): number | null => mean(history().values(key, rateTimes(), broker));
 
   const bridges = createMemo(() => mergeBridges(brokerState()?.readings.flatMap(({ bridges = [] }) => bridges) ?? []));
-  const sets = createMemo(() => {
-    const { readings = [], departed = [] } = brokerState() ?? {};
-    const isShown = ({ address, at }: (typeof departed)[number]): boolean => !dismissed().includes(`${address}@${at}`);
-    return replicaSets(readings, departed.filter(isShown));
+  const departed = (): BrokerState["departed"] =>
+    brokerState()?.departed.filter(({ address, at }) => !dismissed().includes(`${address}@${at}`)) ?? [];
+  const sets = createMemo(() => replicaSets(brokerState()?.readings ?? [], departed()));
+  const nodes = createMemo(() => sets().flatMap((set) => set.nodes));
+  // The issues must not trail the brokers' states, which the same views show.
+  const states = createMemo(() =>
+    nodes()
+      .map(({ role, state }) => role + state)
+      .join(),
+  );
+  createEffect(on(states, (_, previous) => void (previous && triggers.diagnosis?.())));
+
+  const issues = createMemo(() => {
+    const isDismissed = ({ kind, subject }: Problem): boolean =>
+      kind === "slave-down" && departed().every(({ address }) => address !== subject);
+    const found = findings()?.filter((one) => one.severity !== "info" && !isDismissed(one)) ?? null;
+    // An unavailable broker also makes the requests for the groups fail.
+    const isExplained = found?.some(({ broker, kind }) => broker || kind.endsWith("unchecked"));
+    return found && groupsError() && !isExplained ? [...found, unreadable("groups-unchecked", groupsError())] : found;
   });
 
   const groups = createMemo(() => {
     const state = groupState();
     if (state === null) return null;
-    const deadLetters = new Map(state.deadLetters.map(({ group, pending }) => [group, pending]));
-    const [hour, now] = [history().times(3_600_000), polled().now()];
-    return state.groups.map((group): GroupSummary => {
-      const name = group.group;
-      const resetAt = events().find(({ kind, subject }) => kind === "offsetReset" && subject === name)?.at ?? 0;
-      const times = group.lag ? hour.filter((at) => at > resetAt) : [];
-      const samples = {
-        times,
-        lag: history().values(`lag:${name}`, times),
-        rate: history().values(`out:${name}`, times),
-        produced: sum(group.topics.map((topic) => history().values(`in:${topic}`, times))),
-      };
-      const current = group.broadcasting ? null : rate(`out:${name}`);
-      const diagnosis = diagnose(group, current, samples, now);
-      return {
+    const deadLetters = new Map(state.deadLetters?.map(({ group, pending }) => [group, pending]));
+    return state.groups.map(
+      (group): GroupSummary => ({
         ...group,
-        rate: current,
-        deadLetters: deadLetters.get(name) ?? 0,
-        // After a rewind, the waiting messages are older than the lag.
-        diagnosis: { ...diagnosis, since: diagnosis.since && Math.max(diagnosis.since, resetAt) },
-      };
-    });
+        rate: group.broadcasting ? null : rate(`out:${group.group}`),
+        deadLetters: state.deadLetters && (deadLetters.get(group.group) ?? 0),
+        waitingSince: group.diagnosis.waitingMs ? state.at - group.diagnosis.waitingMs : null,
+      }),
+    );
   });
 
   const topics = createMemo(() => {
@@ -243,15 +276,12 @@ export function createMonitor(session: Session): Monitor {
     bridges,
     edges,
     edgesError,
-    nodes: createMemo(() => sets().flatMap(({ nodes }) => nodes)),
+    nodes,
     topics,
     groups,
     groupsError,
-    issues: createMemo(() =>
-      brokerState() === null
-        ? []
-        : findIssues(sets(), groups() ?? [], groupsError(), bridges(), brokerState()?.readings, edges() ?? []),
-    ),
+    partial: groupState,
+    issues,
     events,
     history,
     recent: (key, broker) => history().values(key, recentTimes(), broker),

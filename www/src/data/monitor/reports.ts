@@ -79,16 +79,6 @@ export interface Bridge {
   readonly topics: readonly BridgedTopic[];
 }
 
-/** Messages of one topic that a consumer group can no longer get. */
-export interface Loss {
-  readonly cause: "age" | "disk" | "cap" | "expiry" | "promotion" | "source" | "undeliverable" | "diverged" | "retired";
-  /** Empty if the messages were not yet due, or no group consumes their topic. */
-  readonly group: string;
-  /** Empty if it is unknown. */
-  readonly topic: string;
-  readonly messages: number;
-}
-
 export interface BrokerHistory {
   readonly now: number;
   readonly startedAt: number;
@@ -98,7 +88,6 @@ export interface BrokerHistory {
   readonly replication: Replication;
   /** Absent if there are none. */
   readonly bridges?: readonly Bridge[];
-  readonly losses?: readonly Loss[];
 }
 
 /** A broker that was registered with the NameServer and no longer is. */

@@ -3,10 +3,13 @@
 import { type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import type { BrokerNode } from "../../data/monitor/brokers.ts";
-import { DISK_WARNING } from "../../data/monitor/issues.ts";
+
 import { f } from "../../i18n/index.ts";
 import { Badge } from "../../ui/display.tsx";
 import { s } from "./strings.ts";
+
+/** The default of diskSpaceCleanForciblyRatio. */
+const DISK_WARNING = 0.85;
 
 export function RoleBadge(props: { readonly node: BrokerNode }): JSX.Element {
   // The group lists a dead leader as a follower, but the NameServer last had it under ID 0.

@@ -5,6 +5,7 @@ import RefreshCw from "lucide-solid/icons/refresh-cw";
 import type { DeadLetter } from "skylark-mq/admin";
 import { createEffect, createMemo, createSignal, type JSX, on, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
+import { delay } from "../../data/delay.ts";
 import { messageRoute } from "../../data/message-route.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
@@ -13,23 +14,28 @@ import { f } from "../../i18n/index.ts";
 import { command } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { Badge, EmptyState, ErrorNotice, Loading, UserText } from "../../ui/display.tsx";
+import { TYPING_PAUSE_MS } from "../../ui/filters.tsx";
 import { Segmented } from "../../ui/form.tsx";
 import { Card } from "../../ui/page.tsx";
 import { PartialNotice } from "../../ui/partial.tsx";
 import { type Column, DataTable } from "../../ui/table.tsx";
 import { BodyPreview } from "../messages/preview.tsx";
+import { DeadLetterFilters, filterFlags, routeFilter } from "./dead-letter-filters.tsx";
+import { Export } from "./export.tsx";
+import { Dismiss } from "./remedies.tsx";
 import { Resend, type Selected } from "./resend.tsx";
-import { s } from "./strings.ts";
+import { describeReason, s } from "./strings.ts";
 
 const PAGE_SIZE = 25;
 const REREAD_MS = 3_600_000;
 
 const idOf = ({ queue, offset }: DeadLetter): string => `${queue.broker}/${queue.id}/${offset}`;
-const withoutBody = ({ queue, offset, messageId, resent }: DeadLetter): Selected => ({
+const withoutBody = ({ queue, offset, messageId, resent, dismissed }: DeadLetter): Selected => ({
   queue,
   offset,
   messageId,
   resent,
+  dismissed,
 });
 
 export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Element {
@@ -38,13 +44,21 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
   const showsAll = (): boolean => route().show === "all";
   const page = poll(
     session,
-    () => `${showsAll()} ${route().cursor}`,
-    ({ operator }, _key, signal) =>
-      operator.listDeadLetters(name, { limit: PAGE_SIZE, cursor: route().cursor, pendingOnly: !showsAll(), signal }),
+    () => JSON.stringify([showsAll(), route().cursor, routeFilter()]),
+    async ({ operator }, _key, signal) => {
+      if (route().key || route().reason) await delay(TYPING_PAUSE_MS, signal);
+      return operator.listDeadLetters(name, {
+        ...routeFilter(),
+        limit: PAGE_SIZE,
+        cursor: route().cursor,
+        pendingOnly: !showsAll(),
+        signal,
+      });
+    },
     REREAD_MS,
   );
   const deadLetters = (): readonly DeadLetter[] => page.value()?.messages ?? [];
-  const pending = createMemo(() => props.group.deadLetters);
+  const pending = createMemo(() => props.group.deadLetters ?? page.value()?.pending ?? 0);
   const added = (): number => pending() - (page.value()?.pending ?? pending());
   // An empty page has no rows that could move, and rows that someone else has resent must not stay pending.
   createEffect(on(pending, () => (deadLetters().length === 0 || added() < 0) && page.refresh(), { defer: true }));
@@ -62,6 +76,12 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
   };
   const selectedIds = createMemo(() => new Set(selected().keys()));
   const [resending, setResending] = createSignal<"pending" | readonly Selected[]>();
+  const [dismissing, setDismissing] = createSignal<"pending" | readonly Selected[]>();
+  const [isExporting, setExporting] = createSignal(false);
+  const matches = (): readonly Selected[] | undefined => page.value()?.matches;
+  const listed = (): number => matches()?.length ?? page.value()?.[showsAll() ? "total" : "pending"] ?? 0;
+  // A bulk action applies only to pending dead letters.
+  const hasBulk = (): boolean => (matches() ? !showsAll() && listed() > 0 : Boolean(page.value()?.pending));
   const settle = (): void => {
     setSelected(new Map());
     page.refresh();
@@ -79,7 +99,10 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
     turnTo(cursor);
   };
   const empty = (
-    <Show when={!route().cursor && !page.value()?.older} fallback={<p class="loading">{s().emptyPage}</p>}>
+    <Show
+      when={!route().cursor && !page.value()?.older && !matches() && !isIncomplete()}
+      fallback={<p class="loading">{matches() ? s().noMatches : s().emptyPage}</p>}
+    >
       <EmptyState icon={<CircleCheck />} title={page.value()?.total ? s().noPending : s().noDeadLetters}>
         {s().deadLettersText}
       </EmptyState>
@@ -102,7 +125,7 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
           />
           <span class="muted" data-testid="counts">
             <Show when={page.value()}>
-              {(read) => <>{s().counts(read().pending, read().total - read().pending)}</>}
+              {(read) => <>{s().counts(read().pending, read().total, read().dismissed)}</>}
             </Show>
           </span>
           <button
@@ -125,14 +148,26 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
             </button>
             <button
               type="button"
-              disabled={!page.value()?.pending}
+              disabled={!hasBulk()}
               data-testid="resend-all"
-              onClick={() => setResending("pending")}
+              onClick={() => setResending(matches() ?? "pending")}
             >
-              {s().resendAll}
+              {matches() ? s().resendMatches(listed()) : s().resendAll}
+            </button>
+            <button
+              type="button"
+              disabled={selected().size === 0 && !hasBulk()}
+              data-testid="dismiss"
+              onClick={() => setDismissing(selected().size > 0 ? [...selected().values()] : (matches() ?? "pending"))}
+            >
+              {s().dismiss}
+            </button>
+            <button type="button" disabled={listed() === 0} data-testid="export" onClick={() => setExporting(true)}>
+              {s().export}
             </button>
           </div>
         </div>
+        <DeadLetterFilters />
         <Show when={page.value()} fallback={page.error() === "" && <Loading />}>
           <DataTable
             label={s().tabs.dlq}
@@ -162,7 +197,27 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
           </div>
         </Show>
       </Card>
-      <CliEquivalent commands={[command("dlq list", name, showsAll() && "--include-resent")]} />
+      <CliEquivalent commands={[command("dlq list", name, filterFlags(), showsAll() && "--include-resent")]} />
+      <Show when={isExporting()}>
+        <Export
+          group={name}
+          pendingOnly={!showsAll()}
+          count={listed()}
+          matches={matches()}
+          onClose={() => setExporting(false)}
+        />
+      </Show>
+      <Show when={dismissing()} keyed>
+        {(selection) => (
+          <Dismiss
+            group={props.group}
+            selection={selection}
+            pending={pending()}
+            onSettled={settle}
+            onClose={() => setDismissing()}
+          />
+        )}
+      </Show>
       <Show when={resending()} keyed>
         {(selection) => (
           <Resend
@@ -179,11 +234,9 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
 }
 
 function Reason(props: { readonly properties: DeadLetter["properties"] }): JSX.Element {
-  const cause = (): string =>
-    Object.entries(s().causes).find(([name]) => name === props.properties.DLQ_CAUSE)?.[1] ?? "–";
   return (
     <div data-testid="reason">
-      <UserText text={[cause(), props.properties.DLQ_ERROR].filter(Boolean).join(": ")} />
+      <UserText text={describeReason(props.properties.DLQ_CAUSE, props.properties.DLQ_ERROR)} />
       <div class="muted">
         <UserText text={props.properties.DLQ_CONSUMER ?? ""} />
       </div>
@@ -241,7 +294,11 @@ function createColumns(onResend: (deadLetter: DeadLetter) => void, now: () => nu
       id: "status",
       header: () => s().status,
       optional: true,
-      cell: (row) => <Badge tone={row().resent ? "good" : "neutral"}>{row().resent ? s().resent : s().pending}</Badge>,
+      cell: (row) => (
+        <Badge tone={row().resent ? "good" : "neutral"}>
+          {row().resent ? s().resent : row().dismissed ? s().dismissed : s().pending}
+        </Badge>
+      ),
     },
     {
       id: "action",

@@ -7,7 +7,6 @@ import Users from "lucide-solid/icons/users";
 import { createEffect, createMemo, createSignal, type JSX, Show } from "solid-js";
 import { Dynamic } from "solid-js/web";
 import { useCluster } from "../../data/context.ts";
-import { diagnose } from "../../data/monitor/diagnosis.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
 import { groupRoute, route } from "../../data/route.ts";
@@ -34,16 +33,15 @@ export function GroupDetail(props: { readonly name: string }): JSX.Element {
   const unlisted = poll(
     session,
     () => (listed() === undefined && (monitor.groups() !== null || monitor.groupsError() !== "") ? props.name : null),
-    ({ operator }, name, signal) => operator.describeGroup(name, { signal }),
+    ({ operator }, name, signal) => operator.diagnoseGroups({ group: name, signal }),
   );
-  const error = (): string => unlisted.error() || (unlisted.value()?.exists ? "" : monitor.groupsError());
+  const error = (): string => unlisted.error() || (unlisted.value()?.groups[0] ? "" : monitor.groupsError());
   // The last state stays while the group is unavailable, so that an outage does not close a dialog.
   const group = createMemo((last: GroupSummary | undefined): GroupSummary | undefined => {
     const described = unlisted.value();
     if (listed() !== undefined || described === null) return listed() ?? last;
-    if (!described.exists) return described.failures.length > 0 ? last : undefined;
-    const diagnosis = diagnose(described, null, { times: [], lag: [], rate: [] }, monitor.now());
-    return { ...described, rate: null, deadLetters: 0, diagnosis };
+    if (!described.groups[0]) return described.failures.length > 0 ? last : undefined;
+    return { ...described.groups[0], rate: null, deadLetters: null, waitingSince: null };
   });
   const [dialog, setDialog] = createSignal<keyof typeof DIALOGS>();
   createEffect(() => group() === undefined && setDialog());

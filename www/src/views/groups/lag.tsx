@@ -1,26 +1,31 @@
 // The Lag tab: the diagnosis, the group's figures and charts, and its position in each queue.
 
-import type { GroupQueue } from "skylark-mq/admin";
-import { createMemo, type JSX, Show } from "solid-js";
+import type { GroupQueue, MessagePosition } from "skylark-mq/admin";
+import { createMemo, createSignal, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
-import { liteParent } from "../../data/monitor/diagnosis.ts";
+import { liteParent } from "../../data/lite-topics.ts";
+import { messageRoute } from "../../data/message-route.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
 import { findQueueOwners, MAX_ASKED, queueId } from "../../data/queue-owners.ts";
-import { groupRoute, href, route, topicRoute } from "../../data/route.ts";
+import { groupRoute, href, navigate, route, topicRoute } from "../../data/route.ts";
+import { describe } from "../../data/session.ts";
 import { f } from "../../i18n/index.ts";
 import { Chart, type Series } from "../../ui/chart.tsx";
 import { command } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
-import { describeCause, describeTrend } from "../../ui/diagnosis.ts";
+import { formatTotal } from "../../ui/diagnosis.ts";
 import { Badge, Notice, Stat, UserText } from "../../ui/display.tsx";
 import { markers } from "../../ui/events.ts";
 import { Card } from "../../ui/page.tsx";
 import { chartRange, RangePicker } from "../../ui/range.tsx";
 import { common } from "../../ui/strings.ts";
 import { type Column, DataTable } from "../../ui/table.tsx";
+import { toast } from "../../ui/toast.tsx";
+import { Diagnosis } from "./diagnosis.tsx";
 import { LiteLag } from "./lite-lag.tsx";
-import { isDisabled } from "./status.tsx";
+import { SkipMessage, Unsubscribe } from "./remedies.tsx";
+
 import { s } from "./strings.ts";
 
 const OWNERS_POLL_MS = 5_000;
@@ -35,6 +40,7 @@ const popTopic = (retryTopic: string): string =>
 const isRetryQueue = ({ queue }: GroupQueue): boolean => queue.topic.startsWith("%RETRY%");
 
 export function Lag(props: Props): JSX.Element {
+  const hasOffsets = (): boolean => !props.group.broadcasting && props.group.queues.length > 0;
   const unavailable = (
     <Notice tone="info" testid="diagnosis">
       {props.group.broadcasting ? s().broadcastText : s().noOffsets}
@@ -42,8 +48,10 @@ export function Lag(props: Props): JSX.Element {
   );
   return (
     <>
-      <Show when={!props.group.broadcasting && props.group.queues.length > 0} fallback={unavailable}>
+      <Show when={hasOffsets() || props.group.diagnosis.cause !== "none"} fallback={unavailable}>
         <Diagnosis group={props.group} />
+      </Show>
+      <Show when={hasOffsets()}>
         <Figures group={props.group} />
         <Charts group={props.group} />
         <Show when={liteParent(props.group)} fallback={<Queues group={props.group} />}>
@@ -55,29 +63,6 @@ export function Lag(props: Props): JSX.Element {
   );
 }
 
-function Diagnosis(props: Props): JSX.Element {
-  const { monitor } = useCluster();
-  const cause = (): string =>
-    describeCause(isDisabled(props.group) ? { kind: "disabled" } : props.group.diagnosis.cause);
-  const catchUp = (): string => {
-    const { isLagging, perMinute } = props.group.diagnosis;
-    if (!isLagging || perMinute === null || perMinute > -1 || isDisabled(props.group)) return "";
-    return s().catchUp(f().span(((props.group.lag ?? 0) / -perMinute) * 60_000));
-  };
-  // The figures change at each poll, so screen readers must not announce them.
-  return (
-    <Notice
-      tone={props.group.diagnosis.isLagging || isDisabled(props.group) ? "warn" : "good"}
-      title={cause()}
-      testid="diagnosis"
-    >
-      <span aria-live="off">
-        {describeTrend(props.group.diagnosis, monitor.now())} {catchUp()}
-      </span>
-    </Notice>
-  );
-}
-
 /** Returns an upper bound of the age of a queue's oldest unconsumed message in ms, or null if there is none. */
 function age({ lag, lastConsumedAt }: GroupQueue, now: number): number | null {
   return lag > 0 && lastConsumedAt !== null ? Math.max(0, now - lastConsumedAt.getTime()) : null;
@@ -86,26 +71,29 @@ function age({ lag, lastConsumedAt }: GroupQueue, now: number): number | null {
 const describeAge = (ms: number | null): string => (ms === null ? "–" : f().span(ms));
 
 function Figures(props: Props): JSX.Element {
-  const { monitor } = useCluster();
-  const oldest = (): number | null => {
-    const ages = props.group.queues.flatMap((queue) => age(queue, monitor.now()) ?? []);
-    return ages.length === 0 ? null : ages.reduce((a, b) => Math.max(a, b));
-  };
-  const delay = (): readonly string[] => /^([\d,]+)\s*(.*)$/.exec(describeAge(oldest())) ?? [];
+  const total = (count: number | null): string => formatTotal(count, props.group.diagnosis.isPartial);
+  const delay = (): readonly string[] =>
+    /^([\d,]+)\s*(.*)$/.exec(describeAge(props.group.diagnosis.waitingMs || null)) ?? [];
   return (
     <div class="stats">
       <Stat
         label={common().lag}
-        value={f().count(props.group.lag ?? 0)}
+        value={total(props.group.lag)}
         tone={props.group.diagnosis.isLagging ? "warn" : "neutral"}
         testid="stat-lag"
       />
       <Stat label={s().delay} value={delay()[1] ?? "–"} unit={delay()[2] ?? ""} testid="stat-delay" />
       <Stat label={s().rate} value={f().rate(props.group.rate)} unit={common().perSecond} testid="stat-rate" />
       <Stat
+        label={s().pendingRetries}
+        value={total(props.group.diagnosis.retrying)}
+        tone={props.group.diagnosis.retrying ? "warn" : "neutral"}
+        testid="stat-retrying"
+      />
+      <Stat
         label={common().deadLetters}
-        value={f().count(props.group.deadLetters)}
-        tone={props.group.deadLetters > 0 ? "warn" : "neutral"}
+        value={total(props.group.deadLetters)}
+        tone={props.group.deadLetters ? "warn" : "neutral"}
         to={groupRoute(props.group.group, "dlq")}
       />
     </div>
@@ -162,6 +150,15 @@ function Queues(props: Props): JSX.Element {
     OWNERS_POLL_MS,
   );
   const owner = ({ queue }: GroupQueue): string | undefined => assignment.value()?.owners.get(queueId(queue));
+  const [skipping, setSkipping] = createSignal<MessagePosition>();
+  // The offset of a pop group's row is not that of its first unacknowledged message.
+  const withNext = async ({ queue }: GroupQueue, use: (position: MessagePosition) => void): Promise<void> => {
+    try {
+      use(await (await session.commands()).operator.nextPosition(name, queue));
+    } catch (error) {
+      toast(describe(error), "warn");
+    }
+  };
   const largest = createMemo(() => props.group.queues.reduce((max, { lag }) => Math.max(max, lag), 1));
   const count = (id: "offset" | "maxOffset" | "inFlight"): Column<GroupQueue> => ({
     id,
@@ -169,7 +166,21 @@ function Queues(props: Props): JSX.Element {
     numeric: true,
     optional: true,
     sort: (row) => row[id],
-    cell: (row) => <>{f().count(row()[id])}</>,
+    cell: (row) => (
+      <Show when={id === "offset" && row().lag > 0} fallback={f().count(row()[id])}>
+        <button type="button" class="link group-skip" onClick={() => withNext(row(), setSkipping)}>
+          {s().skip}
+        </button>
+        <button
+          type="button"
+          class="link"
+          title={s().viewNext}
+          onClick={() => withNext(row(), (next) => navigate(messageRoute(next)))}
+        >
+          {f().count(row().offset)}
+        </button>
+      </Show>
+    ),
   });
   const columns: readonly Column<GroupQueue>[] = [
     {
@@ -235,13 +246,16 @@ function Queues(props: Props): JSX.Element {
     return [unanswered > 0 && s().ownersMissing(unanswered), limited].filter(Boolean).join(" ");
   };
   return (
-    <Card title={s().queues} flush testid="queues">
+    <Card title={s().queues} actions={<Unsubscribe group={props.group} />} flush testid="queues">
       <DataTable
         label={s().queueTable}
         columns={columns}
         rows={props.group.queues}
         id={({ queue }) => queueId(queue)}
       />
+      <Show when={skipping()} keyed>
+        {(position) => <SkipMessage group={name} position={position} onClose={() => setSkipping()} />}
+      </Show>
       <Show when={note()}>
         <p class="table-foot">{note()}</p>
       </Show>

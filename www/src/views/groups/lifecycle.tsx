@@ -8,6 +8,7 @@ import { queueId } from "../../data/queue-owners.ts";
 import { groupRoute, navigate, route } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
 import { command } from "../../ui/cli-words.ts";
+import { formatTotal } from "../../ui/diagnosis.ts";
 import { FormDialog } from "../../ui/dialog.tsx";
 import { Fact, Notice } from "../../ui/display.tsx";
 import { Field } from "../../ui/form.tsx";
@@ -117,8 +118,12 @@ export function DeleteGroup(props: { readonly group: GroupSummary; readonly onCl
       <p>{s().deleteText}</p>
       <dl class="facts group-consequence" data-testid="consequence">
         <Fact label={s().queueOffsets}>{f().count(props.group.queues.length)}</Fact>
-        <Fact label={s().pendingRetries}>{f().count(retries())}</Fact>
-        <Fact label={common().deadLetters}>{f().count(stored.value()?.deadLetters ?? props.group.deadLetters)}</Fact>
+        <Fact label={s().pendingRetries}>
+          {formatTotal(Math.max(props.group.diagnosis.retrying ?? 0, retries()), props.group.diagnosis.isPartial)}
+        </Fact>
+        <Fact label={common().deadLetters}>
+          {formatTotal(stored.value()?.deadLetters ?? props.group.deadLetters, props.group.diagnosis.isPartial)}
+        </Fact>
       </dl>
       <Show when={lagIn(false) > 0}>
         <p>{s().deleteLag(lagIn(false))}</p>

@@ -8,6 +8,7 @@ import type { GroupSummary } from "../../data/monitor/index.ts";
 import { groupRoute, href, route, topicRoute, updateRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
+import { formatTotal } from "../../ui/diagnosis.ts";
 import { Badge, EmptyState, ErrorNotice, Loading } from "../../ui/display.tsx";
 import { FilterInput } from "../../ui/form.tsx";
 import { Card, Page } from "../../ui/page.tsx";
@@ -132,9 +133,12 @@ const COLUMNS: readonly Column<GroupSummary>[] = [
     numeric: true,
     sort: ({ deadLetters }) => deadLetters,
     cell: (row) => (
-      <Show when={row().deadLetters > 0} fallback={<span class="muted">0</span>}>
+      <Show
+        when={row().deadLetters}
+        fallback={<span class="muted">{formatTotal(row().deadLetters, row().diagnosis.isPartial)}</span>}
+      >
         <a class="text-warn" href={href(groupRoute(row().group, "dlq"))}>
-          {f().count(row().deadLetters)}
+          {formatTotal(row().deadLetters, row().diagnosis.isPartial)}
         </a>
       </Show>
     ),
@@ -147,7 +151,9 @@ function Lag(props: { readonly group: GroupSummary }): JSX.Element {
     <Show when={props.group.lag !== null} fallback="–">
       <span class="with-sparkline group-lag">
         <Sparkline color="lag" values={monitor.recent(`lag:${props.group.group}`)} />
-        <span classList={{ "is-lagging": props.group.diagnosis.isLagging }}>{f().count(props.group.lag ?? 0)}</span>
+        <span classList={{ "is-lagging": props.group.diagnosis.isLagging }}>
+          {formatTotal(props.group.lag, props.group.diagnosis.isPartial)}
+        </span>
       </span>
     </Show>
   );

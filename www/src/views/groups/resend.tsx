@@ -12,24 +12,36 @@ import { command, option } from "../../ui/cli-words.ts";
 import { FormDialog } from "../../ui/dialog.tsx";
 import { Notice } from "../../ui/display.tsx";
 import { toast } from "../../ui/toast.tsx";
+import { filterFlags } from "./dead-letter-filters.tsx";
 import { isDisabled } from "./status.tsx";
 import { s } from "./strings.ts";
 
-/** A dead letter without its body, which a selection must not keep in memory. */
+/** A dead letter without its body, which a selection must not keep in memory. A filter's match has only its position. */
 export interface Selected extends MessagePosition {
-  readonly messageId: string;
-  readonly resent: boolean;
+  readonly messageId?: string;
+  readonly resent?: boolean;
+  readonly dismissed?: boolean;
 }
 
-export function Resend(props: {
+export interface SelectionProps {
   readonly group: GroupSummary;
   readonly selection: "pending" | readonly Selected[];
   /** The number of pending dead letters. */
   readonly pending: number;
-  /** Called when a resend has ended, even if it failed or was canceled. */
+  /** Called when the action has ended, even if it failed or was canceled. */
   readonly onSettled: () => void;
   readonly onClose: () => void;
-}): JSX.Element {
+}
+
+/** Returns the options with which the CLI selects the same dead letters. */
+export function selectionFlags(selection: SelectionProps["selection"]): Word {
+  if (selection === "pending") return "--all";
+  return selection[0]?.messageId
+    ? option("--id", selection.map(({ messageId }) => messageId).join(","))
+    : filterFlags();
+}
+
+export function Resend(props: SelectionProps): JSX.Element {
   const { session } = useCluster();
   const { selection, onSettled } = props;
   const name = props.group.group;
@@ -39,10 +51,8 @@ export function Resend(props: {
   const [isInterrupted, setInterrupted] = createSignal(false);
   const count = (): number => progress()?.selected ?? (selection === "pending" ? props.pending : selection.length);
   const repeated = selection === "pending" ? 0 : selection.filter(({ resent }) => resent).length;
-  const flags: Word =
-    selection === "pending"
-      ? "--all"
-      : [option("--id", selection.map(({ messageId }) => messageId).join(",")), repeated > 0 && "--include-resent"];
+  const isHandled = selection !== "pending" && selection.some(({ resent, dismissed }) => resent || dismissed);
+  const flags = [selectionFlags(selection), isHandled && "--include-resent"];
   const resend = async (signal: AbortSignal): Promise<void> => {
     setProgress({ resent: 0, selected: count() });
     try {

@@ -7,11 +7,16 @@ import { s } from "./strings.ts";
 
 /** The statuses, the most urgent first. */
 const TONES = {
+  failing: "bad",
+  blocked: "bad",
   stalled: "bad",
   conflict: "warn",
   lagging: "warn",
+  unknown: "warn",
+  retrying: "info",
   disabled: "neutral",
   offline: "neutral",
+  unused: "neutral",
   broadcasting: "info",
   active: "good",
 } as const satisfies Record<string, Tone>;
@@ -22,10 +27,12 @@ export const isDisabled = (group: GroupSummary): boolean =>
   group.brokers.some(({ settings }) => !settings.consumeEnable);
 
 export function statusOf(group: GroupSummary): Status {
-  if (isDisabled(group)) return "disabled";
+  const { cause, isLagging } = group.diagnosis;
+  if (Object.hasOwn(TONES, cause) && cause !== "retrying") return cause as Status;
   if (group.members.length === 0) return "offline";
   if (group.conflict !== null) return "conflict";
-  if (group.diagnosis.isLagging) return group.diagnosis.cause.kind === "stalled" ? "stalled" : "lagging";
+  if (isLagging) return "lagging";
+  if (cause === "retrying") return cause;
   return group.broadcasting ? "broadcasting" : "active";
 }
 

@@ -26,7 +26,7 @@ export function describeCard(card: Card): readonly [name: string, note: string, 
       const status = statusOf(card.group);
       const consumers = s().consumers(members.length);
       if (status !== "active") return [group, groupText().statuses[status], consumers];
-      return [group, deadLetters > 0 ? s().deadLetters(deadLetters) : consumers];
+      return [group, deadLetters ? s().deadLetters(deadLetters) : consumers];
     }
     case "consumer":
       return [`Consumer-${card.number}`, listQueues(card.queues) || s().noQueues, card.clientId];
@@ -52,7 +52,7 @@ export function describeCard(card: Card): readonly [name: string, note: string, 
 export function describeSet(set: MapSet): string {
   const words = brokerText();
   if (set.health === "down") return set.mode === "raft" ? words.noLeader : words.noMaster;
-  if (set.issues.some(({ kind }) => kind === "loss")) return s().loss;
+  if (set.issues.some(({ kind }) => kind === "messages-lost")) return s().loss;
   return set.mode === "none" ? "" : `${words.modes[set.mode]} · ${describeAvailability(set)}`;
 }
 

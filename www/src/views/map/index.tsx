@@ -10,6 +10,7 @@ import { formatTopology } from "../../lab/from-map.ts";
 import { ErrorNotice } from "../../ui/display.tsx";
 import { Checkbox } from "../../ui/form.tsx";
 import { Card, Page } from "../../ui/page.tsx";
+import { PartialNotice } from "../../ui/partial.tsx";
 import { common } from "../../ui/strings.ts";
 import { s as groupText } from "../groups/strings.ts";
 import { TopicInput } from "../messages/topic-input.tsx";
@@ -51,6 +52,7 @@ export default function LiveMap(): JSX.Element {
   );
   return (
     <Page title={s().title} actions={actions}>
+      <PartialNotice result={monitor.partial()} />
       <Card flush>
         <div class="toolbar map-toolbar">
           <TopicPicker topics={topics()} />

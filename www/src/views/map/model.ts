@@ -4,13 +4,12 @@
 // A card keeps its slot from one model to the next, unless an item in worse health needs it. An idle group without
 // consumers yields to any other group.
 
-import type { EdgeHealth, ProducerList } from "skylark-mq/admin";
+import type { EdgeHealth, Problem, ProducerList } from "skylark-mq/admin";
 import { bridgeGroups, centerTopic, localTopic, worstTopic } from "../../data/monitor/bridges.ts";
 import type { ReplicaSet } from "../../data/monitor/brokers.ts";
 import { EDGE_HEALTHS, EDGE_TONES, type EdgeSummary, edgeId, edgeRoute } from "../../data/monitor/edges.ts";
 import type { SeriesKey } from "../../data/monitor/history.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
-import type { Issue } from "../../data/monitor/issues.ts";
 import type { Bridge } from "../../data/monitor/reports.ts";
 import { groupRoute, type Route, topicRoute } from "../../data/route-format.ts";
 import type { Settings } from "../../lab/run.ts";
@@ -25,6 +24,7 @@ const MAX_RANGES = { detailed: 16, compact: 4 };
 const SEVERITY = { up: 0, faulty: 1, down: 2 } as const;
 const HEALTH_OF_TONE = { good: "up", neutral: "up", warn: "faulty", bad: "down" } as const;
 const CLIENTS: Route = { place: "cluster", tab: "clients" };
+const WITHOUT_MASTER = ["no-master", "no-leader", "no-quorum", "broker-missing"];
 const NAMESRV: Route = { place: "commands", command: "getNamesrvConfig" };
 
 export type Zone = keyof typeof LIMITS;
@@ -37,7 +37,7 @@ export interface Snapshot {
   readonly groups: readonly GroupSummary[];
   readonly edges: readonly EdgeSummary[];
   readonly bridges: readonly Bridge[];
-  readonly issues: readonly Issue[];
+  readonly issues: readonly Problem[];
   /** The chosen topic, and the group whose consumers are shown. */
   readonly topic?:
     | { readonly name: string; readonly group: GroupSummary | undefined; readonly queues: readonly QueueRange[] }
@@ -73,7 +73,7 @@ export type Card = {
 
 export interface MapSet extends ReplicaSet {
   readonly health: Health;
-  readonly issues: readonly Issue[];
+  readonly issues: readonly Problem[];
   /** Incoming messages per second. */
   readonly rate: number | null;
   readonly queues: readonly QueueRange[];
@@ -109,14 +109,12 @@ export function buildModel(snapshot: Snapshot, previous?: Model): Model {
       groups: fit("groups", groupCards(snapshot), topic ? topicRoute(topic.name, "groups") : { place: "groups" }),
     },
     sets: sets.map((set) => {
-      const issues = snapshot.issues.filter((issue) =>
-        issue.kind === "loss" ? issue.broker.name === set.name : "set" in issue && issue.set.name === set.name,
-      );
+      const issues = snapshot.issues.filter(({ broker }) => broker === set.name);
       const queues = topic?.queues.filter(({ broker }) => broker === set.name) ?? [];
       return {
         ...set,
         issues,
-        health: worst(issues.map(({ kind }) => (kind === "noMaster" ? "down" : "faulty"))),
+        health: worst(issues.map(({ kind }) => (WITHOUT_MASTER.includes(kind) ? "down" : "faulty"))),
         rate: snapshot.rate(series, set.name),
         queues: groupQueues(queues, maxRanges),
         queueSlots: Math.min(queues.length, maxRanges),
@@ -163,7 +161,7 @@ function producerCards({ producers }: Snapshot): readonly Card[] {
 
 function groupCards({ groups, bridges, edges, issues, topic }: Snapshot): readonly Card[] {
   const hidden = bridgeGroups([...bridges, ...edges]);
-  const troubled = new Set(issues.flatMap((issue) => ("group" in issue ? issue.group.group : [])));
+  const troubled = new Set(issues.map(({ group }) => group));
   const isExpanded = ({ group, members }: GroupSummary): boolean => group === topic?.group?.group && members.length > 0;
   return groups
     .filter((group) => !hidden.has(group.group) && !isExpanded(group) && (!topic || group.topics.includes(topic.name)))
@@ -174,7 +172,11 @@ function groupCards({ groups, bridges, edges, issues, topic }: Snapshot): readon
         kind: "group",
         id: `group:${group.group}`,
         to: groupRoute(group.group),
-        health: group.diagnosis.cause.kind === "stalled" ? "down" : troubled.has(group.group) ? "faulty" : "up",
+        health: ["failing", "blocked", "stalled"].includes(group.diagnosis.cause)
+          ? "down"
+          : troubled.has(group.group) || group.diagnosis.isPartial
+            ? "faulty"
+            : "up",
         brokers: [...new Set(brokers.map(({ broker }) => broker))],
         // The brokers report one rate for all topics of a group.
         rate: topic && group.topics.length > 1 ? null : group.rate,
@@ -194,7 +196,7 @@ function consumerCards({ topic }: Snapshot): readonly Card[] {
       kind: "consumer",
       id: `consumer:${index + 1}`,
       to: groupRoute(group, "consumers"),
-      health: diagnosis.isLagging && lag ? "faulty" : "up",
+      health: diagnosis.cause === "failing" || (diagnosis.isLagging && lag) ? "faulty" : "up",
       brokers: [...new Set(queues.map(({ broker }) => broker))],
       lag,
       number: index + 1,

@@ -69,9 +69,10 @@ export function BrokerCard(props: {
   const isMaster = (): boolean => props.node === props.set.master;
   const role = (): string => (isDown() ? brokerText().states.down : brokerText().roles[props.node.role]);
   const fault = createMemo(() => {
-    const kind = props.set.issues.find((issue) => "node" in issue && issue.node === props.node)?.kind;
-    if (kind === "disk") return `${brokerText().disk} ${f().percent(props.node.diskUsed)}`;
-    return kind === "logFull" ? s().logFull : kind === "unreachable" ? brokerText().states.unreachable : "";
+    const has = (prefix: string): boolean =>
+      props.set.issues.some(({ kind, subject }) => subject === props.node.address && kind.startsWith(prefix));
+    if (has("disk-")) return `${brokerText().disk} ${f().percent(props.node.diskUsed)}`;
+    return has("log-full") ? s().logFull : props.node.state === "unreachable" ? brokerText().states.unreachable : "";
   });
   const title = (): string => {
     const { name, nodeId, address, lagBytes } = props.node;

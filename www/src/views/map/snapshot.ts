@@ -86,7 +86,7 @@ export function createSnapshot(): LiveSnapshot {
       groups: monitor.groups() ?? [],
       edges: monitor.edges() ?? [],
       bridges: monitor.bridges(),
-      issues: monitor.issues(),
+      issues: monitor.issues() ?? [],
       topic: chosen(),
       rate: monitor.rate,
     })),

@@ -7,6 +7,7 @@ import { decodeText, formatHex, formatJson, isJson, readBody, toBase64 } from ".
 import { f } from "../../i18n/index.ts";
 import { CopyButton } from "../../ui/copy.tsx";
 import { Badge, escapeControls, Notice, UserText } from "../../ui/display.tsx";
+import { download } from "../../ui/download.ts";
 import { Segmented } from "../../ui/form.tsx";
 import { Card } from "../../ui/page.tsx";
 import { common } from "../../ui/strings.ts";
@@ -19,7 +20,6 @@ const INITIAL_LIMIT = 64 * 1024;
 /** Longer JSON has no colors, because an element for each token would stall the page. */
 const MAX_COLORED_TOKENS = 20_000;
 const EXTENSIONS = { json: "json", text: "txt", hex: "bin" };
-const REVOKE_MS = 60_000;
 
 export function BodyCard(props: { readonly message: Message }): JSX.Element {
   const { bytes, error } = readBody(props.message);
@@ -49,13 +49,11 @@ export function BodyCard(props: { readonly message: Message }): JSX.Element {
     setLimit(INITIAL_LIMIT);
     setFormat(next);
   };
-  const download = (): void => {
-    const link = document.createElement("a");
-    link.href = URL.createObjectURL(new Blob([bytes.slice()], { type: "application/octet-stream" }));
-    link.download = `${props.message.offsetMessageId}.${EXTENSIONS[natural]}`;
-    link.click();
-    setTimeout(() => URL.revokeObjectURL(link.href), REVOKE_MS);
-  };
+  const save = (): void =>
+    download(
+      new Blob([bytes.slice()], { type: "application/octet-stream" }),
+      `${props.message.offsetMessageId}.${EXTENSIONS[natural]}`,
+    );
   const actions = (
     <>
       <Segmented
@@ -69,7 +67,7 @@ export function BodyCard(props: { readonly message: Message }): JSX.Element {
         label={text === null ? s().copyBase64 : common().copy}
         testid="body-copy"
       />
-      <button type="button" data-testid="body-download" onClick={download}>
+      <button type="button" data-testid="body-download" onClick={save}>
         <Download size={15} /> {s().download}
       </button>
     </>

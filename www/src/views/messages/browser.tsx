@@ -6,10 +6,11 @@ import RefreshCw from "lucide-solid/icons/refresh-cw";
 import { createEffect, createMemo, createSignal, type JSX, Match, Show, Switch } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import { navigate, route, updateRoute } from "../../data/route.ts";
+import { routeTime } from "../../ui/filters.tsx";
 import { FilterInput } from "../../ui/form.tsx";
 import { Card } from "../../ui/page.tsx";
 import { common } from "../../ui/strings.ts";
-import { FilterFields, routeFilters, routeUntil } from "./filters.tsx";
+import { FilterFields, routeFilters } from "./filters.tsx";
 import { MessagePages } from "./pages.tsx";
 import { SearchResults, searchable } from "./search.tsx";
 import { s } from "./strings.ts";
@@ -38,7 +39,9 @@ export function MessageBrowser(props: {
   createEffect(() => setTopicText(topic() ?? ""));
   createEffect(() => setSearchText(searched() ?? ""));
   // Only phones hide the filters.
-  const [showsFilters, setShowsFilters] = createSignal([routeUntil(), ...Object.values(routeFilters())].some(Boolean));
+  const [showsFilters, setShowsFilters] = createSignal(
+    [route().since, route().until, ...Object.values(routeFilters())].some(Boolean),
+  );
   const isLive = (): boolean => route().tail === "on";
 
   const typeTopic = (text: string): void => {
@@ -53,7 +56,8 @@ export function MessageBrowser(props: {
     else if (q !== searched()) navigate({ ...route(), q });
     else reloadMessages();
   };
-  const toggleTail = (): void => updateRoute({ tail: isLive() ? "" : "on", until: "", older: "", newer: "" });
+  const toggleTail = (): void =>
+    updateRoute({ tail: isLive() ? "" : "on", since: "", until: "", older: "", newer: "" });
   // A list belongs to one topic of one cluster.
   const source = createMemo(() => ({ topic: topic(), cluster: session.choice() }));
   return (
@@ -110,7 +114,13 @@ export function MessageBrowser(props: {
                     <Show when={!isLive()} fallback={<LiveTail topic={topic} filters={routeFilters()} />}>
                       <MessagePages
                         topic={topic}
-                        query={{ ...routeFilters(), until: routeUntil(), older: route().older, newer: route().newer }}
+                        query={{
+                          ...routeFilters(),
+                          since: routeTime("since"),
+                          until: routeTime("until"),
+                          older: route().older,
+                          newer: route().newer,
+                        }}
                         revision={revision()}
                       />
                     </Show>

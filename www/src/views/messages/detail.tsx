@@ -5,7 +5,7 @@ import type { Message } from "skylark-mq";
 import type { MessagePosition, StoredMessage } from "skylark-mq/admin";
 import { createEffect, createSignal, For, type JSX, on, onCleanup, onMount, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
-import { positionId } from "../../data/message-route.ts";
+import { deadLetterRoute, positionId } from "../../data/message-route.ts";
 import { groupRoute, href, topicRoute } from "../../data/route.ts";
 import { describe } from "../../data/session.ts";
 import { f } from "../../i18n/index.ts";
@@ -126,6 +126,9 @@ function CopyNotice(props: { readonly message: Message }): JSX.Element {
         </a>
       </Show>
       <Show when={group}>
+        <a class="button small" href={href(deadLetterRoute(group ?? "", messageId))}>
+          {s().resendOrDismiss}
+        </a>
         <a class="button small" href={href(groupRoute(group ?? "", "dlq"))}>
           {s().viewDeadLetters}
         </a>

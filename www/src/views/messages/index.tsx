@@ -68,8 +68,9 @@ function Shortcuts(): JSX.Element {
       .sort((a, b) => a.localeCompare(b, "en", { numeric: true })),
   );
   const deadLetters = createMemo(
-    () => new Map(monitor.groups()?.flatMap((at) => (at.deadLetters > 0 ? [[at.group, at.deadLetters]] : []))),
+    () => new Map(monitor.groups()?.flatMap((at) => (at.deadLetters ? [[at.group, at.deadLetters]] : []))),
   );
+  const size = (messages: number | null): string => (messages === null ? "–" : s().messages(messages));
   const send = (
     <a class="button primary" href={href({ place: "topics", action: "send" })}>
       {s().send}
@@ -90,7 +91,7 @@ function Shortcuts(): JSX.Element {
                 <a href={href({ place: "messages", topic })}>
                   <b>{topic}</b>
                   <small>
-                    {s().messages(topics().get(topic)?.messages ?? 0)} · {f().rate(topics().get(topic)?.rate ?? null)}{" "}
+                    {size(topics().get(topic)?.messages ?? null)} · {f().rate(topics().get(topic)?.rate ?? null)}{" "}
                     {common().perSecond}
                   </small>
                   <Sparkline color="in" values={monitor.recent(`in:${topic}`)} />

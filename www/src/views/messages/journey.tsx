@@ -4,6 +4,8 @@ import type { Message } from "skylark-mq";
 import type { MessageOutcome, TraceRecord } from "skylark-mq/admin";
 import { createMemo, Index, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
+import type { MessageSummary } from "../../data/message-list.ts";
+import { deadLetterRoute } from "../../data/message-route.ts";
 import { infoNumber } from "../../data/monitor/brokers.ts";
 import { poll } from "../../data/poll.ts";
 import { groupRoute, href } from "../../data/route.ts";
@@ -17,11 +19,13 @@ import { type Column, DataTable } from "../../ui/table.tsx";
 import { s } from "./strings.ts";
 
 const POLL_MS = 3_000;
-const TONES: Readonly<Record<MessageOutcome["state"], Tone>> = {
-  pending: "neutral",
-  consumed: "good",
+const TONES: Readonly<Record<MessageOutcome["status"], Tone>> = {
+  waiting: "neutral",
+  inFlight: "neutral",
+  passed: "neutral",
+  beforeStart: "neutral",
   filtered: "neutral",
-  retrying: "warn",
+  failed: "warn",
   deadLettered: "bad",
   unknown: "neutral",
 };
@@ -31,35 +35,46 @@ interface Step {
   readonly tone: Tone;
   readonly at?: Date;
   readonly note?: string;
+  readonly error?: string | null;
   readonly group?: string;
 }
 
 /** Returns the retries and dead letters of all groups in time order, and then each group's current state. */
 function groupSteps(outcomes: readonly MessageOutcome[]): Step[] {
-  const events = outcomes.flatMap(({ group, retries, deadLetteredAt }): (Step & { at: Date })[] => [
+  const events = outcomes.flatMap(({ group, retries, deadLetteredAt, status, error }): (Step & { at: Date })[] => [
     ...retries.map((at, index) => ({ group, at, text: s().retry(index + 1), tone: "warn" as const })),
-    ...(deadLetteredAt ? [{ group, at: deadLetteredAt, text: s().outcomes.deadLettered, tone: "bad" as const }] : []),
+    ...(deadLetteredAt
+      ? [
+          {
+            group,
+            at: deadLetteredAt,
+            error: status === "deadLettered" ? error : null,
+            text: s().outcomes.deadLettered,
+            tone: "bad" as const,
+          },
+        ]
+      : []),
   ]);
   const states = outcomes
-    .filter(({ state }) => state !== "deadLettered")
-    .sort((a, b) => Number(b.state === "consumed") - Number(a.state === "consumed"))
-    .map(({ group, state, ahead }) => ({
+    .filter(({ status }) => status !== "deadLettered")
+    .sort((a, b) => Number(b.status === "passed") - Number(a.status === "passed"))
+    .map(({ group, status, ahead, nextAttemptAt, error }) => ({
       group,
-      text: s().outcomes[state],
-      tone: TONES[state],
-      note: ahead > 0 ? s().ahead(ahead) : "",
+      error,
+      text: s().outcomes[status],
+      tone: TONES[status],
+      note: nextAttemptAt ? s().nextAttempt(f().dateTime(nextAttemptAt)) : ahead > 0 ? s().ahead(ahead) : "",
     }));
   return [...events.sort((a, b) => a.at.getTime() - b.at.getTime()), ...states];
 }
 
-export function Journey(props: { readonly message: Message }): JSX.Element {
+export function Journey(props: { readonly message: Message | MessageSummary }): JSX.Element {
   const { session, monitor } = useCluster();
-  const { queue, offset, messageId, offsetMessageId, tag, bornAt, bornHost, storedAt } = props.message;
+  const { queue, messageId, offsetMessageId, bornAt, bornHost, storedAt } = props.message;
   const outcomes = poll(
     session,
     () => messageId,
-    ({ operator }, _, signal) =>
-      operator.messageOutcomes({ queue, offset, messageId, tag, properties: props.message.properties }, { signal }),
+    ({ operator }, _, signal) => operator.messageOutcomes(props.message, { signal }),
     POLL_MS,
   );
   const logPosition = Number.parseInt(offsetMessageId.slice(-16), 16);
@@ -89,7 +104,9 @@ export function Journey(props: { readonly message: Message }): JSX.Element {
                 <Show when={step().group}>
                   {(group) => (
                     <>
-                      <a href={href(groupRoute(group(), step().tone === "bad" ? "dlq" : undefined))}>{group()}</a>
+                      <a href={href(step().tone === "bad" ? deadLetterRoute(group(), messageId) : groupRoute(group()))}>
+                        {group()}
+                      </a>
                       {" · "}
                     </>
                   )}
@@ -101,6 +118,13 @@ export function Journey(props: { readonly message: Message }): JSX.Element {
                   {(at) => <>{f().dateTime(at())}</>}
                 </Show>
               </small>
+              <Show when={step().error}>
+                {(error) => (
+                  <small>
+                    <UserText text={error()} />
+                  </small>
+                )}
+              </Show>
             </li>
           )}
         </Index>
@@ -111,6 +135,9 @@ export function Journey(props: { readonly message: Message }): JSX.Element {
             <p class="muted">{s().noGroups}</p>
           </Show>
         )}
+      </Show>
+      <Show when={outcomes.value()?.groups.some(({ status }) => status === "passed")}>
+        <p class="muted journey-note">{s().passedText}</p>
       </Show>
       <ErrorNotice error={outcomes.error()} />
       <PartialNotice result={outcomes.value()} />

@@ -12,13 +12,12 @@ import type { Word } from "../../data/shell.ts";
 import { option, topicArgument } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { EmptyState, ErrorNotice, Loading } from "../../ui/display.tsx";
+import { TYPING_PAUSE_MS } from "../../ui/filters.tsx";
 import { PartialNotice } from "../../ui/partial.tsx";
 import { s } from "./strings.ts";
 import { MessageTable } from "./table.tsx";
 import { createTask, TaskStatus } from "./task.tsx";
 
-/** A scan starts this long after the last keystroke in a filter. */
-const TYPING_PAUSE_MS = 200;
 /** A longer page repeats the page buttons below the table. */
 const ROWS_PER_SCREEN = 10;
 
@@ -31,7 +30,7 @@ export function MessagePages(props: {
   const { session, monitor } = useCluster();
   const { topic } = props;
   const summary = createMemo(() => monitor.topics().find(({ name }) => name === topic));
-  const isScan = (): boolean => Boolean(props.query.tag || props.query.contains);
+  const isScan = (): boolean => Boolean(props.query.tag || props.query.contains || props.query.property);
   const task = createTask<ListPage>(
     () => JSON.stringify(["page", topic, props.query]),
     () => props.revision,

@@ -1,12 +1,13 @@
 // The list of issues. Each entry links to the view in which the issue can be resolved.
 
 import ChevronRight from "lucide-solid/icons/chevron-right";
+import type { Problem } from "skylark-mq/admin";
 import { createSignal, Index, type JSX, Show } from "solid-js";
 import { isAuthenticationError } from "../../data/connection/server.ts";
 import { useCluster } from "../../data/context.ts";
-import { localTopic } from "../../data/monitor/bridges.ts";
+import { localTopic, worstTopic } from "../../data/monitor/bridges.ts";
 import type { BrokerNode } from "../../data/monitor/brokers.ts";
-import type { Issue } from "../../data/monitor/issues.ts";
+import type { Monitor } from "../../data/monitor/index.ts";
 import { brokerRoute, groupRoute, href, type Route, topicRoute } from "../../data/route.ts";
 import type { Session } from "../../data/session.ts";
 import { f } from "../../i18n/index.ts";
@@ -19,7 +20,6 @@ import { s } from "./strings.ts";
 import "./overview.css";
 
 const COLLAPSED = 4;
-const EDGES_NAMED = 10;
 
 interface Entry {
   readonly title: string;
@@ -29,77 +29,106 @@ interface Entry {
 
 const nodeName = ({ name, nodeId, address }: BrokerNode): string => `${name} ${nodeId ? `${nodeId} ` : ""}(${address})`;
 
-function describeIssue(issue: Issue, now: number, session: Session): Entry {
-  const words = s().issues;
-  const brokers: Route = { place: "cluster" };
-  switch (issue.kind) {
-    case "noBrokers":
-      return { title: words.noBrokers, text: [words.noBrokersText], to: brokers };
-    case "groupsUnknown":
-      return { title: s().groupsFailed, text: [issue.error], to: { place: "groups" } };
-    case "noMaster": {
-      const { mode, name } = issue.set;
-      const title = mode === "raft" ? words.noLeader(name) : words.noMaster(name);
-      return { title, text: [words.noMasterText, describeAvailability(issue.set)], to: brokers };
+/** Translates a finding, and adds what the page knows about its subject. A rare kind keeps its English explanation. */
+function describeIssue(issue: Problem, monitor: Monitor, session: Session): Entry {
+  const { kind, subject, message, remedy } = issue;
+  const plain: Entry = {
+    title: s().issues.titles[kind]?.(subject) ?? s().issues.other(subject),
+    text: [`${message}.`, remedy && s().issues.remedy(remedy)],
+    to: { place: kind.startsWith("users") ? "access" : kind.startsWith("groups") ? "groups" : "cluster" },
+  };
+  return { ...plain, ...(describeGroupIssue(issue, monitor) ?? describeServerIssue(issue, monitor, session)) };
+}
+
+function describeGroupIssue(
+  { kind, group: name, diagnosis, count = 0 }: Problem,
+  monitor: Monitor,
+): Partial<Entry> | null {
+  if (!name) return null;
+  const [words, to] = [s().issues, groupRoute(name)];
+  // The group's latest figures agree with the rest of the page.
+  const group = monitor.groups()?.find((one) => one.group === name);
+  const partial = group?.diagnosis.isPartial ? words.partial : null;
+  const cause = diagnosis ? describeCause(diagnosis) : null;
+  switch (kind) {
+    case "group-failing":
+    case "group-blocked":
+      return { text: [cause, diagnosis?.errors[0]?.text ?? null], to };
+    case "group-lagging": {
+      const trend = diagnosis ? describeTrend(diagnosis, group?.waitingSince ?? null, monitor.now()) : null;
+      return { title: words.lag(name, group?.lag || count), text: [partial, cause, trend], to };
     }
-    case "down": {
-      const { node, set } = issue;
-      const since = node.downSince !== null && words.since(f().moment(node.downSince, now));
-      const leader = set.master?.nodeId
+    case "group-conflict":
+      return { text: [group?.conflict ?? null], to: groupRoute(name, "consumers") };
+    case "dead-letters":
+      return {
+        title: words.deadLetters(name, group?.deadLetters || count),
+        text: [partial, words.deadLettersText],
+        to: groupRoute(name, "dlq"),
+      };
+    default:
+      return null;
+  }
+}
+
+function describeServerIssue(issue: Problem, monitor: Monitor, session: Session): Partial<Entry> | undefined {
+  const { kind, subject, broker = "", member, group, topic = "", cause = "", count = 0 } = issue;
+  const words = s().issues;
+  const set = monitor.replicaSets().find(({ name }) => name === broker);
+  const node = set?.nodes.find(({ address, nodeId, state }) =>
+    kind === "slave-missing" ? state === "down" : address === subject || nodeId === member,
+  );
+  const [name, availability] = [
+    node ? nodeName(node) : `${subject} ${member ?? ""}`,
+    set ? describeAvailability(set) : null,
+  ];
+  switch (kind) {
+    case "no-brokers":
+      return { title: words.noBrokers, text: [words.noBrokersText] };
+    case "no-writable-broker":
+      return { text: [] };
+    case "no-leader":
+    case "no-quorum":
+      return { title: words.noLeader(subject), text: [words.noMasterText, availability] };
+    case "no-master":
+    case "broker-missing":
+      return { title: words.noMaster(subject), text: [words.noMasterText, availability] };
+    case "member-down":
+    case "slave-down":
+    case "slave-missing": {
+      const since = node?.downSince ? words.since(f().moment(node.downSince, monitor.now())) : null;
+      const leader = set?.master?.nodeId
         ? words.leads(`${set.master.nodeId} (${set.master.address})`, set.term ?? 0)
         : null;
-      return { title: words.down(nodeName(node)), text: [since, leader, describeAvailability(set)], to: brokers };
+      return node && { title: words.down(name), text: [since, leader, availability] };
     }
-    case "unreachable": {
-      const { address, error } = issue.node;
+    case "broker-unreachable":
       // The relay's own reason is more precise than the client's advice around it.
-      const text = isAuthenticationError(error) ? words.signIn : session.closeReason(address) || error;
-      return { title: words.unreachable(nodeName(issue.node)), text: [text], to: brokers };
-    }
-    case "disk": {
-      const title = words.disk(nodeName(issue.node), f().percent(issue.node.diskUsed));
-      return { title, text: [words.diskText], to: brokerRoute(issue.node.address) };
-    }
-    case "logFull": {
-      const title = words.logFull(nodeName(issue.node));
-      return { title, text: [words.logFullText], to: brokerRoute(issue.node.address) };
-    }
-    case "loss": {
-      const { broker, loss } = issue;
+      return { title: words.unreachable(name), text: [session.closeReason(subject) || issue.message] };
+    case "unchecked":
+      return isAuthenticationError(issue.message) ? { text: [words.signIn] } : undefined;
+    case "disk-full":
+    case "disk-nearly-full":
+      return { title: words.disk(name, f().percent(node?.diskUsed ?? null)), to: brokerRoute(subject) };
+    case "log-full":
+      return { title: words.logFull(name), to: brokerRoute(subject) };
+    case "messages-lost":
       return {
-        title: words.loss(loss.group || broker.name, loss.messages, loss.topic),
-        text: [words.lossCauses[loss.cause]?.(broker.name) ?? null, words.lossText],
-        to: loss.group ? groupRoute(loss.group) : brokerRoute(broker.address),
+        title: words.loss(group || broker, count, topic),
+        text: [words.lossCauses[cause as "age"]?.(broker) ?? null, words.lossText],
+        to: group ? groupRoute(group) : brokerRoute(subject),
       };
-    }
-    case "bridge": {
-      const { bridge, topic } = issue;
-      const title = words.bridge(bridge.name, s().bridge.states[topic.state]);
-      const text = topic.state === "stopped" ? words.bridgeStoppedText : (topic.error ?? null);
-      return { title, text: [text], to: topicRoute(localTopic(topic)) };
-    }
-    case "edges": {
-      const { health, edges } = issue;
-      const names = edges.slice(0, EDGES_NAMED).map(({ name }) => name);
-      const text = [names.join(", "), edges.length > EDGES_NAMED && "…"];
-      return { title: words.edges[health](edges.length), text, to: { place: "edges", health } };
-    }
-    case "lag": {
-      const { group, lag, diagnosis } = issue.group;
-      const text = [describeCause(diagnosis.cause), describeTrend(diagnosis, now)];
-      return { title: words.lag(group, lag ?? 0), text, to: groupRoute(group) };
-    }
-    case "deadLetters": {
-      const { group, deadLetters } = issue.group;
+    case "edges-unhealthy":
+      return { title: words.edges[cause as "offline"](count), text: [subject], to: { place: "edges", health: cause } };
+    default: {
+      const bridge = monitor.bridges().find((one) => kind.startsWith("bridge-") && one.name === subject);
+      const worst = bridge && worstTopic(bridge);
+      if (!worst) return node && { to: brokerRoute(node.address) };
       return {
-        title: words.deadLetters(group, deadLetters),
-        text: [words.deadLettersText],
-        to: groupRoute(group, "dlq"),
+        title: words.bridge(subject, s().bridge.states[worst.state]),
+        text: [worst.state === "stopped" ? words.bridgeStoppedText : (worst.error ?? null)],
+        to: topicRoute(localTopic(worst)),
       };
-    }
-    case "conflict": {
-      const { group, conflict } = issue.group;
-      return { title: words.conflict(group), text: [conflict], to: groupRoute(group, "consumers") };
     }
   }
 }
@@ -107,8 +136,9 @@ function describeIssue(issue: Issue, now: number, session: Session): Entry {
 export function Attention(): JSX.Element {
   const { session, monitor } = useCluster();
   const [isExpanded, setExpanded] = createSignal(false);
+  const issues = (): readonly Problem[] => monitor.issues() ?? [];
   const allWell = (
-    <Show when={monitor.groups()} fallback={monitor.groupsError() === "" && <Loading />}>
+    <Show when={monitor.issues()} fallback={<Loading />}>
       <p class="issue">
         <ToneIcon tone="good" />
         {s().allWell}
@@ -116,23 +146,23 @@ export function Attention(): JSX.Element {
     </Show>
   );
   const expand = (
-    <Show when={!isExpanded() && monitor.issues().length > COLLAPSED}>
+    <Show when={!isExpanded() && issues().length > COLLAPSED}>
       <button type="button" class="link" onClick={() => setExpanded(true)}>
-        {s().showAll(monitor.issues().length)}
+        {s().showAll(issues().length)}
       </button>
     </Show>
   );
   return (
     <Card title={s().attention} actions={expand} flush testid="attention">
-      <Show when={monitor.issues().length > 0} fallback={allWell}>
+      <Show when={issues().length > 0} fallback={allWell}>
         <ul>
-          <Index each={monitor.issues().slice(0, isExpanded() ? undefined : COLLAPSED)}>
+          <Index each={issues().slice(0, isExpanded() ? undefined : COLLAPSED)}>
             {(issue) => {
-              const entry = (): Entry => describeIssue(issue(), monitor.now(), session);
+              const entry = (): Entry => describeIssue(issue(), monitor, session);
               return (
                 <li>
                   <a class="issue" href={href(entry().to)} data-kind={issue().kind}>
-                    <ToneIcon tone={issue().severity} />
+                    <ToneIcon tone={issue().severity === "error" ? "bad" : "warn"} />
                     <span>
                       <strong>{entry().title}</strong>{" "}
                       <span class="muted">

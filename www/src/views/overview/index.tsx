@@ -6,6 +6,7 @@ import { useCluster } from "../../data/context.ts";
 import { isEdgeEvent } from "../../data/monitor/events.ts";
 import { groupRoute, href, type Route, topicRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
+import { formatTotal } from "../../ui/diagnosis.ts";
 import { EmptyState, Stat } from "../../ui/display.tsx";
 import { Card, Page } from "../../ui/page.tsx";
 import { RangePicker } from "../../ui/range.tsx";
@@ -40,14 +41,14 @@ export default function Overview(): JSX.Element {
       }));
   const topGroups = (): readonly Ranked[] =>
     (monitor.groups() ?? [])
-      .map((group) => ({ ...group, weight: group.diagnosis.isLagging ? (group.lag ?? 0) : 0 }))
+      .map((group) => ({ ...group, weight: group.diagnosis.cause === "keepingUp" ? 0.5 : (group.lag ?? 0) }))
       .sort((a, b) => b.weight - a.weight)
       .slice(0, TOP)
-      .map(({ group, lag }) => ({
+      .map(({ group, lag, diagnosis }) => ({
         name: group,
         to: groupRoute(group),
         values: monitor.recent(`lag:${group}`),
-        value: lag === null ? "–" : f().count(lag),
+        value: formatTotal(lag, diagnosis.isPartial),
       }));
   const viewAll = (to: Route): JSX.Element => <a href={href(to)}>{s().viewAll}</a>;
   return (
@@ -124,9 +125,15 @@ function Figures(): JSX.Element {
   };
   const total = (key: "lag" | "deadLetters"): string => {
     const groups = monitor.groups();
-    return groups === null ? "–" : f().count(groups.reduce((sum, group) => sum + (group[key] ?? 0), 0));
+    const sum = groups?.reduce((all, group) => all + (group[key] ?? 0), 0) ?? null;
+    return formatTotal(
+      sum,
+      key === "lag"
+        ? (groups ?? []).some(({ diagnosis }) => diagnosis.isPartial) || Boolean(monitor.partial()?.failures.length)
+        : monitor.groupsError() !== "",
+    );
   };
-  const failing = createMemo(() => monitor.groups()?.filter(({ deadLetters }) => deadLetters > 0) ?? []);
+  const failing = createMemo(() => monitor.groups()?.filter(({ deadLetters }) => deadLetters) ?? []);
   const deadLetterRoute = (): Route => {
     const [only, other] = failing();
     return only && !other ? groupRoute(only.group, "dlq") : { place: "groups" };
@@ -159,7 +166,7 @@ function Figures(): JSX.Element {
       <Stat
         label={s().totalLag}
         value={total("lag")}
-        tone={monitor.issues().some(({ kind }) => kind === "lag") ? "warn" : "neutral"}
+        tone={monitor.issues()?.some(({ diagnosis }) => diagnosis?.isLagging) ? "warn" : "neutral"}
         to={{ place: "groups" }}
         testid="stat-lag"
       >
@@ -172,7 +179,7 @@ function Figures(): JSX.Element {
         to={deadLetterRoute()}
         testid="stat-dead-letters"
       >
-        {monitor.groups() && s().inGroups(failing().length)}
+        {monitor.groupsError() ? s().incomplete : monitor.groups() && s().inGroups(failing().length)}
       </Stat>
     </div>
   );

@@ -8,14 +8,12 @@ import { CAN_PERSIST } from "../../data/tab.ts";
 import { f } from "../../i18n/index.ts";
 import { FormDialog } from "../../ui/dialog.tsx";
 import { EmptyState, ErrorNotice, escapeControls, Fact, Notice } from "../../ui/display.tsx";
+import { download } from "../../ui/download.ts";
 import { Segmented } from "../../ui/form.tsx";
 import { Card, Page } from "../../ui/page.tsx";
 import { toast } from "../../ui/toast.tsx";
 import { s } from "./strings.ts";
 import "./storage.css";
-
-/** The time that the browser has to start a download before its object URL is revoked. */
-const DOWNLOAD_MS = 60_000;
 
 /** An action that destroys data, and so waits for the user's confirmation. */
 interface Confirmation {
@@ -72,17 +70,13 @@ function DemoStorage(): JSX.Element {
     });
   };
 
-  const download = async (): Promise<void> => {
+  const save = async (): Promise<void> => {
     if (isExporting()) return;
     setExporting(true);
     setError("");
     try {
       const archive = await (await tab.cluster()).export();
-      const link = document.createElement("a");
-      link.href = URL.createObjectURL(archive);
-      link.download = `skylark-${new Date().toISOString().slice(0, 10)}.store`;
-      link.click();
-      setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_MS);
+      download(archive, `skylark-${new Date().toISOString().slice(0, 10)}.store`);
       toast(s().exported(f().bytes(archive.size)));
     } catch (failure) {
       setError(describe(failure));
@@ -142,7 +136,7 @@ function DemoStorage(): JSX.Element {
         <Card title={s().data}>
           <div class="storage-action">
             <p>{s().exportText}</p>
-            <button type="button" aria-disabled={isExporting()} data-testid="export" onClick={download}>
+            <button type="button" aria-disabled={isExporting()} data-testid="export" onClick={save}>
               <Show when={isExporting()}>
                 <span class="spinner" />
               </Show>

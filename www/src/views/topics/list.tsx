@@ -10,9 +10,11 @@ import type { TopicSummary } from "../../data/monitor/index.ts";
 import { href, route, topicRoute, updateRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
+import { formatTotal } from "../../ui/diagnosis.ts";
 import { Badge, EmptyState } from "../../ui/display.tsx";
 import { Checkbox, FilterInput } from "../../ui/form.tsx";
 import { Card, Page } from "../../ui/page.tsx";
+import { PartialNotice } from "../../ui/partial.tsx";
 import { Sparkline } from "../../ui/sparkline.tsx";
 import { common } from "../../ui/strings.ts";
 import { type Column, DataTable } from "../../ui/table.tsx";
@@ -90,7 +92,7 @@ export function TopicList(): JSX.Element {
       ...numberColumn("lag", () => common().lag, totalLag),
       cell: (row) => (
         <span classList={{ "text-warn": row().groups.some(({ group, lag }) => lag > 0 && lagging().has(group)) }}>
-          {count(totalLag(row()))}
+          {formatTotal(totalLag(row()), Boolean(monitor.partial()?.failures.length))}
         </span>
       ),
     },
@@ -144,6 +146,7 @@ export function TopicList(): JSX.Element {
   const [, descending, sorted = "name"] = /^(-?)(\w+)$/.exec(route().sort ?? "") ?? [];
   return (
     <Page title={s().title} actions={actions}>
+      <PartialNotice result={monitor.partial()} />
       <Card flush>
         <div class="toolbar topic-toolbar">
           <FilterInput label={s().filter} value={route().q ?? ""} onInput={(q) => updateRoute({ q })} />

@@ -1,34 +1,26 @@
 //! `skylark status`: reports the health of a whole cluster.
 //!
-//! `survey` asks the servers, `diagnosis`, `replication`, `differences`, `catalog` and `bridges` find the problems,
-//! `summary` totals the lag and the dead letters, and `output` prints the result.
+//! `skylark_admin::diagnosis` finds the problems, `summary` totals the lag and the dead letters, and `output` prints the
+//! result.
 //!
-//! Invariant: without `--acknowledge` or `--forget`, the command changes nothing. In particular, it never asks for one
-//! consumer group's settings, because a broker creates a missing group for that request.
+//! Invariant: without `--acknowledge` or `--forget`, the command changes nothing.
 
 pub(super) mod bridges;
-mod catalog;
-mod diagnosis;
-mod differences;
 mod output;
 mod probe;
-mod replication;
 mod summary;
-mod survey;
-#[cfg(test)]
-mod tests;
 
 use std::time::Duration;
 
 use clap::Args;
-use skylark_admin::Invocation;
+use skylark_admin::diagnosis::survey::{self, Expected, ReplicaSet, Survey};
+use skylark_admin::diagnosis::{Health, diagnose};
 use skylark_admin::operator::Cluster;
 use skylark_core::time::Unix;
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 
-use self::diagnosis::Health;
-use self::probe::Prober;
-use self::survey::{ReplicaSet, Survey};
+use self::probe::{Prober, TimedTransport};
+use super::admin::transport::set_tls;
 use crate::cli::args::time;
 use crate::cli::{ClusterArgs, CommandError, escape, print_line};
 
@@ -71,12 +63,16 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 impl Status {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let prober = Prober::new(self.cluster.tls.connector()?, self.cluster.auth.credentials()?, self.timeout);
+        let transport = TimedTransport { tls: self.cluster.tls.connector()?, timeout: self.timeout };
+        set_tls(transport.tls.clone());
+        let namesrvs = self.cluster.namesrv.split(';').map(String::from).collect();
+        let prober = Prober::new(transport, namesrvs, self.cluster.auth.credentials()?);
         if let Some(broker) = &self.forget {
-            forget_broker(&prober, &self.cluster.namesrv, broker).await?;
+            forget_broker(&prober, broker).await?;
         }
-        let survey = survey::collect(&prober, &self.cluster.namesrv).await;
-        let diagnosis = diagnosis::diagnose(&survey, &self.expect);
+        let expected: Vec<_> = self.expect.into_iter().map(|name| Expected { name, address: String::new() }).collect();
+        let survey = survey::collect(&prober, &expected).await;
+        let diagnosis = diagnose(&survey);
         let summary = summary::collect(&prober, &survey).await;
         if self.json {
             print_line(&escape::json(&output::to_json(&survey, &diagnosis, &summary)));
@@ -95,16 +91,15 @@ impl Status {
     }
 }
 
-async fn forget_broker(prober: &Prober, namesrvs: &str, broker: &str) -> Result<(), CommandError> {
-    for address in namesrvs.split(';') {
-        let result = prober.request(address, Request::Namesrv(Namesrv::ForgetBroker { broker })).await;
+async fn forget_broker(prober: &Prober, broker: &str) -> Result<(), CommandError> {
+    for address in &prober.namesrvs {
+        let result = prober.probe(address, Request::Namesrv(Namesrv::ForgetBroker { broker })).await;
         result.map_err(|failure| {
             CommandError::Failed(escape::line(&format!("cannot forget {broker} at {address}: {}", failure.reason())))
         })?;
     }
-    let invocation = Invocation { namesrvs: namesrvs.split(';').map(String::from).collect(), ..prober.invocation() };
     // Without a registered broker, no catalog can be changed.
-    if let Ok(cluster) = Cluster::discover(invocation, &[], None).await {
+    if let Ok(cluster) = Cluster::discover(prober.clone(), &[], None).await {
         cluster.retire_in_catalog(broker).await?;
     }
     Ok(())
@@ -114,7 +109,7 @@ async fn acknowledge_losses(prober: &Prober, survey: &Survey) -> Result<(), Comm
     for (broker, details) in survey.sets.iter().flat_map(ReplicaSet::responding) {
         let Some(until) = details.losses.iter().map(|loss| Unix(loss.at)).max() else { continue };
         let address = &broker.address;
-        let result = prober.request(address, Request::Admin(Admin::AcknowledgeLosses { until })).await;
+        let result = prober.probe(address, Request::Admin(Admin::AcknowledgeLosses { until })).await;
         result.map_err(|failure| {
             CommandError::Failed(escape::line(&format!(
                 "cannot acknowledge the losses at {address}: {}",

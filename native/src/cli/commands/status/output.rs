@@ -1,17 +1,21 @@
 //! Formats the status as tables or as JSON.
 
 use serde_json::{Value, json};
+use skylark_admin::diagnosis::bridges::collect as collect_bridges;
+use skylark_admin::diagnosis::replication::{Member, RaftGroup, lag_bytes, member_id};
+use skylark_admin::diagnosis::servers::{accepts_writes, is_disk_full, is_disk_nearly_full};
+use skylark_admin::diagnosis::survey::{Broker, Details, ReplicaSet, Survey, do_namesrvs_agree};
+use skylark_admin::diagnosis::{Diagnosis, Failure, Health, Problem};
 use skylark_admin::operator::Difference;
 
 use super::bridges;
-use super::diagnosis::{Diagnosis, Health, Problem, accepts_writes, is_disk_full, is_disk_nearly_full};
-use super::probe::Failure;
-use super::replication::{Member, RaftGroup, lag_bytes, member_id};
 use super::summary::{GroupTotals, Summary};
-use super::survey::{Broker, Details, ReplicaSet, Survey, do_namesrvs_agree};
 use crate::cli::commands::edge::{health_counts, health_summary};
 use crate::cli::table::{Cell, Table, Tone};
 use crate::cli::{escape, pluralize, print_line};
+
+/// The number of notes of one kind that are printed. The JSON output lists all.
+const MAX_NOTES: usize = 3;
 
 pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
     let mut namesrvs = Table::new(&["NAMESERVER", "STATE", "BROKERS"]);
@@ -26,11 +30,11 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
     if !diagnosis.raft_groups.is_empty() {
         print_section(&raft_table(&diagnosis.raft_groups));
     }
-    let bridges = bridges::collect(survey);
+    let bridges = collect_bridges(survey);
     if !bridges.is_empty() {
         print_section(&bridges::table(&bridges));
     }
-    if summary.omitted.len() < survey.sets.len() {
+    if survey.sets.iter().any(|set| summary.omitted.iter().all(|(name, _)| *name != set.name)) {
         print_section(&summary_table(survey, summary));
     }
     // A broker that could not be checked at all is already in the list of problems.
@@ -39,11 +43,7 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
         print_line(&escape::line(&format!("Cannot read the topics and groups of broker {name}: {reason}")));
         print_line("");
     }
-    for note in &diagnosis.notes {
-        print_line(&escape::line(&format!("Note: {}", note.message)));
-        print_line(&escape::line(&format!("  Remedy: {}", note.remedy)));
-        print_line("");
-    }
+    print_notes(&diagnosis.notes);
     let health = tone(diagnosis.health).paint(diagnosis.health.name());
     match diagnosis.problems.len() {
         0 => print_line(&format!("Status: {health}")),
@@ -52,6 +52,25 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
     for problem in &diagnosis.problems {
         print_line(&format!("  - {}", tone(problem.health).paint(&escape::line(&problem.message))));
         print_line(&format!("    Remedy: {}", escape::line(&problem.remedy)));
+    }
+}
+
+fn print_notes(notes: &[Problem]) {
+    let mut counts = std::collections::BTreeMap::new();
+    for note in notes {
+        let count = counts.entry(note.kind).or_insert(0);
+        *count += 1;
+        if *count <= MAX_NOTES {
+            let label = if note.is_warning { Tone::Warning.paint("Warning") } else { "Note".into() };
+            print_line(&format!("{label}: {}", escape::line(&note.message)));
+            print_line(&escape::line(&format!("  Remedy: {}", note.remedy)));
+        }
+    }
+    for (kind, count) in counts.into_iter().filter(|(_, count)| *count > MAX_NOTES) {
+        print_line(&format!("--json lists {} more of the kind {kind}.", count - MAX_NOTES));
+    }
+    if !notes.is_empty() {
+        print_line("");
     }
 }
 
@@ -192,15 +211,6 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
         })
     });
     let differences = survey.comparisons.values().flat_map(|comparison| &comparison.differences);
-    let problem = |problem: &Problem| {
-        json!({
-            "status": problem.health.name(),
-            "kind": problem.kind,
-            "subject": problem.subject,
-            "message": problem.message,
-            "remedy": problem.remedy,
-        })
-    };
     let ranked = |figure: fn(&GroupTotals) -> u64| {
         let (total, top) = summary.rank(figure);
         let top = top.into_iter().map(|(group, messages)| json!({ "group": group, "messages": messages }));
@@ -213,17 +223,18 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
         "namesrvsAgree": do_namesrvs_agree(&survey.namesrvs),
         "brokers": brokers.collect::<Value>(),
         "raftGroups": raft_groups.collect::<Value>(),
-        "bridges": bridges::collect(survey).into_iter().map(bridges::to_json).collect::<Value>(),
+        "bridges": collect_bridges(survey).into_iter().map(bridges::to_json).collect::<Value>(),
         "edges": health_counts(&survey.edges()).into_iter().collect::<Value>(),
         "summary": {
             "topics": summary.topics.len(),
             "groups": summary.groups.len(),
             "lag": ranked(|group| group.lag),
             "deadLetters": ranked(|group| group.dead_letters),
+            "complete": summary.omitted.is_empty() && !survey.sets.is_empty(),
             "omitted": omitted.collect::<Value>(),
         },
-        "problems": diagnosis.problems.iter().map(problem).collect::<Value>(),
-        "notes": diagnosis.notes.iter().map(problem).collect::<Value>(),
+        "problems": diagnosis.problems.iter().map(Problem::to_json).collect::<Value>(),
+        "notes": diagnosis.notes.iter().map(Problem::to_json).collect::<Value>(),
         "differences": differences.map(Difference::to_json).collect::<Value>(),
     })
 }

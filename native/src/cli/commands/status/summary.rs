@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use skylark_admin::diagnosis::Failure;
+use skylark_admin::diagnosis::survey::{ReplicaSet, Survey};
 use skylark_admin::operator::{is_system_group, is_system_topic};
 use skylark_core::wire::body::{BrokerData, ConsumeStats, OffsetTable, TopicConfigTable, TopicStats};
 use skylark_core::wire::json::Reader;
 use skylark_core::wire::request::{Admin, Request};
 
-use super::probe::{Failure, Prober};
-use super::survey::{ReplicaSet, Survey};
+use super::probe::Prober;
 
 /// Maximum number of concurrent per-group requests to one broker.
 const CONCURRENCY: usize = 16;
@@ -47,6 +48,7 @@ pub(super) async fn collect(prober: &Prober, survey: &Survey) -> Summary {
             Err(failure) => total.omitted.push((set.name.clone(), failure.reason().to_owned())),
         }
     }
+    total.omitted.extend(survey.missing_brokers().into_iter().map(|name| (name.into(), "it is not registered".into())));
     total
 }
 
@@ -56,7 +58,7 @@ async fn ask_set(prober: &Prober, set: &ReplicaSet) -> Result<Summary, Failure> 
         return Err(Failure::Unreachable("it did not report its state".into()));
     };
     let address = &broker.address;
-    let (topics, lags) = tokio::try_join!(prober.request(address, Request::TopicConfigs), ask_lags(prober, address))?;
+    let (topics, lags) = tokio::try_join!(prober.probe(address, Request::TopicConfigs), ask_lags(prober, address))?;
     let topics = TopicConfigTable::decode(&topics.body).map_err(Failure::malformed)?.topics;
     let mut summary = Summary::default();
     for (group, lag) in lags.into_iter().filter(|(group, _)| !is_system_group(group)) {
@@ -64,7 +66,7 @@ async fn ask_set(prober: &Prober, set: &ReplicaSet) -> Result<Summary, Failure> 
     }
     let dead_letter_topics = topics.iter().filter_map(|topic| Some((&topic.name, topic.name.strip_prefix("%DLQ%")?)));
     let counts = stream::iter(dead_letter_topics).map(async |(topic, group)| {
-        let response = prober.request(address, Request::TopicStats { topic }).await?;
+        let response = prober.probe(address, Request::TopicStats { topic }).await?;
         let queues = TopicStats::decode(&response.body).map_err(Failure::malformed)?.queues;
         Ok((group, queues.iter().map(|(_, queue)| (queue.max - queue.min).max(0) as u64).sum()))
     });
@@ -80,18 +82,18 @@ async fn ask_set(prober: &Prober, set: &ReplicaSet) -> Result<Summary, Failure> 
 
 /// Returns the lag of each consumer group that has offsets on a broker.
 async fn ask_lags(prober: &Prober, address: &str) -> Result<Vec<(String, u64)>, Failure> {
-    match prober.request(address, Request::Admin(Admin::AllConsumeStats { order: false })).await {
+    match prober.probe(address, Request::Admin(Admin::AllConsumeStats { order: false })).await {
         Ok(response) => return parse_lags(&response.body),
         Err(denied @ Failure::Denied(_)) => return Err(denied),
         // With about 100,000 consumed queues, the response exceeds the maximum frame size. Ask for each group instead.
         Err(_) => {}
     }
-    let offsets = prober.request(address, Request::Admin(Admin::AllOffsets)).await?;
+    let offsets = prober.probe(address, Request::Admin(Admin::AllOffsets)).await?;
     let offsets = OffsetTable::decode(&offsets.body).map_err(Failure::malformed)?;
     let groups: BTreeSet<String> = offsets.entries.into_iter().map(|entry| entry.group).collect();
     let lags = stream::iter(groups).map(async |group| {
         let response =
-            prober.request(address, Request::ConsumeStats { group: &group, topic: None, topics: None }).await?;
+            prober.probe(address, Request::ConsumeStats { group: &group, topic: None, topics: None }).await?;
         Ok((group, lag(&ConsumeStats::decode(&response.body).map_err(Failure::malformed)?)))
     });
     lags.buffer_unordered(CONCURRENCY).try_collect().await

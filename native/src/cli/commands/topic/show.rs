@@ -41,6 +41,7 @@ impl List {
         let clusters = if is_for_human { client.admin().clusters().await.ok() } else { None };
         client.close().await;
         let topics = topics?;
+        self.scope.warn_absent(None).await;
         if self.scope.json {
             print_line(&escape::json(&json!(topics)));
             return Ok(());
@@ -76,7 +77,7 @@ impl List {
 impl Show {
     pub(super) async fn describe(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
-        let cluster = self.scope.discover(&self.brokers.names, Some(topic)).await?;
+        let cluster = self.scope.discover_all(&self.brokers.names, Some(topic)).await?;
         let states = cluster.topic(topic).await;
         if states.is_empty() {
             return Err(not_found(&cluster, "topic", topic));
@@ -131,7 +132,7 @@ impl Show {
 
     pub(super) async fn stats(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
-        let cluster = self.scope.discover(&self.brokers.names, Some(topic)).await?;
+        let cluster = self.scope.discover_all(&self.brokers.names, Some(topic)).await?;
         // Scripts rely on this command to succeed while a master is down.
         cluster.skip_brokers_without_master();
         let states = cluster.topic(topic).await;

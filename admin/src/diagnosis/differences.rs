@@ -3,34 +3,35 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skylark_admin::CommandError::Refused;
-use skylark_admin::operator::{Comparison, ObjectKind, Server};
+use crate::CommandError::Refused;
+use crate::operator::{Comparison, ObjectKind, Server};
 use skylark_core::wire::codes::Code;
 
-use super::diagnosis::{Health, Problem, abbreviate};
-use super::probe::Prober;
+use super::OVERRIDE_REMEDY;
+use super::probe::Host;
 use super::survey::{Namesrv, ReplicaSet};
-use crate::cli::commands::catalog::OVERRIDE_REMEDY;
-use crate::cli::pluralize;
+use super::{Health, Problem, abbreviate};
+use crate::Invocation;
+use crate::pluralize;
 
 /// Time for a change that is in progress to reach every server.
-pub(super) const CHANGE_DELAY: Duration = Duration::from_millis(500);
+pub const CHANGE_DELAY: Duration = Duration::from_millis(500);
 /// The number of differences of one kind that are printed. The JSON output lists all.
 const MAX_LISTED: usize = 5;
 const REMEDY: &str = "to keep all servers the same, run: skylark catalog create";
 
 /// Compares the responding servers of each cluster. The diagnosis reports the other servers.
-pub(super) async fn collect(
-    prober: &Prober,
+pub async fn collect(
+    cmd: &Invocation<impl Host>,
     namesrvs: &[Namesrv],
     sets: &[ReplicaSet],
 ) -> BTreeMap<String, Comparison> {
-    let (invocation, mut comparisons) = (prober.invocation(), BTreeMap::new());
+    let mut comparisons = BTreeMap::new();
     for (cluster, servers) in servers_by_cluster(namesrvs, sets) {
-        let mut comparison = invocation.compare(&servers).await;
+        let mut comparison = cmd.compare(&servers).await;
         if comparison.differences.iter().any(|difference| difference.is_fault) {
-            tokio::time::sleep(CHANGE_DELAY).await;
-            comparison = invocation.compare(&servers).await;
+            cmd.transport.sleep(CHANGE_DELAY).await;
+            comparison = cmd.compare(&servers).await;
         }
         comparisons.insert(cluster.into(), comparison);
     }
@@ -38,7 +39,7 @@ pub(super) async fn collect(
 }
 
 /// Returns each cluster's responding brokers, followed by the responding NameServers.
-pub(super) fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet]) -> BTreeMap<&'a str, Vec<Server>> {
+pub fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet]) -> BTreeMap<&'a str, Vec<Server>> {
     let mut clusters: BTreeMap<&str, Vec<Server>> = BTreeMap::new();
     for set in sets {
         let brokers = set.responding().map(|(broker, _)| Server::broker(&set.name, broker.id, &broker.address));
@@ -52,7 +53,7 @@ pub(super) fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet
     clusters
 }
 
-pub(super) fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, problems: &mut Vec<Problem>) {
+pub fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, problems: &mut Vec<Problem>) {
     let remedy = if has_catalog { OVERRIDE_REMEDY } else { REMEDY };
     check_missing_users(comparison, remedy, problems);
     if !comparison.paused_topics.is_empty() {

@@ -3,17 +3,18 @@
 //! NameServers drop a broker as soon as it stops, so a missing replica shows only in what the remaining brokers expect:
 //! the membership of a Raft group, or a master's `haSlaves`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
-use super::diagnosis::Problem;
+use super::Problem;
 use super::probe::Failure;
-use super::survey::{Broker, Details, ReplicaSet};
-use crate::cli::pluralize;
+use super::survey::{Broker, Details, Expected, ReplicaSet};
+use crate::pluralize;
 
 /// The state of a Raft group, as its best-informed node reports it.
-pub(super) struct RaftGroup {
+pub struct RaftGroup {
     pub name: String,
     /// The leader's member ID, if the leader responds and is in the routes.
     pub leader: Option<String>,
@@ -30,7 +31,7 @@ pub(super) struct RaftGroup {
     max_lag: u64,
 }
 
-pub(super) struct Member {
+pub struct Member {
     pub id: String,
     /// The address of the member's Raft port.
     pub address: String,
@@ -41,7 +42,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn is_down(&self) -> bool {
+    pub fn is_down(&self) -> bool {
         matches!(&*self.state, "unreachable" | "missing")
     }
 
@@ -52,7 +53,7 @@ impl Member {
 
 impl RaftGroup {
     /// Returns `None` unless a responding broker of `set` is a Raft node.
-    pub(super) fn from_set(set: &ReplicaSet) -> Option<Self> {
+    pub fn from_set(set: &ReplicaSet) -> Option<Self> {
         let nodes = set.responding().filter(|(_, details)| details.is_raft());
         let term = |details: &Details| details.replication["raft"]["term"].as_u64();
         let (_, view) = nodes.max_by_key(|(broker, details)| (broker.is_master(), term(details)))?;
@@ -135,10 +136,13 @@ impl RaftGroup {
                 if self.term.is_some() && self.leader.is_some() && self.has_quorum {
                     let _ = write!(remedy, "; if its host is lost, remove {id} with `skylark admin removeMember`");
                 }
-                report("member-down", format!("{subject} {fault}"), &remedy);
+                problems.push(
+                    Problem::degraded("member-down", name, format!("{subject} {fault}"), remedy).with("member", &**id),
+                );
             } else if !member.is_voting() || member.lag_bytes >= Some(self.max_lag) {
                 let lag = member.lag_bytes.map(|bytes| format!(", with a lag of {}", pluralize(bytes, "byte")));
-                report("member-lagging", format!("{subject} is catching up{}", lag.unwrap_or_default()), LAG_REMEDY);
+                let message = format!("{subject} is catching up{}", lag.unwrap_or_default());
+                problems.push(Problem::degraded("member-lagging", name, message, LAG_REMEDY).with("member", &**id));
             }
         }
     }
@@ -147,7 +151,7 @@ impl RaftGroup {
 const QUORUM_REMEDY: &str = "start a majority of its members";
 const LAG_REMEDY: &str = "if the lag does not shrink, check the replica's disk and network";
 
-pub(super) fn member_id(details: &Details) -> Option<String> {
+pub fn member_id(details: &Details) -> Option<String> {
     details.setting("dLegerSelfId").filter(|_| details.is_raft())
 }
 
@@ -185,13 +189,31 @@ fn configured_members(details: &Details, leader: Option<&str>) -> Vec<Member> {
 }
 
 /// Returns the number of log bytes that a slave or follower lacks, compared with its master.
-pub(super) fn lag_bytes(set: &ReplicaSet, broker: &Broker) -> Option<u64> {
+pub fn lag_bytes(set: &ReplicaSet, broker: &Broker) -> Option<u64> {
     let end = |details: &Details| details.statistic::<u64>("commitLogMaxOffset");
     let details = broker.details.as_ref().ok().filter(|_| !broker.is_master())?;
     Some(end(set.master()?.1)?.saturating_sub(end(details)?))
 }
 
-pub(super) fn check_master_and_slaves(set: &ReplicaSet, problems: &mut Vec<Problem>) {
+pub(super) fn check_master_and_slaves(set: &ReplicaSet, expected: &BTreeSet<Expected>, problems: &mut Vec<Problem>) {
+    let first = problems.len();
+    check_replication(set, problems);
+    if set.master().is_none() || problems[first..].iter().any(|problem| problem.kind == "slave-missing") {
+        return;
+    }
+    // Nothing says that such a slave must return.
+    for Expected { name, address } in expected.iter().filter(|it| it.name == set.name && !it.address.is_empty()) {
+        if set.brokers.iter().all(|broker| broker.address != *address) {
+            let message = format!("replica {address} of broker {name} has left the cluster");
+            problems.push(
+                Problem::degraded("slave-down", address, message, "start it, unless you have removed it")
+                    .into_warning(),
+            );
+        }
+    }
+}
+
+fn check_replication(set: &ReplicaSet, problems: &mut Vec<Problem>) {
     let name = &set.name;
     let mut report = |kind, message, remedy: &str| problems.push(Problem::degraded(kind, name, message, remedy));
     if !set.brokers.iter().any(Broker::is_master) {
@@ -201,7 +223,7 @@ pub(super) fn check_master_and_slaves(set: &ReplicaSet, problems: &mut Vec<Probl
     let Some((_, master)) = set.master() else { return };
     let slaves: Vec<&Broker> = set.brokers.iter().filter(|broker| !broker.is_master()).collect();
     let listed: String = master.setting("haSlaves").unwrap_or_default();
-    if slaves.len() < skylark_admin::expected_slaves(&listed) {
+    if slaves.len() < crate::expected_slaves(&listed) {
         let message = format!(
             "broker {name} has haSlaves={listed}, but the NameServers list {}",
             pluralize(slaves.len(), "slave")

@@ -3,9 +3,9 @@
 use serde_json::json;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic};
 
-use super::diagnosis::{Health, diagnose};
 use super::probe::Failure;
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey};
+use super::{Health, diagnose};
 
 /// Returns a responding broker. Each `key=value` word of `values` is both a setting and a runtime statistic.
 fn broker(id: i64, values: &str, replication: serde_json::Value) -> Broker {
@@ -24,11 +24,11 @@ fn survey(brokers: Vec<Broker>) -> Survey {
         remembered: Vec::new(),
     };
     let set = ReplicaSet { cluster: "c".into(), name: "a".into(), brokers, is_route_read_only: false };
-    Survey { namesrvs: vec![namesrv], sets: vec![set], comparisons: [].into(), catalogs: [].into() }
+    Survey { namesrvs: vec![namesrv], sets: vec![set], ..Survey::default() }
 }
 
 fn problems(brokers: Vec<Broker>) -> (Health, Vec<&'static str>) {
-    let diagnosis = diagnose(&survey(brokers), &[]);
+    let diagnosis = diagnose(&survey(brokers));
     (diagnosis.health, diagnosis.problems.iter().map(|problem| problem.kind).collect())
 }
 
@@ -88,7 +88,7 @@ fn leader_without_a_majority_accepts_no_writes() {
     let expected = vec!["no-writable-broker", "no-quorum", "member-down", "member-down"];
     assert_eq!(problems(brokers()), (Health::Unavailable, expected));
     let survey = survey(brokers());
-    assert!(diagnose(&survey, &[]).problems.iter().all(|problem| !problem.remedy.contains("removeMember")));
+    assert!(diagnose(&survey).problems.iter().all(|problem| !problem.remedy.contains("removeMember")));
     assert_eq!(survey.sets[0].role(&survey.sets[0].brokers[1]), "follower");
 
     // A learner does not count, whether or not the leader can still identify it.
@@ -102,7 +102,7 @@ fn leader_without_a_majority_accepts_no_writes() {
 fn members_of_an_apache_dledger_group_come_from_its_settings() {
     let settings = "enableDLegerCommitLog=true dLegerPeers=n0-a-0:1;n1-a-1:1;n2-a-2:1";
     let node = |id| broker(id, &format!("{settings} dLegerSelfId=n{id}"), json!(null));
-    let tolerated = |nodes| diagnose(&survey((0..nodes).map(node).collect()), &[]).raft_groups[0].tolerated_failures;
+    let tolerated = |nodes| diagnose(&survey((0..nodes).map(node).collect())).raft_groups[0].tolerated_failures;
     assert_eq!([tolerated(3), tolerated(2)], [1, 0]);
     assert_eq!(problems(vec![node(0), node(1)]), (Health::Degraded, vec!["member-down"]));
 
@@ -157,6 +157,6 @@ fn follower_that_is_cut_off_or_far_behind_does_not_count_toward_tolerated_failur
         nodes[2].details.as_mut().expect("responding").unready_reason = reason.map(String::from);
         let survey = survey(nodes.into());
         let group = super::replication::RaftGroup::from_set(&survey.sets[0]).expect("a Raft group");
-        assert_eq!((diagnose(&survey, &[]).health, group.tolerated_failures), expected, "{reason:?}");
+        assert_eq!((diagnose(&survey).health, group.tolerated_failures), expected, "{reason:?}");
     }
 }

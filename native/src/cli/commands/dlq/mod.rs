@@ -1,22 +1,26 @@
-//! `skylark dlq`: lists dead letters, and resends them to the consumer group that failed to process them.
+//! `skylark dlq`: lists, exports and dismisses dead letters, and resends them to their consumer group.
+
+mod select;
 
 use std::cell::Cell as Counter;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal as _, Write as _};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 use skylark_admin::operator::{ConsumerMode, DeadLetter, DeadLetterQueue, ResendProgress, Selection, Unrecorded};
 use skylark_core::record::failure::{DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR};
 use skylark_core::record::properties::{self, KEYS, TAGS};
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 
+use self::select::{Filter, Targets};
 use super::group::GroupName;
-use super::scope::{BrokerFilter, Cluster, Scope, broker_names, check_plan, not_found, print_notes, print_sentence};
+use super::scope::{
+    BrokerFilter, Cluster, Scope, broker_names, check_complete, not_found, print_notes, print_sentence, with_progress,
+};
 use crate::cli::confirm::Confirmation;
 use crate::cli::table::{Cell, Table};
-use crate::cli::{CommandError, escape, pluralize};
+use crate::cli::{CommandError, escape, pluralize, print_line};
 use crate::startup::shutdown::ShutdownSignal;
 
 /// The number of bytes of a body that JSON output includes.
@@ -45,6 +49,12 @@ enum DlqCommand {
         after_help = "Examples:\n  skylark dlq resend billing --all\n  skylark dlq resend billing --id 7F000001000018B4AAC2000000000001"
     )]
     Resend(Resend),
+    /// Mark dead letters as handled without delivering them. They stay stored. Asks for confirmation.
+    #[command(after_help = "Example:\n  skylark dlq dismiss billing --key order-4711")]
+    Dismiss(Dismiss),
+    /// Print a group's pending dead letters as JSON Lines, with their whole bodies.
+    #[command(after_help = "Example:\n  skylark dlq export billing --reason timeout > timeouts.jsonl")]
+    Export(Export),
 }
 
 #[derive(Debug, Args)]
@@ -58,7 +68,9 @@ struct List {
     /// Maximum number of dead letters to list.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     limit: u32,
-    /// Also list dead letters that have been resent.
+    #[command(flatten)]
+    filter: Filter,
+    /// Also list dead letters that have been resent or dismissed.
     #[arg(long)]
     include_resent: bool,
     #[command(flatten)]
@@ -68,17 +80,41 @@ struct List {
 }
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("selection").args(["all", "id"]).required(true))]
+struct Export {
+    #[command(flatten)]
+    group: GroupName,
+    #[command(flatten)]
+    filter: Filter,
+    /// Also export dead letters that have been resent or dismissed.
+    #[arg(long)]
+    include_resent: bool,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
+struct Dismiss {
+    #[command(flatten)]
+    group: GroupName,
+    #[command(flatten)]
+    targets: Targets,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
 struct Resend {
     #[command(flatten)]
     group: GroupName,
-    /// Resend all pending dead letters.
-    #[arg(long)]
-    all: bool,
-    /// Resend the dead letter with this message ID; can be repeated or comma-separated.
-    #[arg(long, value_delimiter = ',')]
-    id: Vec<String>,
-    /// Also resend dead letters that have been resent before.
+    #[command(flatten)]
+    targets: Targets,
+    /// Also resend dead letters that have been resent or dismissed before.
     #[arg(long)]
     include_resent: bool,
     /// Consumption mode of the group: `pull` (push and ordered consumers) or `pop`. Detected by default.
@@ -103,6 +139,8 @@ impl Dlq {
         match self.command {
             DlqCommand::List(list) => list.run().await,
             DlqCommand::Resend(resend) => resend.run().await,
+            DlqCommand::Dismiss(dismiss) => dismiss.run().await,
+            DlqCommand::Export(export) => export.run().await,
         }
     }
 }
@@ -120,11 +158,16 @@ fn count<'a>(queues: impl IntoIterator<Item = &'a DeadLetterQueue>, include_rese
     queues.into_iter().map(|queue| queue.select(include_resent).count()).sum()
 }
 
+fn count_dismissed<'a>(queues: impl IntoIterator<Item = &'a DeadLetterQueue>) -> u64 {
+    queues.into_iter().flat_map(|queue| &queue.dismissed).map(|range| (range.end - range.start) as u64).sum()
+}
+
 impl List {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
         match self.group_argument.as_ref().or(self.group.as_ref()) {
             Some(group) => self.list_messages(&cluster, group).await,
+            None if self.filter.is_set() => Err(CommandError::Usage("a filter needs a group; name one".into())),
             None => self.summarize(&cluster).await,
         }
     }
@@ -138,9 +181,16 @@ impl List {
         let (mut groups, mut table) = (Vec::new(), Table::new(&["GROUP", "PENDING", "RESENT", "NEWEST"]));
         for (group, queues) in by_group {
             let pending = count(queues.iter().copied(), false);
-            let resent = count(queues.iter().copied(), true) - pending;
+            let dismissed = count_dismissed(queues.iter().copied());
+            let resent = count(queues.iter().copied(), true) - pending - dismissed;
             let newest = queues.iter().map(|queue| queue.last_stored_at).max().filter(|at| *at > 0);
-            groups.push(json!({ "group": group, "pending": pending, "resent": resent, "newest": newest }));
+            groups.push(json!({
+                "group": group,
+                "pending": pending,
+                "resent": resent,
+                "dismissed": dismissed,
+                "newest": newest,
+            }));
             table.row([group.into(), Cell::backlog(pending), resent.into(), Cell::age(newest.unwrap_or(0))]);
         }
         self.scope.report(cluster, json!({ "groups": groups, "brokers": broker_names(cluster) }), || table.print())
@@ -148,27 +198,29 @@ impl List {
 
     async fn list_messages(&self, cluster: &Cluster, group: &str) -> Result<(), CommandError> {
         let queues = group_queues(cluster, group).await?;
-        let (limit, total) = (self.limit as usize, count(&queues, self.include_resent));
+        let selections = self.filter.select(cluster, &queues, self.include_resent).await?;
+        let (limit, total) = (self.limit as usize, selections.iter().map(Selection::count).sum::<u64>());
         let (mut messages, read) = (Vec::new(), Counter::new(0));
         let reading = async {
-            for queue in &queues {
+            for selection in &selections {
                 let end = messages.len() + limit;
                 let visit = |message: DeadLetter<'_>| {
                     read.set(read.get() + 1);
-                    messages.push(message_json(&message));
+                    messages.push(message_json(&message, JSON_BODY_BYTES));
                     messages.len() < end
                 };
-                cluster.read_dead_letters(&queue.select(self.include_resent), visit).await;
+                cluster.read_dead_letters(selection, visit).await;
             }
         };
         with_progress(reading, || format!("read {}", pluralize(read.get(), "dead letter"))).await;
         messages.sort_by_key(|message| message["storedAt"].as_i64());
         messages.truncate(limit);
         let pending = count(&queues, false);
-        let resent = count(&queues, true) - pending;
+        let resent = count(&queues, true) - pending - count_dismissed(&queues);
         let brokers = broker_names(cluster);
-        let json =
+        let mut json =
             json!({ "group": group, "pending": pending, "resent": resent, "messages": messages, "brokers": brokers });
+        (json["dismissed"], json["selected"]) = (count_dismissed(&queues).into(), total.into());
         self.scope.report(cluster, json, || {
             self.print_messages(&messages);
             if messages.len() == limit && total > u64::from(self.limit) {
@@ -193,7 +245,8 @@ impl List {
                 Some(error) => format!("{cause}: {}", short(error)),
                 None => cause.into(),
             });
-            let (resent, age) = (message["resent"].to_string(), Cell::age(message["storedAt"].as_i64().unwrap_or(0)));
+            let resent = if message["dismissed"] == true { "dismissed".into() } else { message["resent"].to_string() };
+            let age = Cell::age(message["storedAt"].as_i64().unwrap_or(0));
             let (attempts, reason) = (message["attempts"].as_u64().unwrap_or(0).into(), reason.as_deref().into());
             let cells = [resent.into(), text("id"), text("topic"), text("tag"), text("keys"), age];
             let cells = cells.into_iter().chain([attempts, text("consumer"), reason, body.into()]);
@@ -203,7 +256,7 @@ impl List {
     }
 }
 
-fn message_json(message: &DeadLetter<'_>) -> Value {
+fn message_json(message: &DeadLetter<'_>, max_body: usize) -> Value {
     let (record, body) = (&message.record, message.body());
     let text = body.as_deref().and_then(|body| std::str::from_utf8(body).ok());
     json!({
@@ -221,10 +274,51 @@ fn message_json(message: &DeadLetter<'_>) -> Value {
         "consumer": message.property(DLQ_CONSUMER),
         "error": message.property(DLQ_ERROR),
         "resent": message.is_resent(),
+        "dismissed": message.is_dismissed(),
         "properties": properties::iter(record.properties).collect::<Value>(),
         "bodySize": body.as_ref().map(Vec::len),
-        "body": text.map(|text| &text[..text.floor_char_boundary(JSON_BODY_BYTES)]),
+        "body": text.map(|text| &text[..text.floor_char_boundary(max_body)]),
     })
+}
+
+impl Export {
+    async fn run(self) -> Result<(), CommandError> {
+        let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
+        let (queues, written) = (group_queues(&cluster, self.group.get()).await?, Counter::new(0_u64));
+        let write = |message: DeadLetter<'_>| {
+            let mut json = message_json(&message, usize::MAX);
+            if json["body"].is_null() {
+                json["bodyBase64"] =
+                    BASE64_STANDARD.encode(message.body().as_deref().unwrap_or(message.record.body)).into();
+            }
+            written.set(written.get() + 1);
+            print_line(&escape::json(&json))
+        };
+        let status = || format!("exported {}", pluralize(written.get(), "dead letter"));
+        for selection in self.filter.select(&cluster, &queues, self.include_resent).await? {
+            with_progress(cluster.read_dead_letters(&selection, write), status).await;
+        }
+        print_notes(vec![status()]);
+        check_complete(&cluster)
+    }
+}
+
+impl Dismiss {
+    async fn run(self) -> Result<(), CommandError> {
+        let (group, dry_run) = (self.group.get(), self.confirmation.dry_run);
+        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let queues = group_queues(&cluster, group).await?;
+        let selections = self.targets.select(&cluster, (group, "dismissed"), &queues, false).await?;
+        let (selected, mut dismissed) = (selections.iter().map(Selection::count).sum(), 0);
+        let effect = |count: u64| format!("{} of group {group}", pluralize(count, "dead letter"));
+        if selected > 0 && !dry_run {
+            self.confirmation.ask(&format!("This dismisses {}, without delivery.", effect(selected)), group)?;
+            dismissed = cluster.dismiss(&selections).await;
+        }
+        let json = json!({ "group": group, "dryRun": dry_run, "selected": selected, "dismissed": dismissed });
+        let (verb, count) = if dry_run { ("Would dismiss", selected) } else { ("Dismissed", dismissed) };
+        self.scope.report(&cluster, json, || print_sentence(&format!("{verb} {}.", effect(count))))
+    }
 }
 
 impl Resend {
@@ -232,7 +326,7 @@ impl Resend {
         let group = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
         let queues = group_queues(&cluster, group).await?;
-        let selections = self.select(&cluster, &queues).await?;
+        let selections = self.targets.select(&cluster, (group, "resent"), &queues, self.include_resent).await?;
         let selected: u64 = selections.iter().map(Selection::count).sum();
         let (dry_run, progress) = (self.confirmation.dry_run, ResendProgress::default());
         let effect = |count: u64| format!("{} to group {group}", pluralize(count, "dead letter"));
@@ -257,7 +351,8 @@ impl Resend {
         self.scope.report(&cluster, json, || {
             let topics = progress.resent.borrow().keys().cloned().collect::<Vec<_>>().join(", ");
             print_sentence(&match (selected, resent) {
-                (0, _) if self.all => format!("Group {group} has no pending dead letters."),
+                (0, _) if self.targets.filter.is_set() => "No pending dead letter matches.".into(),
+                (0, _) if self.targets.id.is_empty() => format!("Group {group} has no pending dead letters."),
                 (0, _) => "Already resent; to resend again, pass --include-resent.".into(),
                 _ if dry_run => format!("Would resend {}.", effect(selected)),
                 (_, 0) => format!("Resent 0 of {}.", effect(selected)),
@@ -272,30 +367,6 @@ impl Resend {
             print_notes(vec![format!("{} expired during the resend", pluralize(selected - resent, "dead letter"))]);
         }
         Ok(())
-    }
-
-    async fn select<'a>(
-        &self,
-        cluster: &Cluster,
-        queues: &'a [DeadLetterQueue],
-    ) -> Result<Vec<Selection<'a>>, CommandError> {
-        check_plan(cluster, true)?;
-        if self.all {
-            return Ok(queues.iter().map(|queue| queue.select(self.include_resent)).collect());
-        }
-        let ids: BTreeSet<String> = self.id.iter().map(|id| id.trim().into()).collect();
-        let (read, total) = (Counter::new(0), count(queues, true));
-        let search = cluster.find_dead_letters(queues, &ids, self.include_resent, || read.set(read.get() + 1));
-        let (selections, found) = with_progress(search, || format!("searched {} of {total}", read.get())).await;
-        check_plan(cluster, true)?;
-        let missing: Vec<_> = ids.difference(&found).map(String::as_str).collect();
-        if missing.is_empty() {
-            return Ok(selections);
-        }
-        let (group, missing) = (self.group.get(), missing.join(", "));
-        Err(CommandError::Failed(escape::line(&format!(
-            "group {group} has no dead letter with ID {missing}, so nothing was resent; see `skylark dlq list {group}`"
-        ))))
     }
 
     /// Resends the selection. A signal stops the resend once its progress is recorded.
@@ -325,21 +396,5 @@ impl Resend {
             print_notes(vec![format!("{broker} did not record {count} as resent, so the next resend repeats them")]);
         }
         Ok(())
-    }
-}
-
-/// Runs `work` and reports `status` on stderr: in one updated line on a terminal, and every 5 seconds otherwise.
-async fn with_progress<T>(work: impl Future<Output = T>, status: impl Fn() -> String) -> T {
-    let is_terminal = std::io::stderr().is_terminal();
-    let interval = Duration::from_millis(if is_terminal { 250 } else { 5000 });
-    let (start, end) = if is_terminal { ("\r\x1b[K", "") } else { ("", "\n") };
-    let mut work = std::pin::pin!(work);
-    loop {
-        let result = tokio::time::timeout(interval, &mut work).await;
-        let line = if result.is_ok() { String::new() } else { status() + end };
-        let _ = write!(std::io::stderr(), "{start}{line}");
-        if let Ok(value) = result {
-            return value;
-        }
     }
 }

@@ -1,9 +1,12 @@
 //! `skylark group`: creates and changes consumer groups, shows their lag, resets their offsets and deletes them.
 
+mod remedies;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
+use skylark_admin::diagnosis::{Cause, GroupDiagnosis};
 use skylark_admin::operator::{
     DeadLetterQueue, Difference, GroupState, GroupUpdate, QueueLag, QueueReset, merge_attributes,
 };
@@ -53,6 +56,14 @@ enum GroupCommand {
         after_help = "Examples:\n  skylark group reset billing --to earliest --topic orders\n  skylark group reset billing --to 2030-01-31T08:00:00Z --dry-run"
     )]
     Reset(Reset),
+    /// Show the message that blocks a queue, and move it to the group's dead letters. Asks for confirmation.
+    #[command(
+        after_help = "Example:\n  skylark group skip billing --topic orders --broker broker-a --queue 3 --dry-run"
+    )]
+    Skip(remedies::Skip),
+    /// Remove a group's offsets in a topic that it no longer reads. Asks for confirmation.
+    #[command(after_help = "Example:\n  skylark group unsubscribe billing --topic orders-v1")]
+    Unsubscribe(remedies::Unsubscribe),
     /// Delete a group with its offsets, retries and dead letters. Asks for confirmation.
     #[command(after_help = "Example:\n  skylark group delete billing --dry-run")]
     Delete(Delete),
@@ -177,6 +188,8 @@ impl Group {
             GroupCommand::Update(update) => update.run().await,
             GroupCommand::Describe(describe) => describe.run().await,
             GroupCommand::Reset(reset) => reset.run().await,
+            GroupCommand::Skip(skip) => skip.run().await,
+            GroupCommand::Unsubscribe(unsubscribe) => unsubscribe.run().await,
             GroupCommand::Delete(delete) => delete.run().await,
         }
     }
@@ -194,6 +207,19 @@ fn state(group: &GroupState) -> (&'static str, Tone) {
     } else {
         ("online", Tone::Good)
     }
+}
+
+/// Returns the state for a table, in which a fault takes precedence.
+fn shown_state(group: &GroupState, diagnosis: &GroupDiagnosis) -> (&'static str, Tone) {
+    match diagnosis.cause() {
+        cause @ (Cause::Failing | Cause::Blocked) => (cause.name(), Tone::Bad),
+        _ => state(group),
+    }
+}
+
+/// Formats a total, which is only a minimum if a broker is missing.
+fn total(cluster: &Cluster, count: u64) -> String {
+    if cluster.failures().is_empty() { count.to_string() } else { format!(">={count}") }
 }
 
 fn pending_dead_letters(queues: &[DeadLetterQueue], group: &str) -> u64 {
@@ -218,21 +244,28 @@ fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<String> {
 
 impl List {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
         let mut groups = cluster.groups().await;
         groups.retain(|group| self.topic.as_deref().is_none_or(|topic| group.topics().contains(topic)));
+        let diagnoses = cluster.diagnose_groups(&groups).await;
         let dead_letters = cluster.dead_letter_queues(None).await;
-        let summaries: Value = groups.iter().map(|group| summary_json(group, &dead_letters)).collect();
+        let mut summaries: Vec<_> = groups.iter().map(|group| summary_json(group, &dead_letters)).collect();
+        for (summary, diagnosis) in summaries.iter_mut().zip(&diagnoses) {
+            summary["diagnosis"] = diagnosis.to_json();
+        }
         self.scope.report(&cluster, json!({ "groups": summaries, "brokers": broker_names(&cluster) }), || {
             let mut table = Table::new(&["GROUP", "STATE", "MEMBERS", "LAG", "DEAD-LETTERS", "TOPICS"]);
-            for group in &groups {
-                let (state, tone) = state(group);
+            let backlog = |count| {
+                if cluster.failures().is_empty() { Cell::backlog(count) } else { Cell::number(total(&cluster, count)) }
+            };
+            for (group, diagnosis) in groups.iter().zip(&diagnoses) {
+                let (state, tone) = shown_state(group, diagnosis);
                 table.row([
                     (&group.name).into(),
                     Cell::from(state).tone(tone),
                     group.members.len().into(),
-                    group.lag().map(Cell::backlog).into(),
-                    Cell::backlog(pending_dead_letters(&dead_letters, &group.name)),
+                    group.lag().map(backlog).into(),
+                    backlog(pending_dead_letters(&dead_letters, &group.name)),
                     join(group.topics()).into(),
                 ]);
             }
@@ -327,8 +360,9 @@ fn settings_json(config: &GroupConfig) -> Value {
 
 impl Describe {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
         let group = find_group(&cluster, self.group.get()).await?;
+        let diagnosis = cluster.diagnose_groups(std::slice::from_ref(&group)).await.remove(0);
         let dead_letters = cluster.dead_letter_queues(Some(&group.name)).await;
         let mut json = summary_json(&group, &dead_letters);
         let members = group.members.iter();
@@ -342,6 +376,7 @@ impl Describe {
             })
         });
         json["brokers"] = json!(broker_names(&cluster));
+        json["diagnosis"] = diagnosis.to_json();
         json["settings"] = settings.collect();
         json["attributes"] = json!(attributes(&group));
         json["differences"] = group.differences(&broker_names(&cluster)).iter().map(Difference::to_json).collect();
@@ -362,7 +397,7 @@ impl Describe {
         }
         print_notes(group.conflict.iter().cloned().collect());
         self.scope.report(&cluster, json, || {
-            print_group(&cluster, &group, &dead_letters);
+            print_group(&cluster, &group, &diagnosis, &dead_letters);
             let mut table = Table::new(&["LITE-TOPIC", "LAG", "OLDEST-UNCONSUMED"]);
             for at in &lite_topics {
                 table.row([(&at.lite).into(), Cell::backlog(at.lag as u64), Cell::age(at.oldest_unconsumed)]);
@@ -416,8 +451,8 @@ fn queue_json(queue: &QueueLag) -> Value {
     })
 }
 
-fn print_group(cluster: &Cluster, group: &GroupState, dead_letters: &[DeadLetterQueue]) {
-    let (state, tone) = state(group);
+fn print_group(cluster: &Cluster, group: &GroupState, diagnosis: &GroupDiagnosis, dead_letters: &[DeadLetterQueue]) {
+    let (state, tone) = shown_state(group, diagnosis);
     let subscribed = group.topics().into_iter().map(|topic| match group.subscriptions.get(topic) {
         Some(filter) if !["", "*"].contains(&&**filter) => format!("{topic} ({filter})"),
         _ => topic.into(),
@@ -425,13 +460,13 @@ fn print_group(cluster: &Cluster, group: &GroupState, dead_letters: &[DeadLetter
     let subscribed: Vec<_> = subscribed.collect();
     let lag = group
         .lag()
-        .map_or_else(|| "unknown (broadcasting consumers keep their own offsets)".into(), |lag| lag.to_string());
+        .map_or_else(|| "unknown (broadcasting consumers keep their own offsets)".into(), |lag| total(cluster, lag));
     let mut summary = Table::default();
     summary.field("Group", &group.name);
     summary.field("State", Cell::from(state).tone(tone));
     summary.field("Topics", join(subscribed.iter().map(String::as_str)));
     summary.field("Lag", lag);
-    summary.field("Dead letters", pending_dead_letters(dead_letters, &group.name).to_string());
+    summary.field("Dead letters", total(cluster, pending_dead_letters(dead_letters, &group.name)));
     summary.field("Brokers", join(broker_names(cluster)));
     summary.field("Orderly", setting(cluster, group, |config| config.orderly.to_string()));
     summary.field("Max retries", setting(cluster, group, |config| config.retry_max.to_string()));
@@ -442,7 +477,22 @@ fn print_group(cluster: &Cluster, group: &GroupState, dead_letters: &[DeadLetter
     if let Some(names) = join(group.differences(&broker_names(cluster)).iter().map(|it| &*it.property)) {
         summary.field("Differs in", Cell::from(names).tone(Tone::Warning));
     }
+    let (activity, (fault, remedy)) = (&diagnosis.activity, diagnosis.explain());
+    for (label, count) in [("Failures", activity.failures), ("Retrying", activity.retrying)] {
+        summary.field(label, count.map_or_else(|| "unknown".into(), |count| total(cluster, count)));
+    }
+    if !group.is_broadcasting || diagnosis.cause() != Cause::None {
+        summary.field("Diagnosis", format!("the group {fault}"));
+    }
+    if !remedy.is_empty() {
+        summary.field("Remedy", remedy);
+    }
     summary.print();
+    let mut errors = Table::new(&["FAILED", "CONSUMER", "ERROR"]);
+    for error in &activity.errors {
+        errors.row([Cell::age(error.at), (&error.consumer).into(), GroupDiagnosis::describe_error(error).into()]);
+    }
+    errors.print_section();
     let mut members = Table::new(&["CLIENT", "ADDRESS", "LANGUAGE"]);
     for (id, member) in &group.members {
         members.row([id, &member.address, &member.language].map(Cell::from));
@@ -481,6 +531,7 @@ impl Reset {
             StartFrom::Time(at) => at.0.max(0),
             StartFrom::Last => -1,
         };
+        cluster.warn_absent().await;
         let plan = cluster.plan_reset(&group, &topics, timestamp).await;
         check_plan(&cluster, true)?;
         if let Some(topic) = self.topic.iter().find(|topic| plan.queues.iter().all(|queue| queue.topic != **topic)) {
@@ -560,6 +611,7 @@ impl Delete {
         let cluster = self.scope.discover(&[], None).await?;
         let group = find_group(&cluster, name).await?;
         let dead_letters = cluster.dead_letter_queues(Some(name)).await;
+        cluster.warn_absent().await;
         if cluster.has_running_bridge(name).await {
             return Err(CommandError::Failed(escape::line(&format!(
                 "the bridge of group {name} is running, and would continue without its hold; stop the bridge first"

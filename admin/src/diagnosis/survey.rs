@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::time::Duration;
 
-use futures::future::join_all;
+use crate::operator::join_all;
+use crate::operator::{Comparison, EdgeState};
+use futures::future::{join, join3};
 use serde_json::Value;
-use skylark_admin::operator::{Comparison, EdgeState};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
 use skylark_core::wire::body::edge::{Edge, EdgeList};
@@ -18,36 +19,49 @@ use skylark_core::wire::request::{Admin, BridgeRequest, Namesrv as NamesrvReques
 
 use super::catalog::{self, CatalogSurvey};
 use super::differences;
-use super::probe::{Failure, Prober};
+use super::groups::{self, GroupSurvey};
+use super::probe::{Failure, Host};
+use crate::Invocation;
 
 /// Time for a registration that is in progress to reach every NameServer.
 const REGISTRATION_DELAY: Duration = Duration::from_millis(500);
 /// The read and write bits of a topic's or a broker's permission.
-pub(super) const READ: i32 = 4;
-pub(super) const WRITE: i32 = 2;
+pub const READ: i32 = 4;
+pub const WRITE: i32 = 2;
 
-pub(super) struct Survey {
+#[derive(Default)]
+pub struct Survey {
     pub namesrvs: Vec<Namesrv>,
     /// Sorted by cluster and name.
     pub sets: Vec<ReplicaSet>,
     /// The differences between the servers, by cluster.
     pub comparisons: BTreeMap<String, Comparison>,
-    pub catalogs: BTreeMap<String, CatalogSurvey>,
+    pub(super) catalogs: BTreeMap<String, CatalogSurvey>,
+    pub(super) expected: BTreeSet<Expected>,
+    pub(super) groups: GroupSurvey,
 }
 
-pub(super) struct Namesrv {
+/// A broker that should be registered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Expected {
+    pub name: String,
+    /// Empty if any broker with the name will do.
+    pub address: String,
+}
+
+pub struct Namesrv {
     pub address: String,
     pub brokers: Result<BTreeSet<Registration>, Failure>,
     pub topics: Result<BTreeSet<String>, Failure>,
-    /// The names of the brokers that have left recently or hold lite topics.
-    pub remembered: Vec<String>,
+    /// The brokers that have left recently or hold lite topics.
+    pub remembered: Vec<Expected>,
     /// If the address is a front door's, the addresses of its NameServers.
     pub behind_door: Option<String>,
 }
 
 /// One broker, as a NameServer lists it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Registration {
+pub struct Registration {
     pub cluster: String,
     pub name: String,
     pub id: i64,
@@ -55,7 +69,7 @@ pub(super) struct Registration {
 }
 
 /// The brokers that share a name: a master with its slaves, or a Raft group.
-pub(super) struct ReplicaSet {
+pub struct ReplicaSet {
     pub cluster: String,
     pub name: String,
     /// Sorted by broker ID.
@@ -64,7 +78,7 @@ pub(super) struct ReplicaSet {
     pub is_route_read_only: bool,
 }
 
-pub(super) struct Broker {
+pub struct Broker {
     pub id: i64,
     pub address: String,
     pub details: Result<Details, Failure>,
@@ -72,7 +86,7 @@ pub(super) struct Broker {
 
 /// The state that a broker reports.
 #[derive(Default)]
-pub(super) struct Details {
+pub struct Details {
     pub runtime: BTreeMap<String, String>,
     pub settings: BTreeMap<String, String>,
     /// The response to `GET_BROKER_HA_STATUS`, or null. RocketMQ 4 and Apache's DLedger brokers do not support it.
@@ -83,16 +97,16 @@ pub(super) struct Details {
     pub losses: Vec<Loss>,
 }
 
-pub(super) async fn collect(prober: &Prober, namesrvs: &str) -> Survey {
-    let mut namesrvs = join_all(namesrvs.split(';').map(|address| ask_namesrv(prober, address))).await;
+pub async fn collect(cmd: &Invocation<impl Host>, expected: &[Expected]) -> Survey {
+    let mut namesrvs = join_all(cmd.namesrvs.iter().map(|address| ask_namesrv(cmd, address))).await;
     if let Some(list) = namesrvs.iter().find_map(|namesrv| namesrv.behind_door.clone()) {
         namesrvs.retain(|namesrv| namesrv.behind_door.is_none());
-        namesrvs.extend(join_all(list.split(';').map(|address| ask_namesrv(prober, address))).await);
+        namesrvs.extend(join_all(list.split(';').map(|address| ask_namesrv(cmd, address))).await);
     }
     if !do_namesrvs_agree(&namesrvs) {
-        tokio::time::sleep(REGISTRATION_DELAY).await;
+        cmd.transport.sleep(REGISTRATION_DELAY).await;
         let reachable = namesrvs.iter_mut().filter(|namesrv| namesrv.brokers.is_ok());
-        join_all(reachable.map(|namesrv| async { *namesrv = ask_namesrv(prober, &namesrv.address).await })).await;
+        join_all(reachable.map(|namesrv| async { *namesrv = ask_namesrv(cmd, &namesrv.address).await })).await;
     }
     let mut names: BTreeMap<_, Vec<&Registration>> = BTreeMap::new();
     for registration in all_brokers(&namesrvs) {
@@ -106,23 +120,30 @@ pub(super) async fn collect(prober: &Prober, namesrvs: &str) -> Survey {
         let brokers = registrations.into_iter().map(async |Registration { id, address, .. }| Broker {
             id: *id,
             address: address.clone(),
-            details: ask_broker(prober, address).await,
+            details: ask_broker(cmd, address).await,
         });
-        let (brokers, is_route_read_only) = tokio::join!(join_all(brokers), is_read_only(prober, &namesrvs, name));
+        let (brokers, is_route_read_only) = join(join_all(brokers), is_read_only(cmd, &namesrvs, name)).await;
         ReplicaSet { cluster: cluster.clone(), name: name.clone(), brokers, is_route_read_only }
     });
     let sets = join_all(sets).await;
-    let comparisons = differences::collect(prober, &namesrvs, &sets).await;
-    let catalogs = catalog::collect(prober, &namesrvs, &sets).await;
-    Survey { namesrvs, sets, comparisons, catalogs }
+    let (comparisons, catalogs, groups) = join3(
+        differences::collect(cmd, &namesrvs, &sets),
+        catalog::collect(cmd, &namesrvs, &sets),
+        groups::collect(cmd, &namesrvs, &sets),
+    )
+    .await;
+    let mut survey = Survey { namesrvs, sets, comparisons, catalogs, groups, expected: BTreeSet::new() };
+    survey.expected.extend(survey.namesrvs.iter().flat_map(|namesrv| &namesrv.remembered).chain(expected).cloned());
+    survey
 }
 
-async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {
-    let (brokers, topics, remembered) = tokio::join!(
-        prober.request(address, Request::ClusterInfo),
-        prober.request(address, Request::TopicList),
-        remembered_brokers(prober, address)
-    );
+async fn ask_namesrv(cmd: &Invocation<impl Host>, address: &str) -> Namesrv {
+    let (brokers, topics, remembered) = join3(
+        cmd.probe(address, Request::ClusterInfo),
+        cmd.probe(address, Request::TopicList),
+        remembered_brokers(cmd, address),
+    )
+    .await;
     let behind_door = brokers.as_ref().ok().and_then(|response| response.field.clone());
     let brokers = brokers.and_then(|response| ClusterInfo::decode(&response.body).map_err(Failure::malformed));
     let topics = topics.and_then(|response| TopicList::decode(&response.body).map_err(Failure::malformed));
@@ -145,23 +166,31 @@ async fn ask_namesrv(prober: &Prober, address: &str) -> Namesrv {
 }
 
 /// Returns no names for Apache's NameServer, which refuses both requests.
-async fn remembered_brokers(prober: &Prober, address: &str) -> Vec<String> {
-    let ask = async |request| prober.request(address, Request::Namesrv(request)).await.ok();
+async fn remembered_brokers(cmd: &Invocation<impl Host>, address: &str) -> Vec<Expected> {
+    let ask = async |request| cmd.probe(address, Request::Namesrv(request)).await.ok();
     let (departed, homes) =
-        tokio::join!(ask(NamesrvRequest::Departed), ask(NamesrvRequest::ListKv { namespace: placement::HOMES }));
+        join(ask(NamesrvRequest::Departed), ask(NamesrvRequest::ListKv { namespace: placement::HOMES })).await;
     let departed = departed.and_then(|response| response.json().ok()).unwrap_or_default();
-    let departed = departed.as_array().into_iter().flatten().filter_map(|broker| broker["name"].as_str());
+    let departed = departed
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|broker| broker["name"].as_str().zip(broker["address"].as_str()));
     let homes = homes.and_then(|response| KeyValues::decode(&response.body).ok());
     let homes = homes.iter().flat_map(|homes| &homes.entries).filter_map(|(_, home)| placement::parse_home(home));
-    departed.chain(homes.map(|(_, name)| name)).map(String::from).collect()
+    departed
+        .chain(homes.map(|(_, name)| (name, "")))
+        .map(|(name, address)| Expected { name: name.into(), address: address.into() })
+        .collect()
 }
 
-async fn ask_broker(prober: &Prober, address: &str) -> Result<Details, Failure> {
-    let (runtime, settings, replication) = tokio::join!(
-        prober.request(address, Request::BrokerInfo),
-        prober.request(address, Request::Admin(Admin::Config)),
-        prober.request(address, Request::Admin(Admin::HaStatus)),
-    );
+async fn ask_broker(cmd: &Invocation<impl Host>, address: &str) -> Result<Details, Failure> {
+    let (runtime, settings, replication) = join3(
+        cmd.probe(address, Request::BrokerInfo),
+        cmd.probe(address, Request::Admin(Admin::Config)),
+        cmd.probe(address, Request::Admin(Admin::HaStatus)),
+    )
+    .await;
     let runtime = KeyValues::decode(&runtime?.body).map_err(Failure::malformed)?.entries.into_iter().collect();
     let settings = settings?.text();
     let settings = settings.lines().filter_map(|line| line.split_once('='));
@@ -172,19 +201,19 @@ async fn ask_broker(prober: &Prober, address: &str) -> Result<Details, Failure> 
     };
     let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let mut details = Details { runtime, settings, replication, ..Details::default() };
-    if details.version().is_some_and(|version| version.starts_with("Skylark")) {
-        details.unready_reason = prober.unready_reason(address).await;
+    details.unready_reason = details.runtime.get("unreadyReason").cloned();
+    if details.unready_reason.is_none() && details.version().is_some_and(|version| version.starts_with("Skylark")) {
+        details.unready_reason = cmd.transport.unready_reason(address).await;
     }
     if details.runtime.contains_key("bridges") || details.runtime.contains_key("lostMessages") {
-        let history = prober.request(address, Request::Admin(Admin::History { since: Some(Unix(i64::MAX)) })).await?;
+        let history = cmd.probe(address, Request::Admin(Admin::History { since: Some(Unix(i64::MAX)) })).await?;
         details.bridges = BridgeStatus::decode_history(&history.body).map_err(Failure::malformed)?;
         details.losses = LossTable::decode(&history.body).map_err(Failure::malformed)?.losses;
     }
     if details.runtime.contains_key("edges") {
         // Edges do not affect the cluster's health, so neither does a failure to list them.
-        let list = prober
-            .request(address, Request::Bridge(BridgeRequest::ListEdges { name: None, known_version: None }))
-            .await;
+        let list =
+            cmd.probe(address, Request::Bridge(BridgeRequest::ListEdges { name: None, known_version: None })).await;
         details.edges = list.ok().and_then(|list| EdgeList::decode(&list.body).ok()).unwrap_or_default().edges;
     }
     Ok(details)
@@ -192,50 +221,59 @@ async fn ask_broker(prober: &Prober, address: &str) -> Result<Details, Failure> 
 
 /// Checks the route of the topic that every broker registers under its own name. A failed lookup counts as writable,
 /// because the user may lack permission for that topic.
-async fn is_read_only(prober: &Prober, namesrvs: &[Namesrv], name: &str) -> bool {
+async fn is_read_only(cmd: &Invocation<impl Host>, namesrvs: &[Namesrv], name: &str) -> bool {
     let lookups = namesrvs.iter().filter(|namesrv| namesrv.brokers.is_ok()).map(async |namesrv| {
         let request = Request::Route { topic: name, standard_json: true, zone: None };
-        TopicRoute::decode(&prober.request(&namesrv.address, request).await.ok()?.body).ok()
+        TopicRoute::decode(&cmd.probe(&namesrv.address, request).await.ok()?.body).ok()
     });
     let mut queues = join_all(lookups).await.into_iter().flatten().flat_map(|route| route.queues);
     queues.any(|queues| queues.broker == name && queues.perm & (READ | WRITE) == READ)
 }
 
 /// Returns whether all NameServers that responded list the same brokers and topics.
-pub(super) fn do_namesrvs_agree(namesrvs: &[Namesrv]) -> bool {
+pub fn do_namesrvs_agree(namesrvs: &[Namesrv]) -> bool {
     let (brokers, topics) = (all_brokers(namesrvs).len(), all_topics(namesrvs).len());
     namesrvs.iter().all(|namesrv| {
         namesrv.brokers.iter().all(|own| own.len() == brokers) && namesrv.topics.iter().all(|own| own.len() == topics)
     })
 }
 
-pub(super) fn all_brokers(namesrvs: &[Namesrv]) -> BTreeSet<&Registration> {
+pub fn all_brokers(namesrvs: &[Namesrv]) -> BTreeSet<&Registration> {
     namesrvs.iter().flat_map(|namesrv| namesrv.brokers.iter().flatten()).collect()
 }
 
-pub(super) fn all_topics(namesrvs: &[Namesrv]) -> BTreeSet<&String> {
+pub fn all_topics(namesrvs: &[Namesrv]) -> BTreeSet<&String> {
     namesrvs.iter().flat_map(|namesrv| namesrv.topics.iter().flatten()).collect()
 }
 
 impl Survey {
-    pub(super) fn edges(&self) -> Vec<EdgeState> {
+    /// Returns the known broker names under which nothing is registered.
+    pub fn missing_brokers(&self) -> BTreeSet<&str> {
+        let members = self.catalogs.values().flat_map(|catalog| catalog.view.members());
+        let (names, mut missing) =
+            (self.expected.iter().map(|broker| broker.name.trim()).chain(members), BTreeSet::new());
+        missing.extend(names.filter(|name| self.sets.iter().all(|set| set.name != *name)));
+        missing
+    }
+
+    pub fn edges(&self) -> Vec<EdgeState> {
         EdgeState::merge(self.sets.iter().filter_map(|set| Some((&*set.name, set.master()?.1.edges.clone()))))
     }
 }
 
 impl ReplicaSet {
     /// Returns the brokers that reported their details.
-    pub(super) fn responding(&self) -> impl Iterator<Item = (&Broker, &Details)> {
+    pub fn responding(&self) -> impl Iterator<Item = (&Broker, &Details)> {
         self.brokers.iter().filter_map(|broker| Some((broker, broker.details.as_ref().ok()?)))
     }
 
     /// Returns the responding broker that is registered as the master and has not stepped down since.
-    pub(super) fn master(&self) -> Option<(&Broker, &Details)> {
+    pub fn master(&self) -> Option<(&Broker, &Details)> {
         self.responding().find(|(broker, _)| broker.is_master())
     }
 
     /// Returns the role of one of these brokers. The others reveal whether a silent broker is a Raft node.
-    pub(super) fn role(&self, broker: &Broker) -> &'static str {
+    pub fn role(&self, broker: &Broker) -> &'static str {
         let is_raft = match &broker.details {
             Ok(details) => details.is_raft(),
             Err(_) => self.responding().any(|(_, details)| details.is_raft()),
@@ -250,32 +288,32 @@ impl ReplicaSet {
 }
 
 impl Broker {
-    pub(super) fn is_master(&self) -> bool {
+    pub fn is_master(&self) -> bool {
         let role = self.details.as_ref().ok().and_then(|details| details.runtime.get("brokerRole"));
         self.id == 0 && role.is_none_or(|role| role != "FOLLOWER")
     }
 }
 
 impl Details {
-    pub(super) fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
+    pub fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
         self.settings.get(key)?.trim().parse().ok()
     }
 
-    pub(super) fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
+    pub fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
         self.runtime.get(key)?.parse().ok()
     }
 
-    pub(super) fn is_raft(&self) -> bool {
+    pub fn is_raft(&self) -> bool {
         self.setting("enableDLegerCommitLog") == Some(true)
     }
 
-    pub(super) fn version(&self) -> Option<&str> {
+    pub fn version(&self) -> Option<&str> {
         self.runtime.get("brokerVersionDesc").map(String::as_str)
     }
 
     /// Returns the usage of the fuller of the CommitLog and ConsumeQueue disks. Apache's broker reports -1 for a
     /// directory that does not exist yet.
-    pub(super) fn disk_percent(&self) -> Option<u32> {
+    pub fn disk_percent(&self) -> Option<u32> {
         let ratios = ["commitLogDiskRatio", "consumeQueueDiskRatio"].into_iter().filter_map(|key| self.statistic(key));
         ratios.filter(|ratio: &f64| *ratio >= 0.0).map(|ratio| (ratio * 100.0).round() as u32).max()
     }

@@ -1,108 +1,19 @@
-//! Derives the cluster's health and its list of problems from a survey.
+//! Checks the NameServers, the presence of the brokers, and each broker by itself.
 //!
 //! Invariant: a server that denies a request is never reported as down. Its state is unknown.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use skylark_core::wire::body::losses::Loss;
+
+use super::group::unused_remedy;
 use super::probe::Failure;
-use super::replication::{self, RaftGroup};
+use super::replication::RaftGroup;
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
-use super::{bridges, catalog, differences};
-use crate::cli::pluralize;
+use super::{Health, Problem, abbreviate, bridges};
+use crate::pluralize;
 
-/// The state of a cluster, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Health {
-    Healthy,
-    /// No fault was found, but some servers could not be checked.
-    Unknown,
-    Degraded,
-    /// No NameServer responds, or a cluster has no broker that accepts messages.
-    Unavailable,
-}
-
-impl Health {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Unknown => "unknown",
-            Self::Degraded => "degraded",
-            Self::Unavailable => "unavailable",
-        }
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct Problem {
-    /// The best health that a cluster with this problem can have.
-    pub health: Health,
-    /// A stable identifier for scripts, such as `no-master`.
-    pub kind: &'static str,
-    /// The server's address, or the name of the broker or cluster.
-    pub subject: String,
-    pub message: String,
-    pub remedy: String,
-}
-
-impl Problem {
-    pub(super) fn degraded(kind: &'static str, subject: &str, message: String, remedy: impl Into<String>) -> Self {
-        Self { health: Health::Degraded, kind, subject: subject.to_owned(), message, remedy: remedy.into() }
-    }
-
-    pub(super) fn with_health(self, health: Health) -> Self {
-        Self { health, ..self }
-    }
-}
-
-pub(super) struct Diagnosis {
-    pub health: Health,
-    pub raft_groups: Vec<RaftGroup>,
-    /// The worst problems come first.
-    pub problems: Vec<Problem>,
-    /// The findings that a healthy cluster can have.
-    pub notes: Vec<Problem>,
-}
-
-pub(super) fn diagnose(survey: &Survey, expected_names: &[String]) -> Diagnosis {
-    let (mut problems, mut raft_groups) = (Vec::new(), Vec::new());
-    check_namesrvs(&survey.namesrvs, &mut problems);
-    if survey.namesrvs.iter().any(|namesrv| namesrv.brokers.is_ok()) {
-        check_clusters(survey, expected_names, &mut problems);
-    }
-    for set in &survey.sets {
-        let mut down_members = 0;
-        if let Some(group) = RaftGroup::from_set(set) {
-            group.check(&mut problems);
-            down_members = group.members.iter().filter(|member| member.is_down()).count();
-            raft_groups.push(group);
-        } else {
-            replication::check_master_and_slaves(set, &mut problems);
-        }
-        // An unreachable Raft node is already listed as a member that is down.
-        let is_unreachable = |broker: &&Broker| matches!(broker.details, Err(Failure::Unreachable(_)));
-        let are_listed = set.brokers.iter().filter(is_unreachable).count() <= down_members;
-        for broker in set.brokers.iter().filter(|broker| !(are_listed && is_unreachable(broker))) {
-            check_broker(set, broker, &mut problems);
-        }
-    }
-    bridges::check(survey, &mut problems);
-    for (cluster, comparison) in &survey.comparisons {
-        let mut comparison = comparison.clone();
-        // A drain changes the permissions of topics on purpose.
-        if problems.iter().any(|problem| problem.kind == "draining") {
-            comparison.differences.retain(|difference| difference.property != "perm");
-        }
-        differences::check(cluster, &comparison, survey.catalogs.contains_key(cluster), &mut problems);
-    }
-    for found in survey.catalogs.values() {
-        catalog::check(found, &mut problems);
-    }
-    let notes = problems.extract_if(.., |problem| problem.health == Health::Healthy).collect();
-    problems.sort_by_key(|problem| std::cmp::Reverse(problem.health));
-    Diagnosis { health: problems.first().map_or(Health::Healthy, |worst| worst.health), raft_groups, problems, notes }
-}
-
-fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
+pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
     let (brokers, topics) = (all_brokers(namesrvs), all_topics(namesrvs));
     let are_all_down = namesrvs.iter().all(|namesrv| matches!(namesrv.brokers, Err(Failure::Unreachable(_))));
     for Namesrv { address, brokers: own_brokers, topics: own_topics, .. } in namesrvs {
@@ -143,18 +54,10 @@ fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
     }
 }
 
-/// Joins the first three items, and counts the rest.
-pub(super) fn abbreviate(items: &[String]) -> String {
-    match items.split_at_checked(3) {
-        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
-        _ => items.join(", "),
-    }
-}
-
 /// Returns the problem for a running server that did not report its state.
 fn unchecked(server: &str, address: &str, failure: &Failure) -> Problem {
     let remedy = match failure {
-        Failure::Denied(reason) if reason.to_lowercase().contains("certificate") => {
+        Failure::Denied(reason) if reason.to_ascii_lowercase().contains("certificate") => {
             "check --tls-ca, --tls-cert and --tls-key, and that the server's certificate is valid for this address"
         }
         Failure::Denied(_) => {
@@ -166,17 +69,13 @@ fn unchecked(server: &str, address: &str, failure: &Failure) -> Problem {
     Problem::degraded("unchecked", address, message, remedy).with_health(Health::Unknown)
 }
 
-fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec<Problem>) {
+pub(super) fn check_clusters(survey: &Survey, problems: &mut Vec<Problem>) {
     const REMEDY: &str = "start the broker, and check that its namesrvAddr lists these NameServers";
     if survey.sets.is_empty() {
         let problem = Problem::degraded("no-brokers", "", "no broker is registered".into(), REMEDY);
         problems.push(problem.with_health(Health::Unavailable));
     }
-    let remembered = survey.namesrvs.iter().flat_map(|namesrv| &namesrv.remembered);
-    let members = survey.catalogs.values().flat_map(|catalog| catalog.view.members());
-    let expected_names: BTreeSet<&str> =
-        expected_names.iter().chain(remembered).map(|name| name.trim()).chain(members).collect();
-    for name in expected_names.into_iter().filter(|name| survey.sets.iter().all(|set| set.name != *name)) {
+    for name in survey.missing_brokers() {
         problems.push(Problem::degraded(
             "broker-missing",
             name,
@@ -184,7 +83,7 @@ fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec
             format!(
                 "{REMEDY}; if its drain was interrupted, repeat that; if it will not return, run: skylark retire {name}"
             ),
-        ));
+        ).with("broker", name));
     }
     let mut clusters: BTreeMap<&str, bool> = BTreeMap::new();
     for set in &survey.sets {
@@ -200,7 +99,7 @@ fn check_clusters(survey: &Survey, expected_names: &[String], problems: &mut Vec
 }
 
 /// Returns whether producers can send to a broker, or `None` if that is unknown.
-pub(super) fn accepts_writes(set: &ReplicaSet, broker: &Broker) -> Option<bool> {
+pub fn accepts_writes(set: &ReplicaSet, broker: &Broker) -> Option<bool> {
     match &broker.details {
         _ if !broker.is_master() || set.is_route_read_only => Some(false),
         _ if RaftGroup::from_set(set).is_some_and(|group| !group.has_quorum) => Some(false),
@@ -215,15 +114,15 @@ fn is_read_only(details: &Details) -> bool {
     details.setting("brokerPermission").is_some_and(|permission: i32| permission & WRITE == 0)
 }
 
-pub(super) fn is_disk_full(details: &Details) -> bool {
+pub fn is_disk_full(details: &Details) -> bool {
     details.disk_percent() > Some(details.setting("diskSpaceWarningLevelRatio").unwrap_or(90))
 }
 
-pub(super) fn is_disk_nearly_full(details: &Details) -> bool {
+pub fn is_disk_nearly_full(details: &Details) -> bool {
     details.disk_percent() > Some(details.setting("diskSpaceCleanForciblyRatio").unwrap_or(85))
 }
 
-fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) {
+pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) {
     let (name, address) = (&set.name, &broker.address);
     let server = format!("broker {name} at {address}");
     let mut report = |kind, fault: &str, remedy: &str| {
@@ -255,10 +154,6 @@ fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) 
     for (kind, fault, remedy) in bridges::cap_problems(details) {
         report(kind, &fault, remedy);
     }
-    for loss in &details.losses {
-        let remedy = format!("{}; then run: skylark status --acknowledge", loss.explain().1);
-        report("messages-lost", &loss.to_string(), &remedy);
-    }
     if let Some(ranges @ 1..) = details.statistic::<u64>("damagedRanges") {
         let fault = format!("has {} in its commit log", pluralize(ranges, "corrupt range"));
         report("corrupt-log", &fault, "check the disk; the broker's log names the affected records");
@@ -276,4 +171,18 @@ fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) 
         let remedy = format!("to allow writes, run: skylark admin addWritePerm -b {name}");
         report("read-only", "is read-only in a NameServer's routes", &remedy);
     }
+    problems.extend(details.losses.iter().map(|loss| lost(&server, address, loss)));
+}
+
+fn lost(server: &str, address: &str, loss: &Loss) -> Problem {
+    let Loss { group, topic, cause, messages, .. } = loss;
+    let problem = if loss.is_unused.is_some() {
+        let message = format!("{server} {loss}, but the group had not read that topic for two days");
+        Problem::degraded("unused-messages-lost", address, message, unused_remedy(group, topic))
+            .with_health(Health::Healthy)
+    } else {
+        let remedy = format!("{}; then run: skylark status --acknowledge", loss.explain().1);
+        Problem::degraded("messages-lost", address, format!("{server} {loss}"), remedy)
+    };
+    problem.with("group", &**group).with("topic", &**topic).with("cause", &**cause).with("count", *messages)
 }

@@ -3,35 +3,35 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::join_all;
-use skylark_admin::CatalogView;
-use skylark_admin::operator::{CatalogCopy, Server};
+use crate::CatalogView;
+use crate::operator::join_all;
+use crate::operator::{CatalogCopy, Server};
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{Kind, Row};
 
-use super::diagnosis::{Health, Problem, abbreviate};
 use super::differences::{CHANGE_DELAY, servers_by_cluster};
-use super::probe::Prober;
+use super::probe::Host;
 use super::survey::{Namesrv, ReplicaSet};
-use crate::cli::commands::catalog::{OVERRIDE_REMEDY, describe_override};
+use super::{Health, Problem, abbreviate};
+use crate::Invocation;
 
-pub(super) struct CatalogSurvey {
+pub struct CatalogSurvey {
     pub view: CatalogView,
     copies: Vec<CatalogCopy>,
-    overrides: Result<Vec<Arc<Row>>, skylark_admin::CommandError>,
+    overrides: Result<Vec<Arc<Row>>, crate::CommandError>,
 }
 
 /// Returns the state of each cluster that has a catalog.
-pub(super) async fn collect(
-    prober: &Prober,
+pub async fn collect(
+    cmd: &Invocation<impl Host>,
     namesrvs: &[Namesrv],
     sets: &[ReplicaSet],
 ) -> BTreeMap<String, CatalogSurvey> {
-    let (invocation, mut surveys) = (prober.invocation(), BTreeMap::new());
+    let mut surveys = BTreeMap::new();
     for (cluster, servers) in servers_by_cluster(namesrvs, sets) {
         let read = async |server: &Server| CatalogCopy {
             server: server.clone(),
-            status: invocation.catalog_status(&server.address, cluster, None).await,
+            status: cmd.catalog_status(&server.address, cluster, None).await,
         };
         let mut copies = join_all(servers.iter().map(read)).await;
         let statuses = || copies.iter().flat_map(|copy| &copy.status).filter(|it| !it.stamp.head.id.is_empty());
@@ -40,7 +40,7 @@ pub(super) async fn collect(
         let own = statuses().filter(|status| Some(&status.stamp.head.id) == id);
         let Some(status) = own.max_by_key(|it| (it.stamp.head.epoch, it.stamp.version)).cloned() else { continue };
         if copies.iter().any(|copy| copy.problem(&status).is_some()) {
-            tokio::time::sleep(CHANGE_DELAY).await;
+            cmd.transport.sleep(CHANGE_DELAY).await;
             copies = join_all(servers.iter().map(read)).await;
         }
         let broker = |set: &ReplicaSet| BrokerData {
@@ -50,13 +50,13 @@ pub(super) async fn collect(
         };
         let brokers = sets.iter().filter(|set| set.cluster == cluster).map(broker).collect();
         let view = CatalogView { cluster: cluster.into(), status, brokers };
-        let overrides = invocation.catalog_rows(&view, None).await;
+        let overrides = cmd.catalog_rows(&view, None).await;
         surveys.insert(cluster.into(), CatalogSurvey { view, copies, overrides });
     }
     surveys
 }
 
-pub(super) fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems: &mut Vec<Problem>) {
+pub fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems: &mut Vec<Problem>) {
     for copy in copies {
         let Some(problem) = copy.problem(&view.status) else { continue };
         let message = format!("{} does not follow the catalog: {problem}", copy.server.name);
@@ -89,4 +89,16 @@ pub(super) fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, p
             note("not-compared", format!("the catalog's overrides are unknown: {error}"), "repeat the command");
         }
     }
+}
+
+pub const OVERRIDE_REMEDY: &str = "unless this is deliberate, run `skylark catalog unify KIND NAME --from BROKER`, or `skylark topic update` for a topic";
+
+pub fn describe_override(row: &Row) -> String {
+    let places = row.overrides().map(|entry| match &entry.value {
+        Some(value) if row.kind == Kind::Setting => format!("is {} on {}", value.0, entry.broker),
+        Some(_) => format!("has its own settings on {}", entry.broker),
+        None => format!("is missing on {}", entry.broker),
+    });
+    let rest = if row.definition.is_none() { ", and other brokers do not get it" } else { "" };
+    format!("{} {} {}{rest}", row.kind.name(), row.name, places.collect::<Vec<_>>().join(", and "))
 }

@@ -1,0 +1,111 @@
+//! Reports the consumer groups that fail, lag or have dead letters.
+//!
+//! Only a failing or blocked group degrades the cluster. The acceptable lag and number of dead letters depend on the
+//! application, so those are warnings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
+
+use super::group::unused_remedy;
+use super::survey::{Namesrv, ReplicaSet, Survey, all_topics};
+use super::{Cause, GroupDiagnosis, Health, Host, Problem, abbreviate, bridges};
+use crate::operator::{Broker, Cluster, Failure};
+use crate::{CommandError, Invocation, pluralize};
+
+#[derive(Default)]
+pub(super) struct GroupSurvey {
+    groups: BTreeMap<String, GroupDiagnosis>,
+    /// The number of pending dead letters, by group.
+    dead_letters: BTreeMap<String, u64>,
+    failures: Vec<Failure>,
+}
+
+pub(super) async fn collect(cmd: &Invocation<impl Host>, namesrvs: &[Namesrv], sets: &[ReplicaSet]) -> GroupSurvey {
+    let master = |set: &ReplicaSet| Some(Broker { name: set.name.clone(), address: set.master()?.0.address.clone() });
+    let cluster = Cluster::with_brokers(cmd.clone(), sets.iter().filter_map(master).collect());
+    let (groups, mut dead_letters) = (cluster.diagnose_all_groups().await, BTreeMap::new());
+    let topics: Vec<_> = all_topics(namesrvs).into_iter().cloned().collect();
+    for queue in cluster.dead_letter_queues_in(&topics).await {
+        *dead_letters.entry(queue.group.clone()).or_default() += queue.select(false).count();
+    }
+    GroupSurvey { groups, dead_letters, failures: cluster.failures() }
+}
+
+pub(super) fn check(survey: &Survey, problems: &mut Vec<Problem>) {
+    let GroupSurvey { groups, dead_letters, failures } = &survey.groups;
+    let lacks_broker = !survey.missing_brokers().is_empty() || survey.sets.iter().any(|set| set.master().is_none());
+    for Failure { server, error } in failures {
+        let message = format!("cannot check all consumer groups on broker {server}: {error}");
+        let problem = |remedy| Problem::degraded("groups-unchecked", server, message, remedy);
+        // The health needs only the Get permission on the cluster.
+        problems.push(match error {
+            CommandError::Refused(Code::NO_PERMISSION, _) => {
+                problem("ask an administrator to run: skylark user grant USER --console").into_warning()
+            }
+            CommandError::Refused(..) => problem("read the broker's log").into_warning(),
+            _ => problem("repeat the check").with_health(Health::Unknown),
+        });
+    }
+    let bound = if lacks_broker || !failures.is_empty() { "at least " } else { "" };
+    for (name, count) in dead_letters.iter().filter(|(_, count)| **count > 0) {
+        let message = format!("group {name} has {bound}{}", pluralize(*count, "pending dead letter"));
+        let remedy = format!("resend or dismiss them; to see them, run: skylark dlq list {name}");
+        problems.push(
+            Problem::degraded("dead-letters", name, message, remedy)
+                .into_warning()
+                .with("group", &**name)
+                .with("count", *count),
+        );
+    }
+    // A bridge's own state explains the lag of its group.
+    let mut bridges = BTreeSet::new();
+    bridges.extend(bridges::collect(survey).into_iter().map(|bridge| bridge.name.clone()));
+    bridges.extend(survey.edges().into_iter().map(|state| state.edge.report.name));
+    for (name, group) in groups {
+        if !name.strip_prefix(BRIDGE_GROUP_PREFIX).is_some_and(|bridge| bridges.contains(bridge)) {
+            check_group(
+                name,
+                &GroupDiagnosis { is_partial: group.is_partial || lacks_broker, ..group.clone() },
+                problems,
+            );
+        }
+    }
+    if groups.values().any(|group| group.activity.failures.is_none()) {
+        let message = "failed deliveries are unknown on Apache's brokers and on earlier Skylark releases".into();
+        problems.push(
+            Problem::degraded("failures-unknown", "", message, "read the consumers' logs").with_health(Health::Healthy),
+        );
+    }
+}
+
+fn check_group(name: &str, group: &GroupDiagnosis, problems: &mut Vec<Problem>) {
+    let problem = |kind, (fault, remedy): (String, String)| {
+        Problem::degraded(kind, name, format!("group {name} {fault}"), remedy).with("group", name)
+    };
+    let main =
+        |kind| problem(kind, group.explain()).with("count", group.activity.lag).with("diagnosis", group.to_json());
+    match group.cause() {
+        Cause::Failing => problems.push(main("group-failing")),
+        Cause::Blocked => problems.push(main("group-blocked")),
+        _ if group.is_lagging() => problems.push(main("group-lagging").into_warning()),
+        Cause::Unknown if !group.is_partial => problems.push(
+            problem(
+                "group-unknown",
+                ("has popped messages whose state a restart has erased".into(), "wait until they are due".into()),
+            )
+            .with_health(Health::Healthy),
+        ),
+        _ => {}
+    }
+    if group.activity.has_conflict {
+        let fault = "can miss messages, because its consumers have different subscriptions".into();
+        let remedy = format!("give them the same ones; to see them, run: skylark group describe {name}");
+        problems.push(problem("group-conflict", (fault, remedy)).into_warning());
+    }
+    if let topics @ [first, ..] = &*group.activity.unused_topics {
+        let fault = format!("has not read {} for two days", abbreviate(topics));
+        problems.push(problem("group-unused", (fault, unused_remedy(name, first))).with_health(Health::Healthy));
+    }
+}

@@ -1,0 +1,90 @@
+//! The diagnosis of a cluster, which `skylark status` and the console present.
+//!
+//! [`survey::collect`] asks the servers through a [`Host`], and [`diagnose`] is a pure function of the result. The alert
+//! rules judge the same broker figures, and `tests/tests/incidents` checks that they agree.
+//!
+//! Invariant: a survey changes nothing. In particular, it never asks for one consumer group's settings, because a broker
+//! creates a missing group for that request.
+
+pub mod bridges;
+mod catalog;
+mod differences;
+mod group;
+mod groups;
+mod probe;
+mod problem;
+pub mod replication;
+pub mod servers;
+pub mod survey;
+#[cfg(test)]
+mod tests;
+
+pub use catalog::{OVERRIDE_REMEDY, describe_override};
+pub use group::{Cause, GroupDiagnosis};
+pub use probe::{Failure, Host};
+pub use problem::{Health, Problem};
+
+use self::replication::RaftGroup;
+use self::servers::{check_broker, check_clusters, check_namesrvs};
+use self::survey::{Broker, Survey};
+
+pub struct Diagnosis {
+    pub health: Health,
+    pub raft_groups: Vec<RaftGroup>,
+    /// The worst problems come first.
+    pub problems: Vec<Problem>,
+    /// The findings that a healthy cluster can have. Warnings come first.
+    pub notes: Vec<Problem>,
+}
+
+pub fn diagnose(survey: &Survey) -> Diagnosis {
+    let (mut problems, mut raft_groups) = (Vec::new(), Vec::new());
+    check_namesrvs(&survey.namesrvs, &mut problems);
+    if survey.namesrvs.iter().any(|namesrv| namesrv.brokers.is_ok()) {
+        check_clusters(survey, &mut problems);
+    }
+    for set in &survey.sets {
+        let (mut down_members, first) = (0, problems.len());
+        if let Some(group) = RaftGroup::from_set(set) {
+            group.check(&mut problems);
+            down_members = group.members.iter().filter(|member| member.is_down()).count();
+            raft_groups.push(group);
+        } else {
+            replication::check_master_and_slaves(set, &survey.expected, &mut problems);
+        }
+        // An unreachable Raft node is already listed as a member that is down.
+        let is_unreachable = |broker: &&Broker| matches!(broker.details, Err(Failure::Unreachable(_)));
+        let are_listed = set.brokers.iter().filter(is_unreachable).count() <= down_members;
+        for broker in set.brokers.iter().filter(|broker| !(are_listed && is_unreachable(broker))) {
+            check_broker(set, broker, &mut problems);
+        }
+        for problem in &mut problems[first..] {
+            problem.facts.insert("broker".into(), set.name.as_str().into());
+        }
+    }
+    bridges::check(survey, &mut problems);
+    bridges::check_edges(survey, &mut problems);
+    groups::check(survey, &mut problems);
+    for (cluster, comparison) in &survey.comparisons {
+        let mut comparison = comparison.clone();
+        // A drain changes the permissions of topics on purpose.
+        if problems.iter().any(|problem| problem.kind == "draining") {
+            comparison.differences.retain(|difference| difference.property != "perm");
+        }
+        differences::check(cluster, &comparison, survey.catalogs.contains_key(cluster), &mut problems);
+    }
+    for found in survey.catalogs.values() {
+        catalog::check(found, &mut problems);
+    }
+    problems.sort_by_key(|problem| std::cmp::Reverse((problem.health, problem.is_warning)));
+    let notes = problems.extract_if(.., |problem| problem.health == Health::Healthy).collect();
+    Diagnosis { health: problems.first().map_or(Health::Healthy, |worst| worst.health), raft_groups, problems, notes }
+}
+
+/// Joins the first three items, and counts the rest.
+fn abbreviate(items: &[String]) -> String {
+    match items.split_at_checked(3) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
+}

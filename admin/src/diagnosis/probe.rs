@@ -1,0 +1,65 @@
+//! Sends single requests, and distinguishes a server that is down from one that refuses the user.
+
+use std::time::Duration;
+
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::Request;
+
+use crate::transport::try_request;
+use crate::{AdminResponse, Invocation, Transport};
+
+/// The I/O of a survey.
+pub trait Host: Transport + Clone {
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
+
+    /// Returns the reason that a broker gives for failing `/readyz`. Earlier releases report it only there.
+    fn unready_reason(&self, _address: &str) -> impl Future<Output = Option<String>> {
+        async { None }
+    }
+}
+
+/// The reason that a request has no usable response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The connection failed, or the server did not respond in time.
+    Unreachable(String),
+    /// The server is running, but it rejects the user, or one side rejects the other's certificate.
+    Denied(String),
+    /// The server responded with another error, or with a malformed body.
+    Invalid(String),
+}
+
+impl Failure {
+    pub fn reason(&self) -> &str {
+        let (Self::Unreachable(reason) | Self::Denied(reason) | Self::Invalid(reason)) = self;
+        reason
+    }
+
+    pub fn state(&self) -> &'static str {
+        match self {
+            Self::Unreachable(_) => "unreachable",
+            Self::Denied(_) => "denied",
+            Self::Invalid(_) => "error",
+        }
+    }
+
+    pub fn malformed(error: impl std::fmt::Display) -> Self {
+        Self::Invalid(format!("cannot parse the response: {error}"))
+    }
+}
+
+impl<L: Transport> Invocation<L> {
+    /// Sends a request and returns its successful response.
+    pub async fn probe(&self, address: &str, request: Request<'_>) -> Result<AdminResponse, Failure> {
+        let response = try_request(&self.transport, address, &request, self.credentials.as_ref()).await;
+        let response = response.map_err(|reason| {
+            if reason.to_ascii_lowercase().contains("certificate") {
+                Failure::Denied(reason)
+            } else {
+                Failure::Unreachable(reason)
+            }
+        })?;
+        let failure = if response.code == Code::NO_PERMISSION { Failure::Denied } else { Failure::Invalid };
+        response.into_result().map_err(|error| failure(error.to_string()))
+    }
+}
