@@ -322,3 +322,47 @@ tests:
           - exp_labels: {severity: warning, instance: b0, reason: token}
             exp_annotations:
               summary: "b0 keeps refusing sign-ins (token). Read its log, and run `skylark status`."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_consumer_recent_failures{cluster="c",consumer_group="g"}'
+        values: 3x20
+      - series: 'skylark_consumer_recent_deliveries{cluster="c",consumer_group="g"}'
+        values: 13x9 12x10
+      - series: 'skylark_consumer_blocked_milliseconds{cluster="c",consumer_group="g"}'
+        values: 39999x9 40000x10
+      - series: 'skylark_consumer_conflict{cluster="c",consumer_group="g"}'
+        values: 0x9 1x10
+      - series: 'rocketmq_broker_permission{cluster="c",node_id="a",instance="b0"}'
+        values: 6x9 4x10
+      - series: 'skylark_master{cluster="c",node_id="a",instance="b0"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: SkylarkConsumerFailing, eval_time: 9m, exp_alerts: []}
+      - alertname: SkylarkConsumerFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, consumer_group: g}
+            exp_annotations:
+              summary: "Group g fails its deliveries. `skylark group describe` shows the errors."
+      - {alertname: SkylarkConsumerBlocked, eval_time: 9m, exp_alerts: []}
+      - alertname: SkylarkConsumerBlocked
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, consumer_group: g}
+            exp_annotations:
+              summary: "One message blocks an ordered queue of group g. `skylark status` names it."
+      - {alertname: SkylarkSubscriptionConflict, eval_time: 14m, exp_alerts: []}
+      - alertname: SkylarkSubscriptionConflict
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, consumer_group: g}
+            exp_annotations:
+              summary: "Group g can miss messages. Give its consumers the same subscriptions."
+      - {alertname: SkylarkBrokerReadOnly, eval_time: 14m, exp_alerts: []}
+      - alertname: SkylarkBrokerReadOnly
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a}
+            exp_annotations:
+              summary: "a is read-only. `skylark status` has the command that allows writes."

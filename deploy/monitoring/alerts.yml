@@ -101,11 +101,43 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps refusing sign-ins ({{ $labels.reason }}). Read its log, and run `skylark status`."
 
-      # Only masters count, because a replica's offsets can be outdated.
+      # The next two rules have the same limits as `skylark status` and the console.
+      - alert: SkylarkConsumerFailing
+        expr: |
+          sum by (cluster, consumer_group) (skylark_consumer_recent_failures) >= 3
+          and sum by (cluster, consumer_group) (skylark_consumer_recent_failures)
+            >= 0.25 * sum by (cluster, consumer_group) (skylark_consumer_recent_deliveries)
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.consumer_group }} fails its deliveries. `skylark group describe` shows the errors."
+
+      - alert: SkylarkConsumerBlocked
+        expr: max by (cluster, consumer_group) (skylark_consumer_blocked_milliseconds) >= 40 * 1000
+        labels: {severity: critical}
+        annotations:
+          summary: "One message blocks an ordered queue of group {{ $labels.consumer_group }}. `skylark status` names it."
+
+      - alert: SkylarkSubscriptionConflict
+        expr: max by (cluster, consumer_group) (skylark_consumer_conflict) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumer_group }} can miss messages. Give its consumers the same subscriptions."
+
+      - alert: SkylarkBrokerReadOnly
+        expr: min by (cluster, node_id) (rocketmq_broker_permission % 4 and on (instance) skylark_master == 1) < 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} is read-only. `skylark status` has the command that allows writes."
+
+      # The second metric covers masters of earlier releases, which cannot omit unused offsets and scheduled retries.
       - alert: SkylarkConsumerLagging
         expr: |
           max by (cluster, consumer_group, topic) (
-            rocketmq_consumer_lag_latency_milliseconds{is_system="false"} and on (instance) skylark_master == 1
+            skylark_consumer_waiting_milliseconds
+            or rocketmq_consumer_lag_latency_milliseconds{is_system="false"} and on (instance) skylark_master == 1
+              unless on (instance) skylark_consumer_conflict
           ) > 5 * 60 * 1000
         for: 10m
         labels: {severity: warning}

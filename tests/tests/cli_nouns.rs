@@ -53,13 +53,13 @@ impl Cli<'_> {
     }
 
     #[track_caller]
-    fn json(&self, line: &str) -> Value {
+    pub fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.text(&format!("{line} --json"))).expect("one JSON value")
     }
 
     /// Asserts that the command exits with `code` and an error that contains `reason`. Returns its stdout.
     #[track_caller]
-    fn fails(&self, line: &str, code: i32, reason: &str) -> String {
+    pub fn fails(&self, line: &str, code: i32, reason: &str) -> String {
         let output = self.run(line, b"");
         let has_reason = String::from_utf8_lossy(&output.stderr).contains(reason);
         assert!(output.status.code() == Some(code) && has_reason, "{line}: {output:?}");
@@ -67,7 +67,7 @@ impl Cli<'_> {
     }
 
     /// Waits until the value at `pointer` in the command's JSON output equals `expected`.
-    fn wait_until(&self, line: &str, pointer: &str, expected: impl Into<Value>) {
+    pub fn wait_until(&self, line: &str, pointer: &str, expected: impl Into<Value>) {
         let expected = expected.into();
         wait_for(&format!("{pointer} of `{line}` to be {expected}"), TIMEOUT, || {
             let output: Value = serde_json::from_slice(&self.run(&format!("{line} --json"), b"").stdout).ok()?;

@@ -5,7 +5,7 @@
 
 mod cluster;
 mod manifests;
-mod monitoring;
+pub mod monitoring;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

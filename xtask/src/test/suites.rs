@@ -141,7 +141,7 @@ pub(super) const SUITES: &[Suite] = &[
 // The modules in tests/tests of each suite, as regular expressions. The `server` suite has all other modules.
 const JAVA: &str = "java|dedup|mqadmin|clients|transactions|pop|scenarios|tls|users";
 const INTEROP: &str = "bridge::apache|cli_apache|store_interop|deferred_interop|migrate_interop|replication";
-const GRPC: &str = "grpc_clients|grpc_examples";
+const GRPC: &str = "grpc_clients|grpc_examples|message_states";
 
 /// The filterset of the black-box tests.
 pub(crate) const SERVER_TESTS: &str = "binary_id(skylark-tests::server)";
