@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { assertAccessible, goTo } from "./console-support.mjs";
 import { labOf } from "./lab-support.mjs";
-import { openPage, stage, waitFor } from "./support.mjs";
+import { openPage, RELEASE_TIER, stage, waitFor } from "./support.mjs";
 
 const set = stage();
 
@@ -89,12 +89,14 @@ function assertFullyVisible(locator) {
   return waitFor(`${locator} to be fully visible`, () => locator.evaluate(isVisible));
 }
 
+const LESSON_COUNT = RELEASE_TIER || process.env.SKYLARK_SOAK ? 11 : 3;
+
 for (const locale of process.env.SKYLARK_SOAK ? ["en-US", "zh-CN"] : ["en-US"]) {
-  test(`every lesson can be completed with its highlighted controls, ${locale}`, async () => {
+  test(`${LESSON_COUNT} lessons can be completed with their highlighted controls, ${locale}`, async () => {
     const { page, faults, close } = await open({}, { locale, reducedMotion: "reduce" });
     await page.getByTestId("lesson-continue").click();
     const titles = new Set();
-    for (const [name, steps] of Object.entries(STEPS)) {
+    for (const [name, steps] of Object.entries(STEPS).slice(0, LESSON_COUNT)) {
       await page.waitForURL(new RegExp(`lesson=${name}$`));
       await page.getByTestId("lesson-begin").waitFor();
       if (name === "roles") assert.equal(await page.getByTestId("flow").locator("[data-arrow]").count(), 5);
@@ -110,11 +112,13 @@ for (const locale of process.env.SKYLARK_SOAK ? ["en-US", "zh-CN"] : ["en-US"]) 
       if (name in NOTES) assert.match(await page.getByTestId("lesson").innerText(), NOTES[name]);
       await page.getByTestId("lesson-next").click();
     }
-    assert.equal(titles.size, 11);
+    assert.equal(titles.size, LESSON_COUNT);
+    // Only the last lesson leads back to the index.
+    if (LESSON_COUNT < Object.keys(STEPS).length) await page.goto(page.url().replace(/[?&]lesson=[^&]+$/, ""));
     await page.getByTestId("lessons").waitFor();
     await page.reload();
     await page.getByTestId("lessons").waitFor();
-    assert.equal(await page.getByTestId("lessons").locator("[data-completed]").count(), 11);
+    assert.equal(await page.getByTestId("lessons").locator("[data-completed]").count(), LESSON_COUNT);
     assert.deepEqual(faults, []);
     await close();
   });

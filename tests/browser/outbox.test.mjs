@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { connect as dial, createServer } from "node:net";
 import { after, test } from "node:test";
 import { readAll } from "./outbox-network.mjs";
-import { chromiumTest, connectHere, packageStage, startServer, waitFor } from "./support.mjs";
+import { chromiumTest, connectHere, packageStage, RELEASE_TIER, startServer, waitFor } from "./support.mjs";
 
 const { files, browser } = await packageStage();
 const server = await startServer("--origin", new URL(files.address).origin);
@@ -73,12 +73,12 @@ test("a message that is sent without a network is kept, and stored when there is
   await waitFor("an empty outbox", () => second.evaluate(isEmpty));
 });
 
-test("1,000 messages of five tabs that are killed 20 times arrive once, in order for each key", async (test) => {
+test("messages of tabs that are killed repeatedly arrive once, in order for each key", async (test) => {
   const [net, context, here] = [await network(), await browser.newContext(), await connectHere(server)];
   test.after(() => (net.close(), context.close(), here.close()));
   await here.admin.createTopic("orders", { readQueues: 4, writeQueues: 4 });
   const kept = new Set();
-  const [TABS, LIVES, COUNT] = [5, 5, 40];
+  const [TABS, LIVES, COUNT] = RELEASE_TIER ? [5, 5, 40] : [2, 3, 40];
   const live = async (tabNumber) => {
     for (let life = 0; life < LIVES; life++) {
       const page = await tab(context, net);

@@ -103,7 +103,7 @@ fn start_cluster(tmp: &TempDir, preset: &str) -> Server {
 }
 
 #[test]
-fn commands_work_with_masters_and_slaves() {
+fn release_tier_commands_work_with_masters_and_slaves() {
     let tmp = TempDir::new();
     let cluster = start_cluster(&tmp, "async");
     let cli = Cli { namesrv: &cluster.namesrv, brokers: 2, user: None };

@@ -57,7 +57,7 @@ fn compose_cluster_survives_a_leader_kill_and_feeds_the_dashboard() {
 }
 
 #[test]
-fn kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() {
+fn release_tier_kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() {
     let Some(mut cluster) = Cluster::new(manifests::kubernetes) else { return };
     let mut application = bootstrap(&mut cluster);
 

@@ -85,7 +85,7 @@ fn scenarios_pass_on_one_broker() {
 }
 
 #[test]
-fn scenarios_pass_behind_nginx() {
+fn release_tier_scenarios_pass_behind_nginx() {
     run_behind_nginx("");
 }
 

@@ -46,7 +46,7 @@ fn scenarios_pass_on_skylark() {
 }
 
 #[test]
-fn scenarios_pass_on_apache_broker() {
+fn release_tier_scenarios_pass_on_apache_broker() {
     let tmp = TempDir::new();
     let dir = tmp.join("store").display().to_string();
     let broker = Java::BrokerLatest.prepare();

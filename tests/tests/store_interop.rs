@@ -32,7 +32,7 @@ fn java_store_round_trips_with_default_segments() {
 }
 
 #[test]
-fn skylark_store_round_trips_with_default_segments() {
+fn release_tier_skylark_store_round_trips_with_default_segments() {
     from_skylark_to_java(100_000, None, Shutdown::Clean, &Options::default());
 }
 
