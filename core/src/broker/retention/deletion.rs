@@ -150,10 +150,13 @@ impl<S: Store> Broker<S> {
             // The deletion has failed or was postponed, and a new run replaces it.
             Stage::Deleting { .. } if self.log.planned_deletion().is_some() => Next::End,
             Stage::Deleting { has_started: false } if !self.log.is_deletion_postponed() => {
-                // Pulls skip deleted records even before the store reports completion, so a later commit does not show
-                // that the group has received them.
+                // Pulls and pops skip deleted records even before the store reports completion, so later progress does
+                // not show that the group has received them.
                 for (_, head) in &mut run.lost_heads {
-                    head.offset = head.offset.max(self.committed_in(&run.claims[head.claim].group, &head.source));
+                    let (group, topic) = (&run.claims[head.claim].group, head.source.topic_name(self.log.queues()));
+                    let popped = self.tables.offsets.in_flight_stats(group, topic, head.source.queue_id());
+                    head.popped_end = popped.map_or(0, |(_, next)| next as u64);
+                    head.offset = head.offset.max(self.committed_in(group, &head.source));
                 }
                 Next::Wait(Stage::Deleting { has_started: true })
             }
@@ -262,7 +265,8 @@ impl<S: Store> Broker<S> {
             let (first, end) = (head.offset, self.first_retained_offset(&head.source, head.offset)?);
             let Claim { group, topic, is_hold } = &run.claims[head.claim];
             let (name, id) = (head.source.topic_name(self.log.queues()), head.source.queue_id());
-            let acknowledged = self.tables.offsets.acknowledged_in(group, name, id, first as i64..end as i64);
+            let popped = first as i64..end.min(head.popped_end) as i64;
+            let acknowledged = self.tables.offsets.acknowledged_in(group, name, id, popped);
             if let count @ 1.. = end.saturating_sub(first + acknowledged as u64) {
                 let loss = tally.losses.entry(head.claim).or_insert_with(|| run.loss(group, topic));
                 let (text, last) = (&mut loss.ranges, end - 1);

@@ -78,6 +78,8 @@ struct Head {
     claim: usize,
     source: Source,
     offset: QueueOffset,
+    /// The end of the messages that the group had popped when their deletion started.
+    popped_end: QueueOffset,
 }
 
 /// The message that keeps retention from freeing needed space.

@@ -128,7 +128,12 @@ impl<S: Store> Broker<S> {
             let (claim, count) = (run.claims.len(), run.heads.len());
             for (source, end) in sources {
                 let offset = self.claimed_from(group, &source);
-                run.heads.extend((offset < end).then_some(Head { claim, source, offset }));
+                run.heads.extend((offset < end).then_some(Head {
+                    claim,
+                    source,
+                    offset,
+                    popped_end: QueueOffset::MAX,
+                }));
             }
             if run.heads.len() > count {
                 run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold });

@@ -172,6 +172,27 @@ fn pop_that_expires_while_retention_deletes_its_message_is_reported() {
 }
 
 #[test]
+fn messages_that_a_pop_skips_during_their_deletion_are_reported() {
+    let mut world = World::with_topic(BrokerConfig { max_log_bytes: 4 << 20, ..BrokerConfig::default() }, &[]);
+    for body in ["in flight", "acknowledged", "skipped", "skipped"] {
+        world.send_with("T", body, &[]);
+    }
+    world.send_large("other", 80);
+    world.send_with("T", "retained", &[]);
+    let popped = decode(world.request(PopArgs { max: 2, ..POP }.request()));
+    world.request(popped[1].ack());
+    world.hold = |request| matches!(request, StoreRequest::DeleteSegments { .. });
+    world.broker.log.force_space(50_000);
+    world.broker.log.request_space(world.now.mono, 50_000);
+    world.advance(100);
+    let deleted = world.broker.store_mut().execute(world.held.pop().expect("a deletion"));
+    assert_eq!(sorted_bodies(&decode(world.request(POP.request()))), ["retained"]);
+    world.broker.handle_store_completion(world.now, deleted);
+    world.drain();
+    assert_eq!(world.broker.losses.table.losses[0].messages, 3);
+}
+
+#[test]
 fn messages_are_popped_once_and_acked_individually() {
     let mut node = RestartableBroker::new();
     for body in ["1", "2", "3"] {
