@@ -57,14 +57,18 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
 
 fn print_notes(notes: &[Problem]) {
     let mut counts = std::collections::BTreeMap::new();
-    for note in notes {
+    let is_shown = |note: &&Problem| {
         let count = counts.entry(note.kind).or_insert(0);
         *count += 1;
-        if *count <= MAX_NOTES {
+        *count <= MAX_NOTES
+    };
+    let shown: Vec<_> = notes.iter().filter(is_shown).collect();
+    for similar in shown.chunk_by(|a, b| a.remedy == b.remedy) {
+        for note in similar {
             let label = if note.is_warning { Tone::Warning.paint("Warning") } else { "Note".into() };
             print_line(&format!("{label}: {}", escape::line(&note.message)));
-            print_line(&escape::line(&format!("  Remedy: {}", note.remedy)));
         }
+        print_line(&escape::line(&format!("  Remedy: {}", similar[0].remedy)));
     }
     for (kind, count) in counts.into_iter().filter(|(_, count)| *count > MAX_NOTES) {
         print_line(&format!("--json lists {} more of the kind {kind}.", count - MAX_NOTES));
