@@ -22,6 +22,17 @@ const { jwks, tokens } = publicKeyTokens();
 for (const runtime of RUNTIMES) installRuntime(runtime);
 
 describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
+  // The longest test starts first, so that the others run while it waits.
+  test("the tests in hosts/full-disk.mjs pass in Node 22", async () => {
+    const cwd = newHome("full-disk.mjs", "clients.mjs");
+    const env = { PATH: process.env.PATH, NODE_NO_WARNINGS: "1" };
+    const user = process.getuid?.() === 0 ? [] : ["--map-root-user"];
+    const args = [...user, "--mount", installRuntime("node"), "full-disk.mjs"];
+    const running = run("unshare", args, { cwd, env, timeout: 200_000 });
+    const { stdout } = await running.catch((error) => assert.fail(`${error.stdout}${error.stderr}`));
+    assert.match(stdout, /^# pass [1-9]/m);
+  });
+
   test("a Durable Object stays within 128 MB with a backlog and with large messages", async (t) => {
     const host = await start(t, "workerd", OPEN_ACCESS);
     const client = await connect(t, host);
@@ -262,16 +273,6 @@ describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
     const cwd = newHome("in-process.mjs", "clients.mjs");
     const env = { ROOT: root, SKYLARK_BIN: binary(), NODE_NO_WARNINGS: "1" };
     const running = run(installRuntime("node"), ["in-process.mjs"], { cwd, env, timeout: 200_000 });
-    const { stdout } = await running.catch((error) => assert.fail(`${error.stdout}${error.stderr}`));
-    assert.match(stdout, /^# pass [1-9]/m);
-  });
-
-  test("the tests in hosts/full-disk.mjs pass in Node 22", async () => {
-    const cwd = newHome("full-disk.mjs", "clients.mjs");
-    const env = { PATH: process.env.PATH, NODE_NO_WARNINGS: "1" };
-    const user = process.getuid?.() === 0 ? [] : ["--map-root-user"];
-    const args = [...user, "--mount", installRuntime("node"), "full-disk.mjs"];
-    const running = run("unshare", args, { cwd, env, timeout: 200_000 });
     const { stdout } = await running.catch((error) => assert.fail(`${error.stdout}${error.stderr}`));
     assert.match(stdout, /^# pass [1-9]/m);
   });
