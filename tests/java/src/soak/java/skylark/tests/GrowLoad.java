@@ -21,6 +21,7 @@ final class GrowLoad {
     private static final int INTERVAL_MS = 200;
     private static final int DELAY_MS = 3000;
     private static final int KEYS = 4;
+    private static final int MAX_ATTEMPTS = 20;
 
     private GrowLoad() {
     }
@@ -32,6 +33,11 @@ final class GrowLoad {
         System.setProperty("tls.client.authServer", "true");
         System.setProperty("tls.client.trustCertPath", caFile);
         Clients clients = new Clients(namesrv, user, secret);
+
+        DefaultMQProducer producer = new DefaultMQProducer("shop-producer", clients.credentials);
+        clients.configure(producer, "shop");
+        producer.start();
+        awaitNameServer(producer);
 
         DefaultMQPushConsumer concurrent = consumer(clients, "shop-java", "shop-events");
         concurrent.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
@@ -47,11 +53,22 @@ final class GrowLoad {
         });
         orderly.start();
 
-        DefaultMQProducer producer = new DefaultMQProducer("shop-producer", clients.credentials);
-        clients.configure(producer, "shop");
-        producer.start();
         for (String kind : List.of("plain", "keyed", "delayed", "lite")) {
             new Thread(() -> sendForever(producer, kind)).start();
+        }
+    }
+
+    /** The client first picks a random NameServer, and a consumer fails to start if that one is not running yet. */
+    private static void awaitNameServer(DefaultMQProducer producer) throws MQClientException {
+        for (int attempt = 1; ; attempt++) {
+            try {
+                producer.fetchPublishMessageQueues("shop-events");
+                return;
+            } catch (MQClientException error) {
+                if (attempt == MAX_ATTEMPTS) {
+                    throw error;
+                }
+            }
         }
     }
 
