@@ -90,6 +90,8 @@ struct Outcome {
     duration: Option<Duration>,
     /// The duration in seconds and the name of each test.
     tests: Vec<(f64, String)>,
+    /// The first lines of the report on a failed test.
+    failure: String,
 }
 
 /// Installs the tools of [`Tier::All`].
@@ -161,6 +163,9 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     let failed = outcomes.iter().filter(|outcome| outcome.duration.is_none()).count();
     if args.suites.is_empty() {
         print_omissions(tier);
+    }
+    for Outcome { name, failure, .. } in outcomes.iter().filter(|outcome| !outcome.failure.is_empty()) {
+        println!("\nFirst failure of {name}:\n{failure}");
     }
     let skipped = skip_log.report()?;
     println!("\n{} passed, {failed} failed{skipped}", outcomes.len() - failed);
@@ -253,7 +258,13 @@ fn run_one(project: &Project, suite: &'static Suite, run: &Run<'_>) -> Outcome {
         // Print in one call, so that the output of other suites is not interleaved.
         Err(error) => println!("{:<12} FAILED\n{}{}: {error:#}\n", suite.name, log_tail(&log, &path), suite.name),
     }
-    Outcome { name: suite.name, duration: result.ok(), tests: log.lines().filter_map(parse_test_time).collect() }
+    let failure = if result.is_err() { first_failure(&log) } else { String::new() };
+    Outcome {
+        name: suite.name,
+        duration: result.ok(),
+        failure,
+        tests: log.lines().filter_map(parse_test_time).collect(),
+    }
 }
 
 /// Returns the last lines of a suite's log, indented and without the passed tests.
@@ -263,6 +274,13 @@ fn log_tail(log: &str, path: &Path) -> String {
     let lines: Vec<_> = log.lines().filter(|line| !has_passed(line)).collect();
     let head = format!("    (the full log is in {})\n", path.display());
     lines[lines.len().saturating_sub(MAX_LINES)..].iter().fold(head, |tail, line| tail + "    " + line + "\n")
+}
+
+/// Returns the start of the first failure in a log. The summary repeats it, because CI may show only the last lines.
+fn first_failure(log: &str) -> String {
+    let report = log.lines().skip_while(|line| !line.contains("failing tests:") && !line.contains("panicked at"));
+    let lines = report.filter(|line| !line.trim().is_empty()).take(12).map(|line| format!("  {line:.200}"));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the seconds and the name of a passed test, from a line of nextest or of Node.js's `spec` reporter.
