@@ -51,6 +51,39 @@ export async function makeDeadLetters({ operator, client }, topic, group, count)
 export function testCommonOperations(label, cluster) {
   const { commands, operator, client } = cluster;
 
+  test(`${label}: a message's storage has its record, and its neighbors among many with the same store time`, async () => {
+    const producer = client.producer();
+    for (const topic of ["stored", "beside"]) await createTopic(cluster, topic, 1);
+    const surround = () => producer.sendBatch(numbered(300).map((body) => ({ topic: "beside", body })));
+    await surround();
+    const sent = await producer.send({ topic: "stored", tag: "a", body: "the body" });
+    const [{ queue }] = await surround();
+    await waitFor("the queue's entries", () => operator.getMessage({ queue, offset: 599 }));
+    const { entry, record, fields, neighbors, replicas, failures } = await operator.getMessageStorage(sent);
+    let end = 0;
+    const take = (length) => {
+      end += length;
+      return Buffer.from(record.subarray(end - length, end));
+    };
+    const bytes = Object.fromEntries(fields.map(({ name, length }) => [name, take(length)]));
+    assert.deepEqual([end, entry.size, entry.tagsCode, failures], [record.length, record.length, 97, []]);
+    assert.deepEqual(
+      [`${bytes.body}`, `${bytes.topic}`, Number(bytes.commitLogOffset.readBigInt64BE())],
+      ["the body", "stored", entry.commitLogOffset],
+    );
+    assert.deepEqual(
+      neighbors.map(({ offset }) => offset),
+      [296, 297, 298, 299, 300, 301, 302, 303],
+    );
+    assert.equal(replicas[0].hasRecord, true);
+    const middle = await operator.getMessageStorage({ queue, offset: 200 });
+    assert.deepEqual(
+      middle.neighbors.map(({ offset }) => offset),
+      [196, 197, 198, 199, 201, 202, 203, 204],
+    );
+    assert.equal(await operator.getMessageStorage({ ...sent, offset: 1 }), null);
+  });
+
   test(`${label}: a topic change keeps the other settings, and a shrink counts the unreadable messages`, async () => {
     await createTopic(cluster, "wide", 16, { attributes: { "message.type": "NORMAL" } });
     await sendAll(client, "wide", numbered(32));

@@ -293,11 +293,17 @@ test("a signed-in super user manages users, but cannot remove the last super use
   const { queue } = (await admin.describeTopic("orders")).queues[0];
   const producer = await connect(`tcp://${secured.namesrv}`, { accessKey: "root", secretKey: "root secret" });
   await producer.producer().send({ topic: "orders", body: "private" }, { queue });
+  const secret = await producer.producer().send({ topic: "salaries", body: "secret" });
   await producer.close();
   const reader = await signIn("alice", "first");
   await assert.rejects(reader.listMessages("orders"), { codeName: "NO_PERMISSION" });
   await admin.grant("alice", ["Group:TOOLS_CONSUMER"], ["Sub"]);
   assert.deepEqual(texts((await reader.listMessages("orders")).messages), ["private"]);
+  const neighborsFor = async (user) =>
+    (await user.getMessageStorage({ queue, offset: 0 })).neighbors.map((it) => it.queue.topic);
+  await waitFor("the neighbor", async () => (await neighborsFor(admin)).includes("salaries"));
+  assert.deepEqual(await neighborsFor(reader), []);
+  await assert.rejects(reader.getMessageStorage(secret), { codeName: "NO_PERMISSION" });
 
   await admin.updateUser("alice", { type: "super", enabled: false });
   for (const change of [{ enabled: false }, { type: "normal" }]) {

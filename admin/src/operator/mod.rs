@@ -24,6 +24,7 @@ mod replace;
 mod resend;
 mod resend_bridged;
 mod servers;
+mod storage;
 mod topic;
 mod user;
 
@@ -52,6 +53,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RETRY_PREFIX;
 pub use skylark_core::wire::names::{ONE_OFF_GROUP_PREFIX, RESEND_LOG, is_system_group};
 use skylark_core::wire::request::{Admin, Namesrv, Request};
+pub use storage::{MessageStorage, QueueEntry};
 pub use topic::{TopicChange, TopicState, TopicUpdate, is_system_topic};
 pub use user::{Permission, PermissionChange, User, normalize_resource};
 
@@ -171,6 +173,16 @@ impl<L: Transport> Cluster<L> {
             is_whole: false,
             hosts: Vec::new(),
         }
+    }
+
+    /// Reads from a replica of each broker that [`Self::discover`] found without a master.
+    pub fn use_replicas(&mut self) {
+        self.failures.get_mut().retain(|failure| {
+            let broker = self.registered.iter().find(|broker| broker.name == failure.server);
+            let replica = broker.and_then(|broker| broker.addresses.first());
+            self.brokers.extend(replica.map(|(_, at)| Broker { name: failure.server.clone(), address: at.clone() }));
+            replica.is_none()
+        });
     }
 
     /// Returns the selected brokers that have not failed.

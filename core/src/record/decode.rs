@@ -145,6 +145,34 @@ impl<'a> Cursor<'a> {
 }
 
 impl<'a> Record<'a> {
+    /// Returns the name that Apache RocketMQ's `MessageExt` gives to each field, and the field's length, in order.
+    pub fn layout(&self) -> [(&'static str, usize); 20] {
+        let host = |address: SocketAddr| if address.is_ipv6() { 20 } else { 8 };
+        let is_v2 = self.bytes[4..].starts_with(&MAGIC_V2.to_be_bytes());
+        [
+            ("storeSize", 4),
+            ("magicCode", 4),
+            ("bodyCRC", 4),
+            ("queueId", 4),
+            ("flag", 4),
+            ("queueOffset", 8),
+            ("commitLogOffset", 8),
+            ("sysFlag", 4),
+            ("bornTimestamp", 8),
+            ("bornHost", host(self.born_host)),
+            ("storeTimestamp", 8),
+            ("storeHost", host(self.store_host)),
+            ("reconsumeTimes", 4),
+            ("preparedTransactionOffset", 8),
+            ("bodyLength", 4),
+            ("body", self.body.len()),
+            ("topicLength", 1 + usize::from(is_v2)),
+            ("topic", self.topic.len()),
+            ("propertiesLength", 2),
+            ("properties", self.properties.len()),
+        ]
+    }
+
     /// Parses the record at the start of `bytes` without verifying checksums. Returns the record and the remaining
     /// bytes.
     pub fn parse(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), RecordError> {

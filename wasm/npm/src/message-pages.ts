@@ -13,6 +13,7 @@ import type {
   MessageOptions,
   MessagePage,
   MessagePosition,
+  MessageStorage,
   StoredMessage,
   TopicDescription,
 } from "./operator-types.js";
@@ -97,18 +98,55 @@ async function topicQueues(backend: Backend, topic: string, { queue, signal }: M
   return { topic, sources, failures: description.failures };
 }
 
-export async function getMessage(
+/** Reads from the master, or else from a replica. A replica may lag, so it cannot show that a message is absent. */
+function withReplicas<T>(read: (useReplicas: boolean) => Promise<T | null>): Promise<T | null> {
+  return read(false).catch(async (error) => (await read(true).catch(() => null)) ?? Promise.reject(error));
+}
+
+export function getMessage(
   backend: Backend,
   position: MessagePosition,
   signal: AbortSignal | undefined,
 ): Promise<StoredMessage | null> {
+  return withReplicas((useReplicas) => readMessage(backend, position, useReplicas, signal));
+}
+
+async function readMessage(
+  backend: Backend,
+  position: MessagePosition,
+  useReplicas: boolean,
+  signal: AbortSignal | undefined,
+): Promise<StoredMessage | null> {
   const { topic, broker, id, offset } = args.position(position);
-  const description = await call<TopicDescription>(backend, "topicQueues", { topic, selected: [broker] }, { signal });
+  const description = await call<TopicDescription>(
+    backend,
+    "topicQueues",
+    { topic, selected: [broker], useReplicas },
+    { signal },
+  );
   const source = readableQueues(description).find((queue) => queue.id === id);
   if (source === undefined || offset < source.stored.start || offset >= source.stored.end) return null;
   const pull = { known: [source], queue: { topic, broker, id }, start: offset, end: offset + 1 };
   const record = (await readRecords(backend, "pull", pull, signal)).messages.find((found) => found.offset === offset);
   return record === undefined ? null : decodeMessage(record, backend.codecs);
+}
+
+export async function getMessageStorage(
+  backend: Backend,
+  position: MessagePosition,
+  signal: AbortSignal | undefined,
+): Promise<MessageStorage | null> {
+  const { offset, ...queue } = args.position(position);
+  return withReplicas(async (useReplicas) => {
+    const bodies: Uint8Array[] = [];
+    const result = await call<MessageStorage>(
+      backend,
+      "storage",
+      { queue, offset, selected: [queue.broker], useReplicas },
+      { signal, bodies },
+    );
+    return bodies[0] === undefined ? null : { ...result, record: bodies[0] };
+  });
 }
 
 export async function listDeadLetters(

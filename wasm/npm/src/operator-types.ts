@@ -97,6 +97,8 @@ export interface Operator {
   listMessages(topic: string, options?: MessageOptions): Promise<MessagePage>;
   /** Reads one message. Resolves with null if the queue has no message at that offset. */
   getMessage(position: MessagePosition, options?: OperatorOptions): Promise<StoredMessage | null>;
+  /** Reads a message's ConsumeQueue entry, record, neighbors and replicas. Needs `Get` on the topic. Resolves with null like `getMessage`. */
+  getMessageStorage(position: MessagePosition, options?: OperatorOptions): Promise<MessageStorage | null>;
   /** Finds the messages with a key or ID that have not reached their topic. Needs `Get` on the cluster. */
   findDeferredMessages(key: string, options?: DeferredOptions): Promise<DeferredMessageList>;
   /** Reads the trace records that clients reported for a message. */
@@ -492,6 +494,36 @@ export interface MessagePosition {
 export interface StoredMessage extends Message {
   /** The reason that the body cannot be decompressed, or null. If it is set, `body` has the stored bytes, and `text` throws. */
   readonly bodyError: string | null;
+}
+
+/** An entry of a ConsumeQueue, which points to a record in the CommitLog. */
+export interface ConsumeQueueEntry {
+  readonly queue: QueueRef;
+  readonly offset: number;
+  readonly commitLogOffset: number;
+  /** The record's size in bytes. */
+  readonly size: number;
+  /** The hash of the message's tag. */
+  readonly tagsCode: number;
+}
+
+/** The result of `getMessageStorage`. */
+export interface MessageStorage extends PartialResult {
+  readonly entry: ConsumeQueueEntry;
+  /** The record as the CommitLog stores it. */
+  readonly record: Uint8Array;
+  /** The record's fields in order, each with its length in bytes. */
+  readonly fields: readonly { readonly name: string; readonly length: number }[];
+  /** Up to four records before and four after this one, in log order. */
+  readonly neighbors: readonly ConsumeQueueEntry[];
+  /** The number of topics that `neighbors` omits: those that the user may not read, and all but the first 200. */
+  readonly unsearchedTopics: number;
+  /** The registered brokers of this name. `hasRecord` is null if the request failed with `error`. */
+  readonly replicas: readonly {
+    readonly address: string;
+    readonly hasRecord: boolean | null;
+    readonly error: string | null;
+  }[];
 }
 
 /** The options of `listMessages`. With a `cursor`, pass the same `queue`, `lite` and filters as before. */

@@ -145,6 +145,9 @@ export function createOperator(backend: Backend): Operator {
     async getMessage(position, options) {
       return (await pages()).getMessage(backend, position, options?.signal);
     },
+    async getMessageStorage(position, options) {
+      return (await pages()).getMessageStorage(backend, position, options?.signal);
+    },
     async findDeferredMessages(key, options = {}) {
       warnUnknown("operator.findDeferredMessages", options, ["signal", "topic"]);
       return read(

@@ -8,8 +8,8 @@ use std::pin::pin;
 use js_sys::{Array, Function, Uint8Array};
 use serde_json::Value;
 use skylark_admin::operator::{
-    Broker, DeadLetterFilter, DeadLetterQueue, DeferredMessage, MessageCopy, Outcome, ResendProgress, Selection,
-    Unrecorded, original_topic, parse_records,
+    Broker, DeadLetterFilter, DeadLetterQueue, DeferredMessage, MessageCopy, Outcome, QueueEntry, ResendProgress,
+    Selection, Unrecorded, original_topic, parse_records,
 };
 use skylark_core::wire::id::offset_id;
 use skylark_core::wire::request::QueueRef;
@@ -51,6 +51,39 @@ pub(super) async fn pull(cluster: &JsCluster, args: Args<'_>, bodies: &Array) ->
     let (bytes, next) = cluster.pull(broker, queue, args.number("start")..args.number("end")).await?;
     add_records(broker, &bytes, &mut messages, bodies)?;
     Ok(object([("messages", messages.into()), ("next", next.into())]))
+}
+
+/// Appends the record's bytes to `bodies`. The result has no `entry` if the queue lacks the offset.
+pub(super) async fn storage(cluster: &JsCluster, args: Args<'_>, bodies: &Array) -> Result<Value> {
+    let (broker, queue) = source(cluster, args)?;
+    let Some(storage) = cluster.message_storage(broker, queue, args.number("offset")).await? else {
+        return Ok(object([]));
+    };
+    bodies.push(&Uint8Array::from(&storage.record[..]));
+    let entry = |entry: &QueueEntry| {
+        object([
+            ("queue", queue_ref(&entry.topic, &broker.name, entry.queue_id)),
+            ("offset", entry.offset.into()),
+            ("commitLogOffset", entry.position.into()),
+            ("size", entry.size.into()),
+            ("tagsCode", entry.tags_code.into()),
+        ])
+    };
+    let layout = parse_records(&storage.record)?.into_iter().flat_map(|record| record.layout());
+    let replicas = storage.replicas.iter().map(|(address, result)| {
+        object([
+            ("address", (**address).into()),
+            ("hasRecord", result.as_ref().ok().copied().into()),
+            ("error", result.as_ref().err().map(ToString::to_string).into()),
+        ])
+    });
+    Ok(object([
+        ("entry", entry(&storage.entry)),
+        ("fields", layout.map(|(name, length)| object([("name", name.into()), ("length", length.into())])).collect()),
+        ("neighbors", storage.neighbors.iter().map(entry).collect()),
+        ("unsearchedTopics", storage.unsearched_topics.into()),
+        ("replicas", replicas.collect()),
+    ]))
 }
 
 pub(super) async fn offset_at(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {

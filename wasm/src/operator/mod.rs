@@ -71,7 +71,11 @@ async fn run(
     bodies: &Array,
     progress: &Function,
 ) -> Result<Value> {
-    let cluster = &connect(operation, args, invocation).await?;
+    let mut cluster = connect(operation, args, invocation).await?;
+    if args.flag("useReplicas") == Some(true) {
+        cluster.use_replicas();
+    }
+    let cluster = &cluster;
     if NEED_ALL_BROKERS.contains(&operation) {
         cluster.require_absent().await;
     }
@@ -107,6 +111,7 @@ async fn run(
         "findDeferred" => messages::find_deferred(cluster, args).await,
         "outcomes" => messages::outcomes(cluster, args).await,
         "pull" => messages::pull(cluster, args, bodies).await?,
+        "storage" => messages::storage(cluster, args, bodies).await?,
         "offsetAt" => messages::offset_at(cluster, args).await?,
         "query" => messages::query(cluster, args, bodies).await?,
         "hasRoute" => object([("exists", cluster.has_route(args.text("topic")).await.into())]),
