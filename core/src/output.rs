@@ -68,6 +68,9 @@ pub enum Resync {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ServerEvent {
+    /// A client holds queue locks that others may need. In a browser, the driver calls `Broker::release_locks` if that
+    /// client's page is gone. Other brokers do not emit this event.
+    LocksWanted { holder: String },
     /// A slave started to replicate this broker's log.
     SlaveJoined {
         /// The slave's address.

@@ -1,67 +1,122 @@
-//! One node of an in-browser cluster with several brokers. A node is a broker and a NameServer that share a Web Worker
-//! and a virtual IP address.
+//! One node of an in-browser cluster with several brokers: a broker or a NameServer, with its own Web Worker and virtual
+//! IP address.
 //!
-//! The main thread (`preset.ts`) routes all connections, because only it knows which worker has which address. Messages
-//! are stored in memory, so terminating the worker is like a host losing its disk. Replication and Raft are implemented
-//! in the core.
+//! The main thread (`preset.ts`) routes all connections, because only it knows which worker has which address.
+//! Terminating the worker is like a crash, in which an in-memory broker also loses its disk.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use js_sys::Function;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use skylark_core::broker::settings::SETTINGS;
 use skylark_core::broker::{Broker, BrokerConfig, Role, SavedTables};
 use skylark_core::ids::{ConnAddrs, LogPos};
 use skylark_core::machine::{Machine, Never};
 use skylark_core::namesrv::{NameServer, NamesrvConfig};
-use skylark_core::output::{Output, Resync, ServerEvent};
+use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::session::Session;
-use skylark_core::store::memory::{ChunkSlice, MemoryStore};
+use skylark_core::store::memory::MemoryStore;
 use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::store::{Capacity, ReadResult, Store, StoreRequest, Table};
-use skylark_core::time::Now;
+use skylark_core::store::{StoreRequest, Table};
 use wasm_bindgen::prelude::*;
 use web_sys::{MessageChannel, MessagePort};
 
 use crate::convert::{error_message, from_js};
-use crate::driver::{self, Driver, Host, WasmMachine};
-use crate::events::{NodeEvent, emit};
+use crate::driver::{self, Driver, Host};
+use crate::events::{Listener, NodeEvent, emit};
+use crate::store::backend::{self, Backend};
+use crate::store::open::{self, OpenedStore, SEGMENT, StoreOptions};
+use crate::store::storage::Location;
 
-const NAMESRV_PORT: u16 = 9876;
-/// The port for master-slave and Raft replication. Must match `preset.ts`.
+/// The port for master-slave and Raft replication. Must match `preset-layout.ts`.
 const REPLICATION_PORT: u16 = 10912;
 /// The virtual source address of all clients.
 const CLIENT_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
-/// Size of a log segment in bytes. Retention deletes whole segments.
-const SEGMENT_BYTES: u64 = 16 << 20;
-/// Maximum size of the log in bytes, beyond which the oldest messages are deleted. Small, because one tab runs several
-/// nodes.
+/// Maximum size of an in-memory log in bytes, beyond which the oldest messages are deleted. Small, because one tab runs
+/// several nodes.
 const MAX_LOG_BYTES: u64 = 128 << 20;
+/// Number of log bytes that a persistent store caches in memory.
+const RESIDENT_BYTES: u64 = 32 << 20;
 
-/// A NameServer and a broker in one worker.
+/// The server in one worker.
 #[wasm_bindgen]
 pub struct ClusterNode {
-    namesrv: Driver<NameServer, PageHost>,
-    broker: Driver<Broker<NodeStore>, PageHost>,
-    broker_addr: SocketAddr,
+    server: Server,
+    options: Options,
+    host: PageHost,
     last_client_port: u16,
 }
 
+enum Server {
+    NameServer(Driver<NameServer, PageHost>),
+    Broker(Driver<Broker<Backend>, PageHost>),
+}
+
+/// See `MemberOptions` in `member.d.ts`.
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Options {
-    /// Keys and values as in `broker.conf`.
-    settings: Vec<(String, String)>,
+    settings: Option<Vec<(String, String)>>,
+    store: Option<String>,
+    strict: bool,
+    is_first_start: bool,
     seed: u64,
 }
 
-#[wasm_bindgen]
-impl ClusterNode {
-    /// Starts both servers. `dial` is called with an address and a MessagePort, and must route the port to that
-    /// address. `on` receives the broker's events.
-    pub fn start(options: JsValue, dial: Function, on: Function) -> Result<Self, JsValue> {
-        let Options { settings, seed } = from_js(options)?;
+/// A [`Resync`] as a JavaScript value.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+pub(crate) struct ResyncOption {
+    at: f64,
+    resets: bool,
+}
+
+impl Options {
+    /// Opens the broker's store. An in-memory broker starts with `tables` and an empty log.
+    async fn open(&self, host: &PageHost, resync: Option<Resync>, tables: SavedTables) -> Result<Server, String> {
+        let Some(settings) = &self.settings else {
+            let namesrv = Driver::new(NameServer::new(NamesrvConfig::default(), driver::now()), host.clone());
+            namesrv.run_iteration();
+            return Ok(Server::NameServer(namesrv));
+        };
+        let location = self.store.clone().map(Location::IndexedDb);
+        let config = self.broker_config(settings, location.as_ref())?;
+        let (store, recovered, tables) = if let Some(location) = location {
+            let options = StoreOptions {
+                location,
+                strict: self.strict,
+                canary: None,
+                segment: SEGMENT,
+                resident_bytes: RESIDENT_BYTES,
+                is_replicated: true,
+                resync,
+            };
+            let OpenedStore { store, recovered, tables } = open::open(options, &config, host.listener.clone()).await?;
+            (Backend::Persistent(store), recovered, tables)
+        } else {
+            let at = if let Some(Resync::ResetTo(at)) = resync { at } else { LogPos(0) };
+            let mut store = MemoryStore::new(MAX_LOG_BYTES);
+            store.execute(StoreRequest::DeleteSegments { new_start: at, queues: Vec::new() });
+            (Backend::Memory(store), RecoveredStore::empty_from(at, SEGMENT, false), tables)
+        };
+        let mut broker = Broker::new(config, store, recovered, tables, self.seed, driver::now());
+        if self.is_first_start && resync.is_none() {
+            broker.skip_lock_grace_period();
+        }
+        let broker = Driver::new(broker, host.clone());
+        backend::attach(&broker);
+        Ok(Server::Broker(broker))
+    }
+
+    fn broker_config(
+        &self,
+        settings: &[(String, String)],
+        location: Option<&Location>,
+    ) -> Result<BrokerConfig, String> {
         let mut config = BrokerConfig { hot_bytes: MAX_LOG_BYTES, ..BrokerConfig::default() };
-        for (key, value) in &settings {
+        if let Some(location) = location {
+            backend::configure(&mut config, location, self.strict);
+        }
+        for (key, value) in settings {
             let setting = SETTINGS.iter().find(|setting| setting.key == key);
             let setting = setting.ok_or_else(|| format!("unknown broker setting [{key}]"))?;
             (setting.set)(&mut config, value)
@@ -70,46 +125,95 @@ impl ClusterNode {
         config.validate()?;
         config.host = SocketAddr::new(config.listen_ip, config.listen_port);
         config.ha_port = if config.raft.enabled || config.role == Role::Slave { 0 } else { REPLICATION_PORT };
-        let (broker_addr, now, page_host) = (config.host, driver::now(), PageHost { dial, on });
-        let broker = NodeStore::new(config, seed).open(LogPos(0), SavedTables::default(), now);
-        let namesrv = Driver::new(NameServer::new(NamesrvConfig::default(), now), page_host.clone());
-        let broker = Driver::new(broker, page_host);
-        namesrv.run_iteration();
-        broker.run_iteration();
-        Ok(Self { namesrv, broker, broker_addr, last_client_port: 0 })
+        if config.raft.enabled {
+            // The log of a Raft node already makes each commit durable.
+            config.offset_interval = BrokerConfig::default().offset_interval;
+        }
+        Ok(config)
+    }
+}
+
+#[wasm_bindgen]
+impl ClusterNode {
+    /// Starts the server. `dial` is called with an address and a MessagePort, and must route the port to that address.
+    /// `on` receives the broker's events.
+    pub async fn start(options: JsValue, dial: Function, on: Function) -> Result<Self, JsValue> {
+        let options: Options = from_js(options)?;
+        let host = PageHost { dial, listener: Listener::new(on.clone()), on };
+        let server = options.open(&host, None, SavedTables::default()).await?;
+        Ok(Self { server, options, host, last_client_port: 0 })
     }
 
-    /// Accepts a connection to one of this node's addresses. For any other address, posts an error message on `port`
-    /// and closes it. `from` is the IP address of the connecting node, or `None` for a client.
+    /// Restarts the broker after its `resync` event. The broker then replicates the log from its peers.
+    pub async fn resync(self, resync: JsValue) -> Result<Self, JsValue> {
+        let ResyncOption { at, resets } = from_js(resync)?;
+        let resync = if resets { Resync::ResetTo } else { Resync::TruncateAfter }(LogPos(at as u64));
+        let tables = self.server.stop().await;
+        Ok(Self { server: self.options.open(&self.host, Some(resync), tables).await?, ..self })
+    }
+
+    /// Accepts a connection to this node. `from` is the IP address of the connecting node, or `None` for a client.
     pub fn accept(&mut self, address: &str, port: MessagePort, from: Option<String>) {
         self.last_client_port = self.last_client_port.wrapping_add(1);
         let peer = SocketAddr::new(from.and_then(|host| host.parse().ok()).unwrap_or(CLIENT_IP), self.last_client_port);
-        let local = address.parse().ok().filter(|local: &SocketAddr| local.ip() == self.broker_addr.ip());
-        let Some(local) = local else { return refuse(&port) };
+        let Ok(local) = address.parse() else { return refuse(&port) };
         let addrs = ConnAddrs { peer, local };
-        match local.port() {
-            NAMESRV_PORT => _ = self.namesrv.accept(port, addrs, Session::new),
-            REPLICATION_PORT => _ = self.broker.accept(port, addrs, |conn| Session::for_replication(conn, true)),
-            other if other == self.broker_addr.port() => _ = self.broker.accept(port, addrs, Session::new),
-            _ => refuse(&port),
-        }
+        match &self.server {
+            Server::NameServer(namesrv) => namesrv.accept(port, addrs, Session::new),
+            Server::Broker(broker) if local.port() == REPLICATION_PORT => {
+                broker.accept(port, addrs, |conn| Session::for_replication(conn, true))
+            }
+            Server::Broker(broker) => broker.accept(port, addrs, Session::new),
+        };
     }
 
     /// Closes all connections to the terminated node at IP address `host`. Needed because not every browser reports
     /// that the other end of a MessagePort is gone.
     pub fn forget(&self, host: &str) {
-        if let Ok(host) = host.parse() {
-            self.namesrv.disconnect_host(host);
-            self.broker.disconnect_host(host);
+        match (&self.server, host.parse()) {
+            (Server::NameServer(namesrv), Ok(host)) => namesrv.disconnect_host(host),
+            (Server::Broker(broker), Ok(host)) => broker.disconnect_host(host),
+            (_, Err(_)) => {}
+        }
+    }
+
+    /// Releases the queue locks of a client that is gone.
+    #[wasm_bindgen(js_name = releaseLocks)]
+    pub fn release_locks(&self, client: &str) {
+        if let Server::Broker(broker) = &self.server {
+            broker.with_machine(&mut |broker, now| broker.release_locks(now, client));
         }
     }
 
     /// Stops gracefully. A Raft leader first transfers leadership.
     pub async fn stop(self) {
-        self.broker.with_machine(&mut |broker, now| broker.handle_stop(now));
-        self.broker.wait_until(Broker::is_stopped).await;
-        self.broker.close_all();
-        self.namesrv.close_all();
+        self.server.stop().await;
+    }
+}
+
+impl Server {
+    /// Stops the server. Returns the tables of an in-memory broker that do not refer to its log.
+    async fn stop(self) -> SavedTables {
+        let mut tables = SavedTables::default();
+        match self {
+            Self::NameServer(namesrv) => namesrv.close_all(),
+            Self::Broker(broker) => {
+                broker.with_machine(&mut |broker, now| broker.handle_stop(now));
+                broker.wait_until(Broker::is_stopped).await;
+                broker.with_machine(&mut |broker, _| match broker.store_mut() {
+                    Backend::Persistent(store) => store.close(),
+                    Backend::Memory(store) => {
+                        // Only the log and timer checkpoints embed a checksum.
+                        for table in Table::BROKER_TABLES.iter().filter(|table| !table.embeds_checksum()) {
+                            // This cannot fail, because this broker wrote the table.
+                            _ = store.table(*table).map(|bytes| tables.read(*table, bytes));
+                        }
+                    }
+                });
+                broker.close_all();
+            }
+        }
+        tables
     }
 }
 
@@ -124,6 +228,7 @@ fn refuse(port: &MessagePort) {
 struct PageHost {
     dial: Function,
     on: Function,
+    listener: Listener,
 }
 
 impl Host<Never> for PageHost {
@@ -136,6 +241,12 @@ impl Host<Never> for PageHost {
 
     fn deliver(&self, _: Vec<Never>) {}
 
+    fn reopen(&self, resync: Resync) {
+        let (Resync::ResetTo(at) | Resync::TruncateAfter(at)) = resync;
+        let resync = ResyncOption { at: at.0 as f64, resets: matches!(resync, Resync::ResetTo(_)) };
+        emit(&self.on, &NodeEvent::Resync { resync });
+    }
+
     fn on_server_event(&self, event: &ServerEvent) {
         let node_event = match event {
             ServerEvent::BecameLeader { term } => NodeEvent::Role { leads: true, term: *term as f64 },
@@ -146,76 +257,8 @@ impl Host<Never> for PageHost {
             ServerEvent::RaftError { reason }
             | ServerEvent::ReplicationFailed { reason, .. }
             | ServerEvent::SlaveRefused { reason, .. } => NodeEvent::Trouble { message: reason },
-            _ => return,
+            event => return self.listener.on_server_event(event),
         };
         emit(&self.on, &node_event);
-    }
-}
-
-/// An in-memory store, with the configuration needed to recreate its broker.
-struct NodeStore {
-    store: MemoryStore,
-    config: BrokerConfig,
-    seed: u64,
-}
-
-impl NodeStore {
-    fn new(config: BrokerConfig, seed: u64) -> Self {
-        Self { store: MemoryStore::new(MAX_LOG_BYTES), config, seed }
-    }
-
-    /// Creates a broker with an empty log that starts at `at`.
-    fn open(mut self, at: LogPos, tables: SavedTables, now: Now) -> Broker<Self> {
-        self.store.execute(StoreRequest::DeleteSegments { new_start: at, queues: Vec::new() });
-        let (config, seed) = (self.config.clone(), self.seed);
-        Broker::new(config, self, RecoveredStore::empty_from(at, SEGMENT_BYTES, false), tables, seed, now)
-    }
-}
-
-impl Store for NodeStore {
-    type LogSlice = ChunkSlice;
-
-    fn read(&self, at: LogPos, len: usize) -> ReadResult<ChunkSlice> {
-        self.store.read(at, len)
-    }
-
-    fn verified_len(&self, at: LogPos, max: usize) -> usize {
-        self.store.verified_len(at, max)
-    }
-
-    fn capacity(&self, end: LogPos) -> Capacity {
-        self.store.capacity(end)
-    }
-
-    fn full_message(&self) -> &'static str {
-        "the in-memory store is full; restart the cluster"
-    }
-}
-
-impl WasmMachine for Broker<NodeStore> {
-    fn execute(&mut self, now: Now, request: StoreRequest) {
-        let completion = self.store_mut().store.execute(request);
-        self.handle_store_completion(now, completion);
-    }
-
-    /// Discards all messages and restarts the broker, which then replicates the log from its peers.
-    fn reopen(&mut self, now: Now, resync: Resync) {
-        self.handle_stop(now);
-        while let Some(output) = self.poll_output() {
-            if let Output::Store(request) = output {
-                self.execute(now, request);
-            }
-        }
-        let NodeStore { store, config, seed } = self.store_mut();
-        let mut tables = SavedTables::default();
-        // Keep all tables except the log and timer checkpoints, which refer to the discarded log. Those two are the
-        // only tables that embed a checksum.
-        let preserved = Table::BROKER_TABLES.iter().filter(|table| !table.embeds_checksum());
-        for (table, bytes) in preserved.filter_map(|table| Some((*table, store.table(*table)?))) {
-            // This cannot fail, because this broker wrote the table.
-            let _ = tables.read(table, bytes);
-        }
-        let at = if let Resync::ResetTo(at) = resync { at } else { LogPos(0) };
-        *self = NodeStore::new(config.clone(), *seed).open(at, tables, now);
     }
 }

@@ -70,10 +70,6 @@ const UNKNOWN_ADDRS: ConnAddrs = {
 pub(crate) trait WasmMachine: Machine<LogSlice: 'static> + 'static {
     /// Executes a storage request on the state machine's store, if it has one, and reports the completion to it.
     fn execute(&mut self, _now: Now, _request: StoreRequest) {}
-    /// Truncates or resets a replica's log as `resync` specifies, and replaces the state machine with a new one on that
-    /// log.
-    #[cfg(feature = "member")]
-    fn reopen(&mut self, _now: Now, _resync: Resync) {}
 }
 
 #[cfg(feature = "server")]
@@ -97,6 +93,10 @@ pub(crate) trait Host<E>: 'static {
     /// Handles a server event, such as a leader change.
     #[cfg(any(feature = "broker", feature = "member"))]
     fn on_server_event(&self, _event: &ServerEvent) {}
+
+    /// Restarts a replica on a log that is truncated or reset as `resync` specifies.
+    #[cfg(feature = "member")]
+    fn reopen(&self, _resync: Resync) {}
 
     /// Called when the timer fires. Returns `true` if the host will call [`Driver::fire_timer`] from another task.
     fn defer_timer(&self) -> bool {
@@ -140,6 +140,8 @@ enum Effect<E> {
     ServerEvent(ServerEvent),
     #[cfg(feature = "broker")]
     Verify(ConnId, Verification),
+    #[cfg(feature = "member")]
+    Reopen(Resync),
     Send(Transport, Vec<u8>),
     Close(Link),
     Deliver(Vec<E>),
@@ -264,7 +266,7 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
 
     /// Returns a function that calls [`Driver::with_machine`] through a weak reference, so that the state machine's
     /// store can hold the function without creating a reference cycle.
-    #[cfg(feature = "broker")]
+    #[cfg(feature = "server")]
     pub(crate) fn weak_handle(&self) -> impl Fn(MachineFn<'_, M>) + use<M, H> {
         let weak = Rc::downgrade(&self.0);
         move |action| {
@@ -339,6 +341,8 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
                     Effect::ServerEvent(event) => self.0.host.on_server_event(&event),
                     #[cfg(feature = "broker")]
                     Effect::Verify(conn, verification) => self.verify(conn, verification),
+                    #[cfg(feature = "member")]
+                    Effect::Reopen(resync) => self.0.host.reopen(resync),
                     Effect::Send(transport, bytes) => {
                         bytes.chunks(MAX_MESSAGE_BYTES).for_each(|chunk| transport.send(chunk));
                     }
@@ -526,13 +530,7 @@ impl<M: WasmMachine> State<M> {
                     effects.push(Effect::Dial(link, address, |conn| Session::for_replication(conn, false)));
                 }
                 #[cfg(feature = "member")]
-                Output::Reopen(resync) => {
-                    // Drop the connection attempts that the old state machine requested; the new one does not expect
-                    // them.
-                    effects.retain(|effect| !matches!(effect, Effect::Dial(..)));
-                    closing.extend(self.conns.keys().copied());
-                    self.machine.reopen(now(), resync);
-                }
+                Output::Reopen(resync) => effects.push(Effect::Reopen(resync)),
                 #[cfg(any(feature = "broker", feature = "member"))]
                 Output::Event(event) => effects.push(Effect::ServerEvent(event)),
                 #[cfg(not(any(feature = "broker", feature = "member")))]

@@ -7,7 +7,7 @@
 //! - `bridge` copies topics between an embedded broker and a remote cluster.
 //! - `single_node` is a cluster of one NameServer and one broker. `store` persists its data in IndexedDB or SQLite, and
 //!   `guard` controls the access of remote clients.
-//! - `cluster_node` is one node of an in-browser cluster with several brokers.
+//! - `cluster_node` is one node of an in-browser cluster with several brokers, which also uses `store`.
 //! - `commands` provides mqadmin's commands and `operator` the typed operations, independently of the other modules.
 //! - `codecs` decompresses LZ4 and Zstandard bodies, also independently.
 //! - `convert`, `field_writer` and `events` convert values between Rust and JavaScript.
@@ -64,5 +64,5 @@ mod operator;
 mod panic;
 #[cfg(feature = "broker")]
 mod single_node;
-#[cfg(feature = "broker")]
+#[cfg(feature = "server")]
 mod store;

@@ -13,24 +13,23 @@ use js_sys::{Array, Function, RangeError};
 use serde::Deserialize;
 use skylark_core::auth::Principal;
 use skylark_core::broker::settings::SETTINGS;
-use skylark_core::broker::{Broker, BrokerConfig, FlushMode, Hold, SavedTables, WhenLogFull};
-use skylark_core::ids::{ConnAddrs, LogPos};
+use skylark_core::broker::{Broker, BrokerConfig, Hold, SavedTables, WhenLogFull};
+use skylark_core::ids::ConnAddrs;
 use skylark_core::machine::{Machine, Never};
 use skylark_core::namesrv::{NameServer, NamesrvConfig};
 use skylark_core::output::ServerEvent;
 use skylark_core::session::Session;
 use skylark_core::settings;
-use skylark_core::store::memory::{ChunkSlice, MemoryStore};
+use skylark_core::store::memory::MemoryStore;
 use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::store::{Capacity, ReadResult, Store, StoreRequest};
-use skylark_core::time::Now;
 use wasm_bindgen::prelude::*;
 use web_sys::{MessageChannel, MessagePort};
 
 use crate::convert::{error_message, from_js};
-use crate::driver::{self, Driver, WasmMachine};
-use crate::events::{Listener, Shortage, StoreEvent};
+use crate::driver::{self, Driver};
+use crate::events::{Listener, Shortage};
 use crate::guard::{Guard, SocketOptions, SocketPort, SocketRules};
+use crate::store::backend::{self, Backend};
 use crate::store::open::{self, OpenedStore, SEGMENT, StoreOptions};
 use crate::store::sqlite::SqliteStorage;
 use crate::store::storage::Location;
@@ -45,8 +44,6 @@ const CLIENT_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
 /// Maximum size of an in-memory log in bytes, beyond which the oldest messages are deleted. A wasm module has at most 4
 /// GiB of memory, and less on a phone.
 const MAX_LOG_BYTES: u64 = 512 << 20;
-/// Interval between saves of consumer offsets, in milliseconds. Short, because a tab can close without warning.
-const OFFSET_SAVE_INTERVAL_MS: u64 = 1000;
 /// Default number of log bytes that a persistent store caches in memory.
 const RESIDENT_BYTES: u32 = 64 << 20;
 
@@ -112,7 +109,7 @@ struct Setting {
 }
 
 impl Options {
-    fn broker_config(&self, is_persistent: bool) -> Result<BrokerConfig, String> {
+    fn broker_config(&self, location: Option<&Location>) -> Result<BrokerConfig, String> {
         let when_log_full = self.when_log_full.as_deref().map(WhenLogFull::parse).transpose();
         let mut config = BrokerConfig {
             cluster: self.cluster.clone(),
@@ -127,9 +124,8 @@ impl Options {
                 .unwrap_or_default(),
             ..BrokerConfig::default()
         };
-        if is_persistent {
-            config.flush = if self.strict { FlushMode::Sync } else { FlushMode::Async };
-            config.offset_interval = OFFSET_SAVE_INTERVAL_MS;
+        if let Some(location) = location {
+            backend::configure(&mut config, location, self.strict);
         }
         for Setting { key, value } in self.settings.iter().flatten() {
             let Some(setting) = settings::find(SETTINGS, key).filter(|setting| setting.live) else {
@@ -151,7 +147,7 @@ impl SingleNode {
         let sqlite = platform.as_ref().map(|platform| Location::Sqlite(platform.storage()));
         let location = sqlite.or(options.store.take().map(Location::IndexedDb));
         let invalid = |message: String| RangeError::new(&message);
-        let mut config = options.broker_config(location.is_some()).map_err(invalid)?;
+        let mut config = options.broker_config(location.as_ref()).map_err(invalid)?;
         let sockets = options.sockets.as_ref().map(|sockets| SocketRules::new(sockets, &config.cluster));
         let sockets = sockets.transpose().map_err(invalid)?;
         let segment = segment_size(&config, platform.as_ref());
@@ -168,8 +164,11 @@ impl SingleNode {
                     canary: options.canary.and_then(|digits| u64::from_str_radix(&digits, 16).ok()),
                     segment,
                     resident_bytes: options.resident_bytes.unwrap_or(RESIDENT_BYTES).into(),
+                    is_replicated: false,
+                    resync: None,
                 };
-                let OpenedStore { store, recovered, tables } = open::open(store_options, listener.clone()).await?;
+                let OpenedStore { store, recovered, tables } =
+                    open::open(store_options, &config, listener.clone()).await?;
                 config.check_log_cap(recovered.segment, false).inspect_err(|_| store.close()).map_err(invalid)?;
                 // Derive the broker's name and address from the incarnation, a random id that the store gets when it is
                 // created. Clients then see a recreated store as a different broker and do not reuse their old offsets
@@ -197,15 +196,7 @@ impl SingleNode {
             broker.skip_retention_delay(now);
         }
         let broker = Driver::new(broker, BrokerHost { broker_addr, namesrv: namesrv.clone(), platform, listener });
-        if let Some(store) = &store {
-            let with_broker = broker.weak_handle();
-            store.set_completion_handler(move |done| {
-                let mut done = done.into_iter();
-                with_broker(&mut |broker, now| {
-                    done.by_ref().for_each(|done| broker.handle_store_completion(now, done));
-                });
-            });
-        }
+        backend::attach(&broker);
         namesrv.run_iteration();
         broker.run_iteration();
         broker.wait_until(Broker::is_registered).await;
@@ -283,6 +274,12 @@ impl SingleNode {
         has_any
     }
 
+    /// Releases the queue locks of a client whose page is gone.
+    #[wasm_bindgen(js_name = releaseLocks)]
+    pub fn release_locks(&self, client: &str) {
+        self.broker.with_machine(&mut |broker, now| broker.release_locks(now, client));
+    }
+
     /// Exports the store as an archive, passing it to `push` in chunks.
     pub async fn export(&self, push: Function) -> Result<(), JsValue> {
         let store = self.store.clone().ok_or("cannot export an in-memory cluster; start it with the persist option")?;
@@ -329,37 +326,6 @@ pub async fn erase(store: String) -> Result<(), JsValue> {
     idb::erase(&store).await.map_err(|error| format!("cannot delete store \"{store}\": {error:?}").into())
 }
 
-/// The broker's storage backend.
-enum Backend {
-    Memory(MemoryStore),
-    Persistent(PersistentStore),
-}
-
-impl Store for Backend {
-    type LogSlice = ChunkSlice;
-
-    fn read(&self, at: LogPos, len: usize) -> ReadResult<ChunkSlice> {
-        match self {
-            Self::Memory(store) => store.read(at, len),
-            Self::Persistent(store) => store.read(at, len),
-        }
-    }
-
-    fn capacity(&self, end: LogPos) -> Capacity {
-        match self {
-            Self::Memory(store) => store.capacity(end),
-            Self::Persistent(store) => store.capacity(end),
-        }
-    }
-
-    fn full_message(&self) -> &'static str {
-        match self {
-            Self::Memory(_) => "the in-memory store is full; reload the page to reset it",
-            Self::Persistent(store) => store.full_message(),
-        }
-    }
-}
-
 /// The [`driver::Host`] of the NameServer, which never opens connections.
 struct NamesrvHost;
 
@@ -396,119 +362,9 @@ impl driver::Host<Never> for BrokerHost {
         match event {
             ServerEvent::DiskFull { .. } if self.platform.is_some() => self.listener.set_shortage(Shortage::Disk, true),
             ServerEvent::DiskRecovered { .. } => self.listener.set_shortage(Shortage::Disk, false),
-            ServerEvent::LogFull { .. } => self.listener.set_shortage(Shortage::Log, true),
-            ServerEvent::LogRecovered => self.listener.set_shortage(Shortage::Log, false),
-            ServerEvent::MessagesLost(loss) => {
-                let (count, message) = (loss.messages as f64, &loss.to_string());
-                self.listener.emit(&StoreEvent::Lost { group: &loss.group, topic: &loss.topic, count, message });
-            }
-            ServerEvent::HeldMessagesDropped { topic, messages } => {
-                self.listener.emit(&StoreEvent::Dropped { topic, count: *messages as f64 });
-            }
-            _ => {}
+            event => self.listener.on_server_event(event),
         }
     }
 
     fn deliver(&self, _: Vec<Never>) {}
-}
-
-impl WasmMachine for Broker<Backend> {
-    fn execute(&mut self, now: Now, request: StoreRequest) {
-        let completion = match self.store_mut() {
-            Backend::Memory(store) => Some(store.execute(request)),
-            Backend::Persistent(store) => store.execute(request),
-        };
-        if let Some(completion) = completion {
-            self.handle_store_completion(now, completion);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::channel::oneshot;
-    use js_sys::{ArrayBuffer, Object, Reflect, Uint8Array};
-    use wasm_bindgen_test::{wasm_bindgen_test, wasm_bindgen_test_configure};
-    use web_sys::MessageEvent;
-
-    use super::*;
-
-    wasm_bindgen_test_configure!(run_in_dedicated_worker);
-
-    async fn open_node() -> SingleNode {
-        let options = Object::new();
-        for (name, value) in [
-            ("cluster", "c".into()),
-            ("autoCreateTopic", true.into()),
-            ("seed", JsValue::from(7_u64)),
-            ("strict", false.into()),
-        ] {
-            Reflect::set(&options, &name.into(), &value).expect("sets the property");
-        }
-        Box::pin(SingleNode::open(options.into(), Function::default(), None)).await.expect("valid options")
-    }
-
-    /// Connects to `address`, sends `bytes`, and returns the first `count` messages received.
-    async fn exchange(node: &SingleNode, address: &str, bytes: &[u8], count: usize) -> Vec<JsValue> {
-        let channel = MessageChannel::new().expect("creates a channel");
-        let port = channel.port1();
-        let (done, all) = oneshot::channel();
-        let (mut done, mut received) = (Some(done), Vec::new());
-        let handler = Closure::<dyn FnMut(MessageEvent)>::new(move |event: MessageEvent| {
-            received.push(event.data());
-            if received.len() == count
-                && let Some(done) = done.take()
-            {
-                done.send(received.clone()).expect("the receiver is alive");
-            }
-        });
-        port.set_onmessage(Some(handler.as_ref().unchecked_ref()));
-        node.accept(address, channel.port2());
-        port.post_message(&Uint8Array::from(bytes).buffer()).expect("the port is open");
-        let all = all.await.expect("the handler is alive");
-        port.set_onmessage(None);
-        port.close();
-        all
-    }
-
-    fn text(value: &JsValue) -> String {
-        value.as_string().expect("a close message is a string")
-    }
-
-    /// Sends a cluster info request and checks that the response has the same opaque id.
-    async fn assert_responds(node: &SingleNode, address: SocketAddr) {
-        let header =
-            br#"{"code":106,"language":"JAVA","version":401,"opaque":9,"flag":0,"serializeTypeCurrentRPC":"JSON"}"#;
-        let mut frame = Vec::from((header.len() as u32 + 4).to_be_bytes());
-        frame.extend((header.len() as u32).to_be_bytes());
-        frame.extend(header);
-        let received = exchange(node, &address.to_string(), &frame, 2).await;
-        assert!(received[0].is_null(), "the first message signals that the connection is open");
-        let bytes = Uint8Array::new(received[1].unchecked_ref::<ArrayBuffer>()).to_vec();
-        let response = String::from_utf8_lossy(&bytes);
-        assert!(response.contains("\"opaque\":9"), "{response}");
-    }
-
-    #[wasm_bindgen_test]
-    async fn namesrv_and_broker_respond() {
-        let node = open_node().await;
-        assert_responds(&node, NAMESRV).await;
-        assert_responds(&node, BROKER).await;
-    }
-
-    #[wasm_bindgen_test]
-    async fn invalid_bytes_close_only_their_connection() {
-        let node = open_node().await;
-        let received = exchange(&node, &BROKER.to_string(), &[0xFF; 64], 2).await;
-        assert_eq!(text(&received[1]), "closed", "SEC-8");
-        assert_responds(&node, BROKER).await;
-    }
-
-    #[wasm_bindgen_test]
-    async fn addresses_outside_the_cluster_are_rejected() {
-        for address in ["10.0.0.1:22", "127.0.0.1:9876", "", "no address"] {
-            let received = exchange(&open_node().await, address, &[], 1).await;
-            assert!(text(&received[0]).contains("outside the in-browser cluster"), "{address}");
-        }
-    }
 }

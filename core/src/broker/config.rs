@@ -277,6 +277,9 @@ pub struct BrokerConfig {
     pub flush_interval: u64,
     /// Interval between saves of consumer offsets, in ms. Apache RocketMQ setting: `flushConsumerOffsetInterval`. Default: 5000.
     pub offset_interval: u64,
+    /// Whether the store is a browser's. Such a broker often ends without warning, has no other copy of its messages,
+    /// and can find out whether a client's page is still loaded. Only the driver sets this.
+    pub in_browser: bool,
     /// Maximum message bytes in one pull response. Apache RocketMQ setting: `maxTransferBytesOnMessageInMemory`. Default: 256 KiB.
     pub max_transfer_bytes: usize,
     /// Maximum number of messages in one pull response. Apache RocketMQ setting: `maxTransferCountOnMessageInMemory` (default 32).
@@ -405,6 +408,7 @@ impl Default for BrokerConfig {
             sync_flush_timeout: 5000,
             flush_interval: 500,
             offset_interval: 5000,
+            in_browser: false,
             max_transfer_bytes: 256 << 10,
             max_transfer_count: 256,
             hot_bytes: 4 << 30,

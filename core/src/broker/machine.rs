@@ -345,6 +345,10 @@ impl<S: Store> Broker<S> {
         self.log.measure_disk_usage();
     }
 
+    pub fn dedup_window(&self) -> &crate::store::dedup::DedupWindow {
+        &self.log.dedup
+    }
+
     /// Runs retention within `cleanResourceInterval` instead of a minute after startup.
     pub fn skip_retention_delay(&mut self, now: Now) {
         self.log.keep_retention_active(now.mono, &self.config);

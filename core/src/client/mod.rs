@@ -269,6 +269,8 @@ pub struct Client {
     traces: trace::Traces,
     events: VecDeque<Event>,
     closing: Option<close::CloseState>,
+    /// See [`Client::set_local`].
+    is_local: bool,
     activity: freeze::Activity,
 }
 
@@ -315,6 +317,7 @@ impl Client {
             traces: trace::Traces::default(),
             events: VecDeque::new(),
             closing: None,
+            is_local: false,
             activity: freeze::Activity::new(now),
         })
     }

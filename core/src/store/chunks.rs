@@ -80,6 +80,8 @@ struct Slot {
     bytes: Option<Arc<Vec<u8>>>,
     /// Whether all records in the chunk passed validation. If not, each record is validated when it is read.
     verified: bool,
+    /// Whether the chunk ends its segment. A gap after any other chunk is lost data.
+    has_filler: bool,
 }
 
 /// The changes that a backend must persist after a write: one chunk is new or has grown, and others may have been
@@ -114,7 +116,7 @@ impl Chunks {
     pub fn restore(budget: u64, start: LogPos, keys: &[LogPos], end: LogPos) -> Self {
         let ends = keys.iter().skip(1).copied().chain([end]);
         let slot = |(at, end): (&LogPos, LogPos)| {
-            (*at, Slot { len: end.0.saturating_sub(at.0), bytes: None, verified: false })
+            (*at, Slot { len: end.0.saturating_sub(at.0), bytes: None, verified: false, has_filler: false })
         };
         Self { start, slots: keys.iter().zip(ends).map(slot).collect(), ..Self::new(budget) }
     }
@@ -128,6 +130,7 @@ impl Chunks {
             && let Some(open) = last.bytes.as_mut().and_then(Arc::get_mut)
         {
             open.extend_from_slice(&bytes);
+            last.has_filler = ends_with_filler(open);
             last.len += bytes.len() as u64;
             self.resident += bytes.len() as u64;
             return (ChunkEdit { put: *from, deleted: Vec::new() }, Some(bytes));
@@ -145,7 +148,8 @@ impl Chunks {
         let len = bytes.len() as u64;
         self.resident += len;
         self.order.push_back(at);
-        self.slots.insert(at, Slot { len, bytes: Some(Arc::new(bytes)), verified });
+        self.slots
+            .insert(at, Slot { len, has_filler: ends_with_filler(&bytes), bytes: Some(Arc::new(bytes)), verified });
     }
 
     /// Merges adjacent small log chunks into one, working backward from the chunk at `last`. Does nothing until there
@@ -217,7 +221,9 @@ impl Chunks {
         let Some((from, slot)) = self.slots.range(..=at).next_back() else { return ReadResult::Corrupt };
         let start = (at.0 - from.0) as usize;
         let Some(end) = start.checked_add(len).filter(|end| *end as u64 <= slot.len) else {
-            return ReadResult::Corrupt;
+            // A master sends its slaves the unused end of a segment too. In a file, that space holds zeros.
+            let is_unused = (1..=self.gap_len(at)).contains(&len);
+            return if is_unused { ReadResult::Ready(ChunkSlice::zeros(len)) } else { ReadResult::Corrupt };
         };
         let Some(chunk) = &slot.bytes else { return ReadResult::Missing(CacheMiss::Log { at, len }) };
         if !slot.verified && !is_record(&chunk[start..], at, len) {
@@ -228,15 +234,16 @@ impl Chunks {
 
     /// Returns the number of bytes from `at` to the next chunk if `at` is between two chunks, and otherwise 0. The unused
     /// space after a segment's filler is not stored, so it appears as such a gap.
-    pub fn gap_len(&self, at: LogPos) -> usize {
-        let is_past_chunk = self.slots.range(..=at).next_back().is_some_and(|(from, slot)| from.plus(slot.len) <= at);
+    fn gap_len(&self, at: LogPos) -> usize {
+        let previous = self.slots.range(..=at).next_back();
+        let is_past_chunk = previous.is_some_and(|(from, slot)| slot.has_filler && from.plus(slot.len) <= at);
         self.slots.range(at..).next().filter(|_| is_past_chunk).map_or(0, |(next, _)| (next.0 - at.0) as usize)
     }
 
-    /// Returns the number of bytes from `at` to the end of its chunk, or 0 if that chunk is not in memory.
+    /// Returns the number of bytes from `at` to the end of its chunk or gap, or 0 if that chunk is not in memory.
     pub fn resident_len(&self, at: LogPos) -> usize {
         let slot = self.slots.range(..=at).next_back().filter(|(_, slot)| slot.bytes.is_some());
-        slot.map_or(0, |(from, slot)| (from.0 + slot.len).saturating_sub(at.0) as usize)
+        slot.map_or(0, |(from, slot)| (from.0 + slot.len).saturating_sub(at.0) as usize).max(self.gap_len(at))
     }
 
     /// Returns the consecutive chunks to load for a read of `len` bytes at `at`, including read-ahead. The result holds
@@ -247,14 +254,14 @@ impl Chunks {
         let mut candidates = self.slots.range(from..read_ahead_end).skip_while(|(_, slot)| slot.bytes.is_some());
         let first = *candidates.next()?.0;
         let last = candidates.take_while(|(_, slot)| slot.bytes.is_none()).last().map_or(first, |(at, _)| *at);
-        (first < at.plus(len as u64)).then_some((first, last))
+        (first < at.plus(len.max(1) as u64)).then_some((first, last))
     }
 
     /// Inserts a chunk that the backend loaded. Ignores a chunk that is unknown or already in memory.
-    pub fn on_loaded(&mut self, at: LogPos, bytes: Vec<u8>) {
-        if self.slots.get(&at).is_none_or(|slot| slot.bytes.is_some()) {
-            return;
-        }
+    pub fn on_loaded(&mut self, at: LogPos, mut bytes: Vec<u8>) {
+        let Some(slot) = self.slots.get(&at).filter(|slot| slot.bytes.is_none()) else { return };
+        // The log may have been truncated during the load.
+        bytes.truncate(slot.len as usize);
         let verified = is_valid_chunk(&bytes, at);
         self.insert(at, bytes, verified);
         self.evict(at);
@@ -285,9 +292,8 @@ impl Chunks {
         let Some((at, last)) = self.slots.iter_mut().next_back().filter(|(at, last)| at.plus(last.len) > to) else {
             return (None, deleted);
         };
-        last.len = to.0 - at.0;
-        // Shorten the chunk only if it is in memory. Otherwise its stored copy keeps the bytes after `to`. Those bytes
-        // are ignored, because the next chunk will start at `to`.
+        (last.len, last.has_filler) = (to.0 - at.0, false);
+        // The backend must shorten the stored copy of a chunk that is not in memory.
         let shorter = last.bytes.as_mut().map(|bytes| {
             let prefix = bytes[..last.len as usize].to_vec();
             self.resident -= (bytes.len() - prefix.len()) as u64;
@@ -326,6 +332,10 @@ impl Chunks {
     pub fn resident(&self) -> u64 {
         self.resident
     }
+}
+
+fn ends_with_filler(bytes: &[u8]) -> bool {
+    bytes.ends_with(&FILLER_MAGIC.to_be_bytes())
 }
 
 /// Returns whether `bytes` consists of consecutive valid records, optionally followed by a filler.

@@ -8,6 +8,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use crate::ids::LogPos;
 use crate::time::Unix;
@@ -128,6 +129,24 @@ impl DedupWindow {
         (self.first, self.linked) = (self.first.wrapping_add(1), self.linked.saturating_sub(1));
     }
 
+    /// Encodes the entries whose records start in `range`, for a backend that is slow to read its log.
+    pub fn encode(&self, range: Range<LogPos>, out: &mut Vec<u8>) {
+        let first = self.entries.partition_point(|entry| entry.at < range.start);
+        for entry in self.entries.range(first..).take_while(|entry| entry.at < range.end) {
+            out.extend(
+                [entry.fingerprint.0, entry.at.0 as i64, entry.stored.into()].map(i64::to_be_bytes).as_flattened(),
+            );
+        }
+    }
+
+    /// Adds the entries that [`Self::encode`] wrote.
+    pub fn add_encoded(&mut self, bytes: &[u8]) {
+        for entry in bytes.as_chunks().0.as_chunks::<3>().0 {
+            let [fingerprint, at, seconds] = entry.map(i64::from_be_bytes);
+            self.add(fingerprint, LogPos(at as u64), Unix(seconds.saturating_mul(1000)));
+        }
+    }
+
     /// Returns how many log bytes before `end` recovery must read to restore the window.
     pub fn bytes_before(&self, end: LogPos) -> u64 {
         self.entries.front().map_or(0, |entry| end.0.saturating_sub(entry.at.0))
@@ -144,6 +163,18 @@ mod tests {
 
     fn fingerprint(n: u64) -> Fingerprint {
         Fingerprint::new(n.wrapping_mul(0x9E37_79B9_7F4A_7C15) as i64)
+    }
+
+    #[test]
+    fn encoded_range_restores_its_entries() {
+        let (mut window, mut restored, mut bytes) = (DedupWindow::default(), DedupWindow::default(), Vec::new());
+        (1..4).for_each(|n| window.add(-n, LogPos(n as u64), Unix(7000)));
+        window.encode(LogPos(2)..LogPos(3), &mut bytes);
+        assert_eq!(bytes, [-2_i64, 2, 7].map(i64::to_be_bytes).as_flattened());
+        restored.add_encoded(&bytes);
+        restored.expire(Unix(7000));
+        restored.link();
+        assert_eq!([-1, -2, -3].map(|n| restored.find(Fingerprint(n))), [None, Some(LogPos(2)), None]);
     }
 
     #[test]

@@ -203,17 +203,11 @@ impl Store for MemoryStore {
     type LogSlice = ChunkSlice;
 
     fn read(&self, at: LogPos, len: usize) -> ReadResult<ChunkSlice> {
-        match self.chunks.read(at, len) {
-            // A master sends its slaves the unused end of a segment too. In a file, that space holds zeros.
-            ReadResult::Corrupt if (1..=self.chunks.gap_len(at)).contains(&len) => {
-                ReadResult::Ready(ChunkSlice::zeros(len))
-            }
-            result => result,
-        }
+        self.chunks.read(at, len)
     }
 
     fn verified_len(&self, at: LogPos, max: usize) -> usize {
-        self.chunks.resident_len(at).max(self.chunks.gap_len(at)).min(max)
+        self.chunks.resident_len(at).min(max)
     }
 
     fn capacity(&self, end: LogPos) -> Capacity {

@@ -66,6 +66,12 @@ pub trait Store {
         self.shortage().unwrap_or("the disk is full; free up disk space and retry")
     }
 
+    /// Returns whether a browser's quota is used up. Such a store may be unable to save a checkpoint until data is
+    /// deleted, and its quota may be smaller than one segment.
+    fn is_over_quota(&self) -> bool {
+        false
+    }
+
     /// Returns an error message if the log cannot grow for lack of a resource other than space, such as inodes.
     fn shortage(&self) -> Option<&'static str> {
         None

@@ -11,7 +11,7 @@ const FIREFOX = process.env.FIREFOX ?? "/usr/bin/firefox-esr";
 const TIMEOUT_MS = 120_000;
 
 /** @returns {Promise<Browser>} */
-export async function launchFirefox() {
+export async function launchFirefox(prefs = {}) {
   if (!existsSync(FIREFOX)) {
     throw new Error(`${FIREFOX} not found; set FIREFOX to its path (on Debian: apt-get install firefox-esr)`);
   }
@@ -21,6 +21,7 @@ export async function launchFirefox() {
     executablePath: FIREFOX,
     timeout: TIMEOUT_MS,
     extraPrefsFirefox: {
+      ...prefs,
       // Firefox never uses a proxy for loopback addresses.
       "network.proxy.type": 1,
       "network.proxy.http": "127.0.0.1",

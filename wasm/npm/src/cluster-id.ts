@@ -27,6 +27,7 @@ export function requestClusterId(port: Port, timeoutMs: number): Promise<string>
  * finds its pending messages again, and unused outboxes do not accumulate.
  */
 export class ClusterId {
+  readonly isPersistent: boolean;
   readonly #name: string;
   #id: Promise<string> | undefined;
   #release: () => void = () => undefined;
@@ -36,6 +37,7 @@ export class ClusterId {
 
   constructor(name: string, isPersistent: boolean) {
     this.#name = name;
+    this.isPersistent = isPersistent;
     if (isPersistent) this.#id = Promise.resolve(`persistent ${name}`);
   }
 

@@ -4,10 +4,14 @@
 import type { ConnectOptions, Port } from "./types.js";
 
 /** The options that determine how the client reaches a cluster. */
-export type WayOptions = Pick<ConnectOptions, "WebSocket" | "resolve" | "accessKey" | "secretKey" | "tls" | "ca">;
+export type WayOptions = Pick<
+  ConnectOptions,
+  "WebSocket" | "resolve" | "accessKey" | "secretKey" | "tls" | "ca" | "clientId"
+>;
 
 /** The message that a client sends on a tab cluster's port to open a connection. */
 export interface Hello {
   readonly address: string;
   readonly port: Port;
+  readonly clientId?: string | undefined;
 }

@@ -32,7 +32,7 @@ async function connectOnce(load: Load, to: string | readonly string[] | Port, op
   const port = typeof to === "string" || Array.isArray(to) ? undefined : (to as Port);
   const usesTokens = options.token !== undefined;
   if (usesTokens && (options.accessKey || options.secretKey)) throw new UsageError("cannot connect: both token and accessKey are set; use only one of them");
-  const way = await wayTo(to, options, parts);
+  const way = await wayTo(to, port ? { ...options, clientId } : options, parts);
   if (usesTokens && port !== undefined) throw new UsageError("cannot connect: a tab cluster does not verify tokens; remove the token option");
   const advice = usesTokens && way.advice !== "" ? PAGE_WITH_TOKEN : way.advice;
   const loading = Promise.all([load(options.wasm as WebAssembly.Module | undefined), usesTokens ? TokenSource.open(options.token, signal) : undefined]);
@@ -41,7 +41,7 @@ async function connectOnce(load: Load, to: string | readonly string[] | Port, op
   const { avoidSlow = false, trace = false } = options;
   const settings = {
     namesrvs: [...way.namesrvs], clientId: text(clientId, "clientId"), timeout, seed, avoidSlow: Boolean(avoidSlow), trace: Boolean(trace),
-    signed: Boolean(options.accessKey), usesTokens,
+    signed: Boolean(options.accessKey), usesTokens, local: way.isLocal === true,
   };
   const Client = isCloudflareWorker() ? (await import("./request-bound-client.js")).RequestBoundClient : WasmClient;
   const client = new Client(glue, settings, way.dial, advice, options.on);
@@ -81,7 +81,7 @@ export async function wayTo(to: string | readonly string[] | Port, options: WayO
   if ((accessKey ?? "") === "" !== ((secretKey ?? "") === "")) {
     throw new UsageError("cannot connect: incomplete credentials; pass both accessKey and secretKey, or neither");
   }
-  if (typeof to !== "string" && !Array.isArray(to)) return throughPort(to as Port);
+  if (typeof to !== "string" && !Array.isArray(to)) return throughPort(to as Port, options.clientId);
   warnUnknown("tls", options.tls, TLS_OPTIONS);
   const way = await throughNetwork(to, options, parts);
   if (accessKey && secretKey) {

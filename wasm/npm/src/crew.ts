@@ -2,6 +2,9 @@
 
 import { SkylarkError, UsageError } from "./errors.js";
 import { inPackage, VITE } from "./load.js";
+import { withTrustedUrl } from "./trusted-worker.js";
+
+const POLICY = "; if the page has a Content-Security-Policy, allow worker-src 'self' and trusted-types skylark-mq";
 
 /** A worker, as the page sees it. */
 export interface Crew<To, From> {
@@ -24,9 +27,9 @@ export async function hire<To, From>(web: () => Worker, script: () => URL): Prom
   if (typeof Worker === "function") {
     try {
       const [there, real] = [script(), inPackage(script())];
-      return ofWeb(real.href === there.href ? web() : new Worker(real, { type: "module" }));
+      return ofWeb(withTrustedUrl(() => (real.href === there.href ? web() : new Worker(real, { type: "module" }))));
     } catch (cause) {
-      const message = "cannot start the tab cluster's worker; load the package as ES modules from the page's own origin";
+      const message = "cannot start the tab cluster's worker; load the package as ES modules from the page's own origin" + POLICY;
       throw new SkylarkError(message, -1, "TAB_CLUSTER", false, { cause });
     }
   }
@@ -58,7 +61,7 @@ function ofWeb<To, From>(worker: Worker): Crew<To, From> {
     post: (message, transfer = []) => worker.postMessage(message, transfer),
     listen: (message, failed) => {
       worker.onmessage = ({ data }: MessageEvent<From>) => message(data);
-      worker.onerror = (event) => failed(event.message || "cannot load the worker script; serve the package's worker scripts next to tab.js" + VITE);
+      worker.onerror = (event) => failed(event.message || "cannot load the worker script; serve the package's worker scripts next to tab.js" + POLICY + VITE);
     },
     terminate: () => worker.terminate(),
   };

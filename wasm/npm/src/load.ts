@@ -2,7 +2,7 @@
 //
 // A page or worker fetches the file that lies beside its script; in Node it is read from disk. Bundlers know
 // `new URL(…, import.meta.url)` and carry the file along. Where neither works there is "skylark-mq/inline". Which module
-// it is, is said elsewhere (client-module.ts, tab-worker.ts, member-worker.ts), so that a bundle carries only what it uses.
+// it is, is said elsewhere (client-module.ts, tab-worker.ts, preset.ts), so that a bundle carries only what it uses.
 
 import { ConnectionError, SkylarkError } from "./errors.js";
 import type * as AdminGlue from "./wasm/admin.js";
@@ -19,8 +19,21 @@ export type Load = (given?: WebAssembly.Module) => Promise<Client>;
 
 /** Runs a module. Its panics become errors that a person can read, for whoever listens. */
 export async function start<Glue extends Client | Broker | Member | typeof AdminGlue | typeof BridgeGlue>(glue: Glue, module: Response | BufferSource | WebAssembly.Module): Promise<Glue> {
+  await explained(module, () => glue.default({ module_or_path: module }));
+  glue.onPanic((message: string) => {
+    for (const listener of [...listeners]) listener(broken(message));
+  });
+  return glue;
+}
+
+/** Compiles a module once for several workers. */
+export function compile(module: Response | BufferSource): Promise<WebAssembly.Module> {
+  return explained(module, async () => WebAssembly.compile(module instanceof Response ? await module.arrayBuffer() : module));
+}
+
+async function explained<T>(module: unknown, load: () => Promise<T>): Promise<T> {
   try {
-    await glue.default({ module_or_path: module });
+    return await load();
   } catch (cause) {
     if (module instanceof Response && !(await isWasm(module.url))) {
       throw missing(`${module.url} is not a wasm module`, cause, VITE);
@@ -30,10 +43,6 @@ export async function start<Glue extends Client | Broker | Member | typeof Admin
       -1, "WASM", false, { cause },
     );
   }
-  glue.onPanic((message: string) => {
-    for (const listener of [...listeners]) listener(broken(message));
-  });
-  return glue;
 }
 
 /** Those who must know when the module breaks. */
@@ -77,7 +86,7 @@ export async function bytes(place: () => URL): Promise<Response | BufferSource> 
     if (!response.ok) throw new Error(`HTTP ${response.status}`);
     return response;
   } catch (cause) {
-    throw missing(`cannot load ${url?.href ?? "the wasm module from a non-ESM bundle"}`, cause);
+    throw missing(`cannot load ${url?.href ?? "the wasm module from a non-ESM bundle"}`, cause, "; if the page has a Content-Security-Policy, allow connect-src 'self'");
   }
 }
 

@@ -3,7 +3,12 @@
 import type { WasmClient } from "./client.js";
 import { loadClient } from "./client-module.js";
 import { connectWith } from "./connect.js";
+import { ConnectionError } from "./errors.js";
 import type { Client, ConnectOptions, Port } from "./types.js";
+
+export function storeReplaced(): Error {
+  return new ConnectionError("client closed: the cluster's store was deleted or replaced; connect again", -1, "TAB_CLUSTER", true);
+}
 
 export class OwnClients {
   readonly #clients = new Set<WasmClient>();
@@ -11,7 +16,11 @@ export class OwnClients {
   /** Makes a client, which has a port for itself. */
   async connect(open: () => Port, options: ConnectOptions | undefined): Promise<Client> {
     const port = open() as MessagePort;
-    const close = (): void => port.close();
+    const close = (): void => {
+      // The port of an embedded broker has no such method.
+      port.postMessage?.("the client closed");
+      port.close();
+    };
     try {
       const client = await connectWith(loadClient, port, options);
       this.#clients.add(client);

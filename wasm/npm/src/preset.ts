@@ -1,22 +1,23 @@
-// Clusters of several brokers in this page or process. Each broker has a worker of its own, a NameServer beside it there, and an
+// Clusters of several brokers in this page or process. Each broker and each NameServer has a worker of its own and an
 // address, as on a machine; `kill` ends that machine at once, and what it had in memory is gone.
 //
 // This page is their network: who dials sends one end of a channel here, with an address, and it goes on to the worker that has the
 // address. What travels over the channel does not pass here.
 
-import { text } from "./check.js";
+import { loadClient } from "./client-module.js";
 import { ClientPorts } from "./client-ports.js";
 import { ClusterId } from "./cluster-id.js";
 import type { Hello } from "./connect-types.js";
 import { type Crew, hire } from "./crew.js";
 import { disposable } from "./dispose.js";
 import { SkylarkError, UsageError } from "./errors.js";
-import { OwnClients } from "./own-clients.js";
-import type { BrokerEvent, Preset, PresetOptions, TabBroker, TabBrokers } from "./tab.js";
+import { bytes, compile } from "./load.js";
+import { OwnClients, storeReplaced } from "./own-clients.js";
+import { type Layout, layOutPreset, type NodeLayout } from "./preset-layout.js";
+import { deleteDatabase, PresetLock } from "./preset-stores.js";
+import type { BrokerEvent, PresetOptions, TabBroker, TabBrokers } from "./tab.js";
 import type { Client, ConnectOptions, Port } from "./types.js";
-import { namesOf, warnUnknown } from "./unknown-options.js";
-import type { MemberEvent } from "./wasm/member.js";
-import { TAB_NAMESRV } from "./way.js";
+import type { MemberEvent, MemberOptions } from "./wasm/member.js";
 
 /** A link to a member. */
 export interface Link extends Hello {
@@ -26,7 +27,7 @@ export interface Link extends Hello {
 
 /** What a member's worker is told. */
 export type ToMember =
-  | { readonly start: [string, string][] }
+  | { readonly start: Omit<MemberOptions, "seed">; readonly module: WebAssembly.Module }
   | { readonly link: Link }
   /** The host that had this address is gone. */
   | { readonly ended: string }
@@ -39,88 +40,77 @@ export type FromMember =
   | { readonly stopped: true }
   | { readonly failed: string };
 
-/** Where slaves, or members of the same group, copy the log; wasm/src/cluster_node.rs names it too. */
-const LOG_PORT = 10912;
 /** How long a cluster may take until it serves, ms. */
 const PATIENCE = 30_000;
 /** Time between looks whether it does, ms. */
 const AGAIN = 50;
 
-/** Names of the brokers, how many of each there are, and what the first of each has set. */
-const PRESETS: Record<Preset, { names: string[]; each: number; role: string }> = {
-  masters: { names: ["broker-a", "broker-b"], each: 1, role: "ASYNC_MASTER" },
-  async: { names: ["broker-a", "broker-b"], each: 2, role: "ASYNC_MASTER" },
-  sync: { names: ["broker-a", "broker-b"], each: 2, role: "SYNC_MASTER" },
-  raft: { names: ["broker-a"], each: 3, role: "" },
-};
-
 /** Starts one. See `startTabCluster`. */
 export async function startPreset(options: PresetOptions): Promise<TabBrokers> {
-  const { preset, autoCreateTopic = true, settings = {}, on = () => undefined } = options;
-  if (!Object.hasOwn(PRESETS, preset)) {
-    throw new UsageError(`unknown preset ${JSON.stringify(preset)}: expected one of "single", ${Object.keys(PRESETS).map((name) => `"${name}"`).join(", ")}`);
-  }
-  if ("persist" in options && options.persist !== false && options.persist !== undefined) {
-    throw new UsageError(`cannot persist: preset "${preset}" stores messages in memory; omit persist or use preset "single"`);
-  }
-  for (const name of ["bridge", "maxLogBytes"] as const) {
-    if (Reflect.get(options, name) !== undefined) throw new UsageError(`invalid option ${name}: preset "${preset}" does not support it; omit it or use preset "single"`);
-  }
-  warnUnknown("startTabCluster", options, [...namesOf<PresetOptions>({ preset: true, name: true, autoCreateTopic: true, settings: true, on: true }), "persist"]);
-  const { names, each, role } = PRESETS[preset];
-  const hosts = names.flatMap((_, master) => Array.from({ length: each }, (_, id) => `10.0.0.${master * each + id + 1}`));
-  const common = {
-    brokerClusterName: text(options.name ?? "TabCluster", "name"),
-    autoCreateTopicEnable: autoCreateTopic,
-    ...settings,
-    namesrvAddr: hosts.map((host) => `${host}:9876`).join(";"),
-  };
-  const cluster = new Brokers(common.brokerClusterName, on);
-  for (const [at, host] of hosts.entries()) {
-    const [name = "", id] = [names[Math.floor(at / each)], at % each];
-    const group = {
-      enableDLegerCommitLog: true,
-      dLegerGroup: name,
-      dLegerPeers: hosts.map((host, id) => `n${id}-${host}:${LOG_PORT}`).join(";"),
-      dLegerSelfId: `n${id}`,
-    };
-    const own = role === "" ? group : id === 0 ? { brokerRole: role } : { brokerRole: "SLAVE", brokerId: id };
-    const all = Object.entries({ ...common, brokerName: name, bindAddress: host, ...own });
-    const starts = role === "" ? "follower" : id === 0 ? "master" : "slave";
-    cluster.brokers.push(new Member(cluster, { name, id, host, starts }, all.map(([key, value]) => [key, String(value)])));
-  }
+  const layout = layOutPreset(options);
+  const [module] = await Promise.all([bytes(() => new URL("./wasm/member.wasm", import.meta.url)).then(compile), loadClient()]);
+  const cluster = new Brokers(layout, module, options.on ?? (() => undefined));
   try {
-    // A slave that finds no master looks again only seconds later.
-    const [slaves, others] = [true, false].map((slave) => cluster.brokers.filter((broker) => (broker.role === "slave") === slave)) as [Member[], Member[]];
-    await Promise.all(others.map((broker) => broker.hire()));
-    await cluster.serves(names);
-    await Promise.all(slaves.map((broker) => broker.hire()));
-    await cluster.wait(() => slaves.every((slave) => slave.copies), "a slave did not start replicating");
+    await cluster.startAll();
     return cluster;
   } catch (error) {
     await cluster.close();
-    throw cluster.brokers.find((broker) => broker.broken !== undefined)?.broken ?? error;
+    throw cluster.nodes.find((node) => node.broken !== undefined)?.broken ?? error;
   }
 }
 
 class Brokers implements TabBrokers {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
-  readonly brokers: Member[] = [];
+  readonly brokers: Member[];
+  readonly nameServers: Member[];
+  readonly nodes: Member[];
   readonly on: (event: BrokerEvent) => void;
+  readonly layout: Layout;
+  readonly module: WebAssembly.Module;
+  readonly lock: PresetLock | undefined;
   readonly #clients = new OwnClients();
   readonly #ports: ClientPorts;
   #closed = false;
 
-  constructor(name: string, on: (event: BrokerEvent) => void) {
-    this.#ports = new ClientPorts(new ClusterId(name, false), ({ address, port }) => {
-      // Clients know one NameServer. Whichever runs is that one.
-      const host = address === TAB_NAMESRV ? this.brokers.find((broker) => broker.running)?.host : undefined;
-      const at = host === undefined ? address : `${host}:9876`;
+  constructor(layout: Layout, module: WebAssembly.Module, on: (event: BrokerEvent) => void) {
+    [this.layout, this.module, this.on] = [layout, module, on];
+    this.brokers = layout.brokers.map((node) => new Member(this, node));
+    this.nameServers = layout.nameServers.map((node) => new Member(this, node));
+    this.nodes = [...this.nameServers, ...this.brokers];
+    this.lock = layout.lock === undefined ? undefined : new PresetLock(layout.lock, () => {
+      for (const node of this.nodes) node.fail("another tab has started this cluster");
+    });
+    this.#ports = new ClientPorts(new ClusterId(layout.lock ?? layout.name, layout.lock !== undefined), ({ address, port }) => {
+      // Clients know one NameServer address. It leads to the one that has run longest, which has all routes.
+      const [oldest] = this.nameServers.filter(({ running }) => running).sort((a, b) => a.startedAt - b.startedAt);
+      const at = /^10\.0\.0\.\d+:9876$/.test(address) ? (oldest?.address ?? "") : address;
       this.link({ address: at, port, from: undefined });
       return hostOf(at);
     });
-    this.on = on;
     disposable(this, () => this.close());
+  }
+
+  get owner(): boolean {
+    return this.lock?.isHeld ?? true;
+  }
+
+  async startAll(): Promise<void> {
+    await this.lock?.acquire();
+    // A slave that finds no master looks again only seconds later.
+    const [slaves, others] = [true, false].map((slave) => this.nodes.filter((node) => (node.role === "slave") === slave)) as [Member[], Member[]];
+    await Promise.all(others.map((node) => node.hire(true)));
+    await this.serves(this.brokers.map(({ name }) => name));
+    await Promise.all(slaves.map((broker) => broker.hire(true)));
+    await this.wait(() => slaves.every((slave) => slave.copies || slave.isFull), "a slave did not start replicating");
+  }
+
+  async erase(): Promise<void> {
+    this.check();
+    await this.lock?.acquire();
+    this.#clients.abandon(storeReplaced());
+    for (const node of this.nodes) node.kill();
+    await Promise.all(this.layout.brokers.flatMap(({ store }) => store ?? []).map(deleteDatabase));
+    await this.startAll();
   }
 
   /** Resolves when a NameServer knows a master of each name. */
@@ -128,6 +118,8 @@ class Brokers implements TabBrokers {
     // The workers may still be loading, which can take much longer than a client's default timeout.
     const client = await this.connect({ timeout: PATIENCE });
     await this.wait(async () => {
+      // A Raft group cannot elect a leader while its stores are full. The caller must still be able to erase them.
+      if (this.brokers.some(({ isFull, role }) => isFull && role !== "master")) return true;
       const { brokers } = await client.admin.clusters();
       return names.every((name) => brokers.some((broker) => broker.name === name && broker.addresses.some(({ id }) => id === 0)));
     }, "no master registered");
@@ -135,12 +127,12 @@ class Brokers implements TabBrokers {
   }
 
   /**
-   * Resolves when a member of a group that starts again, with an empty memory, has all that its leader has. Until then it has no vote.
+   * Resolves when a member of a group that starts again has all that its leader has. Until then it has no vote.
    * Resolves at once while the other running members are no majority: they have no leader to copy from.
    */
   async catchesUp(member: Member): Promise<void> {
-    const others = this.brokers.filter((broker) => broker !== member && broker.running);
-    if (member.role !== "follower" || 2 * others.length <= this.brokers.length) return;
+    const others = this.brokers.filter((broker) => broker !== member && broker.name === member.name && broker.running);
+    if (member.role !== "follower" || others.length < 2 || !this.nameServers.some(({ running }) => running)) return;
     const client = await this.connect({ timeout: PATIENCE });
     const end = async ({ address }: Member): Promise<number> => {
       const facts = await client.admin.brokerInfo(address).catch(() => undefined);
@@ -151,7 +143,7 @@ class Brokers implements TabBrokers {
       await this.wait(async () => {
         const leader = others.find(({ running, role }) => running && role === "leader");
         if (upto === 0 && leader !== undefined) upto = await end(leader);
-        return !member.running || (upto > 0 && (await end(member)) >= upto);
+        return [member, ...others].some(({ running }) => !running) || (upto > 0 && (await end(member)) >= upto);
       }, `${member.name} at ${member.address} did not catch up`);
     } finally {
       await client.close();
@@ -161,7 +153,7 @@ class Brokers implements TabBrokers {
   /** Asks again and again until it is so. */
   async wait(isSo: () => boolean | Promise<boolean>, failed: string): Promise<void> {
     for (const end = Date.now() + PATIENCE; !(await isSo()); await new Promise((resolve) => setTimeout(resolve, AGAIN))) {
-      const broken = this.brokers.some((broker) => broker.broken !== undefined);
+      const broken = this.nodes.some((broker) => broker.broken !== undefined);
       if (broken || Date.now() > end) throw new SkylarkError(`${failed} within ${PATIENCE / 1000} s`, -1, "TAB_CLUSTER", true);
     }
   }
@@ -183,9 +175,9 @@ class Brokers implements TabBrokers {
   /** Brings a link to whom it is for. */
   link(link: Link): void {
     const host = hostOf(link.address);
-    const broker = this.brokers.find((broker) => broker.host === host && broker.running);
+    const broker = this.nodes.find((broker) => broker.host === host && broker.running);
     if (broker !== undefined) return broker.take(link);
-    link.port.postMessage("no broker is running at this address");
+    link.port.postMessage("no server is running at this address");
     link.port.close();
   }
 
@@ -196,7 +188,7 @@ class Brokers implements TabBrokers {
 
   /** Tells all others that a host is gone: their browser may not. */
   ended(host: string): void {
-    for (const broker of this.brokers) broker.hear(host);
+    for (const broker of this.nodes) broker.hear(host);
     this.#ports.disconnect(host);
   }
 
@@ -204,18 +196,12 @@ class Brokers implements TabBrokers {
     if (this.#closed) return;
     await this.#clients.close();
     this.#closed = true;
-    for (const broker of this.brokers) broker.kill();
+    // A master saves the last consumer offsets when it stops. A Raft node already has them in its log.
+    if (this.lock !== undefined) await Promise.all(this.brokers.filter(({ role }) => role === "master").map((broker) => broker.stop()));
+    for (const node of this.nodes) node.kill();
     this.#ports.close();
+    await this.lock?.release();
   }
-}
-
-/** Who a member is. */
-interface Identity {
-  readonly name: string;
-  readonly id: number;
-  readonly host: string;
-  /** Its role until it says another. */
-  readonly starts: TabBroker["role"];
 }
 
 class Member implements TabBroker {
@@ -227,16 +213,18 @@ class Member implements TabBroker {
   broken: SkylarkError | undefined;
   /** It is a slave and copies its master's log. */
   copies = false;
+  isFull = false;
+  startedAt = 0;
   readonly #cluster: Brokers;
-  readonly #starts: TabBroker["role"];
-  readonly #settings: [string, string][];
+  readonly #layout: NodeLayout;
   #role: TabBroker["role"];
   #crew: Crew<ToMember, FromMember> | undefined;
   #stopped: (() => void) | undefined;
 
-  constructor(cluster: Brokers, { name, id, host, starts }: Identity, settings: [string, string][]) {
-    [this.name, this.id, this.host, this.address] = [name, id, host, `${host}:10911`];
-    [this.#cluster, this.#settings, this.#starts, this.#role] = [cluster, settings, starts, starts];
+  constructor(cluster: Brokers, layout: NodeLayout) {
+    const { name, id, host, role, settings } = layout;
+    [this.name, this.id, this.host, this.address] = [name, id, host, `${host}:${settings === undefined ? 9876 : 10911}`];
+    [this.#cluster, this.#layout, this.#role] = [cluster, layout, role];
   }
 
   get role(): TabBroker["role"] {
@@ -248,27 +236,31 @@ class Member implements TabBroker {
   }
 
   /** Starts its worker. */
-  async hire(): Promise<void> {
+  async hire(isFirstStart: boolean): Promise<void> {
     const crew = await hire<ToMember, FromMember>(
       () => new Worker(new URL("./member-worker.js", import.meta.url), { type: "module" }),
       () => new URL("./member-worker.js", import.meta.url),
     );
-    [this.#crew, this.#role, this.broken, this.copies] = [crew, this.#starts, undefined, false];
+    if (this.running) return crew.terminate();
+    const { role, settings, store } = this.#layout;
+    [this.#crew, this.#role, this.broken, this.copies] = [crew, role, undefined, false];
+    [this.isFull, this.startedAt] = [false, performance.now()];
     crew.listen((message) => {
       if (this.#crew !== crew) return;
       if ("dial" in message) this.#cluster.link({ ...message.dial, from: this.host });
       else if ("event" in message) this.#heard(message.event);
       else if ("stopped" in message) this.kill();
-      else this.#fail(message.failed);
-    }, (why) => this.#fail(why));
-    crew.post({ start: this.#settings });
+      else this.fail(message.failed);
+    }, (why) => this.fail(why));
+    crew.post({ start: { settings, store, strict: this.#cluster.layout.strict, isFirstStart }, module: this.#cluster.module });
     this.#changed();
   }
 
   async start(): Promise<void> {
     this.#cluster.check();
     if (this.running) throw new UsageError(`${this.name} at ${this.address} is already running`);
-    await this.hire();
+    if (!this.#cluster.owner) await this.#cluster.lock?.acquire();
+    await this.hire(false);
     await this.#cluster.catchesUp(this);
   }
 
@@ -299,20 +291,28 @@ class Member implements TabBroker {
   }
 
   #heard(event: MemberEvent): void {
-    if (event.kind === "trouble") return this.#cluster.on({ kind: "trouble", broker: this, message: event.message });
+    if (event.kind === "failed") return this.fail(event.message);
+    if ("message" in event) return this.#report(event.message);
+    if (event.kind === "full") this.isFull = event.full;
+    if (event.kind === "full" && event.full) return this.#report(`${this.name} at ${this.address} refuses messages, because its storage is full; free space or erase the cluster`);
     if (event.kind === "copied") return this.#cluster.copies(event.by);
+    if (event.kind !== "role") return;
     this.#role = event.leads ? "leader" : "follower";
     this.#changed();
   }
 
-  #fail(why: string): void {
+  fail(why: string): void {
     this.broken = new SkylarkError(`${this.name} at ${this.address} stopped: ${why}`, -1, "TAB_CLUSTER", false);
-    this.#cluster.on({ kind: "trouble", broker: this, message: this.broken.message });
+    this.#report(this.broken.message);
     this.kill();
   }
 
+  #report(message: string): void {
+    if (this.#layout.settings !== undefined) this.#cluster.on({ kind: "trouble", broker: this, message });
+  }
+
   #changed(): void {
-    this.#cluster.on({ kind: "changed", broker: this });
+    if (this.#layout.settings !== undefined) this.#cluster.on({ kind: "changed", broker: this });
   }
 }
 

@@ -240,7 +240,7 @@ export class EmbeddedBroker implements Broker {
 
   #onStoreEvent(event: glue.HubEvent): void {
     if (event.kind === "failed") this.#fail(storageError(event.message));
-    else if (event.kind !== "cleared") tell(this.#on, event);
+    else if (event.kind !== "cleared" && event.kind !== "locksWanted") tell(this.#on, event);
   }
 
   #fail(error: SkylarkError): void {

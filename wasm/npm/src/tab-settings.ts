@@ -11,16 +11,28 @@ export interface SharedSettings {
   /** The `bridge` option as JSON, without credentials. */
   readonly bridge: string | undefined;
   readonly maxLogBytes: number;
+  /** Undefined in earlier releases, whose broker may ignore a `dedupKey`. */
+  readonly hasDedup?: true;
 }
 
 export function sharedSettingsOf(bridge: BridgeOptions | undefined, maxLogBytes: number): SharedSettings {
   const sorted = (mappings: readonly string[] = []): string[] => [...mappings].sort();
   const fields = bridge && [bridge.name, bridge.to, sorted(bridge.out), sorted(bridge.in), bridge.whenFull ?? "refuse"];
-  return { bridge: JSON.stringify(fields), maxLogBytes };
+  return { bridge: JSON.stringify(fields), maxLogBytes, hasDedup: true };
+}
+
+/** Returns whether this tab should run the broker in place of the owner. */
+export function shouldTakeOver(own: SharedSettings, owner: SharedSettings): boolean {
+  return Boolean(own.bridge) === Boolean(owner.bridge) ? !owner.hasDedup : Boolean(own.bridge);
 }
 
 /** Warns about options of this tab that do not apply. `owner` is undefined if the owner runs an older release. */
 export function warnIfOverridden(own: SharedSettings, owner: SharedSettings | undefined): void {
+  if (!owner?.hasDedup) {
+    warnOnce(
+      "a tab with an earlier release of skylark-mq owns the cluster, and may ignore dedupKey; close or reload that tab",
+    );
+  }
   for (const option of ["bridge", "maxLogBytes"] as const) {
     if (!own[option] || own[option] === owner?.[option]) continue;
     warnOnce(

@@ -9,11 +9,12 @@
 // frozen tab harms nothing is not decided here, but in each transaction of the store (wasm/src/store/mod.rs).
 
 import type { BridgeStatus } from "./bridge-types.js";
+import { isClientGone } from "./client-presence.js";
 import type { Hello } from "./connect-types.js";
 import { attend, type Parent } from "./crew.js";
 import { bytes, listeners, start as run } from "./load.js";
 import type { FromWorker, Order, Start, TabEvent, ToWorker } from "./tab.js";
-import { announceBridge, isBridgeAnnounced, type SharedSettings } from "./tab-settings.js";
+import { announceBridge, isBridgeAnnounced, type SharedSettings, shouldTakeOver } from "./tab-settings.js";
 // Not loaded when it is needed: bundlers that make a worker one classic script, as Vite before 8, refuse that.
 import * as glue from "./wasm/broker.js";
 
@@ -21,7 +22,7 @@ import * as glue from "./wasm/broker.js";
 type Word =
   | { readonly who: true }
   | { readonly here: string; readonly persist: Start["persist"]; readonly incarnation: string | undefined; readonly settings?: SharedSettings; readonly bridge?: BridgeStatus | undefined }
-  /** A tab with a bridge asks an owner without one to release the store. */
+  /** A tab asks the owner to release the store. */
   | { readonly handOver: true; readonly to: string }
   | { readonly link: string; readonly to: string; readonly from: string; readonly address: string }
   | { readonly order: Order; readonly id: number; readonly to: string; readonly from: string }
@@ -31,7 +32,8 @@ type Word =
 /** How long a visitor waits for a word of the owner before it says so, ms. */
 const SILENCE_MS = 4_000;
 
-const me = Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+/** Earlier releases used 16 digits, by which `releaseLocks` recognizes their tabs. */
+const me = Array.from(crypto.getRandomValues(new Uint8Array(10)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 /** Links that clients want while there is nobody to link to. */
 let waiting: Hello[] = [];
 let hub: glue.SingleNode | undefined;
@@ -42,6 +44,8 @@ let owner: string | undefined;
 /** Ends the time as owner. */
 let release: (() => void) | undefined;
 let stopping = false;
+/** The value of the last `full` event. */
+let isFull = false;
 /** The latest status of this tab's bridge. */
 let bridge: BridgeStatus | undefined;
 
@@ -91,13 +95,21 @@ function serve(parent: Parent<ToWorker, FromWorker>): void {
 async function own(start: Start, say: (message: FromWorker) => void): Promise<void> {
   const [seed = 0n] = crypto.getRandomValues(new BigUint64Array(1));
   const { cluster, autoCreateTopic, persist, store, limits, settings } = start;
+  const wasFull = isFull;
+  isFull = false;
   const tell = (event: TabEvent): void => {
+    if (event.kind === "full") isFull = event.full;
     say({ event });
     house?.postMessage({ event } satisfies Word);
   };
-  const opened = await glue.SingleNode.open(
+  const releaseLocks = async (holder: string): Promise<void> => {
+    const isOfOlderTab = (name: string): boolean => name.replace(/ [0-9a-f]{16}$/, "\0") === `${store}\0`;
+    if ((await isClientGone(holder, isOfOlderTab)) && (await opening) === hub) hub?.releaseLocks(holder);
+  };
+  const opening = glue.SingleNode.open(
     { cluster, autoCreateTopic, seed, store: persist === false ? undefined : store, strict: persist === "strict", canary, ...limits },
     (event: glue.HubEvent) => {
+      if (event.kind === "locksWanted") return void releaseLocks(event.holder);
       if (event.kind !== "failed") return tell(event);
       if (event.why === "fenced") tell({ kind: "fenced" });
       if (event.why === "failed") return say({ failed: event.message });
@@ -107,6 +119,8 @@ async function own(start: Start, say: (message: FromWorker) => void): Promise<vo
       });
     },
   );
+  const opened = await opening;
+  if (wasFull && !isFull) tell({ kind: "full", full: false });
   canary = opened.incarnation();
   hub = opened;
   owner = undefined;
@@ -166,7 +180,7 @@ function heard(word: Word, start: Start, say: (message: FromWorker) => void): vo
     if (hub !== undefined) house?.postMessage({ here: me, persist: start.persist, incarnation: canary, settings: start.settings, bridge } satisfies Word);
   } else if ("here" in word) {
     // An owner of an older release has no `settings`, and does not hand over.
-    if (start.bridge !== undefined && word.bridge === undefined && word.settings !== undefined) {
+    if (word.settings !== undefined && shouldTakeOver(start.settings, word.settings)) {
       return house?.postMessage({ handOver: true, to: word.here } satisfies Word);
     }
     if (owner === word.here && canary === word.incarnation) return;
@@ -180,6 +194,7 @@ function heard(word: Word, start: Start, say: (message: FromWorker) => void): vo
   } else if ("event" in word) {
     // An owner ignores the events of the owner that it replaced. "fenced" would stop this tab's bridge.
     if (hub === undefined) say({ event: word.event });
+    if (hub === undefined && word.event.kind === "full") isFull = word.event.full;
   } else if (word.to !== me) {
     return;
   } else if ("handOver" in word) {

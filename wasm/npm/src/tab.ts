@@ -10,8 +10,8 @@ import { ClusterId } from "./cluster-id.js";
 import type { Hello } from "./connect-types.js";
 import { type Crew, hire } from "./crew.js";
 import { disposable } from "./dispose.js";
-import { ConnectionError, SkylarkError, tell, UsageError } from "./errors.js";
-import { OwnClients } from "./own-clients.js";
+import { SkylarkError, tell, UsageError } from "./errors.js";
+import { OwnClients, storeReplaced } from "./own-clients.js";
 import { watchSuspension } from "./page-lifecycle.js";
 import { startPreset } from "./preset.js";
 import { TabBridge } from "./tab-bridge.js";
@@ -80,6 +80,8 @@ export interface TabCluster extends AsyncDisposable {
   readonly persisted: Persist;
   /** The broker runs in this tab, not in another one. */
   readonly owner: boolean;
+  /** False from `kill` until `start`. */
+  readonly running: boolean;
   /** The latest status of the bridge, in every tab. Undefined if the cluster has no bridge. */
   readonly bridge: BridgeStatus | undefined;
   /** A client of it. It ends when the cluster's messages are deleted or replaced: nothing it knows goes on then. */
@@ -95,6 +97,10 @@ export interface TabCluster extends AsyncDisposable {
   import(file: Blob): Promise<void>;
   /** Deletes all messages, topics and groups, in all tabs. */
   erase(): Promise<void>;
+  /** Ends this tab's worker at once, as a crash would. Another tab of the cluster takes over, if one is open. */
+  kill(): void;
+  /** Starts the worker again after `kill`. Clients reconnect by themselves. */
+  start(): Promise<void>;
   /** Closes the clients that `connect` made, saves what is to be kept, then ends the worker. */
   close(): Promise<void>;
 }
@@ -106,9 +112,13 @@ export interface TabCluster extends AsyncDisposable {
  */
 export type Preset = "masters" | "async" | "sync" | "raft";
 
-/** How a tab cluster of several brokers shall be. Their messages are in memory. */
+/** The options of a tab cluster with several brokers. */
 export interface PresetOptions {
   preset: Preset;
+  /** The number of masters or Raft groups, from 1 to 4. Default: 2, and 1 for "raft". */
+  masters?: number | undefined;
+  /** Default: `false`. Otherwise each broker has its own database, and the cluster stops in any other tab that runs it. */
+  persist?: Persist | undefined;
   /** The cluster's name. Default: "TabCluster". */
   name?: string | undefined;
   /** Create a topic at its first send. Default: true. */
@@ -135,17 +145,23 @@ export interface TabBroker {
   readonly address: string;
   readonly role: "master" | "slave" | "leader" | "follower";
   readonly running: boolean;
-  /** Ends it at once. Its messages are gone, but for those that others have. */
+  /** Ends it at once. Without `persist`, its messages are gone, but for those that others have. */
   kill(): void;
   /** Ends it in good order: a leader hands that over first. */
   stop(): Promise<void>;
-  /** Starts it again, with nothing in memory. A member of a group then copies what its leader has before this resolves. */
+  /** Starts it again. A member of a group then copies what its leader has before this resolves. */
   start(): Promise<void>;
 }
 
 /** A cluster of several brokers in this page or process. */
 export interface TabBrokers extends AsyncDisposable {
   readonly brokers: readonly TabBroker[];
+  /** The two NameServers. Clients need one of them. */
+  readonly nameServers: readonly Pick<TabBroker, "address" | "running" | "kill" | "stop" | "start">[];
+  /** False after another tab has started the same persistent cluster, which stops all nodes here. */
+  readonly owner: boolean;
+  /** Deletes all messages, topics and groups, and starts all nodes again. Clients must connect again. */
+  erase(): Promise<void>;
   /** A client of it. */
   connect(options?: ConnectOptions): Promise<Client>;
   /** A port for one client elsewhere, say in another worker: transfer it there and give it to `connect`. */
@@ -189,7 +205,7 @@ export type FromWorker =
   | { readonly failed: string };
 
 /**
- * Starts a cluster of several brokers in memory. Resolves when it serves.
+ * Starts a cluster of several brokers. Resolves when it serves.
  * @example
  * import { startTabCluster } from "skylark-mq/tab";
  *
@@ -211,7 +227,10 @@ export function startTabCluster(options: PresetOptions): Promise<TabBrokers>;
  * await cluster.close();
  */
 export function startTabCluster(options?: TabClusterOptions): Promise<TabCluster>;
-export function startTabCluster(options: TabClusterOptions | PresetOptions = {}): Promise<TabCluster | TabBrokers> {
+export async function startTabCluster(options: TabClusterOptions | PresetOptions = {}): Promise<TabCluster | TabBrokers> {
+  if (options.persist && !canKeep()) {
+    throw new UsageError("cannot persist: IndexedDB or Web Locks is unavailable; serve the page from HTTPS or localhost, or use persist: false to store messages in memory");
+  }
   return options.preset === undefined || options.preset === "single" ? startSingle(options as TabClusterOptions) : startPreset(options as PresetOptions);
 }
 
@@ -222,9 +241,6 @@ async function startSingle(options: TabClusterOptions): Promise<TabCluster> {
   const { autoCreateTopic = true, on } = options;
   const name = text(options.name ?? "TabCluster", "name");
   const persist = options.persist ?? (canKeep() ? "relaxed" : false);
-  if (persist !== false && !canKeep()) {
-    throw new UsageError("cannot persist: IndexedDB or Web Locks is unavailable; serve the page from HTTPS or localhost, or use persist: false");
-  }
   const bridge = options.bridge === undefined ? undefined : await TabBridge.create(options.bridge);
   const limits = storeLimitsOf({ bridge: bridge?.options, maxLogBytes: options.maxLogBytes });
   const settings = sharedSettingsOf(bridge?.options, limits.maxLogBytes);
@@ -277,6 +293,7 @@ class WorkerCluster implements TabCluster {
   #started!: { resolve(): void; reject(error: unknown): void };
   #persisted: Persist;
   #owner = false;
+  #isKilled = false;
   #incarnation: string | undefined;
   #closing: Promise<void> | undefined;
   #stopped: () => void = () => undefined;
@@ -288,6 +305,7 @@ class WorkerCluster implements TabCluster {
     this.#on = on;
     this.#persisted = start.persist;
     this.#ports = new ClientPorts(new ClusterId(start.cluster, start.persist !== false), (link) => {
+      if (this.#isKilled) link.port.postMessage("the broker is not running");
       this.#crew?.post({ link }, [link.port]);
       return WORKER_HOST;
     });
@@ -300,7 +318,7 @@ class WorkerCluster implements TabCluster {
     // it is terminated, as in a reload, and replaced when the page resumes.
     this.#unwatch = start.persist === false ? undefined : watchSuspension((isSuspended) => {
       if (isSuspended) this.#terminate(suspended());
-      else void this.#startWorker();
+      else if (!this.#isKilled) void this.#startWorker();
     });
     void this.#startWorker();
     disposable(this, () => this.close());
@@ -315,6 +333,7 @@ class WorkerCluster implements TabCluster {
     } catch (error) {
       return this.#fail(error as SkylarkError);
     }
+    if (this.#isKilled) return this.#terminate(killed());
     const fail = (why: string): void => this.#fail(new SkylarkError(`the tab cluster stopped: ${why}`, -1, "TAB_CLUSTER", false));
     this.#crew.listen((message) => ("failed" in message && !("answer" in message) ? fail(message.failed) : this.#onMessage(message)), fail);
     const canary = this.#start.persist === false ? undefined : recall(this.#start.store);
@@ -402,6 +421,28 @@ class WorkerCluster implements TabCluster {
     return this.#bridgeStatus;
   }
 
+  get running(): boolean {
+    return !this.#isKilled;
+  }
+
+  kill(): void {
+    this.#isKilled = true;
+    this.#terminate(killed());
+    this.#started.reject(killed());
+    this.#ports.disconnect(WORKER_HOST);
+  }
+
+  async start(): Promise<void> {
+    this.#open();
+    if (!this.#isKilled) throw new UsageError("the tab cluster is already running");
+    this.#isKilled = false;
+    if (this.#persisted === false) this.#begin();
+    await new Promise<void>((resolve, reject) => {
+      this.#started = { resolve, reject };
+      void this.#startWorker();
+    });
+  }
+
   async export(): Promise<Blob> {
     return (await this.#order({ do: "export" })) as Blob;
   }
@@ -418,15 +459,14 @@ class WorkerCluster implements TabCluster {
 
   /** Other messages are here now. What clients know of the old ones, routes and offsets, must not be continued (STO-8). */
   #begin(): void {
-    const why = new ConnectionError("client closed: the cluster's store was deleted or replaced; connect again", -1, "TAB_CLUSTER", true);
-    this.#clients.abandon(why);
+    this.#clients.abandon(storeReplaced());
   }
 
   #order(order: Order): Promise<Blob | undefined> {
     this.#open();
     const id = ++lastOrder;
     return new Promise((resolve, reject) => {
-      if (this.#crew === undefined) throw suspended();
+      if (this.#crew === undefined) throw this.#isKilled ? killed() : suspended();
       this.#orders.set(id, { resolve, reject });
       this.#crew.post({ order, id });
     });
@@ -461,6 +501,10 @@ class WorkerCluster implements TabCluster {
     });
     this.#release(new UsageError("operation canceled: the tab cluster was closed"));
   }
+}
+
+function killed(): SkylarkError {
+  return new SkylarkError("the tab cluster was killed; start it again", -1, "TAB_CLUSTER", true);
 }
 
 function suspended(): SkylarkError {

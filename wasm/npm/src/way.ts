@@ -23,6 +23,8 @@ export interface Way {
   readonly shown: string;
   /** A suffix for connection errors that lists likely causes, because browsers do not report the cause. */
   readonly advice: string;
+  /** Whether the cluster is a tab cluster. */
+  readonly isLocal?: boolean;
   dial(address: string): object;
   /** Opens a connection that does not sign requests. Set only if `dial` signs them. */
   dialUnsigned?(address: string): object;
@@ -98,7 +100,7 @@ function isNode(): boolean {
 }
 
 /** Returns the way to a tab cluster. Each connection is a new channel, whose other end is posted on `given`. */
-export function throughPort(given: Port): Way {
+export function throughPort(given: Port, clientId?: string): Way {
   // A broker in this thread opens the connections itself.
   const dial = (given as Partial<Way> | null)?.dial;
   if (typeof dial === "function") return { namesrvs: [TAB_NAMESRV], shown: "the embedded broker", advice: "", dial };
@@ -119,10 +121,11 @@ export function throughPort(given: Port): Way {
   return {
     namesrvs: [TAB_NAMESRV],
     shown: "the tab cluster",
+    isLocal: true,
     advice: "",
     dial: (address) => {
       const link = new MessageChannel();
-      port.postMessage({ address, port: link.port2 } satisfies Hello, [link.port2]);
+      port.postMessage({ address, port: link.port2, clientId } satisfies Hello, [link.port2]);
       links.set(address, link.port1);
       return link.port1;
     },

@@ -45,6 +45,8 @@ extern "C" {
     fn signed(this: &Options) -> bool;
     #[wasm_bindgen(method, getter, js_name = usesTokens)]
     fn uses_tokens(this: &Options) -> bool;
+    #[wasm_bindgen(method, getter)]
+    fn local(this: &Options) -> bool;
 
     /// The topic, tag, keys and properties of a message to send. `Head` in `client.d.ts`.
     #[wasm_bindgen(js_name = Head)]
@@ -114,6 +116,9 @@ impl Driver {
         let mut client = Client::new(config, seed, driver::now()).map_err(|error| to_js_error(&error))?;
         if options.uses_tokens() {
             client.use_tokens();
+        }
+        if options.local() {
+            client.set_local();
         }
         let js_host = JsHost { host, queues: RefCell::default() };
         Ok(Self { driver: driver::Driver::new(client, js_host), producers: Vec::new() })

@@ -8,6 +8,7 @@
 use js_sys::{Function, Math, Promise, Uint8Array};
 use skylark_core::ids::LogPos;
 use skylark_core::store::archive::{ArchiveError, Header, RangeScan, Reader, Section, Writer, scan_range};
+use skylark_core::store::chunks::strip_checksum;
 use skylark_core::store::chunks::{StoreHeader, append_checksum};
 use skylark_core::store::light::LightWrite;
 use skylark_core::store::{Table, UnitRun};
@@ -17,8 +18,10 @@ use wasm_bindgen_futures::JsFuture;
 
 use crate::convert::error_message;
 use crate::store::sqlite::SqliteStorage;
+use crate::store::storage::QUEUES;
 use crate::store::storage::{Connection, LOG, Location, StorageError, TABLES, chunk_key};
 use crate::store::write_batch::{HEADER_KEY, write_units};
+use crate::store::write_batch::{PAGE_UNITS, parse_page_key};
 use crate::store::{PersistentStore, light};
 
 /// Number of bytes that an import writes per transaction.
@@ -90,6 +93,38 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
         }
     }
     push(&writer.section(&Section::End)).await
+}
+
+impl PersistentStore {
+    /// Reads a table. Returns `None` if it is missing or fails its checksum.
+    async fn table(&self, table: Table) -> Result<Option<Vec<u8>>, String> {
+        let conn = self.connection().await.map_err(|error| error.message)?;
+        let checksummed = conn.get(TABLES, table.name().into()).await.map_err(|error| format!("{error:?}"))?;
+        Ok(checksummed.as_deref().and_then(strip_checksum).map(<[u8]>::to_vec))
+    }
+
+    /// Reads the ConsumeQueue entries of all queues, skipping unreadable pages.
+    async fn all_units(&self) -> Result<Vec<UnitRun>, String> {
+        let conn = self.connection().await.map_err(|error| error.message)?;
+        let mut runs = Vec::new();
+        for key in conn.keys(QUEUES).await.map_err(|error| format!("{error:?}"))? {
+            let (Some((topic, queue_id, page)), Ok(Some(checksummed))) =
+                (parse_page_key(&key), conn.get(QUEUES, key).await)
+            else {
+                continue;
+            };
+            if let Some(bytes) = strip_checksum(&checksummed) {
+                runs.push(UnitRun {
+                    topic,
+                    queue_id,
+                    from: page * PAGE_UNITS,
+                    bytes: bytes.to_vec(),
+                    checksums: Vec::new(),
+                });
+            }
+        }
+        Ok(runs)
+    }
 }
 
 /// An import in progress. Without a target store, it only validates the archive.

@@ -2,7 +2,7 @@
 
 use skylark_core::ids::{LoadId, LogPos};
 use skylark_core::store::retention::{DiskSpace, DiskUsage};
-use skylark_core::store::{StoreCompletion, StoreError, StoreRequestKind};
+use skylark_core::store::{Store, StoreCompletion, StoreError, StoreRequestKind};
 
 use super::storage::Location;
 use super::{PersistentStore, State};
@@ -14,11 +14,19 @@ const PREALLOCATE_BYTES: u64 = 64 << 20;
 const RESERVED_BYTES: f64 = (4 << 20) as f64;
 /// Maximum bytes of browser storage quota used per byte of log data, including the browser's own journal.
 const OVERHEAD: f64 = 1.25;
-/// Returns the number of bytes by which the log may still grow on a full disk. SQLite takes them from its reserve file.
+/// The number of bytes by which the log may still grow in a full store. They come from its reserve.
 ///
 /// A bridge needs them for its lane markers. Sends cannot use them, because a broker with a hold keeps 64 KiB unused.
-pub(super) const fn bytes_when_full(location: &Location) -> u64 {
-    if matches!(location, Location::Sqlite(_)) { 60 << 10 } else { 0 }
+pub(super) const BYTES_WHEN_FULL: u64 = 60 << 10;
+
+/// The default `maxMessageSize`.
+const LARGEST_MESSAGE_BYTES: u64 = 4 << 20;
+
+impl State {
+    /// Returns whether a send may not fit. A small quota never has all the space that the broker wants to preallocate.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.quota_low && self.capacity_end < self.header.end.plus(LARGEST_MESSAGE_BYTES)
+    }
 }
 
 impl PersistentStore {
@@ -27,21 +35,21 @@ impl PersistentStore {
         let mut state = self.0.state.borrow_mut();
         change(&mut state);
         // On SQLite, retention first tries to free space, and the broker reports the disk as full if that fails.
-        let full = state.quota_exceeded || state.quota_low && !self.is_sqlite();
+        let full = state.quota_exceeded || state.is_nearly_full() && !self.is_sqlite();
         drop(state);
         self.0.listener.set_shortage(Shortage::Storage, full);
     }
 
-    fn is_sqlite(&self) -> bool {
+    pub(super) fn is_sqlite(&self) -> bool {
         matches!(self.0.location, Location::Sqlite(_))
     }
 
     /// Returns the position up to which the log fits in `space`.
     fn limit(&self, space: Option<DiskSpace>) -> LogPos {
         let state = self.0.state.borrow();
-        let free = space.map_or(f64::INFINITY, |space| space.free as f64);
+        let free = if state.reserve.is_missing { 0.0 } else { space.map_or(f64::INFINITY, |space| space.free as f64) };
         let usable = ((free - RESERVED_BYTES) / OVERHEAD).clamp(0.0, (1_u64 << 40) as f64) as u64;
-        let floor = state.capacity_end.min(state.header.end.plus(bytes_when_full(&self.0.location)));
+        let floor = state.capacity_end.min(state.header.end.plus(BYTES_WHEN_FULL));
         state.committed.end.plus(usable).max(floor).max(state.header.end)
     }
 
@@ -55,6 +63,7 @@ impl PersistentStore {
 
     /// Handles a request to preallocate log space. A failure makes retention delete the oldest segments at once.
     pub(super) async fn preallocate(self, target: LogPos) {
+        self.recover_from_quota().await;
         let limit = self.limit(self.0.location.disk_space().await);
         self.update_quota_state(|state| {
             state.capacity_end = limit.min(target.plus(PREALLOCATE_BYTES)).max(state.header.end);
@@ -66,8 +75,8 @@ impl PersistentStore {
     }
 
     pub(super) async fn measure(self, load_id: LoadId) {
-        let quota_exceeded = self.0.state.borrow().quota_exceeded;
-        // Browsers overestimate the quota, so report no free space while writes fail with a quota error.
+        // A database can be full although its disk is not. A browser's store reports that with `is_over_quota`.
+        let quota_exceeded = self.0.state.borrow().quota_exceeded && !self.is_over_quota();
         let mut log = self.0.location.disk_space().await;
         if let Some(space) = log.as_mut().filter(|_| quota_exceeded) {
             *space = DiskSpace { total: (space.total - space.free).max(1), free: 0 };

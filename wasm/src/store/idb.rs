@@ -110,12 +110,18 @@ impl IdbConnection {
     }
 
     /// Starts a read-write transaction. If `strict` is set, it completes only once the data is on disk.
-    pub(crate) fn begin_write(&self, strict: bool) -> Result<IdbTransaction, StorageError> {
+    ///
+    /// After a quota error, Firefox's next transaction is exempt from the quota, but can only delete. It is left empty
+    /// unless `only_deletes` is set.
+    pub(crate) fn begin_write(&self, strict: bool, only_deletes: bool) -> Result<IdbTransaction, StorageError> {
         let options = Object::new();
         let _ = Reflect::set(&options, &"durability".into(), &(if strict { "strict" } else { "relaxed" }).into());
         let stores = SPACES.iter().map(|name| JsValue::from(*name)).collect();
         let started = self.raw.unchecked_ref::<Modern>().transaction(&stores, "readwrite", &options);
         let raw = started.map_err(idb::Error::TransactionOpenFailed)?;
+        if !only_deletes && Reflect::get(&raw, &"mode".into()).is_ok_and(|mode| mode == "cleanup") {
+            return self.begin_write(strict, false);
+        }
         let mut transaction = Transaction::from(raw.clone());
         let (done, outcome) = oneshot::channel();
         let done = Rc::new(Cell::new(Some(done)));
@@ -178,7 +184,10 @@ impl IdbTransaction {
         key: JsValue,
     ) -> Result<impl Future<Output = Result<Option<Vec<u8>>, StorageError>> + use<>, StorageError> {
         let request = self.store(store)?.get(key)?.into_future();
-        Ok(async { Ok(request.await?.map(|value| Uint8Array::new(&value).to_vec())) })
+        let raw = self.raw.clone();
+        // A read also fails if an earlier write has aborted the transaction.
+        let cause = move |error| raw.error().map_or(error, idb::Error::DomException);
+        Ok(async { Ok(request.await.map_err(cause)?.map(|value| Uint8Array::new(&value).to_vec())) })
     }
 
     pub(crate) fn put(&self, store: &str, key: &JsValue, value: &[u8]) -> Result<(), StorageError> {

@@ -10,17 +10,22 @@
 //! - A write is reported as complete only after its transaction has completed. A flush uses a strict transaction.
 //! - No write is reported as complete while there is no database connection.
 //! - If another writer has taken over or the store was deleted, all requests fail permanently.
-//! - An exceeded quota does not fail accepted writes. They are retried until they fit, and new messages are rejected
-//!   meanwhile.
+//! - An exceeded quota loses no acknowledged message (see `full`).
 
+#![cfg_attr(not(feature = "broker"), allow(dead_code, reason = "a cluster node has neither SQLite nor archives"))]
+
+#[cfg(feature = "broker")]
 pub(crate) mod archive;
+pub(crate) mod backend;
 mod capacity;
+mod full;
 pub(crate) mod idb;
 mod light;
 mod load;
 pub(crate) mod open;
 pub(crate) mod sqlite;
 pub(crate) mod storage;
+mod window;
 pub(crate) mod write_batch;
 
 use std::cell::RefCell;
@@ -31,21 +36,18 @@ use std::sync::Arc;
 
 use gloo_timers::future::TimeoutFuture;
 use skylark_core::ids::LogPos;
-use skylark_core::store::chunks::{ChunkSlice, Chunks, StoreHeader, strip_checksum};
+use skylark_core::store::chunks::{ChunkSlice, Chunks, StoreHeader};
 use skylark_core::store::retention;
 use skylark_core::store::{
-    CacheMiss, Capacity, ReadResult, Store, StoreCompletion, StoreError, StoreRequest, StoreRequestKind, Table,
-    UnitRun, timer,
+    CacheMiss, Capacity, ReadResult, Store, StoreCompletion, StoreError, StoreRequest, StoreRequestKind, Table, timer,
 };
 use wasm_bindgen_futures::spawn_local;
 
 use crate::events::{Listener, StoreEvent};
 use crate::store::load::LoadChain;
-use crate::store::storage::{Connection, Location, QUEUES, StorageError, TABLES};
-use crate::store::write_batch::{HEADER_KEY, PAGE_UNITS, WriteBatch, parse_page_key, write_batch};
+use crate::store::storage::{Connection, Location, StorageError, TABLES};
+use crate::store::write_batch::{Fence, HEADER_KEY, PAGE_UNITS, WriteBatch, write_batch};
 
-/// Retry delay after the quota is exceeded, in milliseconds.
-const QUOTA_RETRY_MS: u32 = 1000;
 /// Retry delay after a connection error, in milliseconds.
 const RECONNECT_DELAY_MS: u32 = 200;
 /// Maximum number of retries after connection errors before the store fails.
@@ -59,6 +61,7 @@ struct Inner {
     location: Location,
     /// Whether every transaction waits until its data is on disk.
     strict: bool,
+    is_replicated: bool,
     state: RefCell<State>,
     listener: Listener,
 }
@@ -70,6 +73,10 @@ struct State {
     header: StoreHeader,
     /// The header written by the last completed transaction.
     committed: StoreHeader,
+    fence: Fence,
+    reserve: full::Reserve,
+    /// The log position up to which this writer has saved the deduplication window.
+    window_end: LogPos,
     chunks: Chunks,
     /// The timer log and wheel. They are not persisted, but rebuilt from the commit log when the store is opened.
     timer: timer::MemoryTimerFiles,
@@ -81,7 +88,7 @@ struct State {
     capacity_end: LogPos,
     /// Whether the last preallocation failed because the browser's storage quota was too small.
     quota_low: bool,
-    /// Whether the store is retrying a transaction that found the disk full or the quota exceeded.
+    /// Whether the last transaction found the disk full or the quota exceeded.
     quota_exceeded: bool,
     failed: Option<String>,
     /// Callback for completed requests.
@@ -98,10 +105,9 @@ struct FatalError {
 
 impl PersistentStore {
     pub(crate) fn new(
-        location: Location,
-        strict: bool,
+        open::StoreOptions { location, strict, is_replicated, .. }: open::StoreOptions,
         conn: Connection,
-        header: StoreHeader,
+        (header, fence): (StoreHeader, Fence),
         chunks: Chunks,
         listener: Listener,
     ) -> Self {
@@ -109,19 +115,22 @@ impl PersistentStore {
             conn: Some(Rc::new(conn)),
             header,
             committed: header,
+            fence,
+            reserve: full::Reserve::default(),
+            window_end: LogPos(0),
             chunks,
             timer: timer::MemoryTimerFiles::default(),
             pending: WriteBatch::default(),
             running: false,
             durable: true,
-            capacity_end: header.end.plus(capacity::bytes_when_full(&location)),
+            capacity_end: header.end.plus(capacity::BYTES_WHEN_FULL),
             quota_low: false,
-            quota_exceeded: false,
+            quota_exceeded: matches!(fence, Fence::Unclaimed(_)),
             failed: None,
             on_complete: None,
             load_chain: None,
         };
-        Self(Rc::new(Inner { location, strict, state: RefCell::new(state), listener }))
+        Self(Rc::new(Inner { location, strict, is_replicated, state: RefCell::new(state), listener }))
     }
 
     /// Sets the callback for completed requests. The store's state is not borrowed during the callback, so the callback
@@ -138,13 +147,6 @@ impl PersistentStore {
     /// Returns the header written by the last completed transaction.
     pub(crate) fn committed_header(&self) -> StoreHeader {
         self.0.state.borrow().committed
-    }
-
-    /// Reads a table. Returns `None` if it is missing or fails its checksum.
-    pub(crate) async fn table(&self, table: Table) -> Result<Option<Vec<u8>>, String> {
-        let conn = self.connection().await.map_err(|error| error.message)?;
-        let checksummed = conn.get(TABLES, table.name().into()).await.map_err(|error| format!("{error:?}"))?;
-        Ok(checksummed.as_deref().and_then(strip_checksum).map(<[u8]>::to_vec))
     }
 
     /// Returns the start position and the bytes of the chunk that contains `at`.
@@ -167,29 +169,6 @@ impl PersistentStore {
     /// Returns the start position of the chunk after the one at `from`.
     pub(crate) fn next_chunk(&self, from: LogPos) -> Option<LogPos> {
         self.0.state.borrow().chunks.next_key(from)
-    }
-
-    /// Reads the ConsumeQueue entries of all queues, skipping unreadable pages.
-    pub(crate) async fn all_units(&self) -> Result<Vec<UnitRun>, String> {
-        let conn = self.connection().await.map_err(|error| error.message)?;
-        let mut runs = Vec::new();
-        for key in conn.keys(QUEUES).await.map_err(|error| format!("{error:?}"))? {
-            let (Some((topic, queue_id, page)), Ok(Some(checksummed))) =
-                (parse_page_key(&key), conn.get(QUEUES, key).await)
-            else {
-                continue;
-            };
-            if let Some(bytes) = strip_checksum(&checksummed) {
-                runs.push(UnitRun {
-                    topic,
-                    queue_id,
-                    from: page * PAGE_UNITS,
-                    bytes: bytes.to_vec(),
-                    checksums: Vec::new(),
-                });
-            }
-        }
-        Ok(runs)
     }
 
     /// Closes the connection. No further completions are reported.
@@ -273,15 +252,15 @@ impl PersistentStore {
                 done(StoreRequestKind::Write(at), buffer)
             }
             StoreRequest::Truncate { to, .. } => {
-                let (truncated, deleted) = state.chunks.truncate(to);
+                let (_, deleted) = state.chunks.truncate(to);
                 (state.header.end, state.pending.strict) = (to, true);
-                let truncated = truncated.and_then(|at| Some((at, state.chunks.chunk(at)?)));
-                state.pending.puts.extend(truncated);
+                state.pending.truncated = state.chunks.key_of(to).map(|at| (at, to));
                 state.pending.deletes.extend(deleted);
                 done(StoreRequestKind::Truncate, None)
             }
-            #[cfg(feature = "member")] // Repair needs a replica, and these stores are never replicated.
-            StoreRequest::Repair { .. } => done(StoreRequestKind::Repair, None),
+            // Chunks are never overwritten, so the store hands the record back.
+            #[cfg(feature = "member")]
+            StoreRequest::Repair { bytes, .. } => return Some(done(StoreRequestKind::Repair, Some(bytes))),
             StoreRequest::WriteUnits { runs, light, .. } => {
                 state.pending.light.push(light);
                 state.pending.units.extend(runs);
@@ -292,6 +271,8 @@ impl PersistentStore {
                 done(StoreRequestKind::UpgradeFormat, None)
             }
             StoreRequest::WriteTable { table, bytes } => {
+                // A Raft node must not forget its vote.
+                state.pending.strict |= table == Table::Replica;
                 state.pending.tables.insert(table, bytes);
                 done(StoreRequestKind::WriteTable(table), None)
             }
@@ -318,7 +299,7 @@ impl PersistentStore {
         loop {
             let (mut batch, header) = {
                 let mut state = self.0.state.borrow_mut();
-                if state.pending.completions.is_empty() || state.failed.is_some() {
+                if state.pending.completions.is_empty() && !state.pending.strict || state.failed.is_some() {
                     state.running = false;
                     return;
                 }
@@ -326,8 +307,10 @@ impl PersistentStore {
             };
             batch.strict |= self.0.strict;
             match self.commit(&batch, header).await {
-                Ok(()) => {
+                Ok(false) => self.on_full(batch).await,
+                Ok(true) => {
                     let mut state = self.0.state.borrow_mut();
+                    state.window_end = batch.window.as_ref().map_or(state.window_end, |page| page.window.end);
                     state.durable = batch.strict || state.durable && batch.puts.is_empty();
                     let on_complete = state.on_complete.clone();
                     drop(state);
@@ -343,27 +326,23 @@ impl PersistentStore {
         }
     }
 
-    /// Writes `batch`, retrying indefinitely if the quota is exceeded, and up to [`MAX_RETRIES`] times on connection
-    /// errors.
-    async fn commit(&self, batch: &WriteBatch, header: StoreHeader) -> Result<(), FatalError> {
+    /// Writes `batch`, and retries up to [`MAX_RETRIES`] times on connection errors. Returns `false` if it does not fit.
+    async fn commit(&self, batch: &WriteBatch, header: StoreHeader) -> Result<bool, FatalError> {
         let mut tries = 0;
         loop {
             let conn = self.connection().await?;
-            match write_batch(&conn, batch, header).await {
+            let fence = self.0.state.borrow().fence;
+            match write_batch(&conn, batch, Some(header), fence).await {
                 Ok(Some(owner)) => return Err(self.fenced(owner)),
                 Ok(None) => {
                     self.update_quota_state(|state| {
                         state.quota_exceeded = false;
-                        state.committed = header;
+                        (state.committed, state.fence) = (header, Fence::Claimed(header));
                     });
                     self.shrink_capacity();
-                    return Ok(());
+                    return Ok(true);
                 }
-                Err(StorageError::Full) => {
-                    self.update_quota_state(|state| state.quota_exceeded = true);
-                    self.commit_deletions(&conn).await;
-                    TimeoutFuture::new(QUOTA_RETRY_MS).await;
-                }
+                Err(StorageError::Full) => return Ok(false),
                 Err(StorageError::Failed(reason)) => {
                     tries += 1;
                     if tries > MAX_RETRIES {
@@ -376,27 +355,14 @@ impl PersistentStore {
         }
     }
 
-    /// Commits retention's pending deletions in a separate transaction. Called after a write batch exceeded the storage
-    /// quota, because the deletions may free enough space for that batch.
-    async fn commit_deletions(&self, conn: &Connection) {
-        let (batch, header) = {
-            let mut state = self.0.state.borrow_mut();
-            let start = state.header.start;
-            (state.pending.take_expired(), StoreHeader { start, ..state.committed })
-        };
-        if batch.expired.is_empty() || matches!(write_batch(conn, &batch, header).await, Ok(None)) {
-            return;
-        }
-        let mut state = self.0.state.borrow_mut();
-        state.pending.expired.extend(batch.expired);
-        state.pending.queue_trims.extend(batch.queue_trims);
-    }
-
     /// Returns the connection, reconnecting if necessary. After reconnecting, checks that the store has not
     /// been deleted, and that no other browser tab has become its owner.
     async fn connection(&self) -> Result<Rc<Connection>, FatalError> {
+        while self.0.state.borrow().reserve.is_rebuilding {
+            TimeoutFuture::new(RECONNECT_DELAY_MS).await;
+        }
         for _ in 0..MAX_RETRIES {
-            let expected = {
+            let fence = {
                 let state = self.0.state.borrow();
                 if let Some(reason) = &state.failed {
                     return Err(FatalError { kind: "failed", message: reason.clone() });
@@ -404,7 +370,7 @@ impl PersistentStore {
                 if let Some(conn) = state.conn.as_ref().filter(|conn| !conn.is_lost()) {
                     return Ok(Rc::clone(conn));
                 }
-                state.header
+                state.fence
             };
             let opened = self.0.location.connect(self.disconnect_handler()).await;
             let header = match &opened {
@@ -412,17 +378,10 @@ impl PersistentStore {
                 _ => Err(StorageError::Full),
             };
             if let (Ok(Some(conn)), Ok(stored)) = (opened, header) {
-                match stored.as_deref().map(StoreHeader::decode) {
-                    Some(Ok(stored))
-                        if (stored.incarnation, stored.epoch) == (expected.incarnation, expected.epoch) =>
-                    {
-                        let conn = Rc::new(conn);
-                        self.0.state.borrow_mut().conn = Some(Rc::clone(&conn));
-                        return Ok(conn);
-                    }
-                    Some(Ok(stored)) if stored.incarnation == expected.incarnation => return Err(self.fenced(stored)),
-                    _ => return Err(Self::cleared()),
+                if let Some(other) = fence.other_writer(stored.as_deref()) {
+                    return Err(self.fenced(other));
                 }
+                return Ok(Rc::clone(self.0.state.borrow_mut().conn.insert(Rc::new(conn))));
             }
             TimeoutFuture::new(RECONNECT_DELAY_MS).await;
         }
@@ -495,16 +454,16 @@ impl PersistentStore {
                 Err(reason) => return self.report_completion(StoreCompletion::SegmentsDeleted { result: Err(reason) }),
             }
         }
+        self.expect_free_space(new_start).await;
         {
             let mut state = self.0.state.borrow_mut();
-            let deleted = state.chunks.trim(new_start);
-            state.header.start = new_start;
-            for at in deleted {
-                state.pending.puts.remove(&at);
-                state.pending.expired.insert(at);
-            }
+            state.chunks.trim(new_start);
+            (state.header.start, state.header.end) = (new_start, new_start.max(state.header.end));
+            let expired_below = state.chunks.key_of(new_start).or(Some(new_start));
+            state.pending.append(WriteBatch { expired_below, ..WriteBatch::default() });
             for (queue, first) in queues.into_iter().zip(&first) {
-                state.pending.queue_trims.push((queue.topic, queue.queue_id, first / PAGE_UNITS));
+                // The last entry of an empty queue records its end.
+                state.pending.queue_trims.push((queue.topic, queue.queue_id, first.saturating_sub(1) / PAGE_UNITS));
             }
             state.pending.completions.push(StoreCompletion::SegmentsDeleted { result: Ok(first) });
         }
@@ -528,6 +487,15 @@ impl Store for PersistentStore {
             () if state.quota_low => Capacity::Full,
             () => Capacity::Preallocating,
         }
+    }
+
+    fn verified_len(&self, at: LogPos, max: usize) -> usize {
+        self.0.state.borrow().chunks.resident_len(at).min(max)
+    }
+
+    fn is_over_quota(&self) -> bool {
+        let state = self.0.state.borrow();
+        (state.quota_exceeded || state.is_nearly_full()) && !self.is_sqlite() && !self.0.is_replicated
     }
 
     fn full_message(&self) -> &'static str {

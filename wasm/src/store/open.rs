@@ -8,18 +8,22 @@
 //! reused (STO-8).
 //!
 //! Invariants:
-//! - The first write increments the epoch in the header, which fences all earlier writers.
+//! - The first write increments the epoch in the header, which fences all earlier writers. A full store opens without
+//!   writing.
 //! - A store in a newer format is never modified (STO-7).
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use gloo_timers::future::TimeoutFuture;
 use js_sys::Math;
-use skylark_core::broker::SavedTables;
+use skylark_core::broker::{BrokerConfig, SavedTables};
 use skylark_core::ids::LogPos;
+use skylark_core::output::Resync;
 use skylark_core::store::checkpoint::{self, Checkpoint};
 use skylark_core::store::chunks::{Chunks, StoreHeader, append_checksum, copy_range, strip_checksum};
 use skylark_core::store::consume_queue::UNIT;
+use skylark_core::store::dedup::DedupWindow;
 use skylark_core::store::light::seek::LightLoad;
 use skylark_core::store::recovery::{
     QueueInventory, RecoveredStore, Recovery, RecoveryStep, StoreInventory, UnsupportedVersion,
@@ -29,18 +33,19 @@ use wasm_bindgen::JsValue;
 
 use crate::driver::now;
 use crate::events::{Listener, StoreEvent};
-use crate::store::storage::{
-    Connection, LOG, Location, QUEUES, StorageError, TABLES, Transaction, chunk_key, chunk_position,
-};
+use crate::store::storage::{Connection, LOG, Location, QUEUES, StorageError, TABLES, chunk_position};
 use crate::store::write_batch::{
-    HEADER_KEY, PAGE_UNITS, page_key, parse_page_key, read_units, to_store_error, write_units,
+    Fence, HEADER_KEY, PAGE_UNITS, page_key, parse_page_key, read_units, to_store_error, truncate_log, write_units,
 };
-use crate::store::{PersistentStore, light};
+use crate::store::{PersistentStore, full, light, window};
 
 /// Default size of a log segment in bytes. Retention deletes whole segments.
 pub(crate) const SEGMENT: u64 = 16 << 20;
 /// Interval between recovery progress events, in milliseconds.
 const PROGRESS_INTERVAL_MS: i64 = 100;
+
+/// The number of times that the creation of a store waits for the browser to free an erased one.
+const MAX_RELEASE_WAITS: u32 = 3;
 
 /// An opened store with its recovered state and tables.
 pub(crate) struct OpenedStore {
@@ -60,28 +65,76 @@ pub(crate) struct StoreOptions {
     pub(crate) segment: u64,
     /// Number of log bytes cached in memory.
     pub(crate) resident_bytes: u64,
+    /// Whether other brokers may have copies of the log.
+    pub(crate) is_replicated: bool,
+    /// The part of a diverged log to discard first.
+    pub(crate) resync: Option<Resync>,
 }
 
 /// Opens a store for writing, and fences any previous writer so that its writes fail.
-pub(crate) async fn open(options: StoreOptions, listener: Listener) -> Result<OpenedStore, String> {
-    let StoreOptions { location, strict, canary, segment, resident_bytes } = options;
+pub(crate) async fn open(
+    options: StoreOptions,
+    config: &BrokerConfig,
+    listener: Listener,
+) -> Result<OpenedStore, String> {
+    let location = &options.location;
+    let failed = |error| location.open_error(error);
     let newer_version = |UnsupportedVersion(version)| location.newer_version_error(Some(version));
-    let (conn, slot) = connect(&location).await?;
-    let claimed = claim(&conn, segment).await.map_err(|error| location.open_error(error))?;
-    let (header, keys) = claimed.map_err(newer_version)?;
-    let is_new = header.epoch == 1;
-    if canary.is_some_and(|previous| previous != header.incarnation) {
+    let mut waits = 0;
+    let (conn, slot, (mut header, fence)) = loop {
+        let (conn, slot) = connect(location).await?;
+        match claim(&conn, options.segment).await {
+            Err(StorageError::Full) if config.in_browser && waits < MAX_RELEASE_WAITS => drop(conn),
+            result => break (conn, slot, result.map_err(failed)?.map_err(newer_version)?),
+        }
+        waits += 1;
+        TimeoutFuture::new(full::RELEASE_MS).await;
+    };
+    if options.canary.is_some_and(|previous| previous != header.incarnation) {
         listener.emit(&StoreEvent::Cleared);
     }
-    let (recovered, tables) =
-        recover(&conn, header, &keys, is_new, &listener).await.map_err(|error| location.open_error(error))?;
+    let mut keys: Vec<_> = conn.keys(LOG).await.map_err(failed)?.iter().map(chunk_position).collect();
+    if let Some(resync) = options.resync {
+        discard_diverged(&conn, &mut header, &mut keys, resync).await.map_err(failed)?;
+    }
+    let has_reserve = conn.keys(TABLES).await.map_err(failed)?.contains(&full::RESERVE_KEY.into());
+    if config.in_browser && !has_reserve {
+        // A store over its quota deletes segments before it can update its header.
+        let first = keys.first().copied().unwrap_or(LogPos(header.end.0.next_multiple_of(header.segment)));
+        if header.end > LogPos(0) && first > header.start && first.0.is_multiple_of(header.segment) {
+            (header.start, header.end) = (first, first.max(header.end));
+        }
+    }
+    let (recovered, tables) = recover(&conn, header, &keys, config, &listener).await.map_err(failed)?;
     let recovered = recovered.map_err(newer_version)?;
-    let chunks = Chunks::restore(resident_bytes, header.start, &keys, recovered.end);
+    let chunks = Chunks::restore(options.resident_bytes, header.start, &keys, recovered.end);
     let header = StoreHeader { end: recovered.end, light: header.light || recovered.light.is_used(), ..header };
-    let store = PersistentStore::new(location, strict, conn, header, chunks, listener);
+    let store = PersistentStore::new(options, conn, (header, fence), chunks, listener);
     *slot.borrow_mut() = Some(Box::new(store.disconnect_handler()));
+    store.open_reserve(has_reserve).await;
     report_corruption(&store, &recovered);
     Ok(OpenedStore { store, recovered, tables })
+}
+
+/// Truncates or resets the log, and deletes the checkpoint and the saved window, which recovery then rebuilds.
+async fn discard_diverged(
+    conn: &Connection,
+    header: &mut StoreHeader,
+    keys: &mut Vec<LogPos>,
+    resync: Resync,
+) -> Result<(), StorageError> {
+    let (kept_end, start, end) = match resync {
+        Resync::TruncateAfter(end) => (end, header.start, end),
+        Resync::ResetTo(at) => (LogPos(0), at, at),
+    };
+    (header.start, header.end) = (start, end);
+    let tx = conn.begin_write(true)?;
+    truncate_log(&tx, keys, kept_end).await?;
+    keys.retain(|at| *at < kept_end);
+    tx.delete(TABLES, Table::Checkpoint.name().into())?;
+    tx.delete_range(TABLES, &0.into(), &f64::MAX.into())?;
+    tx.put(TABLES, &HEADER_KEY.into(), &header.encode())?;
+    tx.complete().await
 }
 
 /// A slot for the disconnect handler, which is available only after the store has been created.
@@ -99,12 +152,12 @@ async fn connect(location: &Location) -> Result<(Connection, OnDisconnect), Stri
     Ok((conn.ok_or_else(|| location.newer_version_error(None))?, slot))
 }
 
-/// Claims the store by writing a new epoch, which fences all previous writers. Returns the header and the chunk
-/// positions. Writes nothing if the checkpoint or the header has a newer format version.
+/// Claims the store by writing a new epoch, which fences all previous writers. Returns the new header.
+/// Writes nothing if the checkpoint or the header has a newer format version.
 async fn claim(
     conn: &Connection,
     segment: u64,
-) -> Result<Result<(StoreHeader, Vec<LogPos>), UnsupportedVersion>, StorageError> {
+) -> Result<Result<(StoreHeader, Fence), UnsupportedVersion>, StorageError> {
     let tx = conn.begin_write(true)?;
     let checkpoint = tx.get(TABLES, Table::Checkpoint.name().into())?.await?;
     if let Some(checkpoint::CheckpointFile::UnsupportedVersion(version)) =
@@ -114,7 +167,8 @@ async fn claim(
     }
     let stored_header = tx.get(TABLES, HEADER_KEY.into())?.await?;
     let random = || (Math::random() * 2_f64.powi(48)) as u64 + 1;
-    let header = match stored_header.as_deref().map(StoreHeader::decode) {
+    let previous = stored_header.as_deref().map(StoreHeader::decode);
+    let header = match previous {
         Some(Ok(header)) => StoreHeader { epoch: header.epoch + 1, ..header },
         Some(Err(Some(version))) => return Ok(Err(UnsupportedVersion(version))),
         // The header is corrupt, so the previous writer's epoch (its fencing token) is unknown. Use the current time as
@@ -130,15 +184,17 @@ async fn claim(
         }
     };
     tx.put(TABLES, &HEADER_KEY.into(), &header.encode())?;
-    tx.complete().await?;
-    Ok(Ok((header, conn.keys(LOG).await?.iter().map(chunk_position).collect())))
+    match (tx.complete().await, previous) {
+        (Err(StorageError::Full), Some(Ok(previous))) => Ok(Ok((header, Fence::Unclaimed(previous)))),
+        (result, _) => result.map(|()| Ok((header, Fence::Claimed(header)))),
+    }
 }
 
 async fn recover(
     conn: &Connection,
     header: StoreHeader,
     keys: &[LogPos],
-    is_new: bool,
+    config: &BrokerConfig,
     listener: &Listener,
 ) -> Result<(Result<RecoveredStore, UnsupportedVersion>, SavedTables), StorageError> {
     let mut tables = SavedTables::default();
@@ -152,8 +208,9 @@ async fn recover(
             listener.emit(&StoreEvent::Damaged { message: &format!("table {} is corrupt: {error}", table.name()) });
         }
     }
-    if is_new && keys.is_empty() {
-        return Ok((Ok(RecoveredStore::empty(header.segment, true)), tables));
+    if header.epoch == 1 && keys.is_empty() {
+        let checkpoint = Checkpoint { raft: config.raft.enabled, ..Checkpoint::default() };
+        return Ok((Ok(RecoveredStore { checkpoint, ..RecoveredStore::empty(header.segment, true) }), tables));
     }
     let has_end = header.end > LogPos(0);
     let mut end = header.end;
@@ -162,11 +219,13 @@ async fn recover(
     }
     let start = if has_end { header.start } else { keys.first().copied().unwrap_or_default() };
     let checkpoint = conn.get(TABLES, Table::Checkpoint.name().into()).await?;
+    let mut saved_window = DedupWindow::default();
     let checkpoint = match checkpoint.as_deref().and_then(strip_checksum).map(Checkpoint::decode) {
         Some(checkpoint::CheckpointFile::UnsupportedVersion(version)) => {
             return Ok((Err(UnsupportedVersion(version)), tables));
         }
-        Some(checkpoint::CheckpointFile::Valid(stored, corruption)) => {
+        Some(checkpoint::CheckpointFile::Valid(mut stored, corruption)) => {
+            saved_window = window::load(conn, &mut stored).await?;
             Some(Checkpoint { flushed: stored.flushed.max(header.end), ..stored }.encode(&corruption))
         }
         _ => has_end.then(|| Checkpoint { flushed: header.end, ..Checkpoint::default() }.encode(&[])),
@@ -181,11 +240,19 @@ async fn recover(
         clean: true,
     };
     let recovery = match Recovery::new(inventory) {
-        Ok(recovery) => recovery.with_seed(header.incarnation),
+        Ok(recovery) => recovery
+            .with_seed(header.incarnation)
+            .with_levels(config.delay_levels.clone())
+            .with_raft(config.raft.enabled)
+            .with_window(saved_window),
         Err(newer) => return Ok((Err(newer), tables)),
     };
     let recovered = run_recovery(conn, recovery, keys, listener).await?;
-    apply_recovery(conn, keys, &recovered).await?;
+    match apply_recovery(conn, keys, &recovered).await {
+        // The stored log is valid as it is, so the next recovery reaches the same result.
+        Err(StorageError::Full) if recovered.must_zero.is_none() => {}
+        result => result?,
+    }
     Ok((Ok(recovered), tables))
 }
 
@@ -235,11 +302,17 @@ async fn run_recovery(
                 recovery.handle_loaded(Ok(&[]));
             }
             RecoveryStep::Save(runs, blocks) => {
-                let tx = conn.begin_write(false)?;
-                write_units(&tx, &runs).await?;
-                light::write(&tx, &blocks).await?;
-                tx.complete().await?;
-                recovery.handle_saved();
+                let save = async {
+                    let tx = conn.begin_write(false)?;
+                    write_units(&tx, &runs).await?;
+                    light::write(&tx, &blocks).await?;
+                    tx.complete().await
+                };
+                match save.await {
+                    Ok(()) => recovery.handle_saved(),
+                    Err(StorageError::Full) if recovery.handle_disk_full() => {}
+                    Err(error) => return Err(error),
+                }
             }
             RecoveryStep::Finished => return Ok(recovery.finish()),
         }
@@ -273,21 +346,6 @@ async fn apply_recovery(conn: &Connection, keys: &[LogPos], recovered: &Recovere
         tx.put(TABLES, &Table::Checkpoint.name().into(), &checkpoint)?;
     }
     tx.complete().await
-}
-
-/// Deletes all log data after `end`.
-async fn truncate_log(tx: &Transaction, keys: &[LogPos], end: LogPos) -> Result<(), StorageError> {
-    let split = keys.partition_point(|key| *key < end);
-    for key in &keys[split..] {
-        tx.delete(LOG, chunk_key(*key))?;
-    }
-    let Some(last) = keys[..split].last() else { return Ok(()) };
-    if let Some(bytes) = tx.get(LOG, chunk_key(*last))?.await?
-        && last.plus(bytes.len() as u64) > end
-    {
-        tx.put(LOG, &chunk_key(*last), &bytes[..(end.0 - last.0) as usize])?;
-    }
-    Ok(())
 }
 
 /// Emits an event for each corrupt range that recovery found.

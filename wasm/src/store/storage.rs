@@ -6,6 +6,7 @@
 //! queues  [topic, queue id, page number] → up to 512 ConsumeQueue entries, with a checksum
 //!         page number                    → 16 KiB of the light index
 //! tables  name                           → a small table, with a checksum
+//!         log position                   → a page of the deduplication window
 //! ```
 //!
 //! Invariant: a transaction is reported as successful only once it is stored with the requested durability. A
@@ -62,7 +63,7 @@ impl Location {
     pub(crate) const fn full_message(&self) -> &'static str {
         match self {
             Self::IndexedDb(_) => {
-                "the browser's storage quota is exceeded; delete this cluster or other data for this site, then retry"
+                "the browser's storage quota is exceeded; consume the stored messages, or delete this cluster or other data for this site, then retry"
             }
             Self::Sqlite(_) => "the broker's disk is full; free disk space or lower maxLogBytes, then retry",
         }
@@ -126,9 +127,17 @@ impl Connection {
     /// Starts a transaction. If `strict` is set, it completes only once it and all earlier transactions are on disk.
     pub(crate) fn begin_write(&self, strict: bool) -> Result<Transaction, StorageError> {
         Ok(match self {
-            Self::IndexedDb(conn) => Transaction::IndexedDb(conn.begin_write(strict)?),
+            Self::IndexedDb(conn) => Transaction::IndexedDb(conn.begin_write(strict, false)?),
             Self::Sqlite(storage) => Transaction::Sqlite { tx: storage.begin(), strict },
         })
+    }
+
+    /// Starts a transaction that only deletes, which a browser allows over its quota.
+    pub(crate) fn begin_delete(&self) -> Result<Transaction, StorageError> {
+        match self {
+            Self::IndexedDb(conn) => Ok(Transaction::IndexedDb(conn.begin_write(false, true)?)),
+            Self::Sqlite(_) => self.begin_write(false),
+        }
     }
 
     pub(crate) async fn get(&self, space: &str, key: JsValue) -> Result<Option<Vec<u8>>, StorageError> {

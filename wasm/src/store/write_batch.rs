@@ -7,7 +7,6 @@
 //! incarnation (the store's random id) and epoch (incremented on each open) as the writer's.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
 use std::sync::Arc;
 
 use js_sys::Array;
@@ -30,11 +29,14 @@ pub(crate) struct WriteBatch {
     /// Start positions of the log chunks that were replaced when chunks were merged or the log was truncated. The
     /// transaction that writes `puts` must also delete these chunks.
     pub(crate) deletes: BTreeSet<LogPos>,
-    /// Chunks that retention removed.
-    pub(crate) expired: BTreeSet<LogPos>,
+    /// Retention has removed the chunks that start below this position.
+    pub(crate) expired_below: Option<LogPos>,
+    /// The start of a stored chunk to shorten, and its new end.
+    pub(crate) truncated: Option<(LogPos, LogPos)>,
     pub(crate) units: Vec<UnitRun>,
     pub(crate) light: Vec<LightWrite>,
     pub(crate) tables: BTreeMap<Table, Vec<u8>>,
+    pub(crate) window: Option<super::window::WindowPage>,
     /// The ConsumeQueue pages to delete, as (topic, queue id, first page to keep).
     pub(crate) queue_trims: Vec<(String, u32, u64)>,
     pub(crate) strict: bool,
@@ -43,43 +45,82 @@ pub(crate) struct WriteBatch {
 }
 
 impl WriteBatch {
-    /// Moves the pending deletions of expired log chunks and ConsumeQueue entries into a new batch, and returns it. The
-    /// caller may commit the new batch before this one.
-    pub(crate) fn take_expired(&mut self) -> Self {
-        Self { expired: mem::take(&mut self.expired), queue_trims: mem::take(&mut self.queue_trims), ..Self::default() }
+    /// Adds the changes of a later batch.
+    pub(crate) fn append(&mut self, later: Self) {
+        self.expired_below = self.expired_below.max(later.expired_below);
+        self.truncated = self.truncated.or(later.truncated);
+        self.puts.extend(later.puts);
+        self.puts.retain(|at, _| !later.deletes.contains(at) && Some(*at) >= self.expired_below);
+        self.deletes.extend(later.deletes);
+        self.units.extend(later.units);
+        self.light.extend(later.light);
+        self.tables.extend(later.tables);
+        self.window = later.window.or(self.window.take());
+        self.queue_trims.extend(later.queue_trims);
+        self.strict |= later.strict;
+        self.completions.extend(later.completions);
     }
 }
 
-/// Writes `batch` in one transaction and returns `None`. If another writer has opened the store in the meantime,
-/// changes nothing and returns that writer's header.
+/// The stored header that a writer expects.
+#[derive(Clone, Copy)]
+pub(crate) enum Fence {
+    /// Any header with this incarnation and epoch.
+    Claimed(StoreHeader),
+    /// Exactly this header of the previous writer. The store was too full for a new epoch when it was opened.
+    Unclaimed(StoreHeader),
+}
+
+impl Fence {
+    /// Returns the stored header if it shows that another writer has used the store, or an empty one if it is missing.
+    pub(crate) fn other_writer(self, stored: Option<&[u8]>) -> Option<StoreHeader> {
+        let stored = stored.and_then(|bytes| StoreHeader::decode(bytes).ok()).unwrap_or_default();
+        let is_own = match self {
+            Self::Claimed(own) => (stored.incarnation, stored.epoch) == (own.incarnation, own.epoch),
+            Self::Unclaimed(previous) => stored == previous,
+        };
+        (!is_own).then_some(stored)
+    }
+}
+
+/// Writes `batch` and `header` in one transaction and returns `None`. If another writer has opened the store in the
+/// meantime, changes nothing and returns that writer's header. Without a header, `batch` must only delete.
 pub(crate) async fn write_batch(
     conn: &Connection,
     batch: &WriteBatch,
-    header: StoreHeader,
+    header: Option<StoreHeader>,
+    fence: Fence,
 ) -> Result<Option<StoreHeader>, StorageError> {
-    let tx = conn.begin_write(batch.strict)?;
+    let tx = if header.is_some() { conn.begin_write(batch.strict) } else { conn.begin_delete() }?;
     let stored_header = tx.get(TABLES, HEADER_KEY.into())?;
     // Start the writes without waiting for `stored_header`. If that header turns out to show that another writer has
     // opened the store, the code below aborts the transaction.
-    tx.put(TABLES, &HEADER_KEY.into(), &header.encode())?;
+    if let Some(header) = header {
+        tx.put(TABLES, &HEADER_KEY.into(), &header.encode())?;
+    }
     for (at, bytes) in &batch.puts {
         tx.put(LOG, &chunk_key(*at), bytes)?;
     }
-    for at in batch.deletes.iter().chain(&batch.expired) {
+    for at in &batch.deletes {
         tx.delete(LOG, chunk_key(*at))?;
+    }
+    if let Some(end) = batch.expired_below {
+        tx.delete_range(LOG, &chunk_key(LogPos(0)), &chunk_key(end))?;
     }
     for (table, bytes) in &batch.tables {
         tx.put(TABLES, &table.name().into(), &append_checksum(bytes.clone()))?;
     }
+    if let Some(page) = &batch.window {
+        page.write(&tx)?;
+    }
     for (topic, queue_id, page) in &batch.queue_trims {
         tx.delete_range(QUEUES, &page_key(topic, *queue_id, 0), &page_key(topic, *queue_id, *page))?;
     }
-    let stored_header = stored_header.await?;
-    match stored_header.as_deref().map(StoreHeader::decode) {
-        Some(Ok(stored_header))
-            if (stored_header.incarnation, stored_header.epoch) == (header.incarnation, header.epoch) => {}
-        Some(Ok(stored_header)) => return Ok(Some(stored_header)),
-        _ => return Ok(Some(StoreHeader::default())),
+    if let Some(other) = fence.other_writer(stored_header.await?.as_deref()) {
+        return Ok(Some(other));
+    }
+    if let Some((at, end)) = batch.truncated {
+        truncate_log(&tx, &[at], end).await?;
     }
     write_units(&tx, &batch.units).await?;
     for write in &batch.light {
@@ -87,6 +128,21 @@ pub(crate) async fn write_batch(
     }
     tx.complete().await?;
     Ok(None)
+}
+
+/// Deletes all log data after `end`.
+pub(crate) async fn truncate_log(tx: &Transaction, keys: &[LogPos], end: LogPos) -> Result<(), StorageError> {
+    let split = keys.partition_point(|key| *key < end);
+    for key in &keys[split..] {
+        tx.delete(LOG, chunk_key(*key))?;
+    }
+    let Some(last) = keys[..split].last() else { return Ok(()) };
+    if let Some(bytes) = tx.get(LOG, chunk_key(*last))?.await?
+        && last.plus(bytes.len() as u64) > end
+    {
+        tx.put(LOG, &chunk_key(*last), &bytes[..(end.0 - last.0) as usize])?;
+    }
+    Ok(())
 }
 
 /// Writes ConsumeQueue entries to their pages. A page that is only partly overwritten is read first.
@@ -161,17 +217,15 @@ mod tests {
     use super::*;
 
     #[wasm_bindgen_test]
-    fn merged_chunks_are_not_deleted_ahead_of_their_replacement() {
-        let mut pending = WriteBatch {
-            puts: [(LogPos(100), Arc::new(vec![0; 20]))].into(),
+    fn a_retried_batch_does_not_restore_merged_or_expired_chunks() {
+        let chunk = |at, len| (LogPos(at), Arc::new(vec![0; len]));
+        let mut batch = WriteBatch { puts: [chunk(0, 10), chunk(110, 10)].into(), ..WriteBatch::default() };
+        batch.append(WriteBatch {
+            puts: [chunk(100, 30)].into(),
             deletes: [LogPos(110)].into(),
-            expired: [LogPos(0)].into(),
-            queue_trims: vec![("T".into(), 0, 1)],
+            expired_below: Some(LogPos(100)),
             ..WriteBatch::default()
-        };
-        let early = pending.take_expired();
-        assert_eq!((early.expired, early.queue_trims.len()), ([LogPos(0)].into(), 1));
-        assert!(early.deletes.is_empty() && early.puts.is_empty());
-        assert_eq!((pending.deletes, pending.puts.len()), ([LogPos(110)].into(), 1));
+        });
+        assert_eq!((batch.puts, batch.deletes), ([chunk(100, 30)].into(), [LogPos(110)].into()));
     }
 }

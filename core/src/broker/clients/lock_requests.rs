@@ -2,11 +2,13 @@
 //! table.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::broker::config::limit_reached;
 use crate::broker::{Broker, HandlerResult, bad_body};
 use crate::ids::{Call, ConnId};
+use crate::output::{Output, ServerEvent};
 use crate::store::Store;
 use crate::store::consume_queue::TopicKey;
 use crate::time::Now;
@@ -36,10 +38,7 @@ impl<S: Store> Broker<S> {
         let client = &request.client_id;
         if !lock {
             for (key, _) in queues {
-                if self.clients.locks.unlock(now.mono, group, key, client) {
-                    self.replicate_lock(group, key, client, false);
-                    self.save_locks();
-                }
+                self.unlock_queue(now, group, key, client);
             }
             return Ok(Some(Reply::Done));
         }
@@ -57,6 +56,10 @@ impl<S: Store> Broker<S> {
         let knows_all = self.knows_all_locks() && self.clients.locks.incomplete_until.is_none_or(|at| at <= now.mono);
         queues.retain(|((_, id), queue)| !self.has_missed_skip(group, &queue.topic, *id));
         let locks = &mut self.clients.locks;
+        for (key, _) in queues.iter().filter(|_| self.config.in_browser) {
+            let holder = locks.holder(group, *key).filter(|holder| holder != client);
+            self.out.extend(holder.map(|holder| Output::Event(ServerEvent::LocksWanted { holder: holder.into() })));
+        }
         queues
             .retain(|(key, _)| (knows_all || locks.contains(group, *key)) && locks.lock(now.mono, group, *key, client));
         for (key, _) in &queues {
@@ -69,6 +72,21 @@ impl<S: Store> Broker<S> {
         let locked: Vec<MessageQueue> = queues.into_iter().map(|(_, queue)| queue.clone()).collect();
         let reply = Reply::Body(consumers::encode_locked_queues(&locked));
         if locked.is_empty() { Ok(Some(reply)) } else { self.reply_when_committed(call, reply) }
+    }
+
+    fn unlock_queue(&mut self, now: Now, group: &str, queue: (TopicKey, u32), client: &str) {
+        if self.clients.locks.unlock(now.mono, group, queue, client) {
+            self.replicate_lock(group, queue, client, false);
+            self.save_locks();
+        }
+    }
+
+    /// Releases the locks of a client that no longer exists.
+    pub fn release_locks(&mut self, now: Now, client: &str) {
+        let held: Vec<_> = self.clients.locks.held().map(|(group, queue, _)| (String::from(group), queue)).collect();
+        for (group, queue) in held {
+            self.unlock_queue(now, &group, queue, client);
+        }
     }
 
     /// Refuses an offset commit from this connection if another consumer holds or recently held the queue's lock

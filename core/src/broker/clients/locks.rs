@@ -147,6 +147,11 @@ impl QueueLocks {
         self.table.iter().flat_map(|(group, locks)| locks.iter().map(move |(queue, lock)| (&**group, *queue, lock)))
     }
 
+    /// Returns the client that holds a queue.
+    pub fn holder(&self, group: &str, queue: (TopicKey, u32)) -> Option<&str> {
+        self.table.get(group)?.get(&queue).filter(|lock| lock.held).map(|lock| &*lock.client)
+    }
+
     /// Returns whether the table has an entry for the queue, for a lock that is held or was recently released.
     pub fn contains(&self, group: &str, queue: (TopicKey, u32)) -> bool {
         self.table.get(group).is_some_and(|locks| locks.contains_key(&queue))

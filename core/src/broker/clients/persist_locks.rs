@@ -12,7 +12,9 @@ use alloc::vec::Vec;
 use super::locks::{GRACE_PERIOD_MS, PendingGrant};
 use crate::broker::Broker;
 use crate::ids::Call;
+use crate::output::{Output, ServerEvent};
 use crate::store::consume_queue::TopicKey;
+use crate::store::table_writer::Version;
 use crate::store::{Store, Table};
 use crate::wire::body::locks::{LockHolder, LockTable};
 use crate::wire::body::{MessageQueue, consumers};
@@ -32,6 +34,8 @@ impl<S: Store> Broker<S> {
             for id in queue_ids {
                 self.clients.locks.restore(now, &group, (topic, id), &client);
             }
+            self.out
+                .extend(self.config.in_browser.then_some(Output::Event(ServerEvent::LocksWanted { holder: client })));
         }
         if self.saves_locks() {
             self.clients.locks.incomplete_until = saved.is_incomplete.then(|| now.plus_ms(GRACE_PERIOD_MS));
@@ -98,7 +102,9 @@ impl<S: Store> Broker<S> {
     /// Returns a response that lists those queues of `grant` whose holder is saved.
     fn saved_grants(&self, grant: PendingGrant) -> Reply<S::LogSlice> {
         let PendingGrant { group, client, mut queues, .. } = grant;
-        let saved = self.writer.saved_version(Table::QueueLocks);
+        // A store over its quota may save nothing until its messages are consumed.
+        let saved =
+            if self.log.store().is_over_quota() { Version::MAX } else { self.writer.saved_version(Table::QueueLocks) };
         queues.retain(|(key, _)| self.clients.locks.is_saved(&group, *key, &client, saved));
         let queues: Vec<MessageQueue> = queues.into_iter().map(|(_, queue)| queue).collect();
         Reply::Body(consumers::encode_locked_queues(&queues))

@@ -19,10 +19,10 @@ const RETRY_MS: u64 = 1000;
 const UNITS_MS: u64 = 1000;
 /// The broker saves ConsumeQueue entries as soon as this many are unsaved, without waiting for `UNITS_MS`.
 const UNITS_BATCH: usize = 64 << 10;
-/// Interval between checkpoints, in ms.
-const CHECKPOINT_MS: u64 = 60_000;
-/// Log growth in bytes that triggers a checkpoint before `CHECKPOINT_MS` has passed.
-const CHECKPOINT_BYTES: u64 = 256 << 20;
+/// The time in ms, and the log growth in bytes, after which a checkpoint is due.
+const CHECKPOINT_INTERVAL: (u64, u64) = (60_000, 256 << 20);
+/// The same in a browser, where every page load is a recovery from the last checkpoint.
+const BROWSER_CHECKPOINT_INTERVAL: (u64, u64) = (2000, 4 << 20);
 
 /// Tracks log flushes, ConsumeQueue writes and checkpoint writes: which are in flight, and when each is next due.
 #[derive(Debug)]
@@ -42,6 +42,8 @@ pub struct FlushState {
     /// The checkpoint that is being written.
     writing_checkpoint: Option<Checkpoint>,
     checkpoint_due: Instant,
+    checkpoint_ms: u64,
+    checkpoint_bytes: u64,
     /// According to the last durable checkpoint, all records before this log position have their ConsumeQueue entries
     /// on disk.
     pub checkpointed: LogPos,
@@ -65,7 +67,9 @@ impl FlushState {
     ///
     /// `checkpointed` is the log position up to which the ConsumeQueues are already durable. `checkpoint` is the next
     /// checkpoint to write. It must wait until all ConsumeQueue entries are saved.
-    pub fn new(now: Now, checkpoint: Checkpoint, checkpointed: LogPos) -> Self {
+    pub fn new(now: Now, checkpoint: Checkpoint, checkpointed: LogPos, config: &BrokerConfig) -> Self {
+        let (checkpoint_ms, checkpoint_bytes) =
+            if config.in_browser { BROWSER_CHECKPOINT_INTERVAL } else { CHECKPOINT_INTERVAL };
         Self {
             flush_due: None,
             flushing: None,
@@ -74,7 +78,9 @@ impl FlushState {
             next_checkpoint: None,
             units_due: None,
             writing_checkpoint: None,
-            checkpoint_due: now.mono.plus_ms(if checkpointed < checkpoint.queues { 0 } else { CHECKPOINT_MS }),
+            checkpoint_due: now.mono.plus_ms(if checkpointed < checkpoint.queues { 0 } else { checkpoint_ms }),
+            checkpoint_ms,
+            checkpoint_bytes,
             checkpointed,
             corruption_changed: false,
             rebuild: false,
@@ -149,7 +155,7 @@ impl<S: Store, A> Log<S, A> {
     /// Returns whether it is time for a checkpoint at the log position `at`.
     fn is_checkpoint_due(&self, now: Instant, at: LogPos) -> bool {
         self.stopping
-            || at.0.saturating_sub(self.flush.checkpointed.0) >= CHECKPOINT_BYTES
+            || at.0.saturating_sub(self.flush.checkpointed.0) >= self.flush.checkpoint_bytes
             || self.flush.checkpoint_due <= now
     }
 
@@ -200,7 +206,7 @@ impl<S: Store, A> Log<S, A> {
         self.queues.on_saved();
         if let Some(checkpoint) = checkpoint {
             self.flush.writing_checkpoint = Some(checkpoint);
-            self.flush.checkpoint_due = now.mono.plus_ms(CHECKPOINT_MS);
+            self.flush.checkpoint_due = now.mono.plus_ms(self.flush.checkpoint_ms);
             self.flush.corruption_changed = false;
             // If a rebuild is needed, flip one bit of the ConsumeQueue checksum. The next startup sees the mismatch and
             // rebuilds the ConsumeQueues.

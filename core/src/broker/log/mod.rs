@@ -17,6 +17,7 @@ mod flush;
 mod indexing;
 mod light;
 mod preallocate;
+mod quota;
 mod reading;
 #[cfg(feature = "replication")]
 mod repair;
@@ -188,7 +189,7 @@ impl<S: Store, A> Log<S, A> {
             committed: checkpoint.queues,
             acks: AckQueue::default(),
             preallocator: Preallocator::default(),
-            flush: FlushState::new(now, checkpoint, checkpointed),
+            flush: FlushState::new(now, checkpoint, checkpointed, config),
             corrupt_ranges: report.corrupt,
             retention: Retention::new(first, now),
             cap: Cap::new(config.max_log_bytes),

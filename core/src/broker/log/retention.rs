@@ -7,12 +7,13 @@
 //!
 //! Invariants (DUR-8):
 //! - Only segments that the last durable checkpoint covers are deleted, because their ConsumeQueue entries cannot be
-//!   rebuilt afterward.
+//!   rebuilt afterward. A store over its quota cannot wait for that, and saves the entries after the deletion.
 //! - A queue's minimum offset advances only after the store has reported the new minimum for a completed deletion.
 
 use alloc::vec::Vec;
 
 use super::Log;
+use super::quota;
 use crate::broker::config::{BrokerConfig, WhenLogFull};
 use crate::ids::{LoadId, LogPos, QueueOffset};
 use crate::output::ServerEvent;
@@ -126,6 +127,8 @@ pub struct Retention {
     exhausted: bool,
     /// Whether the next run starts at once, because it can now delete more.
     must_rerun: bool,
+    /// The position of the last filler that [`Log::end_newest_segment`] appended.
+    pub(super) ended_at: Option<LogPos>,
 }
 
 impl Retention {
@@ -150,6 +153,7 @@ impl Retention {
             awaiting_checkpoint: None,
             exhausted: false,
             must_rerun: false,
+            ended_at: None,
         }
     }
 
@@ -298,6 +302,7 @@ impl<S: Store, A> Log<S, A> {
             && self.sealed_segments() == 0
             && retention.measured_at.plus_ms(IDLE_INTERVAL_MS) > retention.due;
         let due = if is_idle { retention.measured_at.plus_ms(IDLE_INTERVAL_MS) } else { retention.due };
+        let due = self.plan_for_quota().map_or(due, |_| due.min(retention.measured_at.plus_ms(quota::INTERVAL_MS)));
         Some(if retention.must_rerun { Instant(0) } else { self.cap_deadline().map_or(due, |at| at.min(due)) })
     }
 
@@ -406,7 +411,10 @@ impl<S: Store, A> Log<S, A> {
             }
         }
         let needed_to_append = if input.out_of_space || self.retention.exhausted { needed } else { input.start };
-        let needed_to_send = if self.retention.full { needed } else { needed_to_append };
+        let mut needed_to_send = if self.retention.full { needed } else { needed_to_append };
+        if let Some(start) = self.plan_for_quota() {
+            (needed_to_send, disk_reason) = (needed_to_send.max(start), Reason::Forced);
+        }
         for_disk = for_disk.max(needed_to_send);
         let for_cap = self.plan_for_cap(now);
         PlannedDeletion { for_age, for_disk, for_cap, needed_to_send, needed_to_append, disk_reason }
@@ -445,7 +453,7 @@ impl<S: Store, A> Log<S, A> {
         // committed, so a restarted Raft node then knows that its first remaining entry is committed.
         let covered =
             self.flush.checkpointed.0.saturating_sub(1) / self.commit_log.segment() * self.commit_log.segment();
-        let new_start = LogPos(target.0.min(covered));
+        let new_start = if self.store.is_over_quota() { target } else { LogPos(target.0.min(covered)) };
         if self.failed || self.stopping || new_start <= self.retention.start {
             // Retention may delete only segments that lie before the checkpoint position, so request a new checkpoint.
             // The broker writes a checkpoint only if the log has grown since the last one. Waiting for a checkpoint of

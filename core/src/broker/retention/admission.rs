@@ -60,7 +60,7 @@ impl<S: Store> Broker<S> {
     #[inline]
     pub(crate) fn check_log_space(&mut self, send: &SendMessage<'_>, count: usize) -> Result<(), PutError> {
         let is_limited = self.config.max_log_bytes > 0 || send.group.starts_with(BRIDGE_GROUP_PREFIX);
-        if !is_limited && !self.has_holds() && self.retention.blocker.is_none() {
+        if !is_limited && !self.has_holds() && self.retention.blocker.is_none() && !self.log.store().is_over_quota() {
             return Ok(());
         }
         self.check_limited_space(send, send.body.len() + send.properties.len() + count * RECORD_OVERHEAD)
@@ -89,7 +89,7 @@ impl<S: Store> Broker<S> {
         if self.retention.is_blocked_by_deferred() && self.log.is_storage_full() {
             return Err(self.refuse_send(send, Shortage::Storage("")));
         }
-        if !self.has_holds() {
+        if !self.has_holds() && !self.log.store().is_over_quota() {
             return Ok(());
         }
         match self.log.check_reserve(len + RESERVED_BYTES) {
@@ -236,6 +236,9 @@ impl<S: Store> Broker<S> {
                 "wait for its delivery".into(),
             ),
         };
+        if self.config.in_browser && matches!(shortage, Shortage::Storage(_)) {
+            return format!("{cause}, and {}", self.log.store().full_message());
+        }
         format!("{what}: {cause}; {release}, {add_space}, or set whenLogFull=dropOldest to discard them")
     }
 }

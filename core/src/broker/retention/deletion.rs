@@ -205,6 +205,11 @@ impl<S: Store> Broker<S> {
         let mut paused = mem::take(&mut self.retention.paused);
         paused.retain(|topic, name| self.obstacle_of(BridgeSend { name, topic }).is_some());
         self.retention.paused = paused;
+        if run.limit > run.old_end && self.log.end() == run.old_end {
+            self.log.end_newest_segment();
+        } else {
+            run.limit = run.limit.min(self.segment_start(run.old_end));
+        }
         if run.limit <= run.old_start || run.plan.disk_reason == Reason::Leader {
             return self.approve_deletion(now, run, run.limit);
         }

@@ -84,7 +84,7 @@ impl<S: Store> Broker<S> {
     pub(super) fn new_run(&self, plan: PlannedDeletion) -> Run {
         let droppable = match self.config.when_log_full {
             _ if plan.disk_reason == Reason::Leader => plan.target(),
-            WhenLogFull::DropOldest => plan.needed(),
+            WhenLogFull::DropOldest => plan.needed().min(self.segment_start(self.log.end())),
             // A slave that cannot append stops replicating, and its master still has the messages.
             WhenLogFull::Refuse if self.is_slave() && !self.is_raft_node() => plan.needed_to_append,
             WhenLogFull::Refuse => LogPos(0),
@@ -93,7 +93,8 @@ impl<S: Store> Broker<S> {
             stage: Stage::Starting,
             plan,
             old_start: self.log.start(),
-            limit: self.segment_start(plan.target().min(self.log.visible())),
+            old_end: self.log.end(),
+            limit: self.segment_start(plan.target().min(self.log.claims_end())),
             droppable,
             claims: Vec::new(),
             heads: Vec::new(),
@@ -208,7 +209,8 @@ impl<S: Store> Broker<S> {
     /// Runs one step of a scan. Returns `Ok` when the scan is complete.
     pub(super) fn continue_scan(&mut self, now: Now, run: &mut Run) -> Result<(), Pause> {
         let mut budget = Budget::new();
-        let unheld = run.droppable.max(run.plan.for_age).max(run.plan.for_disk).max(self.log.forced_start());
+        let for_disk = if self.config.in_browser { LogPos(0) } else { run.plan.for_disk };
+        let unheld = run.droppable.max(run.plan.for_age).max(for_disk).max(self.log.forced_start());
         while let Some(head) = run.heads.last_mut() {
             budget.spend(1)?;
             let (offset, unit) = self.first_retained_from(&head.source, head.offset)?;

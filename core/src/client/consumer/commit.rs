@@ -15,6 +15,12 @@ use crate::time::Now;
 use crate::wire::request::{QueueRef, Request};
 
 impl Client {
+    /// Adapts the client to brokers in the same browser. Their page can unload at any time, so the client commits each
+    /// acknowledgment at once. They release a suspended page's locks, so the client confirms its locks after it reconnects.
+    pub fn set_local(&mut self) {
+        self.is_local = true;
+    }
+
     /// Commits every offset that has changed since its last commit.
     pub(crate) fn commit_all(&mut self, now: Now) {
         for assign in self.consumers.assigned.keys().copied().collect::<Vec<_>>() {
@@ -94,6 +100,7 @@ impl Client {
                     self.timers.set_sooner(now.mono, Timer::Watch);
                 }
                 if assigned.lock.is_some() {
+                    assigned.is_lock_failing |= self.is_local;
                     self.timers.set_sooner(now.mono.plus_ms(LOCK_RETRY_MS), Timer::Lock(*assign));
                 }
             }

@@ -62,6 +62,9 @@ impl Client {
             }
         }
         if has_acked {
+            if self.is_local {
+                self.timers.set_sooner(now.mono, Timer::Commit);
+            }
             if self.consumers.assigned.get(&assign).is_some_and(|assigned| assigned.lock.is_some()) {
                 self.deliver_queued(now, assign);
             }
@@ -166,7 +169,8 @@ impl Client {
     /// delivered, and only while the lock is certainly valid.
     pub(super) fn deliver_queued(&mut self, now: Now, assign: AssignId) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        if assigned.revoked_at.is_some() || assigned.lock.is_some_and(|lock| !lock.is_valid(now)) {
+        let is_unconfirmed = self.is_local && assigned.is_lock_failing;
+        if assigned.revoked_at.is_some() || assigned.lock.is_some_and(|lock| is_unconfirmed || !lock.is_valid(now)) {
             return;
         }
         let Some(window) = &mut assigned.window else { return };

@@ -54,6 +54,26 @@ fn next_message_is_delivered_after_previous_ack() {
 }
 
 #[test]
+fn local_client_commits_each_ack_and_confirms_its_lock_after_a_disconnect() {
+    let mut world = with_messages(3);
+    world.client.set_local();
+    let consumer = subscribe(&mut world, ordered());
+    let first = world.delivered();
+    world.ack(consumer, &first[0]);
+    world.advance(1);
+    assert_eq!(world.offset("g", "T", "a", 0), Some(1));
+
+    let second = world.delivered();
+    for address in world.conns.values().cloned().collect::<Vec<_>>() {
+        world.disconnect(&address);
+    }
+    world.ack(consumer, &second[0]);
+    assert!(world.delivered().is_empty());
+    world.advance(5000);
+    assert_eq!(bodies(&world.delivered()), ["2"]);
+}
+
+#[test]
 fn nacked_message_blocks_queue_until_dead_lettered() {
     let mut world = with_messages(2);
     world.cluster.send_back_code = Some(Code::SUCCESS);

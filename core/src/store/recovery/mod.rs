@@ -359,6 +359,13 @@ impl Recovery {
         Self { raft, ..self }
     }
 
+    /// Sets the start of the deduplication window, if the backend has saved it. The checkpoint's `dedup_bytes` must
+    /// cover only the rest.
+    #[must_use]
+    pub fn with_window(self, dedup: DedupWindow) -> Self {
+        if self.rebuild { self } else { Self { dedup, ..self } }
+    }
+
     /// Sets the seed for hashing the names of light queues.
     #[must_use]
     pub fn with_seed(mut self, seed: u64) -> Self {

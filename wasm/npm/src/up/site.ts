@@ -17,12 +17,15 @@ const CONSOLE_HEADERS = {
   "content-security-policy":
     "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; connect-src 'self' ws://127.0.0.1:* ws://localhost:*; " +
     "style-src 'self'; img-src 'self' data:; font-src 'self'; worker-src 'self'; require-trusted-types-for 'script'; " +
-    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    "frame-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
   "cross-origin-opener-policy": "same-origin",
   "cross-origin-resource-policy": "same-origin",
   "x-content-type-options": "nosniff",
   "referrer-policy": "no-referrer",
 };
+
+/** The frame for the editor's scripts declares its own policy. */
+const SANDBOX_HEADERS = { "content-security-policy": "connect-src 'none'; frame-ancestors 'self'" };
 
 /** Responds to a request whose origin is allowed. */
 export async function respond({ method, url = "" }: IncomingMessage, response: ServerResponse): Promise<void> {
@@ -36,7 +39,8 @@ export async function respond({ method, url = "" }: IncomingMessage, response: S
   const body = file && (await readFile(new URL(file, import.meta.url)).catch(() => undefined));
   if (!body) return sendText(response, 404, "not found");
   const type = CONTENT_TYPES[extname(file)] ?? "application/octet-stream";
-  response.writeHead(200, { ...CONSOLE_HEADERS, "content-type": type, "content-length": body.length }).end(body);
+  const headers = { ...CONSOLE_HEADERS, ...(path.startsWith("/assets/sandbox-frame-") && SANDBOX_HEADERS) };
+  response.writeHead(200, { ...headers, "content-type": type, "content-length": body.length }).end(body);
 }
 
 export function sendText(response: ServerResponse, status: number, text: string): void {

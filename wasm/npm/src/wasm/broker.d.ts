@@ -50,8 +50,9 @@ export type HubEvent =
       readonly message: string;
     }
   | { readonly kind: "damaged"; readonly message: string }
+  | { readonly kind: "locksWanted"; readonly holder: string }
   /** The end: links go on, and nothing is acknowledged any more. */
-  | { readonly kind: "failed"; readonly why: "fenced" | "cleared" | "failed"; readonly message: string };
+  | { readonly kind: "failed"; readonly why: "fenced" | "cleared" | "full" | "failed"; readonly message: string };
 
 /** A NameServer and a broker. */
 export class SingleNode {
@@ -70,6 +71,8 @@ export class SingleNode {
   hasPoppedMessages(): boolean;
   /** Returns whether the hold's group has yet to commit any message of its topics. */
   hasHeldMessages(): boolean;
+  /** Releases the queue locks of a client whose page is gone. */
+  releaseLocks(clientId: string): void;
   /** Gives the store as a file, in pieces. Rejects with a sentence. */
   export(push: (bytes: Uint8Array<ArrayBuffer>) => void | Promise<void>): Promise<void>;
   /** Closes all links and the store at once. */

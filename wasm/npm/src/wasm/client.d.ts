@@ -91,6 +91,8 @@ export interface DriverOptions {
   signed: boolean;
   /** Every connection authenticates with a token. */
   usesTokens: boolean;
+  /** Whether the brokers are those of a tab cluster. */
+  local: boolean;
 }
 
 /** What is sent beside a body. Keys are separated by blanks; properties as `pack` makes them. */

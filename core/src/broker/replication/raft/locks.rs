@@ -52,6 +52,13 @@ impl<S: Store> Broker<S> {
         self.replication.raft.as_ref().is_none_or(|node| node.locks_known_at <= self.now.mono)
     }
 
+    /// Ends the grace period after a restart. The caller knows that no consumer has outlived the previous run.
+    pub fn skip_lock_grace_period(&mut self) {
+        if let Some(node) = &mut self.replication.raft {
+            node.locks_known_at = self.now.mono;
+        }
+    }
+
     /// Queues a grant, renewal or release for the next Raft entry. Does nothing without Raft.
     pub(crate) fn replicate_lock(&mut self, group: &str, (topic, queue_id): (TopicKey, u32), client: &str, held: bool) {
         let now = self.now.mono;
