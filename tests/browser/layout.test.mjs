@@ -37,6 +37,12 @@ const VIEWS = [
   [{ place: "commands" }, '[data-testid="cli"]'],
   [{ place: "learn" }, "a[href*=lesson]"],
   [{ place: "lab" }, "[data-node]"],
+  [
+    { place: "messages", topic: "demo-orders", broker: "broker-a", queue: 0, offset: 0, tab: "storage" },
+    "[data-field]",
+  ],
+  [{ place: "manual" }, ".manual"],
+  [{ place: "editor" }, '[data-role="leader"]'],
 ];
 
 const LOOKS = [

@@ -114,7 +114,7 @@ for (const locale of process.env.SKYLARK_SOAK ? ["en-US", "zh-CN"] : ["en-US"]) 
     }
     assert.equal(titles.size, LESSON_COUNT);
     // Only the last lesson leads back to the index.
-    if (LESSON_COUNT < Object.keys(STEPS).length) await page.goto(page.url().replace(/[?&]lesson=[^&]+$/, ""));
+    await page.goto(page.url().replace(/[?&]lesson=[^&]+$/, ""));
     await page.getByTestId("lessons").waitFor();
     await page.reload();
     await page.getByTestId("lessons").waitFor();
@@ -197,7 +197,7 @@ test("the index keeps the completion marks of earlier releases, and reports an u
   await page.getByText("This link does not match any lesson").waitFor();
   await page.evaluate(() => localStorage.setItem("skylark.lessons", " roles raft"));
   await page.reload();
-  assert.equal(await page.getByTestId("lessons-completed").innerText(), "2 of 11 completed");
+  assert.equal(await page.getByTestId("lessons-completed").innerText(), "2 of 12 completed");
   assert.equal(await page.getByTestId("lesson-continue").innerText(), "Continue with lesson 2");
   assert.equal(await page.getByTestId("cards").getByRole("link").count(), 14);
   await assertAccessible(page, "the index");
@@ -272,21 +272,9 @@ test("each question has its own title and exactly one correct answer", async () 
   await close();
 });
 
-test("the examples run in the page, and the calculator maps a key to its queue", async () => {
-  const { page, faults, close } = await open({ item: "q13" });
-  const run = async (name, output) => {
-    const sample = page.getByTestId(`sample-${name}`);
-    await sample.getByRole("button", { name: "Run" }).click();
-    await sample.locator("output").filter({ hasText: output }).waitFor();
-  };
-  await run("wait", /SEND_OK at offset 0/);
-  await run("later", /returned without waiting\s+callback received SEND_OK/);
-  await run("oneway", /the broker does not respond/);
-  await run("batch", /at offsets 0, 1, 2/);
-  await goTo(page, { place: "learn", item: "q19" });
-  await run("keys", /ann: queue (\d)\s+bob: queue \d\s+ann: queue \1/);
-  await run("chosen", /sent to queue 3/);
-
+test("a question links to its example, and the calculator maps a key to its queue", async () => {
+  const { page, faults, close } = await open({ item: "q19" });
+  assert.equal(await page.getByTestId("open-example").getAttribute("href"), "#place=editor&example=order");
   const calculator = page.getByTestId("sharding");
   await calculator.getByLabel("Sharding key").fill("订单");
   assert.equal(await calculator.locator("output").innerText(), "This key maps to queue 3.");

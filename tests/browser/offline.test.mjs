@@ -27,6 +27,9 @@ test("after the first visit the page needs no server for a cluster in its tab, t
   await page.getByTestId("place-overview").click();
   await chooseCluster(page, "tab");
   await page.getByTestId("stat-brokers").waitFor();
+  await goTo(page, { place: "editor" });
+  await page.getByTestId("run").click();
+  await page.getByTestId("output").getByText("Hello at").first().waitFor();
   await close();
   await browser.close();
 });

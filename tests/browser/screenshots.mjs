@@ -3,7 +3,9 @@
 import { join } from "node:path";
 import { test } from "node:test";
 import { goTo, openConsole } from "./console-support.mjs";
-import { connectHere, launch, root, startCluster, startServer, waitFor } from "./support.mjs";
+import { editorOf } from "./editor-support.mjs";
+import { serveSite } from "./site-support.mjs";
+import { connectHere, launch, openPage, root, startCluster, startServer, waitFor } from "./support.mjs";
 
 const VIEWPORT = { width: 1400, height: 1010 };
 
@@ -32,6 +34,18 @@ async function startShop(t, cluster, name) {
     await edge.stop();
   });
 }
+
+test("the editor beside the map", async (t) => {
+  const [site, browser] = await Promise.all([serveSite(), launch()]);
+  t.after(() => browser.close().then(site.close));
+  const { page } = await openPage(browser, `${site.url}#place=editor`, { viewport: { width: 1400, height: 900 } });
+  const editor = editorOf(page);
+  await editor.run();
+  await editor.output(/(Hello.*){5}/s);
+  await editor.power('[data-role="leader"]', "kill");
+  await editor.output(/(Hello.*){20}/s);
+  await save(page, "editor.png");
+});
 
 test("the map of a Raft group with two edges", async (t) => {
   const [cluster, browser] = await Promise.all([startCluster("raft"), launch()]);

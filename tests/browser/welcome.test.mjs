@@ -1,17 +1,13 @@
 // The welcome screen, which a page without a Skylark server opens on.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { existsSync, readFileSync } from "node:fs";
-import { createServer } from "node:http";
-import { extname, join } from "node:path";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { assertAccessible } from "./console-support.mjs";
 import { labOf } from "./lab-support.mjs";
+import { serveSite } from "./site-support.mjs";
 import { launch, openPage, root } from "./support.mjs";
-
-const SITE = process.env.SKYLARK_WWW ?? join(root, "target/www");
-const TYPES = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".wasm": "application/wasm" };
 
 let browser;
 before(async () => {
@@ -21,30 +17,29 @@ after(() => browser?.close());
 
 /** Opens the site on a static host. The host sends the second half of lab.wasm once `released` resolves. */
 async function openSite(t, released = Promise.resolve()) {
-  const host = createServer(async (request, response) => {
-    const file = join(SITE, new URL(request.url, "http://host").pathname.slice(1) || "index.html");
-    if (!existsSync(file)) return response.writeHead(404).end();
-    const bytes = readFileSync(file);
-    response.writeHead(200, { "content-type": TYPES[extname(file)] ?? "text/plain", "content-length": bytes.length });
+  const files = [];
+  const send = async (response, bytes, file) => {
+    files.push(file);
+    response.setHeader("content-length", bytes.length);
     const half = file.endsWith("lab.wasm") ? bytes.length >> 1 : 0;
     response.write(bytes.subarray(0, half));
     if (half > 0) await released;
     response.end(bytes.subarray(half));
-  });
-  await once(host.listen(0, "127.0.0.1"), "listening");
-  const { page, faults, close } = await openPage(browser, `http://127.0.0.1:${host.address().port}/`);
+  };
+  const host = await serveSite({ send });
+  const { page, faults, close } = await openPage(browser, host.url);
   t.after(async () => {
     await close();
     host.close();
-    host.closeAllConnections();
+
     assert.deepEqual(faults, []);
   });
-  return { page, report: page.getByTestId("welcome-report"), ...labOf(page) };
+  return { page, files, report: page.getByTestId("welcome-report"), ...labOf(page) };
 }
 
 test("the text and the buttons work while the simulator downloads", async (t) => {
   let release;
-  const { page, report } = await openSite(t, new Promise((resolve) => (release = resolve)));
+  const { page, report, files } = await openSite(t, new Promise((resolve) => (release = resolve)));
   await page.getByText("Skylark is a message broker").waitFor();
   await page.waitForFunction(() => Math.round(100 * document.querySelector(".lab-loading progress")?.position) === 50);
 
@@ -60,6 +55,8 @@ test("the text and the buttons work while the simulator downloads", async (t) =>
   );
   await page.keyboard.press("Escape");
 
+  await page.getByTestId("welcome-diagram").waitFor();
+  assert.equal(files.filter((file) => file.endsWith(".wasm")).length, 1, "other modules compete with the simulator");
   await page.getByTestId("welcome-kill").click();
   release();
   await report.getByText(/became leader in term 2/).waitFor();
@@ -100,4 +97,16 @@ test("exploring the console opens the map of a cluster in the tab", async (t) =>
   await page.getByTestId("welcome-explore").click();
   await page.getByRole("heading", { name: "Live map", level: 1 }).waitFor();
   await page.getByTestId("map").getByRole("link", { name: "demo-shipping" }).waitFor();
+});
+
+test("the manual opens from the first screen, and its links lead to pages and sections", async (t) => {
+  const { page } = await openSite(t);
+  await page.getByRole("link", { name: "Read the manual." }).click();
+  await page.locator('.manual a[href$="grow"]').click();
+  await page.getByRole("heading", { name: "Grow a cluster" }).waitFor();
+  await assertAccessible(page);
+  await page.getByRole("link", { name: "moves its keys" }).click();
+  await page.waitForFunction(
+    () => document.getElementById("manual-moving-keys")?.getBoundingClientRect().top < innerHeight,
+  );
 });

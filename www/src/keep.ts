@@ -15,6 +15,8 @@ export function keepPage(): void {
 
 async function keep(): Promise<void> {
   if (rememberedHost()?.isDev) return;
+  // These downloads must not compete with those of the first screen.
+  while (document.querySelector(".spinner, .lab-loading") !== null) await new Promise((resolve) => setTimeout(resolve, LATER_MS));
   const { serviceWorker } = navigator;
   const controls = new Promise((resolve) => serviceWorker.addEventListener("controllerchange", resolve, { once: true }));
   await serviceWorker.register("sw.js");

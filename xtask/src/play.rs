@@ -108,7 +108,12 @@ pub(crate) fn bundle(project: &Project) -> Result<()> {
     let console = package.join("up/console");
     // The output must not count as an input.
     remove_dir(&console)?;
-    let inputs = hash_files(&[&project.root.join("www"), &package, &project.root.join("package-lock.json")])?;
+    let inputs = hash_files(&[
+        &project.root.join("www"),
+        &project.root.join("docs"),
+        &package,
+        &project.root.join("package-lock.json"),
+    ])?;
     project.step_if_changed("bundle the playground (vite)", &www.join("index.html"), inputs, || {
         // Build in a temporary directory and rename it, because a server may be serving the playground.
         let new = www.with_extension("new");

@@ -13,6 +13,8 @@ const PLACES = [
   "storage",
   "lab",
   "learn",
+  "editor",
+  "manual",
   "welcome",
 ] as const;
 

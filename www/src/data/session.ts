@@ -14,6 +14,7 @@ import {
   TOKEN_KEY,
   takeTokenFromUrl,
 } from "./connection/token.ts";
+import type { Mode } from "./demo-nodes.ts";
 import { createTab, type Tab } from "./tab.ts";
 
 /** The cluster behind the page's server, or the one in the browser. */
@@ -65,8 +66,8 @@ export interface Session {
   forgetToken(): void;
   /** The cluster in the browser. */
   readonly tab: Tab;
-  /** Restarts the cluster in the browser with or without persistence. */
-  keep(persist: Persist): Promise<void>;
+  /** Restarts the cluster in the browser with or without persistence, or in another mode. */
+  keep(persist: Persist, mode?: Mode): void;
   close(): void;
 }
 
@@ -308,10 +309,10 @@ export function createSession(): Session {
       restartServer();
     },
     tab,
-    async keep(persist) {
+    keep(persist, mode = tab.mode()) {
       stop.abort();
-      await tab.want(persist);
       batch(() => {
+        tab.want(persist, mode);
         restart();
         notifyReplacement();
       });

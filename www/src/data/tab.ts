@@ -4,7 +4,8 @@
 // choice, and remembered. Connections to it are session.ts.
 
 import { type Accessor, batch, createSignal } from "solid-js";
-import type { Persist, TabCluster, TabEvent } from "skylark-mq/tab";
+import type { BrokerEvent, Persist, TabBrokers, TabCluster, TabEvent } from "skylark-mq/tab";
+import { actOnNode, type Mode, type NodeAction, type NodeState, nodeStates, parseMode } from "./demo-nodes.ts";
 
 export interface TabState {
   readonly persisted: Persist;
@@ -23,10 +24,18 @@ export interface Tab {
   /** Bytes that all data of this site take here, or null where that is not told. */
   readonly used: Accessor<number | null>;
   readonly wanted: Accessor<Persist>;
+  /** Each mode has its own data. */
+  readonly mode: Accessor<Mode>;
+  readonly nodes: Accessor<readonly NodeState[]>;
+  /** The last problem that a broker reported, or "". */
+  readonly trouble: Accessor<string>;
+  act(address: string, action: NodeAction): Promise<void>;
+  /** Allows the cluster to start. Until a view needs it, its download would only delay the first screen. */
+  activate(): void;
   /** Starts the cluster anew, kept or in memory. What is kept stays for the next time. */
-  want(persist: Persist): Promise<void>;
+  want(persist: Persist, mode: Mode): void;
   /** The running cluster. */
-  cluster(): Promise<TabCluster>;
+  cluster(): Promise<TabCluster | TabBrokers>;
   forget(): void;
 }
 
@@ -34,7 +43,12 @@ export interface Tab {
 export const CAN_PERSIST: boolean = "locks" in navigator;
 
 const KEY = "skylark.persist";
+const MODE_KEY = "skylark.mode";
 const MEASURE_MS = 3_000;
+const MAX_LOG_BYTES = 128 << 20;
+
+/** Returns the mode that the user chose last, if any. */
+export const savedMode = (): Mode | undefined => parseMode(sessionStorage.getItem(MODE_KEY) ?? localStorage.getItem(MODE_KEY));
 
 export function createTab(): Tab {
   const [wanted, setWanted] = createSignal<Persist>(!CAN_PERSIST || localStorage.getItem(KEY) === "memory" ? false : "relaxed");
@@ -42,14 +56,43 @@ export function createTab(): Tab {
   const [news, setNews] = createSignal<ReturnType<Tab["news"]>>(null);
   const [opening, setOpening] = createSignal<number | null>(null);
   const [used, setUsed] = createSignal<number | null>(null);
-  let running: Promise<TabCluster> | null = null;
+  let running: Promise<TabCluster | TabBrokers> | null = null;
   let full = false;
+  const [mode, setMode] = createSignal(savedMode() ?? "single");
+  const [nodes, setNodes] = createSignal<readonly NodeState[]>([]);
+  const [trouble, setTrouble] = createSignal("");
+  let activate = (): void => undefined;
+  /** Resolves when a view needs the cluster, and the previous one has closed. */
+  let mayStart = new Promise<void>((resolve) => (activate = resolve));
+  let generation = 0;
+  let refresh = (): void => undefined;
 
-  async function start(): Promise<TabCluster> {
+  function close(): void {
+    const before = running;
+    [running, full] = [null, false];
+    generation++;
+    batch(() => (setState(null), setNodes([]), setNews(null), setTrouble("")));
+    if (before) mayStart = before.then((cluster) => cluster.close()).catch(() => undefined);
+  }
+
+  async function start(): Promise<TabCluster | TabBrokers> {
+    const [own, preset, persist] = [generation, mode(), wanted()];
+    await mayStart;
+    if (own !== generation) throw new Error("the demo cluster was replaced");
     const { startTabCluster } = await import("skylark-mq/tab");
-    let cluster: TabCluster | undefined;
-    const show = (): void => {
-      if (cluster) batch(() => (setOpening(null), setState({ persisted: cluster?.persisted ?? false, owner: cluster?.owner ?? false })));
+    let cluster: TabCluster | TabBrokers | undefined;
+    const show = (): void => batch(() => {
+      if (!cluster || own !== generation) return;
+      setOpening(null);
+      setState({ persisted: "persisted" in cluster ? cluster.persisted : persist, owner: cluster.owner });
+      setNodes(nodeStates(cluster));
+    });
+    refresh = show;
+    const onBroker = (event: BrokerEvent): void => {
+      // The map already shows that a node is down, which its peers report too.
+      const isExpected = cluster?.owner === false || nodes().some(({ running }) => !running) && /connect/.test(event.kind === "trouble" ? event.message : "");
+      if (event.kind === "trouble" && own === generation && !isExpected) setTrouble(`${event.broker.address}: ${event.message}`);
+      show();
     };
     const on = (event: TabEvent): void => {
       if (event.kind === "opening") setOpening(event.total > 0 ? event.read / event.total : null);
@@ -64,7 +107,10 @@ export function createTab(): Tab {
         show();
       }
     };
-    cluster = await startTabCluster({ persist: wanted(), on });
+    const settings = { maxLogBytes: persist ? MAX_LOG_BYTES : 0 };
+    cluster = await (preset === "single"
+      ? startTabCluster({ persist, on })
+      : startTabCluster({ preset, masters: preset === "masters" ? 3 : undefined, persist, settings, on: onBroker }));
     show();
     void measure();
     return cluster;
@@ -79,22 +125,32 @@ export function createTab(): Tab {
   return {
     state,
     news,
-    dismiss: () => setNews(full ? "full" : null),
+    dismiss: () => (setTrouble(""), setNews(full ? "full" : null)),
     opening,
     used,
     wanted,
-    async want(persist) {
+    mode,
+    nodes,
+    trouble,
+    activate: () => activate(),
+    async act(address, action) {
+      if (running === null) return;
+      setTrouble("");
+      const done = actOnNode(await running, address, action);
+      refresh();
+      await done.finally(refresh);
+    },
+    want(persist, next) {
+      for (const storage of [sessionStorage, localStorage]) storage.setItem(MODE_KEY, next);
+      setMode(next);
       localStorage.setItem(KEY, persist === false ? "memory" : "kept");
       setWanted(persist);
-      const before = running;
-      running = null;
-      setState(null);
-      await before?.then((cluster) => cluster.close(), () => undefined);
+      close();
     },
     cluster: () => (running ??= start()),
     forget() {
-      running = null;
-      setState(null);
+      // Nodes that were killed stay down until the user starts them.
+      if (nodes().every((node) => node.running)) close();
     },
   };
 }

@@ -1,6 +1,8 @@
 // The links to all views. They appear in the sidebar, and in a drawer on narrow screens.
 
 import ArrowLeftRight from "lucide-solid/icons/arrow-left-right";
+import BookOpen from "lucide-solid/icons/book-open";
+import Code from "lucide-solid/icons/code";
 import Database from "lucide-solid/icons/database";
 import FlaskConical from "lucide-solid/icons/flask-conical";
 import GraduationCap from "lucide-solid/icons/graduation-cap";
@@ -35,12 +37,14 @@ export const ICONS: Readonly<Record<View, typeof Info>> = {
   lab: FlaskConical,
   commands: Terminal,
   storage: Database,
+  editor: Code,
+  manual: BookOpen,
   welcome: Info,
 };
 
 const SECTIONS = [
   ["operate", ["overview", "map", "topics", "groups", "messages", "cluster", "edges", "access"]],
-  ["learn", ["learn", "lab"]],
+  ["learn", ["editor", "learn", "lab", "manual"]],
   ["advanced", ["commands", "storage"]],
 ] as const;
 

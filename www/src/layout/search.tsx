@@ -62,6 +62,8 @@ const KEYWORDS: Readonly<Record<View, string>> = {
   lab: "lab simulator faults election 实验室 故障 选举",
   commands: "commands admin mqadmin cli 命令",
   storage: "storage export import erase 存储 导入 导出",
+  editor: "code script run examples 代码 脚本 示例",
+  manual: "docs documentation help guide 文档 帮助",
   welcome: "about install version 简介 安装",
 };
 

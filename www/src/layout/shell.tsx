@@ -1,9 +1,21 @@
 // The page's frame, and the choice of the view. Each view loads when it is first opened.
 
-import { type Component, createEffect, createMemo, ErrorBoundary, type JSX, lazy, on, Show, Suspense } from "solid-js";
+import {
+  type Component,
+  createComputed,
+  createEffect,
+  createMemo,
+  ErrorBoundary,
+  type JSX,
+  lazy,
+  on,
+  Show,
+  Suspense,
+} from "solid-js";
 import { Dynamic } from "solid-js/web";
 import { ClusterContext, createCluster } from "../data/context.ts";
-import { route } from "../data/route.ts";
+import { parseMode } from "../data/demo-nodes.ts";
+import { navigate, route, updateRoute } from "../data/route.ts";
 import { describe } from "../data/session.ts";
 import { language } from "../i18n/index.ts";
 import { Loading, Notice } from "../ui/display.tsx";
@@ -27,6 +39,8 @@ const VIEWS: Readonly<Record<View, Component>> = {
   storage: lazy(() => import("../views/storage/index.tsx")),
   lab: lazy(() => import("../views/lab/index.tsx")),
   learn: lazy(() => import("../views/lessons/index.tsx")),
+  editor: lazy(() => import("../views/editor/index.tsx")),
+  manual: lazy(() => import("../views/manual/index.tsx")),
   welcome: lazy(() => import("../views/welcome/index.tsx")),
 };
 
@@ -42,7 +56,17 @@ export function Shell(): JSX.Element {
     if (place !== "home") return place;
     return session.hasServer() === false ? "welcome" : "overview";
   });
-  const showsCluster = (): boolean => !SIMULATED.includes(view());
+  /** Whether the view sends messages of its own, and so must not use a server. It shows the connection's state itself. */
+  const needsDemo = createMemo(() => view() === "editor" || (view() === "learn" && route().lesson === "storage"));
+  const isSimulated = (): boolean => SIMULATED.includes(view()) && !needsDemo();
+  const showsCluster = (): boolean => !isSimulated() && view() !== "manual";
+  const linkedMode = createMemo(() => (["editor", "map"].includes(view()) ? parseMode(route().mode) : undefined));
+  createComputed(on([needsDemo, linkedMode], ([isNeeded, mode]) => (isNeeded || mode) && demo.open(mode)));
+  createEffect(() => {
+    if (showsCluster() && session.choice() === "tab") session.tab.activate();
+    else if (needsDemo()) navigate({ place: "map" });
+    else if (linkedMode()) updateRoute({ mode: undefined });
+  });
   createEffect(() => {
     document.documentElement.lang = language() === "zh" ? "zh-CN" : "en";
   });
@@ -87,12 +111,16 @@ export function Shell(): JSX.Element {
           </Notice>
         </Show>
         <Show
-          when={(showsCluster() || !session.host()?.isDev) && view()}
+          when={!(isSimulated() && session.host()?.isDev) && view()}
           keyed
           fallback={<Notice tone="warn">{s().noSimulator}</Notice>}
         >
           {(current) =>
-            SIMULATED.includes(current) ? content(current) : <ConnectionGate>{content(current)}</ConnectionGate>
+            [...SIMULATED, "editor", "manual"].includes(current) ? (
+              content(current)
+            ) : (
+              <ConnectionGate>{content(current)}</ConnectionGate>
+            )
           }
         </Show>
         <Toasts />

@@ -29,7 +29,7 @@ export function Topbar(props: { readonly current: View; readonly showsCluster: b
   const { demo } = useCluster();
   const [open, setOpen] = createSignal<"drawer" | "search" | null>(null);
   const shortcut = (event: KeyboardEvent): void => {
-    const isTyping = (event.target as Element).closest("input, textarea, select, [role=dialog]") !== null;
+    const isTyping = (event.target as Element).closest("input, textarea, select, .editor-code, [role=dialog]") !== null;
     if (event.key !== "/" || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
     event.preventDefault();
     setOpen("search");

@@ -1,11 +1,10 @@
-// The fourteen questions, each with the lesson that shows its answer at work, and the samples that do.
+// The fourteen questions, each with the lesson that shows its answer at work, and the editor's example that does.
 
 import type { LessonName } from "./lessons.ts";
-import type { SampleName } from "./samples.ts";
 
 export interface Card {
   readonly lesson: LessonName;
-  readonly samples?: readonly SampleName[];
+  readonly example?: "modes" | "order";
   /** Which of the three answers of the self-test is right. */
   readonly right: 0 | 1 | 2;
 }
@@ -19,13 +18,13 @@ export const CARDS = {
   q10: { lesson: "shares", right: 2 },
   q11: { lesson: "routes", right: 0 },
   q12: { lesson: "choice", right: 1 },
-  q13: { lesson: "roles", samples: ["wait", "later", "oneway", "batch"], right: 2 },
-  q14: { lesson: "roles", samples: ["wait", "later", "oneway"], right: 0 },
+  q13: { lesson: "roles", example: "modes", right: 2 },
+  q14: { lesson: "roles", example: "modes", right: 0 },
   q15: { lesson: "copies", right: 1 },
   q16: { lesson: "choice", right: 2 },
   q17: { lesson: "choice", right: 0 },
-  q18: { lesson: "roles", samples: ["batch"], right: 1 },
-  q19: { lesson: "keys", samples: ["keys", "chosen"], right: 2 },
+  q18: { lesson: "roles", example: "modes", right: 1 },
+  q19: { lesson: "keys", example: "order", right: 2 },
 } as const satisfies Readonly<Record<string, Card>>;
 
 export type CardName = keyof typeof CARDS;

@@ -359,3 +359,7 @@ export const LESSONS = {
 
 export type LessonName = keyof typeof LESSONS;
 export const LESSON_NAMES = Object.keys(LESSONS) as readonly LessonName[];
+
+/** The storage lesson uses the demo cluster instead of the simulator, and so has no entry in `LESSONS`. */
+export type AnyLessonName = LessonName | "storage";
+export const ALL_LESSON_NAMES: readonly AnyLessonName[] = [...LESSON_NAMES, "storage"];

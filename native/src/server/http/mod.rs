@@ -307,6 +307,10 @@ impl HttpRouter {
     /// Returns the Content Security Policy (SEC-15). It allows connections only to this host, on any port, and to
     /// registered brokers.
     fn content_security_policy(&self, request: &RequestHead) -> String {
+        if request.path.starts_with("/assets/sandbox-frame-") {
+            // The frame for the editor's scripts declares its own policy, which it also needs on a static host.
+            return "connect-src 'none'; frame-ancestors 'self'".into();
+        }
         // Use the Host header only if it is allowed, because a non-browser client can send any value.
         let host = request.host.as_deref().filter(|host| self.is_allowed_host(Some(host))).map(host_name);
         let mut connect = String::from("'self'");
@@ -329,7 +333,8 @@ impl HttpRouter {
         }
         format!(
             "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; connect-src {connect}; style-src 'self'; \
-             img-src 'self' data:; font-src 'self'; worker-src 'self'; require-trusted-types-for 'script'; \
+             img-src 'self' data:; font-src 'self'; worker-src 'self'; frame-src 'self'; \
+             require-trusted-types-for 'script'; \
              base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
         )
     }

@@ -228,7 +228,16 @@ export function createMonitor(session: Session): Monitor {
   const issues = createMemo(() => {
     const isDismissed = ({ kind, subject }: Problem): boolean =>
       kind === "slave-down" && departed().every(({ address }) => address !== subject);
-    const found = findings()?.filter((one) => one.severity !== "info" && !isDismissed(one)) ?? null;
+    const reported = findings()?.filter((one) => one.severity !== "info" && !isDismissed(one));
+    // A client of the demo cluster knows only one NameServer.
+    const stopped = session.tab
+      .nodes()
+      .filter(({ role, running }) => role === "namesrv" && !running && session.choice() === "tab");
+    const own = stopped.map(
+      ({ address }): Problem => ({ ...unreadable("namesrv-unreachable", "It was killed"), subject: address }),
+    );
+    if (session.status().kind === "waiting") return [unreadable("unchecked", "The console is disconnected"), ...own];
+    const found = reported ? [...reported, ...own] : null;
     // An unavailable broker also makes the requests for the groups fail.
     const isExplained = found?.some(({ broker, kind }) => broker || kind.endsWith("unchecked"));
     return found && groupsError() && !isExplained ? [...found, unreadable("groups-unchecked", groupsError())] : found;

@@ -19,7 +19,11 @@ const BrokerNotices = lazy(() => import("./brokers.tsx"));
 type Waiting = Extract<Status, { kind: "waiting" }>;
 
 /** Shows the state of the connection, and its children once the cluster has been read. */
-export function ConnectionGate(props: { readonly children: JSX.Element }): JSX.Element {
+export function ConnectionGate(props: {
+  /** Whether the view has something to show before that. */
+  readonly isReady?: boolean;
+  readonly children: JSX.Element;
+}): JSX.Element {
   const { session, monitor } = useCluster();
   const waiting = (): Waiting | undefined => {
     const status = session.status();
@@ -54,7 +58,7 @@ export function ConnectionGate(props: { readonly children: JSX.Element }): JSX.E
       </Show>
       <Switch fallback={monitor.refusal() === "" && <Loading />}>
         <Match when={denied()}>{(status) => <AccessScreen status={status()} />}</Match>
-        <Match when={monitor.ready()}>
+        <Match when={monitor.ready() || props.isReady}>
           <Show when={waiting()}>{(status) => <DisconnectedNotice status={status()} />}</Show>
           <Show when={hasUnreachable()}>
             <BrokerNotices />
@@ -67,12 +71,22 @@ export function ConnectionGate(props: { readonly children: JSX.Element }): JSX.E
   );
 }
 
+/** Returns the addresses of the demo's nodes that are not running. */
+function createStopped(): () => readonly string[] {
+  const { choice, tab } = useCluster().session;
+  return () => tab.nodes().flatMap(({ address, running }) => (running || choice() !== "tab" ? [] : address));
+}
+
 function DisconnectedNotice(props: { readonly status: Waiting }): JSX.Element {
+  const stopped = createStopped();
   const title = createTitle(() => props.status);
   return (
     <div class="connection-banner">
       <Notice tone="warn" title={title()} testid="disconnected" actions={<Retry at={props.status.retryAt} />}>
-        <UserText text={props.status.detail || s().downText} /> {s().stale}
+        <Show when={stopped().length === 0}>
+          <UserText text={props.status.detail || s().downText} />
+        </Show>{" "}
+        {s().stale}
       </Notice>
     </div>
   );
@@ -108,7 +122,11 @@ function DisconnectedScreen(props: { readonly status: Waiting }): JSX.Element {
 function createTitle(status: () => Waiting): () => string {
   const { session } = useCluster();
   return () => {
-    if (session.choice() === "tab") return s().demoFailedTitle;
+    const { choice, tab } = session;
+    if (choice() === "tab" && tab.nodes().some(({ running }) => !running)) {
+      return tab.mode() === "single" || tab.state()?.owner ? s().demoStoppedTitle : s().demoMovedTitle;
+    }
+    if (choice() === "tab") return s().demoFailedTitle;
     return (status().detail ? s().failedTitle : s().downTitle)(location.host);
   };
 }
@@ -119,21 +137,29 @@ function Retry(props: { readonly at: number }): JSX.Element {
   const timer = setInterval(() => setNow(performance.now()), 250);
   onCleanup(() => clearInterval(timer));
   const seconds = (): number => Math.ceil((props.at - now()) / 1000);
+  const stopped = createStopped();
+  const start = (): unknown =>
+    Promise.allSettled(stopped().map((address) => session.tab.act(address, "start"))).then(session.retryNow);
+  const startButton = (
+    <button type="button" data-testid="start-all" onClick={start}>
+      {s().startAll}
+    </button>
+  );
   return (
-    <>
+    <Show when={stopped().length === 0} fallback={startButton}>
       <small class="connection-countdown" role="timer" aria-live="off">
         {seconds() > 0 ? s().retryIn(seconds()) : s().retrying}
       </small>
       <button type="button" data-testid="retry" onClick={() => session.retryNow()}>
         {s().retryNow}
       </button>
-    </>
+    </Show>
   );
 }
 
 function TabNotices(): JSX.Element {
   const { tab } = useCluster().session;
-  const dismiss = (
+  const dismiss = (): JSX.Element => (
     <button type="button" onClick={tab.dismiss}>
       {common().dismiss}
     </button>
@@ -145,12 +171,17 @@ function TabNotices(): JSX.Element {
           <Notice
             tone={kind === "fenced" ? "info" : "warn"}
             title={s().tabEvents[kind].title}
-            actions={kind !== "full" && kind !== "waiting" && dismiss}
+            actions={kind !== "full" && kind !== "waiting" && dismiss()}
             testid={`tab-${kind}`}
           >
             {s().tabEvents[kind].text}
           </Notice>
         )}
+      </Show>
+      <Show when={tab.trouble()}>
+        <Notice tone="warn" actions={dismiss()} testid="tab-trouble">
+          <UserText text={tab.trouble()} />
+        </Notice>
       </Show>
       <Show when={tab.opening()}>{(part) => <Notice tone="info">{s().opening(f().percent(part()))}</Notice>}</Show>
     </>

@@ -19,6 +19,8 @@ import "./faults.css";
 export function Scene(props: {
   readonly player: Player;
   readonly highlight?: Highlight | null | undefined;
+  /** Shown while the simulator loads. */
+  readonly placeholder?: JSX.Element;
 }): JSX.Element {
   const { player } = props;
   const error = (): string => {
@@ -32,6 +34,7 @@ export function Scene(props: {
         when={player.state()}
         fallback={
           <Show when={player.fault() === null}>
+            {props.placeholder}
             <Loading player={player} />
           </Show>
         }

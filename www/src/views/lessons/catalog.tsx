@@ -5,7 +5,7 @@ import ChevronRight from "lucide-solid/icons/chevron-right";
 import { For, type JSX, Show } from "solid-js";
 import { href } from "../../data/route.ts";
 import { CARD_NAMES, type CardName } from "../../learn/cards.ts";
-import { LESSON_NAMES } from "../../learn/lessons.ts";
+import { ALL_LESSON_NAMES } from "../../learn/lessons.ts";
 import { Notice } from "../../ui/display.tsx";
 import { Card, createTitle } from "../../ui/page.tsx";
 import { isCompleted } from "./completion.ts";
@@ -26,7 +26,7 @@ export function Catalog(props: { readonly isLinkInvalid: boolean }): JSX.Element
       <Hero />
       <h2>{s().index.lessons}</h2>
       <ol class="lesson-tiles" data-testid="lessons">
-        <For each={LESSON_NAMES}>
+        <For each={ALL_LESSON_NAMES}>
           {(name) => (
             <li>
               <LessonTile name={name} />
@@ -43,17 +43,17 @@ export function Catalog(props: { readonly isLinkInvalid: boolean }): JSX.Element
 }
 
 function Hero(): JSX.Element {
-  const completed = (): number => LESSON_NAMES.filter(isCompleted).length;
+  const completed = (): number => ALL_LESSON_NAMES.filter(isCompleted).length;
   return (
     <div class="card lesson-hero">
       <div class="stack">
         <h1>{s().index.headline}</h1>
         <p class="muted">{s().index.intro}</p>
         <div class="row">
-          <Show when={LESSON_NAMES.find((name) => !isCompleted(name))}>
+          <Show when={ALL_LESSON_NAMES.find((name) => !isCompleted(name))}>
             {(next) => (
               <a class="button primary" href={lessonHref(next())} data-testid="lesson-continue">
-                {completed() === 0 ? s().index.start : s().index.resume(LESSON_NAMES.indexOf(next()) + 1)}
+                {completed() === 0 ? s().index.start : s().index.resume(ALL_LESSON_NAMES.indexOf(next()) + 1)}
                 <ArrowRight size={15} />
               </a>
             )}
@@ -64,9 +64,9 @@ function Hero(): JSX.Element {
         </div>
         <p class="lesson-total" data-testid="lessons-completed">
           <span aria-hidden="true">
-            <For each={LESSON_NAMES}>{(name) => <i data-completed={isCompleted(name) ? "" : undefined} />}</For>
+            <For each={ALL_LESSON_NAMES}>{(name) => <i data-completed={isCompleted(name) ? "" : undefined} />}</For>
           </span>
-          <small>{s().index.progress(completed(), LESSON_NAMES.length)}</small>
+          <small>{s().index.progress(completed(), ALL_LESSON_NAMES.length)}</small>
         </p>
       </div>
       <FlowDiagram />

@@ -24,7 +24,9 @@ export interface LessonText<Steps = readonly StepText[]> {
 type TextOfEach<Steps> = { readonly [Index in keyof Steps]: StepText };
 
 /** The compiler checks that each lesson has a text for each of its steps. */
-export type LessonTexts = { readonly [Name in LessonName]: LessonText<TextOfEach<(typeof LESSONS)[Name]["steps"]>> };
+export type LessonTexts = { readonly [Name in LessonName]: LessonText<TextOfEach<(typeof LESSONS)[Name]["steps"]>> } & {
+  readonly storage: LessonText;
+};
 
 export interface QuestionText {
   readonly question: string;

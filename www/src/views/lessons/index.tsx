@@ -11,12 +11,17 @@ import "./lessons.css";
 // Only a lesson needs the Lab's stage.
 const Lesson = lazy(() => import("./lesson.tsx"));
 
+const StorageLesson = lazy(() => import("./storage.tsx"));
+
 export default function LessonsView(): JSX.Element {
   const parameter = (name: string): string | undefined => route()[name];
   return (
     <Switch fallback={<Catalog isLinkInvalid={(parameter("lesson") ?? route().item) !== undefined} />}>
       <Match when={LESSON_NAMES.find((name) => name === parameter("lesson"))} keyed>
         {(name) => <Lesson name={name} />}
+      </Match>
+      <Match when={parameter("lesson") === "storage"}>
+        <StorageLesson />
       </Match>
       <Match when={CARD_NAMES.find((name) => name === route().item)} keyed>
         {(name) => <Question name={name} />}

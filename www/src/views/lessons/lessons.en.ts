@@ -51,7 +51,8 @@ export const en: LessonTexts = {
       },
       {
         instruction: "Set **Speed** to 20× and wait for two minutes of simulated time.",
-        result: "After 120 seconds without a heartbeat, the NameServers unregistered the broker.",
+        result:
+          "After 120 seconds without a heartbeat, the NameServers unregistered the broker. The failed sends went to it in the meantime: each used its whole timeout waiting for a response, which left no time for a retry.",
       },
     ],
     keyPoints: [
@@ -91,7 +92,7 @@ export const en: LessonTexts = {
     summary: "Watch a producer spread its sends and avoid a failed broker.",
     introduction: [
       "A producer selects the topic’s queues round-robin. The selected queue determines which broker receives the message.",
-      "If that broker does not respond, the producer retries on another one, up to twice by default. A failed broker is also removed from the route, so later sends skip it.",
+      "If the connection to that broker fails, the producer retries on another one, up to twice by default and only within the send’s timeout. A failed broker is also removed from the route, so later sends skip it.",
     ],
     steps: [
       {
@@ -294,5 +295,37 @@ export const en: LessonTexts = {
       "Retention keeps unsent messages. Set `maxLogBytes` to limit the disk space that a long outage can use.",
     ],
     note: "The bridge is a feature of Skylark. It can also copy to Apache RocketMQ, which has no conditional append, so a message may then arrive twice.",
+  },
+  storage: {
+    title: "CommitLog and ConsumeQueue",
+    summary: "Follow a message from its queue to its bytes in storage.",
+    introduction: [
+      "A broker appends the messages of all topics to one log, the CommitLog. Each queue has an index into that log, its ConsumeQueue. This lesson shows the real bytes of the demo cluster.",
+    ],
+    steps: [
+      {
+        instruction: "Send six messages. They alternate between two topics on one broker.",
+        result: "The broker appended six records, and added one ConsumeQueue entry for each.",
+      },
+      {
+        instruction: "Select `commitLogOffset` in the ConsumeQueue entry.",
+        result:
+          "Every entry has 20 bytes, so a consumer’s offset leads straight to its entry, and the entry to the record.",
+      },
+      {
+        instruction: "Select `body` in the CommitLog record.",
+        result: "The body is stored once for all consumer groups. The broker sends this record to them unchanged.",
+      },
+      {
+        instruction: "Select a neighbor from the topic `lesson-payments`.",
+        result:
+          "Records of different topics lie side by side, so the broker writes sequentially however many topics it has.",
+      },
+    ],
+    keyPoints: [
+      "Each record names its topic, queue and offset, so a broker can rebuild every ConsumeQueue from the CommitLog.",
+      "Replicas copy the CommitLog byte for byte, and build their own ConsumeQueues.",
+      "Every message in the console has this view, in its Storage tab.",
+    ],
   },
 };

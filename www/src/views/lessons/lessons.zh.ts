@@ -51,7 +51,8 @@ export const zh: LessonTexts = {
       },
       {
         instruction: "把**倍速**调到 20×，等模拟时间走过 2 分钟。",
-        result: "120 秒没有收到心跳，NameServer 才摘除了这个 Broker。",
+        result:
+          "120 秒没有收到心跳，NameServer 才摘除了这个 Broker。期间失败的发送都发往了它：等待响应耗尽了超时时间，来不及重试。",
       },
     ],
     keyPoints: [
@@ -91,7 +92,7 @@ export const zh: LessonTexts = {
     summary: "Producer 如何轮询队列，又如何绕开故障 Broker。",
     introduction: [
       "Producer 默认轮询 Topic 的所有队列，选中哪个队列，消息就发往该队列所在的 Broker。",
-      "如果 Broker 没有响应，Producer 会换一个 Broker 重试，默认最多 2 次。故障 Broker 随后会从路由中摘除，后续消息不再发给它。",
+      "如果连接失败且发送尚未超时，Producer 会换一个 Broker 重试，默认最多 2 次。故障 Broker 随后会从路由中摘除，后续消息不再发给它。",
     ],
     steps: [
       {
@@ -283,5 +284,35 @@ export const zh: LessonTexts = {
       "待复制的消息不会被过期清理。设置 `maxLogBytes`，可以限制长时间断网占用的磁盘空间。",
     ],
     note: "Bridge 是 Skylark 的功能。它也能复制到 Apache RocketMQ，但后者不支持条件写入，消息可能重复。",
+  },
+  storage: {
+    title: "CommitLog 与 ConsumeQueue",
+    summary: "从队列出发，找到消息在存储中的每个字节。",
+    introduction: [
+      "Broker 把所有 Topic 的消息追加到同一份日志 CommitLog 中，每个队列再用 ConsumeQueue 为它建立索引。本课展示的是演示集群里的真实字节。",
+    ],
+    steps: [
+      {
+        instruction: "发送 6 条消息，它们会交替发往同一个 Broker 上的两个 Topic。",
+        result: "Broker 追加了 6 条记录，并为每条记录生成一个 ConsumeQueue 条目。",
+      },
+      {
+        instruction: "点击 ConsumeQueue 条目中的 `commitLogOffset`。",
+        result: "条目固定为 20 字节，因此由消费位点可直接定位条目，再由条目定位记录。",
+      },
+      {
+        instruction: "点击 CommitLog 记录中的 `body`。",
+        result: "无论有多少个消费者组，消息体都只存一份，Broker 会把这条记录原样发出。",
+      },
+      {
+        instruction: "点击一条属于 `lesson-payments` 的相邻记录。",
+        result: "不同 Topic 的记录彼此相邻，所以 Topic 再多，Broker 也是顺序写。",
+      },
+    ],
+    keyPoints: [
+      "每条记录都带有 Topic、队列和位点，因此 ConsumeQueue 可以从 CommitLog 重建。",
+      "副本逐字节复制 CommitLog，并各自构建 ConsumeQueue。",
+      "控制台中的每条消息都可以在“存储”页签查看此视图。",
+    ],
   },
 };

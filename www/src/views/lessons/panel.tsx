@@ -10,7 +10,7 @@ import RotateCcw from "lucide-solid/icons/rotate-ccw";
 import { createEffect, createSignal, For, type JSX, Match, on, Show, Switch } from "solid-js";
 import { href } from "../../data/route.ts";
 import { CODE, type Code } from "../../learn/code.ts";
-import { LESSON_NAMES, type LessonName, replicationOf } from "../../learn/lessons.ts";
+import { ALL_LESSON_NAMES, type LessonName, replicationOf } from "../../learn/lessons.ts";
 import { CodeBlock } from "../../ui/copy.tsx";
 import { Dialog } from "../../ui/dialog.tsx";
 import { Segmented } from "../../ui/form.tsx";
@@ -191,7 +191,7 @@ function revealHighlight(): void {
 
 function Summary({ guide }: Props): JSX.Element {
   const text = () => lessonTexts()[guide.name];
-  const next = LESSON_NAMES[LESSON_NAMES.indexOf(guide.name) + 1];
+  const next = ALL_LESSON_NAMES[ALL_LESSON_NAMES.indexOf(guide.name) + 1];
   const [showsCode, setShowsCode] = createSignal(false);
   return (
     <>

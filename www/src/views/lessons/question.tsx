@@ -6,7 +6,7 @@ import { createSignal, For, type JSX, Show } from "solid-js";
 import { CARD_NAMES, CARDS, type CardName, type Card as Definition } from "../../learn/cards.ts";
 import { Card, Page } from "../../ui/page.tsx";
 import { ComparisonTable, Statements } from "./evidence.tsx";
-import { Samples, ShardingCalculator } from "./examples.tsx";
+import { ExampleLink, ShardingCalculator } from "./examples.tsx";
 import { RichText } from "./rich-text.tsx";
 import { INDEX, questionHref } from "./routes.ts";
 import { SendTrace } from "./send-trace.tsx";
@@ -39,7 +39,7 @@ export function Question(props: { readonly name: CardName }): JSX.Element {
             <ShardingCalculator />
           </Show>
           <Statements card={props.name} />
-          <Show when={card.samples}>{(names) => <Samples names={names()} />}</Show>
+          <Show when={card.example}>{(name) => <ExampleLink name={name()} />}</Show>
         </div>
         <div class="stack">
           <Quiz name={props.name} />

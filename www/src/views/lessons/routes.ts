@@ -2,9 +2,9 @@
 
 import { href } from "../../data/route.ts";
 import type { CardName } from "../../learn/cards.ts";
-import type { LessonName } from "../../learn/lessons.ts";
+import type { AnyLessonName } from "../../learn/lessons.ts";
 
 export const INDEX = { place: "learn" } as const;
 
-export const lessonHref = (lesson: LessonName): string => href({ ...INDEX, lesson });
+export const lessonHref = (lesson: AnyLessonName): string => href({ ...INDEX, lesson });
 export const questionHref = (item: CardName): string => href({ ...INDEX, item });

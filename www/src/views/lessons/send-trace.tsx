@@ -49,7 +49,7 @@ export function SendTrace(): JSX.Element {
     } catch (cause) {
       stop();
       setTrace({});
-      setError(s().samples.failed(describe(cause)));
+      setError(s().trace.failed(describe(cause)));
     }
     setBusy(false);
   };
@@ -85,7 +85,7 @@ export function SendTrace(): JSX.Element {
           {s().trace.steps[results().length]?.title ?? s().trace.again}
         </button>
         <span class="muted" role="status">
-          {isBusy() && results().length === 0 ? s().samples.starting : ""}
+          {isBusy() && results().length === 0 ? s().trace.starting : ""}
         </span>
       </div>
       <ErrorNotice error={error()} />

@@ -1,14 +1,14 @@
 // The strings of the lessons' interface, and access to the lessons and questions in the current language.
 
 import { defineStrings, plural } from "../../i18n/strings.ts";
-import type { LessonName } from "../../learn/lessons.ts";
+import type { AnyLessonName } from "../../learn/lessons.ts";
 import type { LessonText } from "./content.ts";
 import { en as lessonsEn } from "./lessons.en.ts";
 import { zh as lessonsZh } from "./lessons.zh.ts";
 import { en as questionsEn } from "./questions.en.ts";
 import { zh as questionsZh } from "./questions.zh.ts";
 
-export const lessonTexts = defineStrings<Readonly<Record<LessonName, LessonText>>>({ en: lessonsEn, zh: lessonsZh });
+export const lessonTexts = defineStrings<Readonly<Record<AnyLessonName, LessonText>>>({ en: lessonsEn, zh: lessonsZh });
 export const questionTexts = defineStrings({ en: questionsEn, zh: questionsZh });
 
 export const s = defineStrings({
@@ -17,7 +17,7 @@ export const s = defineStrings({
     index: {
       headline: "Learn RocketMQ by breaking it",
       intro:
-        "Each lesson runs Skylark’s own code on a simulated cluster in this page. Kill brokers, cut links and wipe disks, and see what a real cluster would do.",
+        "Each lesson runs Skylark’s own code in this page. Kill brokers, cut links and wipe disks, and see what a real cluster would do.",
       start: "Start lesson 1",
       resume: (number: number) => `Continue with lesson ${number}`,
       openLab: "Open the Lab",
@@ -77,21 +77,8 @@ export const s = defineStrings({
       testHint: "Select this icon to see the test in Skylark’s repository that verifies a claim.",
       showTest: "Show the test that verifies this",
     },
-    samples: {
-      title: "Run the code",
-      hint: "Each example runs against a temporary cluster in this page.",
-      run: "Run",
-      starting: "Starting a cluster in this page…",
-      failed: (reason: string) => `The example failed: ${reason}`,
-      names: {
-        wait: "Synchronous send",
-        later: "Asynchronous send",
-        oneway: "One-way send",
-        batch: "Batch send",
-        keys: "Select the queue by sharding key",
-        chosen: "Select the queue with a custom selector",
-      },
-    },
+    example: (title: string) => `Run the example “${title}” in the editor`,
+    sendSamples: "Send six messages",
     sharding: {
       title: "Map a key to a queue",
       key: "Sharding key",
@@ -100,6 +87,8 @@ export const s = defineStrings({
       result: (queue: number) => `This key maps to queue ${queue}.`,
     },
     trace: {
+      starting: "Starting a cluster in this page…",
+      failed: (reason: string) => `The example failed: ${reason}`,
       title: "Follow one message",
       steps: [
         {
@@ -128,7 +117,7 @@ export const s = defineStrings({
     title: "教程",
     index: {
       headline: "动手注入故障，学懂 RocketMQ",
-      intro: "每一课都在页面里用 Skylark 的真实代码运行一个模拟集群。杀进程、断网络、清磁盘，看看线上集群会如何应对。",
+      intro: "每一课都在页面里用 Skylark 的真实代码运行一个集群。杀进程、断网络、清磁盘，看看线上集群会如何应对。",
       start: "开始第 1 课",
       resume: (number) => `继续第 ${number} 课`,
       openLab: "打开实验室",
@@ -188,21 +177,8 @@ export const s = defineStrings({
       testHint: "点击此图标，可查看 Skylark 仓库中验证该结论的测试。",
       showTest: "查看验证这一点的测试",
     },
-    samples: {
-      title: "运行示例",
-      hint: "每个示例都会在页面里启动一个临时集群。",
-      run: "运行",
-      starting: "正在页面里启动集群…",
-      failed: (reason) => `示例运行失败：${reason}`,
-      names: {
-        wait: "同步发送",
-        later: "异步发送",
-        oneway: "单向发送",
-        batch: "批量发送",
-        keys: "按 Sharding Key 选择队列",
-        chosen: "自定义队列选择器",
-      },
-    },
+    example: (title) => `在编辑器中运行示例“${title}”`,
+    sendSamples: "发送 6 条消息",
     sharding: {
       title: "计算 Key 对应的队列",
       key: "Sharding Key",
@@ -211,6 +187,8 @@ export const s = defineStrings({
       result: (queue) => `这个 Key 会落到队列 ${queue}。`,
     },
     trace: {
+      starting: "正在页面里启动集群…",
+      failed: (reason) => `示例运行失败：${reason}`,
       title: "单步跟踪一次发送",
       steps: [
         { title: "查询路由", detail: "优先使用本地缓存，没有则查询 NameServer，之后每 30 秒刷新。" },

@@ -1,5 +1,6 @@
 // A link to a lesson, with its summary and completion mark.
 
+import Binary from "lucide-solid/icons/binary";
 import Boxes from "lucide-solid/icons/boxes";
 import Check from "lucide-solid/icons/check";
 import DatabaseBackup from "lucide-solid/icons/database-backup";
@@ -14,7 +15,7 @@ import Store from "lucide-solid/icons/store";
 import Vote from "lucide-solid/icons/vote";
 import { type JSX, Show } from "solid-js";
 import { Dynamic } from "solid-js/web";
-import { LESSON_NAMES, LESSONS, type LessonName } from "../../learn/lessons.ts";
+import { ALL_LESSON_NAMES, type AnyLessonName } from "../../learn/lessons.ts";
 import { Badge } from "../../ui/display.tsx";
 import { isCompleted } from "./completion.ts";
 import { lessonHref } from "./routes.ts";
@@ -32,9 +33,10 @@ const ICONS = {
   shares: Scale,
   retries: MailX,
   edge: Store,
+  storage: Binary,
 } as const;
 
-export function LessonTile(props: { readonly name: LessonName }): JSX.Element {
+export function LessonTile(props: { readonly name: AnyLessonName }): JSX.Element {
   return (
     <a
       class="card lesson-tile"
@@ -48,7 +50,8 @@ export function LessonTile(props: { readonly name: LessonName }): JSX.Element {
       <strong>{lessonTexts()[props.name].title}</strong>
       <span class="muted">{lessonTexts()[props.name].summary}</span>
       <small>
-        {s().lesson.number(LESSON_NAMES.indexOf(props.name) + 1)} · {s().index.steps(LESSONS[props.name].steps.length)}
+        {s().lesson.number(ALL_LESSON_NAMES.indexOf(props.name) + 1)} ·{" "}
+        {s().index.steps(lessonTexts()[props.name].steps.length)}
       </small>
       <Show when={isCompleted(props.name)}>
         <Badge tone="good">

@@ -16,7 +16,9 @@ const EDGES_NAMED = 10;
 export function describeCard(card: Card): readonly [name: string, note: string, detail?: string] {
   switch (card.kind) {
     case "namesrv":
-      return ["NameServer", card.address];
+      return card.health === "down"
+        ? ["NameServer", brokerText().states.down, card.address]
+        : ["NameServer", card.address];
     case "producer":
       return [card.name, s().producers(card.count)];
     case "unlisted":

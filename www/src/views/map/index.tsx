@@ -1,5 +1,6 @@
 // The live map: the cluster's servers, clients and edges, and the traffic between them.
 
+import Code from "lucide-solid/icons/code";
 import FlaskConical from "lucide-solid/icons/flask-conical";
 import { createEffect, createMemo, createSignal, For, Index, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
@@ -16,9 +17,10 @@ import { s as groupText } from "../groups/strings.ts";
 import { TopicInput } from "../messages/topic-input.tsx";
 import { Attention } from "../overview/attention.tsx";
 import { s as overviewText } from "../overview/strings.ts";
+import { DemoControls } from "./demo-controls.tsx";
 import { buildModel, labTopology, type Model } from "./model.ts";
 import { Scene } from "./scene.tsx";
-import { createSnapshot } from "./snapshot.ts";
+import { createSnapshot, type LiveSnapshot } from "./snapshot.ts";
 import { s } from "./strings.ts";
 import "./map.css";
 
@@ -29,12 +31,16 @@ const [isAnimated, setAnimated] = createSignal(true);
 
 export default function LiveMap(): JSX.Element {
   const { session, monitor, demo } = useCluster();
-  const { snapshot, readers, unanswered, error } = createSnapshot();
-  const model = createMemo<Model>((previous) => buildModel(snapshot(), previous));
-  const topics = createMemo(() => monitor.topics().flatMap(({ name, isSystem }) => (isSystem ? [] : name)));
+  const live = createSnapshot();
   const actions = (
     <>
-      <Show when={topics().length === 0 && !demo.isRunning()}>
+      <Show when={session.choice() === "tab"}>
+        <DemoControls />
+        <a class="button" href={href({ place: "editor" })}>
+          <Code size={15} /> {s().openEditor}
+        </a>
+      </Show>
+      <Show when={monitor.topics().every(({ isSystem }) => isSystem) && !demo.isRunning()}>
         <button type="button" class="primary" onClick={demo.start}>
           {overviewText().loadSample}
         </button>
@@ -42,7 +48,7 @@ export default function LiveMap(): JSX.Element {
       <Show when={!session.host()?.isDev}>
         <a
           class="button"
-          href={href({ place: "lab", topology: formatTopology(labTopology(snapshot())) })}
+          href={href({ place: "lab", topology: formatTopology(labTopology(live.snapshot())) })}
           data-testid="open-lab"
         >
           <FlaskConical size={15} /> {s().openLab}
@@ -52,7 +58,18 @@ export default function LiveMap(): JSX.Element {
   );
   return (
     <Page title={s().title} actions={actions}>
-      <PartialNotice result={monitor.partial()} />
+      <MapPanel live={live} />
+    </Page>
+  );
+}
+
+export function MapPanel(props: { readonly live: LiveSnapshot }): JSX.Element {
+  const { monitor } = useCluster();
+  const { snapshot, readers, unanswered, error } = props.live;
+  const model = createMemo<Model>((previous) => buildModel(snapshot(), previous));
+  const topics = createMemo(() => monitor.topics().flatMap(({ name, isSystem }) => (isSystem ? [] : name)));
+  return (
+    <>
       <Card flush>
         <div class="toolbar map-toolbar">
           <TopicPicker topics={topics()} />
@@ -110,9 +127,10 @@ export default function LiveMap(): JSX.Element {
           </p>
         )}
       </Show>
+      <PartialNotice result={monitor.partial()} />
       <ErrorNotice error={error()} />
       <Attention />
-    </Page>
+    </>
   );
 }
 
@@ -121,7 +139,7 @@ function TopicPicker(props: { readonly topics: readonly string[] }): JSX.Element
   createEffect(() => setText(route().topic ?? ""));
   const choose = (topic: string): void => {
     setText(topic);
-    if (topic === "" || props.topics.includes(topic)) navigate({ place: "map", topic });
+    if (topic === "" || props.topics.includes(topic)) navigate({ ...route(), topic, group: undefined });
   };
   return (
     <label class="map-picker" for="map-topic">

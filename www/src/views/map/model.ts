@@ -32,6 +32,7 @@ export type Health = keyof typeof SEVERITY;
 
 export interface Snapshot {
   readonly namesrvs: readonly string[];
+  readonly stoppedNamesrvs?: readonly string[];
   readonly sets: readonly ReplicaSet[];
   readonly producers: ProducerList["producers"];
   readonly groups: readonly GroupSummary[];
@@ -98,7 +99,13 @@ export function buildModel(snapshot: Snapshot, previous?: Model): Model {
   const fit = (zone: Zone, cards: readonly Card[], to: Route): readonly Card[] =>
     fitCards(zone, cards, to, previous?.cards[zone] ?? []);
   const namesrvs = snapshot.namesrvs.map(
-    (address): Card => ({ kind: "namesrv", id: `namesrv:${address}`, to: NAMESRV, health: "up", address }),
+    (address): Card => ({
+      kind: "namesrv",
+      id: `namesrv:${address}`,
+      to: NAMESRV,
+      health: snapshot.stoppedNamesrvs?.includes(address) ? "down" : "up",
+      address,
+    }),
   );
   return {
     cards: {

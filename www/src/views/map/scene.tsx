@@ -10,6 +10,7 @@ import { UserText } from "../../ui/display.tsx";
 import { common } from "../../ui/strings.ts";
 import { describeLag } from "../brokers/node.tsx";
 import { s as brokerText } from "../brokers/strings.ts";
+import { PowerButton } from "./demo-controls.tsx";
 import { describeSet, formatLag, formatRate } from "./describe.ts";
 import { brokerId, layOutMap, rangeId, setId } from "./layout.ts";
 import { connect, type Label, type Link } from "./links.ts";
@@ -72,7 +73,14 @@ export function Scene(props: { readonly model: Model; readonly isAnimated: boole
         empty={props.model.cards[name].length === 0 ? noGroups() : ""}
       />
       <Keyed each={props.model.cards[name]} by={({ id }) => id}>
-        {(card, id) => <ClientCard card={card()} zone={name} attributes={attributes(id)} />}
+        {(card, id) => (
+          <>
+            <ClientCard card={card()} zone={name} attributes={attributes(id)} />
+            <Show when={card().kind === "namesrv"}>
+              <PowerButton name="NameServer" address={id.replace("namesrv:", "")} area={layout().nodes.get(id)} />
+            </Show>
+          </>
+        )}
       </Keyed>
     </>
   );
@@ -114,7 +122,10 @@ export function Scene(props: { readonly model: Model; readonly isAnimated: boole
             />
             <Keyed each={set().nodes} by={brokerId}>
               {(node, id) => (
-                <BrokerCard node={node()} set={set()} isCompact={props.model.isCompact} attributes={attributes(id)} />
+                <>
+                  <BrokerCard node={node()} set={set()} isCompact={props.model.isCompact} attributes={attributes(id)} />
+                  <PowerButton name={node().name} address={node().address} area={layout().nodes.get(id)} />
+                </>
               )}
             </Keyed>
             <Index each={set().queues}>

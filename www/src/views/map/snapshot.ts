@@ -3,10 +3,12 @@
 
 import { type Accessor, createMemo } from "solid-js";
 import { useCluster } from "../../data/context.ts";
+import type { NodeState } from "../../data/demo-nodes.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
 import { findQueueOwners, MAX_ASKED } from "../../data/queue-owners.ts";
 import { route } from "../../data/route.ts";
+import { demoNodeAt, withDemoNodes } from "./demo-sets.ts";
 import type { Snapshot } from "./model.ts";
 import { numberQueues } from "./queues.ts";
 
@@ -27,12 +29,14 @@ export interface LiveSnapshot {
 
 export function createSnapshot(): LiveSnapshot {
   const { session, monitor } = useCluster();
+  const demo = (): readonly NodeState[] => (session.choice() === "tab" ? session.tab.nodes() : []);
+  const clientsInterval = (): number => (session.choice() === "tab" ? REGISTRATIONS_POLL_MS : CLIENTS_POLL_MS);
   poll(session, () => true, monitor.checkRegistrations, REGISTRATIONS_POLL_MS);
   const producers = poll(
     session,
     () => true,
     ({ operator }, _, signal) => operator.listProducers({ signal }),
-    CLIENTS_POLL_MS,
+    clientsInterval,
   );
 
   // NameServers do not know each other, but a broker's settings list them all.
@@ -52,7 +56,7 @@ export function createSnapshot(): LiveSnapshot {
     session,
     topic,
     async (_, name, signal) => session.client()?.admin.route(name, { signal }),
-    CLIENTS_POLL_MS,
+    clientsInterval,
   );
   const readers = createMemo(() => monitor.groups()?.filter(({ topics }) => topics.includes(topic() ?? "")) ?? []);
   const group = createMemo<GroupSummary | undefined>(
@@ -67,7 +71,7 @@ export function createSnapshot(): LiveSnapshot {
     (commands, name) => findQueueOwners(commands, name, clientIds()),
     () =>
       Math.max(
-        CLIENTS_POLL_MS,
+        clientsInterval(),
         PAUSE_PER_REQUEST_MS * Math.min(MAX_ASKED, clientIds().length) * monitor.replicaSets().length,
       ),
   );
@@ -78,10 +82,16 @@ export function createSnapshot(): LiveSnapshot {
     return { name, group: group(), queues: numberQueues(name, routes.value()?.queues ?? [], group(), owners) };
   });
 
+  const addresses = (): readonly string[] => {
+    const known = demo().flatMap(({ role, address }) => (role === "namesrv" ? address : []));
+    return known.length > 0 ? known : [...new Set(namesrvs.value() ?? [session.namesrv() ?? ""])];
+  };
+
   return {
     snapshot: createMemo(() => ({
-      namesrvs: [...new Set(namesrvs.value() ?? [session.namesrv() ?? ""])],
-      sets: monitor.replicaSets(),
+      namesrvs: addresses(),
+      stoppedNamesrvs: addresses().filter((address) => demoNodeAt(demo(), address)?.running === false),
+      sets: demo().length > 0 ? withDemoNodes(monitor.replicaSets(), demo()) : monitor.replicaSets(),
       producers: producers.value()?.producers ?? [],
       groups: monitor.groups() ?? [],
       edges: monitor.edges() ?? [],
@@ -92,6 +102,6 @@ export function createSnapshot(): LiveSnapshot {
     })),
     readers,
     unanswered: () => assignment.value()?.unanswered ?? 0,
-    error: () => routes.error() || producers.error() || monitor.edgesError(),
+    error: () => (session.client() && (routes.error() || producers.error() || monitor.edgesError())) ?? "",
   };
 }

@@ -3,22 +3,24 @@
 import MailX from "lucide-solid/icons/mail-x";
 import type { Message } from "skylark-mq";
 import type { MessagePosition, StoredMessage } from "skylark-mq/admin";
-import { createEffect, createSignal, For, type JSX, on, onCleanup, onMount, Show } from "solid-js";
+import { createEffect, createSignal, For, type JSX, lazy, on, onCleanup, onMount, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
-import { deadLetterRoute, positionId } from "../../data/message-route.ts";
-import { groupRoute, href, topicRoute } from "../../data/route.ts";
+import { deadLetterRoute, messageRoute, positionId } from "../../data/message-route.ts";
+import { groupRoute, href, route, topicRoute } from "../../data/route.ts";
 import { describe } from "../../data/session.ts";
 import { f } from "../../i18n/index.ts";
 import { option } from "../../ui/cli-words.ts";
 import { CliEquivalent, CopyButton } from "../../ui/copy.tsx";
 import { Badge, EmptyState, ErrorNotice, escapeControls, Fact, Loading, Notice, UserText } from "../../ui/display.tsx";
-import { Card, Page } from "../../ui/page.tsx";
+import { Card, Page, Tabs } from "../../ui/page.tsx";
 import { common } from "../../ui/strings.ts";
 import { BodyCard } from "./body.tsx";
 import { Journey, Trace } from "./journey.tsx";
 import { s } from "./strings.ts";
 import { releaseOrigin } from "./table.tsx";
 import "./messages.css";
+
+const RecordView = lazy(() => import("../record/index.tsx"));
 
 const DLQ_PREFIX = "%DLQ%";
 /** RocketMQ's own properties have upper-case names. They are listed after the application's. */
@@ -62,7 +64,12 @@ export function MessagePage(props: { readonly position: MessagePosition }): JSX.
     >
       <ErrorNotice error={error()} />
       <Show when={message()} keyed fallback={message() === undefined && error() === "" && <Loading />}>
-        {(message) => <MessageDetail message={message} />}
+        {(message) => (
+          <Show when={route().tab === "storage"} fallback={<MessageDetail message={message} />}>
+            <MessageTabs position={message} current="storage" />
+            <RecordView position={props.position} />
+          </Show>
+        )}
       </Show>
       <Show when={message() === null}>
         <Card>
@@ -84,6 +91,7 @@ export function MessageDetail(props: { readonly message: Message }): JSX.Element
   );
   return (
     <div class="stack" data-testid="message">
+      <MessageTabs position={message} current="message" />
       <CopyNotice message={message} />
       <Metadata message={message} />
       <div class="message-columns">
@@ -110,6 +118,16 @@ export function MessageDetail(props: { readonly message: Message }): JSX.Element
       </div>
       <Trace messageId={message.messageId} />
     </div>
+  );
+}
+
+function MessageTabs(props: { readonly position: MessagePosition; readonly current: string }): JSX.Element {
+  return (
+    <Tabs
+      base={messageRoute(props.position)}
+      current={props.current}
+      tabs={Object.entries(s().tabs).map(([id, label]) => ({ id, label }))}
+    />
   );
 }
 

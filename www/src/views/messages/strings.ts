@@ -5,6 +5,7 @@ const n = (count: number): string => f().count(count);
 
 export const s = defineStrings({
   en: {
+    tabs: { message: "Message", storage: "Storage" },
     title: "Messages",
     description: "Find a message by its key or ID, or choose a topic to browse. Reading does not affect consumers.",
     allTopics: (count: number): string => `All topics (${n(count)})`,
@@ -145,6 +146,7 @@ export const s = defineStrings({
     failed: "Failed",
   },
   zh: {
+    tabs: { message: "消息", storage: "存储" },
     title: "消息查询",
     description: "按 Key 或 ID 查询，或按 Topic 浏览。查看消息不影响消费位点。",
     allTopics: (count) => `全部 Topic（${n(count)} 个）`,

@@ -25,7 +25,7 @@ export function createTask<T>(
   revision: Accessor<unknown>,
   read: (client: Client, report: (value: T) => void, signal: AbortSignal) => Promise<void>,
 ): Task<T> {
-  const { session } = useCluster();
+  const { session, monitor } = useCluster();
   const currentKey = createMemo(key);
   const saved = restoreOnBack(currentKey, (): { value: T | null; state: State } => ({
     value: value(),
@@ -66,6 +66,18 @@ export function createTask<T>(
   };
   createEffect(on([currentKey, createMemo(revision)], () => void start(), { defer: true }));
   createEffect(on(session.client, () => void (["running", "failed"].includes(state()) && start())));
+  // A read that failed during an election succeeds on the new leader.
+  createEffect(
+    on(
+      createMemo(() =>
+        monitor
+          .nodes()
+          .map(({ id, state }) => id + state)
+          .join(),
+      ),
+      () => void (state() === "failed" && start()),
+    ),
+  );
   const cancel = (): void => {
     stop.abort();
     end("canceled");

@@ -1,6 +1,7 @@
 // The storage of the cluster in the browser: persistence, export, import and erasure.
 
 import HardDrive from "lucide-solid/icons/hard-drive";
+import type { TabCluster } from "skylark-mq/tab";
 import { createSignal, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import { describe } from "../../data/session.ts";
@@ -58,8 +59,10 @@ function DemoStorage(): JSX.Element {
   const messages = (): number =>
     monitor.topics().reduce((sum, topic) => sum + (topic.isSystem ? 0 : (topic.messages ?? 0)), 0);
 
+  const single = (): Promise<TabCluster> => tab.cluster() as Promise<TabCluster>;
+
   const setPersistent = (wanted: boolean): void => {
-    const run = (): Promise<void> => session.keep(wanted ? "relaxed" : false);
+    const run = async (): Promise<void> => session.keep(wanted ? "relaxed" : false);
     if (!wanted || topics() === 0) return void run();
     const { leaveMemoryTitle, leaveMemoryConsequence, leaveMemorySubmit } = s();
     setConfirmation({
@@ -75,7 +78,7 @@ function DemoStorage(): JSX.Element {
     setExporting(true);
     setError("");
     try {
-      const archive = await (await tab.cluster()).export();
+      const archive = await (await single()).export();
       download(archive, `skylark-${new Date().toISOString().slice(0, 10)}.store`);
       toast(s().exported(f().bytes(archive.size)));
     } catch (failure) {
@@ -88,8 +91,7 @@ function DemoStorage(): JSX.Element {
   const replace = async (file: File | null): Promise<void> => {
     // The sample traffic would refill the store immediately.
     demo.stop();
-    const cluster = await tab.cluster();
-    await (file ? cluster.import(file) : cluster.erase());
+    await (file ? (await single()).import(file) : (await tab.cluster()).erase());
     tab.dismiss();
     toast(file ? s().imported(file.name) : s().erased);
   };
@@ -134,33 +136,35 @@ function DemoStorage(): JSX.Element {
       </Card>
       <Show when={isPersistent()}>
         <Card title={s().data}>
-          <div class="storage-action">
-            <p>{s().exportText}</p>
-            <button type="button" aria-disabled={isExporting()} data-testid="export" onClick={save}>
-              <Show when={isExporting()}>
-                <span class="spinner" />
-              </Show>
-              {s().export}
-            </button>
-          </div>
-          <ErrorNotice error={error()} />
-          <div class="storage-action">
-            <p>{s().importText}</p>
-            <button type="button" onClick={() => picker?.click()}>
-              {s().import}
-            </button>
-            <input
-              ref={picker}
-              type="file"
-              hidden
-              data-testid="import-file"
-              onChange={(event) => {
-                const file = event.currentTarget.files?.[0];
-                event.currentTarget.value = "";
-                if (file) confirmImport(file);
-              }}
-            />
-          </div>
+          <Show when={tab.mode() === "single"} fallback={<p class="muted">{s().singleOnly}</p>}>
+            <div class="storage-action">
+              <p>{s().exportText}</p>
+              <button type="button" aria-disabled={isExporting()} data-testid="export" onClick={save}>
+                <Show when={isExporting()}>
+                  <span class="spinner" />
+                </Show>
+                {s().export}
+              </button>
+            </div>
+            <ErrorNotice error={error()} />
+            <div class="storage-action">
+              <p>{s().importText}</p>
+              <button type="button" onClick={() => picker?.click()}>
+                {s().import}
+              </button>
+              <input
+                ref={picker}
+                type="file"
+                hidden
+                data-testid="import-file"
+                onChange={(event) => {
+                  const file = event.currentTarget.files?.[0];
+                  event.currentTarget.value = "";
+                  if (file) confirmImport(file);
+                }}
+              />
+            </div>
+          </Show>
           <div class="storage-action">
             <p>{s().eraseText}</p>
             <button type="button" class="danger" data-testid="erase" onClick={confirmErase}>

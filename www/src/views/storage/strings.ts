@@ -11,7 +11,7 @@ export const s = defineStrings({
     browser: "This browser",
     memory: "Memory only",
     browserText:
-      "The data is in this browser's IndexedDB. It survives reloads and browser restarts, and all tabs share it. Unlike a server, a page has no zero-copy reads.",
+      "The data is in this browser's IndexedDB. It survives reloads and browser restarts, and each deployment mode has its own. Unlike a server, a page has no zero-copy reads.",
     memoryText:
       "The data is in this tab's memory, and is lost on a reload. Data that the browser stored earlier is kept.",
     insecure: "Browsers allow persistence only on pages served over HTTPS or from localhost.",
@@ -22,6 +22,7 @@ export const s = defineStrings({
     thisTab: "This tab",
     otherTab: "Another tab",
     data: "Data",
+    singleOnly: "An archive holds one broker’s store, so export and import need the single-master mode.",
     export: "Export",
     exportText: "Downloads all data as an archive, which a server can load with skylark store import.",
     import: "Import…",
@@ -56,7 +57,7 @@ export const s = defineStrings({
     browser: "保存在浏览器",
     memory: "仅内存",
     browserText:
-      "数据保存在浏览器的 IndexedDB 中，刷新页面或重启浏览器后仍在，所有标签页共用。与服务器不同，页面内的读取无法做到零拷贝。",
+      "数据保存在浏览器的 IndexedDB 中，刷新页面或重启浏览器后仍在，每种部署模式各有一份。与服务器不同，页面内的读取无法做到零拷贝。",
     memoryText: "数据只保存在当前标签页的内存中，刷新后即丢失。浏览器中已持久化的数据不受影响。",
     insecure: "浏览器只允许通过 HTTPS 或 localhost 打开的页面持久化数据。",
     topics: "Topic 数",
@@ -66,6 +67,7 @@ export const s = defineStrings({
     thisTab: "当前标签页",
     otherTab: "另一个标签页",
     data: "数据",
+    singleOnly: "归档文件只包含一个 Broker 的存储，因此仅单 Master 模式支持导出和导入。",
     export: "导出",
     exportText: "将全部数据下载为归档文件，可用 skylark store import 导入服务器。",
     import: "导入…",

@@ -1,6 +1,7 @@
 // The first screen of a page without a server: what Skylark is, and a running Raft group to break.
 
 import ArrowRight from "lucide-solid/icons/arrow-right";
+import Code from "lucide-solid/icons/code";
 import Download from "lucide-solid/icons/download";
 import LayoutDashboard from "lucide-solid/icons/layout-dashboard";
 import Zap from "lucide-solid/icons/zap";
@@ -16,8 +17,12 @@ import { createNodeNames } from "../lab/stage.tsx";
 import { Timeline } from "../lab/timeline.tsx";
 import { createFailover } from "./failover.ts";
 import { InstallDialog } from "./install.tsx";
+import { Placeholder } from "./placeholder.tsx";
 import { text } from "./strings.ts";
 import "./welcome.css";
+
+/** The page of the manual for each of the points below the demo. */
+const GUIDES = ["docs/clients/java-and-go", "docs/start/getting-started", "docs/clients/javascript"];
 
 export default function WelcomeView(): JSX.Element {
   createTitle(() => [text().title]);
@@ -37,7 +42,9 @@ export default function WelcomeView(): JSX.Element {
     <div class="welcome" data-testid="welcome">
       <div class="welcome-intro">
         <h1>{text().title}</h1>
-        <p>{text().summary}</p>
+        <p>
+          {text().summary} <a href={href({ place: "manual" })}>{text().manual}</a>
+        </p>
         <div class="welcome-actions">
           <button
             type="button"
@@ -48,7 +55,10 @@ export default function WelcomeView(): JSX.Element {
           >
             <Zap size={16} /> {text().kill}
           </button>
-          <button type="button" class="primary" data-testid="welcome-explore" onClick={() => demo.explore()}>
+          <a class="button primary" href={href({ place: "editor" })} data-testid="welcome-editor">
+            <Code size={16} /> {text().run}
+          </a>
+          <button type="button" data-testid="welcome-explore" onClick={() => demo.explore()}>
             <LayoutDashboard size={16} /> {text().explore}
           </button>
           <button type="button" data-testid="welcome-install" onClick={() => setInstalling(true)}>
@@ -67,7 +77,7 @@ export default function WelcomeView(): JSX.Element {
             </button>
           </Show>
         </div>
-        <Scene player={player} />
+        <Scene player={player} placeholder={<Placeholder />} />
         <div class="welcome-figures">
           <Counters state={player.state()} sendsOnly />
           <Timeline player={player} names={names()} isReadOnly />
@@ -81,10 +91,11 @@ export default function WelcomeView(): JSX.Element {
       </section>
       <ul class="welcome-points">
         <Index each={text().points}>
-          {(point) => (
+          {(point, index) => (
             <li>
               <h2>{point().title}</h2>
               <p class="muted">{point().text}</p>
+              <a href={href({ place: "manual", item: GUIDES[index] })}>{point().guide}</a>
             </li>
           )}
         </Index>

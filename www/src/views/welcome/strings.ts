@@ -7,6 +7,8 @@ const en = {
   summary:
     "Skylark is a message broker in Rust that uses Apache RocketMQ’s protocol and file formats, and runs as a native server, in a browser tab, or from an npm package.",
   kill: "Kill the leader",
+  run: "Run your code",
+  manual: "Read the manual.",
   explore: "Explore the console",
   install: "Install",
   demo: "A Raft group of three brokers",
@@ -25,14 +27,17 @@ const en = {
   points: [
     {
       title: "Existing clients work unmodified",
+      guide: "Java and Go guide",
       text: "Connect Java rocketmq-client 4.9 and 5, the Go client and mqadmin. RocketMQ 5’s gRPC clients need no proxy.",
     },
     {
       title: "A single binary",
+      guide: "Getting started",
       text: "It contains the NameServer, the broker and this console, with TLS, ACLs, Prometheus metrics and Raft failover.",
     },
     {
       title: "JavaScript included",
+      guide: "JavaScript guide",
       text: "The skylark-mq package has a client and an embedded broker for browsers, workers and Node.js 20 or later.",
     },
   ],
@@ -52,6 +57,8 @@ const zh: typeof en = {
   summary:
     "Skylark 是用 Rust 编写的消息中间件，兼容 Apache RocketMQ 的协议和文件格式，可作为原生服务运行，也可运行在浏览器标签页或 npm 包中。",
   kill: "杀掉 Leader",
+  run: "运行你的代码",
+  manual: "阅读手册。",
   explore: "体验控制台",
   install: "安装",
   demo: "三个 Broker 组成的 Raft 组",
@@ -67,14 +74,17 @@ const zh: typeof en = {
   points: [
     {
       title: "现有客户端无需修改",
+      guide: "Java 与 Go 指南",
       text: "支持 Java rocketmq-client 4.9 和 5、Go 客户端以及 mqadmin。RocketMQ 5 的 gRPC 客户端无需 Proxy 即可连接。",
     },
     {
       title: "单个二进制文件",
+      guide: "快速上手",
       text: "内含 NameServer、Broker 和本控制台，支持 TLS、ACL、Prometheus 指标和 Raft 故障切换。",
     },
     {
       title: "原生支持 JavaScript",
+      guide: "JavaScript 指南",
       text: "skylark-mq 包提供客户端和嵌入式 Broker，适用于浏览器、Worker 和 Node.js 20 及以上版本。",
     },
   ],

@@ -1,0 +1,45 @@
+// Prepares a script for the sandbox. Browsers report no line for a syntax error in an imported module, so acorn does.
+
+import { type AnyNode, getLineInfo, parse } from "acorn";
+import { type CompiledScript, MARK_LINE, MODULES } from "./protocol.ts";
+
+export class CompileError extends Error {
+  readonly line: number;
+
+  constructor(message: string, source: string, position: number) {
+    super(message);
+    this.line = getLineInfo(source, position).line;
+  }
+}
+
+export function compile(source: string): CompiledScript {
+  const edits: (readonly [start: number, end: number, part: CompiledScript[number]])[] = [];
+  for (const node of descendants(parseModule(source))) {
+    if (node.type === "AwaitExpression") {
+      const { start, end, loc } = node.argument;
+      edits.push([start, start, ` ${MARK_LINE}(${loc?.start.line},`], [end, end, ")"]);
+    } else if ("source" in node && node.source?.type === "Literal") {
+      const { start, end, value } = node.source;
+      const module = MODULES.find((name) => name === value);
+      if (!module)
+        throw new CompileError(`cannot import "${value}"; a script can import ${MODULES.join(", ")}`, source, start);
+      edits.push([start, end, { module }]);
+    }
+  }
+  edits.sort(([a], [b]) => a - b);
+  const parts = edits.flatMap(([start, , part], index) => [source.slice(edits[index - 1]?.[1], start), part]);
+  return [...parts, source.slice(edits.at(-1)?.[1])];
+}
+
+function parseModule(source: string): AnyNode {
+  try {
+    return parse(source, { ecmaVersion: "latest", sourceType: "module", locations: true, preserveParens: true });
+  } catch (error) {
+    throw new CompileError(String(error).replace(/ \(\d+:\d+\)$/, ""), source, (error as { pos?: number }).pos ?? 0);
+  }
+}
+
+function* descendants(node: AnyNode): Generator<AnyNode> {
+  yield node;
+  for (const child of Object.values(node).flat()) if (typeof child?.type === "string") yield* descendants(child);
+}

@@ -1,0 +1,83 @@
+// The modules that a script imports. They are the package's own, except that every address leads to the demo cluster.
+
+import * as skylark from "skylark-mq";
+import * as history from "skylark-mq/history";
+import * as typed from "skylark-mq/typed";
+import type { NodeAction, NodeState } from "../../data/demo-nodes.ts";
+import type { FromScript, ModuleName, StartMessage, ToScript } from "../protocol.ts";
+
+export type Post = (message: FromScript, ports?: MessagePort[]) => void;
+
+export interface Modules {
+  readonly byName: Readonly<Record<ModuleName, object>>;
+  onMessage(message: ToScript): void;
+}
+
+export function createModules(start: StartMessage, wasm: WebAssembly.Module, post: Post): Modules {
+  const connect = async (options?: skylark.ConnectOptions): Promise<skylark.Client> => {
+    const { port1, port2 } = new MessageChannel();
+    const close = (): void => port1.postMessage("closed");
+    post({ kind: "connect" }, [port2]);
+    const connecting = skylark.connect(port1, { ...options, wasm });
+    connecting.then((client) => client.closed).then(close, close);
+    return connecting;
+  };
+
+  const waiters: ((error: string) => void)[] = [];
+  const act = ({ address }: NodeState, action: NodeAction): Promise<void> =>
+    new Promise((resolve, reject) => {
+      post({ kind: "act", id: waiters.length, address, action });
+      waiters.push((error) => (error ? reject(new Error(error)) : resolve()));
+    });
+  const nodes = start.nodes.map((state) => ({
+    ...state,
+    kill(): void {
+      this.running = false;
+      void act(state, "kill");
+    },
+    stop: (): Promise<void> => act(state, "stop"),
+    start: (): Promise<void> => act(state, "start"),
+  }));
+
+  const listeners: ((event: object) => void)[] = [];
+  const startTabCluster = async ({
+    preset = start.mode,
+    on,
+  }: {
+    preset?: string;
+    on?: (event: object) => void;
+  } = {}): Promise<object> => {
+    if (preset !== start.mode) {
+      throw new skylark.UsageError(
+        `the script needs the preset "${preset}", but the demo cluster is "${start.mode}"; change its deployment mode`,
+      );
+    }
+    if (on) listeners.push(on);
+    const clients: Promise<skylark.Client>[] = [];
+    const brokers = nodes.filter(({ role }) => role !== "namesrv");
+    return {
+      ...(preset === "single" ? nodes[0] : { brokers, nameServers: nodes.filter(({ role }) => role === "namesrv") }),
+      connect: (options?: skylark.ConnectOptions) => clients[clients.push(connect(options)) - 1],
+      close: async (): Promise<void> => void (await Promise.allSettled(clients.map(async (it) => (await it).close()))),
+    };
+  };
+
+  return {
+    byName: {
+      "skylark-mq": { ...skylark, connect: (_: unknown, options?: skylark.ConnectOptions) => connect(options) },
+      "skylark-mq/tab": { startTabCluster },
+      "skylark-mq/typed": typed,
+      "skylark-mq/history": history,
+    },
+    onMessage(message) {
+      if (message.kind === "acted") return waiters[message.id]?.(message.error);
+      for (const [index, broker] of nodes.entries()) {
+        const state = message.nodes[index];
+        if (JSON.stringify(state) === JSON.stringify(start.nodes[index])) continue;
+        Object.assign(broker, state);
+        if (broker.role !== "namesrv") for (const listener of listeners) listener({ kind: "changed", broker });
+      }
+      start = { ...start, nodes: message.nodes };
+    },
+  };
+}
