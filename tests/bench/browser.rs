@@ -1,8 +1,8 @@
 //! Benchmarks that need a browser or Node.js. They measure the throughput of a broker in a browser tab, the throughput
 //! of the npm client against a server, and the frame time of the playground's cluster simulator (the Lab).
 //!
-//! `tests/browser/bench.mjs` takes the measurements. If Chromium or the built playground is missing, this module prints
-//! a message and skips them.
+//! `bench.mjs` and `bench-playground.mjs` in tests/browser take the measurements. If Chromium or the built playground is
+//! missing, this module prints a message and skips them.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -22,6 +22,8 @@ pub struct Measurements {
     pub rates: Vec<Rate>,
     /// The CPU time that the Lab's scripts use per frame with 200 nodes.
     pub lab_frame_ms: f64,
+    /// The load times of the playground and the costs of a tab's store, by name.
+    pub figures: Vec<(String, f64)>,
 }
 
 /// Runs the browser benchmarks. Returns `None` if a prerequisite is missing.
@@ -34,21 +36,27 @@ pub fn measure(seconds: f64) -> Option<Measurements> {
         eprintln!("\nskipped: {} not found; install Chromium and run `cargo xtask build-page`", missing.display());
         return None;
     }
-    let output = Command::new("node")
-        // Node 20 provides WebSocket only with this flag.
-        .args(["--experimental-websocket", "bench.mjs"])
-        .arg(seconds.to_string())
-        .current_dir("browser")
-        .stderr(Stdio::inherit())
-        .output()
-        .expect("run node");
-    assert!(output.status.success(), "bench.mjs failed");
-    let lines = String::from_utf8_lossy(&output.stdout).into_owned();
-    let lines = lines.lines().filter(|line| line.starts_with('{'));
-    let values: Vec<Value> = lines.map(|line| serde_json::from_str(line).expect("bench.mjs prints JSON")).collect();
+    let values = run("bench.mjs", seconds);
+    let rounds = if seconds < 1.0 { 1.0 } else { 3.0 };
+    let figure = |v: &Value| Some((v["name"].as_str()?.into(), v["value"].as_f64()?));
+    let figures = run("bench-playground.mjs", rounds).iter().filter_map(figure).collect();
     let rate = |v: &Value| {
         Some(Rate { name: v["name"].as_str()?.into(), skylark: v["rate"].as_f64()?, ceiling: v["ceiling"].as_f64()? })
     };
     let lab_frame_ms = values.iter().find_map(|v| v["frameMs"].as_f64()).expect("bench.mjs prints the frame time");
-    Some(Measurements { rates: values.iter().filter_map(rate).collect(), lab_frame_ms })
+    Some(Measurements { rates: values.iter().filter_map(rate).collect(), lab_frame_ms, figures })
+}
+
+/// Returns the JSON lines that a script prints.
+fn run(script: &str, argument: f64) -> Vec<Value> {
+    let output = Command::new("node")
+        // Node 20 provides WebSocket only with this flag.
+        .args(["--experimental-websocket", script, &argument.to_string()])
+        .current_dir("browser")
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("run node");
+    assert!(output.status.success(), "{script} failed");
+    let lines = String::from_utf8_lossy(&output.stdout);
+    lines.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }

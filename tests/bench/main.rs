@@ -147,6 +147,14 @@ const TARGETS: &[Target] = &[
     cost("anonymous memory, large log", "MiB", 64.0, 32.0),
     cost(IDLE_CPU, "% of a core", 5.0, 0.5),
     cost(LAB_FRAME_TIME, "ms", 8.0, 4.0),
+    cost("welcome screen, a diagram", "s", 2.0, 1.0),
+    cost("welcome screen, a running cluster", "s", 9.0, 6.0),
+    cost("editor, the code", "s", 4.0, 2.0),
+    cost("editor, a Raft leader on the map", "s", 9.0, 6.0),
+    Target { unit: "of IndexedDB puts", ..ratio("tab sends one at a time, relaxed", 0.7, 0.9) },
+    Target { unit: "of IndexedDB puts", ..ratio("tab sends one at a time, strict", 0.7, 0.9) },
+    cost("reopening 10,000 messages in a tab", "s", 0.5, 0.2),
+    cost("reopening 100,000 messages in a tab", "times 10,000", 1.5, 1.1),
     rate("broker in a tab, 1,024 in flight, relaxed", 20_000.0, 60_000.0),
     rate("broker in a tab, 1,024 in flight, strict", 5_000.0, 20_000.0),
     Target { unit: "of an echo", ..ratio("npm client in Chromium, send", 0.5, 0.7) },
@@ -328,6 +336,9 @@ fn measure(name: &str, null: &NullServer, seconds: f64, results: &mut Results) {
         "browser" => {
             let Some(measurements) = browser::measure(seconds) else { return };
             results.record(LAB_FRAME_TIME, measurements.lab_frame_ms);
+            for (name, value) in measurements.figures {
+                results.record(TARGETS.iter().find(|target| target.name == name).expect("a known row").name, value);
+            }
             for browser::Rate { name, skylark, ceiling } in measurements.rates {
                 let found = TARGETS.iter().find(|target| target.name.ends_with(&name));
                 let target = found.expect("bench.mjs reports only known rows");
