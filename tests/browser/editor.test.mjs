@@ -189,8 +189,6 @@ test("every example runs, and the storage lesson can be completed", async (t) =>
   }
   await editor.expect('[data-kind="queue"]', /Queue-0\s+Consumer-1.*Queue-5\s+Consumer-3/s);
   await editor.click(byId("stop"));
-  await editor.power('[data-kind="namesrv"]', "kill");
-  await editor.expect(byId("attention"), /NameServer 10.0.2.1:9876 is unreachable/);
   await assertAccessible(page);
 
   await editor.goTo("place=learn&lesson=storage");
@@ -204,6 +202,11 @@ test("every example runs, and the storage lesson can be completed", async (t) =>
   await editor.expect('[data-field="topic"]', /lesson-payments/);
   await editor.expect(byId("lesson-done"));
   await assertAccessible(page);
+
+  await editor.goTo("place=map");
+  await editor.power('[data-kind="namesrv"]', "kill");
+  await editor.expect(byId("attention"), /NameServer 10.0.2.1:9876 is unreachable/);
+
   assert.deepEqual(faults, []);
 });
 
@@ -215,7 +218,7 @@ for (const [mode, count] of Object.entries(NODE_COUNTS)) {
     t.after(close);
     const editor = editorOf(page);
     await editor.run();
-    await editor.output(/3 shipped/);
+    await editor.output(/(shipped.*){3}/s);
     await editor.click(byId("stop"));
     for (const [action, health] of [
       ["kill", "down"],

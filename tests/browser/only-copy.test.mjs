@@ -67,7 +67,7 @@ for (const [megabytes, history] of FULL_STORES.slice(0, RELEASE_TIER ? undefined
         });
       await setQuota(megabytes);
       await load(page);
-      const count = await page.evaluate(async () => {
+      const acknowledged = await page.evaluate(async () => {
         let count = 0;
         // The sends in flight exceed the store's reserve.
         const fill = async () => {
@@ -80,7 +80,7 @@ for (const [megabytes, history] of FULL_STORES.slice(0, RELEASE_TIER ? undefined
         await Promise.all(Array.from({ length: 40 }, fill));
         return count;
       });
-      assert.ok(count > 10 * megabytes, `only ${count} messages fit`);
+
       if (history.includes("earlier")) {
         await page.evaluate(fillLikeEarlierRelease);
         await setQuota(megabytes / 2);
@@ -91,6 +91,10 @@ for (const [megabytes, history] of FULL_STORES.slice(0, RELEASE_TIER ? undefined
       await waitFor("retention to keep the unread messages", async () =>
         /no consumer has read.*edits.*quota/.test(await sendLarge()),
       );
+      const count = await page.evaluate(async () =>
+        Math.max(...(await client.admin.topicStats("edits")).map(({ max }) => Number(max))),
+      );
+      assert.ok(count >= Math.max(acknowledged, 10 * megabytes), `${count} of ${acknowledged} messages are stored`);
       assert.ok((await page.evaluate(async () => (await cluster.export()).size)) > count * 50_000);
 
       await page.evaluate(() => consume());

@@ -5,7 +5,7 @@ const cluster = await startTabCluster({ preset: "raft" });
 for (const broker of cluster.brokers) {
   if (!broker.running) await broker.start();
 }
-const client = await cluster.connect({ timeout: 10_000 });
+const client = await cluster.connect();
 const producer = client.producer({ group: "counter" });
 const topic = "numbers";
 

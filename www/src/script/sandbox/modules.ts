@@ -6,6 +6,9 @@ import * as typed from "skylark-mq/typed";
 import type { NodeAction, NodeState } from "../../data/demo-nodes.ts";
 import type { FromScript, ModuleName, StartMessage, ToScript } from "../protocol.ts";
 
+/** On a slow device, the first requests wait while all nodes compile their code. */
+const TIMEOUT_MS = 10_000;
+
 export type Post = (message: FromScript, ports?: MessagePort[]) => void;
 
 export interface Modules {
@@ -18,7 +21,7 @@ export function createModules(start: StartMessage, wasm: WebAssembly.Module, pos
     const { port1, port2 } = new MessageChannel();
     const close = (): void => port1.postMessage("closed");
     post({ kind: "connect" }, [port2]);
-    const connecting = skylark.connect(port1, { ...options, wasm });
+    const connecting = skylark.connect(port1, { timeout: TIMEOUT_MS, ...options, wasm });
     connecting.then((client) => client.closed).then(close, close);
     return connecting;
   };

@@ -80,6 +80,7 @@ export default function StorageLesson(): JSX.Element {
                 type="button"
                 class="primary"
                 data-testid="send-samples"
+                disabled={session.client() === null}
                 onClick={() => send().catch((cause) => setError(describe(cause)))}
               >
                 {s().sendSamples}

@@ -32,7 +32,8 @@ export default function RecordView(props: {
     () => `${positionId(props.position)} ${nodes().map(({ state }) => state)}`,
     async ({ operator }, _, signal) => {
       const storage = await operator.getMessageStorage(props.position, { signal });
-      isCatchingUp = storage?.replicas.some(({ hasRecord }) => hasRecord === false) ?? false;
+      const copies = storage?.replicas.filter(({ hasRecord }) => hasRecord).length ?? 0;
+      isCatchingUp = copies < nodes().filter(({ state }) => state === "up").length;
       return { storage };
     },
     () => (isCatchingUp ? POLL_MS.catchingUp : POLL_MS.settled),
