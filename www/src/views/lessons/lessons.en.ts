@@ -304,20 +304,20 @@ export const en: LessonTexts = {
     ],
     steps: [
       {
-        instruction: "Send six messages. They alternate between two topics on one broker.",
+        instruction: "Choose **Send six messages**. They alternate between two topics on one broker.",
         result: "The broker appended six records, and added one ConsumeQueue entry for each.",
       },
       {
-        instruction: "Select `commitLogOffset` in the ConsumeQueue entry.",
+        instruction: "Select **commitLogOffset** in the ConsumeQueue entry.",
         result:
           "Every entry has 20 bytes, so a consumer’s offset leads straight to its entry, and the entry to the record.",
       },
       {
-        instruction: "Select `body` in the CommitLog record.",
+        instruction: "Select **body** in the CommitLog record.",
         result: "The body is stored once for all consumer groups. The broker sends this record to them unchanged.",
       },
       {
-        instruction: "Select a neighbor from the topic `lesson-payments`.",
+        instruction: "Select a neighbor from the topic **lesson-payments**.",
         result:
           "Records of different topics lie side by side, so the broker writes sequentially however many topics it has.",
       },

@@ -293,19 +293,19 @@ export const zh: LessonTexts = {
     ],
     steps: [
       {
-        instruction: "发送 6 条消息，它们会交替发往同一个 Broker 上的两个 Topic。",
+        instruction: "点击**发送 6 条消息**，它们会交替发往同一个 Broker 上的两个 Topic。",
         result: "Broker 追加了 6 条记录，并为每条记录生成一个 ConsumeQueue 条目。",
       },
       {
-        instruction: "点击 ConsumeQueue 条目中的 `commitLogOffset`。",
+        instruction: "点击 ConsumeQueue 条目中的 **commitLogOffset**。",
         result: "条目固定为 20 字节，因此由消费位点可直接定位条目，再由条目定位记录。",
       },
       {
-        instruction: "点击 CommitLog 记录中的 `body`。",
+        instruction: "点击 CommitLog 记录中的 **body**。",
         result: "无论有多少个消费者组，消息体都只存一份，Broker 会把这条记录原样发出。",
       },
       {
-        instruction: "点击一条属于 `lesson-payments` 的相邻记录。",
+        instruction: "点击一条属于 **lesson-payments** 的相邻记录。",
         result: "不同 Topic 的记录彼此相邻，所以 Topic 再多，Broker 也是顺序写。",
       },
     ],
