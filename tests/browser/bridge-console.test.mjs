@@ -34,5 +34,5 @@ test("the Overview shows each bridged topic's state, backlog and last error", as
 
   center = await startServerIn(home, center.namesrv, center.broker);
   await orders.filter({ hasText: /OutSynced0–8/ }).waitFor();
-  assert.equal(await issue.count(), 0);
+  await issue.waitFor({ state: "detached" });
 });

@@ -6,7 +6,7 @@ import { type Accessor, createEffect, createMemo, createSignal, on, onCleanup } 
 import { isAuthenticationError } from "../connection/server.ts";
 import { repeat } from "../poll.ts";
 import { describe, describeFailures, type Session } from "../session.ts";
-import { mergeBridges } from "./bridges.ts";
+import { mergeBridges, worstTopic } from "./bridges.ts";
 import { type BrokerNode, type ReplicaSet, replicaSets } from "./brokers.ts";
 import { type BrokerState, Collector, type GroupState } from "./collector.ts";
 import { addRates, type EdgeSummary } from "./edges.ts";
@@ -217,11 +217,9 @@ export function createMonitor(session: Session): Monitor {
     brokerState()?.departed.filter(({ address, at }) => !dismissed().includes(`${address}@${at}`)) ?? [];
   const sets = createMemo(() => replicaSets(brokerState()?.readings ?? [], departed()));
   const nodes = createMemo(() => sets().flatMap((set) => set.nodes));
-  // The issues must not trail the brokers' states, which the same views show.
+  // The issues must not trail the states of brokers and bridges, which the same views show.
   const states = createMemo(() =>
-    nodes()
-      .map(({ role, state }) => role + state)
-      .join(),
+    [...nodes().map(({ role, state }) => role + state), ...bridges().map((one) => worstTopic(one)?.state)].join(),
   );
   createEffect(on(states, (_, previous) => void (previous && triggers.diagnosis?.())));
 
