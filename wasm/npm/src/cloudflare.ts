@@ -16,8 +16,8 @@ import { type DurableObjectSql, openDurableObjectSql } from "./sqlite-drivers.js
 import type { Client } from "./types.js";
 import { warnUnknown } from "./unknown-options.js";
 import bridge from "./wasm/bridge.wasm";
-import broker from "./wasm/broker.wasm";
 import client from "./wasm/client.wasm";
+import broker from "./wasm/server.wasm";
 
 /** These limits keep one busy broker within the 128 MB of an isolate. */
 const SOCKET_LIMITS = { sockets: 2048, unauthenticated: 256, inputBytes: 24 << 20, outputBytes: 24 << 20 };

@@ -1,13 +1,13 @@
 // skylark-mq/admin: the commands of `skylark admin`, which are those of mqadmin, for pages and programs. A module of its own, so that clients
 // do not carry it.
 
+import { loadAdmin } from "./admin-module.js";
 import { text } from "./check.js";
 import { CodecLoader } from "./codecs.js";
 import { wayTo } from "./connect.js";
 import type { WayOptions } from "./connect-types.js";
 import { ConnectionPool, exchangeOnce } from "./connections.js";
 import { UsageError } from "./errors.js";
-import { bytes, start } from "./load.js";
 import { createOperator } from "./operator.js";
 import { type CommandFailure, throwIfFailed } from "./operator-calls.js";
 import type { Operator } from "./operator-types.js";
@@ -50,12 +50,6 @@ export interface Commands {
   run(name: string, flags?: Readonly<Record<string, string | number | boolean | Date | undefined>>, options?: RunCommandOptions): Promise<unknown>;
 }
 
-let module: Promise<typeof Glue> | undefined;
-
-async function load(given: WebAssembly.Module | undefined): Promise<typeof Glue> {
-  return start(await import("./wasm/admin.js"), given ?? (await bytes(() => new URL("./wasm/admin.wasm", import.meta.url))));
-}
-
 /**
  * Opens the commands for the cluster at an address, as `connect` takes it.
  * @example
@@ -71,9 +65,7 @@ export async function openCommands(
   // Programs share one options object between `connect` and this function.
   warnUnknown("openCommands", options, CONNECT_OPTIONS.filter((name) => name !== "token"));
   const way = await wayTo(to, options);
-  module ??= load(options.wasm as WebAssembly.Module | undefined);
-  module.catch(() => (module = undefined));
-  const glue = await module;
+  const glue = await loadAdmin(options.wasm as WebAssembly.Module | undefined);
   // A broker itself waits 10 s for a consumer.
   const timeout = options.timeout ?? 12_000;
   const all = JSON.parse(glue.commands()) as Command[];

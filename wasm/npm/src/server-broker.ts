@@ -6,17 +6,17 @@ import { checkBridgeOptions, storeLimitsOf } from "./bridge-options.js";
 import type { BridgeOptions, BridgeStatus } from "./bridge-types.js";
 import { disposable } from "./dispose.js";
 import { SkylarkError, tell, UsageError } from "./errors.js";
-import { bytes, start } from "./load.js";
 import { OwnClients } from "./own-clients.js";
 import { openChannel, type PortLike } from "./server-channel.js";
 import { importInitialArchive } from "./server-import.js";
+import { startServerModule } from "./server-module.js";
 import { refuse, type SocketLimits, Sockets } from "./server-socket.js";
 import { TokenVerifier } from "./server-tokens.js";
 import type { Broker, BrokerEvent, BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
 import { type SqliteStorage, storageError } from "./sqlite.js";
 import type { Client, Port } from "./types.js";
 import { namesOf, warnUnknown } from "./unknown-options.js";
-import * as glue from "./wasm/broker.js";
+import * as glue from "./wasm/server.js";
 import { TAB_NAMESRV } from "./way.js";
 
 const CLOSED = "the broker is closed";
@@ -136,8 +136,8 @@ export class EmbeddedBroker implements Broker {
   }
 
   static async #loadModule(compiled: WebAssembly.Module | undefined): Promise<void> {
-    await start(glue, compiled ?? (await bytes(() => new URL("./wasm/broker.wasm", import.meta.url))));
-    // Replace the listener that `start` set, so that a panic of the broker does not stop clients of other clusters.
+    await startServerModule(compiled);
+    // Replace the listener that `startServerModule` set, so that a panic of the broker does not stop clients of other clusters.
     glue.onPanic((message) => {
       panic = new SkylarkError(`the broker panicked: ${message}; restart, and report this bug`, -1, "PANIC", false);
       for (const broker of running) {

@@ -3,7 +3,7 @@
 import { UsageError } from "./errors.js";
 import type { BrokerOptions } from "./server-types.js";
 import type { SqliteStorage } from "./sqlite.js";
-import { Import } from "./wasm/broker.js";
+import { Import } from "./wasm/server.js";
 
 /** The maximum number of bytes that one call copies into wasm memory, which never shrinks. */
 const CHUNK_BYTES = 1 << 20;

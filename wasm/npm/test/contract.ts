@@ -8,6 +8,7 @@ import type * as generatedBridge from "../../../target/npm/skylark-mq/wasm/bridg
 import type * as generatedBroker from "../../../target/npm/skylark-mq/wasm/broker.js";
 import type * as generatedClient from "../../../target/npm/skylark-mq/wasm/client.js";
 import type * as generatedMember from "../../../target/npm/skylark-mq/wasm/member.js";
+import type * as generatedServer from "../../../target/npm/skylark-mq/wasm/server.js";
 import type * as bridge from "../src/wasm/bridge.js";
 import type * as broker from "../src/wasm/broker.js";
 import type * as client from "../src/wasm/client.js";
@@ -20,7 +21,7 @@ export type ClientFits = Fits<Pick<typeof generatedClient, "onPanic">, Pick<type
 export type BrokerFits = Fits<Pick<typeof generatedBroker, "onPanic">, Pick<typeof broker, "onPanic">>;
 export type DriverFits = Fits<Omit<generatedClient.Driver, typeof Symbol.dispose>, client.Driver>;
 export type BridgeFits = Fits<Omit<generatedBridge.BridgeDriver, typeof Symbol.dispose>, bridge.BridgeDriver>;
-export type HubFits = Fits<Omit<generatedBroker.SingleNode, typeof Symbol.dispose>, broker.SingleNode>;
+export type HubFits = Fits<Omit<generatedServer.SingleNode, typeof Symbol.dispose>, broker.SingleNode>;
 export type MemberFits = Fits<Omit<generatedMember.ClusterNode, typeof Symbol.dispose>, member.ClusterNode>;
 export type ImportFits = Fits<Omit<generatedBroker.Import, typeof Symbol.dispose>, broker.Import>;
 

@@ -7,7 +7,7 @@ import type { Broker as BrokerGlue } from "../load.js";
 import type { DeadLetter, Operator } from "../operator-types.js";
 import type { Port } from "../types.js";
 import { namesOf, warnUnknown } from "../unknown-options.js";
-import type { SingleNode } from "../wasm/broker.js";
+import type { SingleNode } from "../wasm/server.js";
 import { Channel } from "./channel.js";
 import { ObservedClients } from "./clients.js";
 import { VirtualClock } from "./clock.js";
@@ -40,7 +40,7 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
     }
   }
   const [brokerGlue, clientGlue, real] = await Promise.all([
-    instantiate("broker", { ...clock.globals, MessageChannel: Registrations }),
+    instantiate("server", { ...clock.globals, MessageChannel: Registrations }),
     instantiate("client", clock.globals),
     realTime(),
   ]);

@@ -10,8 +10,8 @@ import type * as Admin from "../wasm/admin.js";
 
 interface Modules {
   admin: typeof Admin;
-  broker: Broker;
   client: Client;
+  server: Broker;
 }
 
 interface FileSystem {
