@@ -18,6 +18,7 @@ pub mod json;
 mod lite;
 mod messages;
 pub mod operator;
+pub mod settings_file;
 mod topics;
 mod transport;
 mod users;

@@ -47,6 +47,25 @@ impl Encoding {
     }
 }
 
+/// Escapes the control characters in `text`, for use within one line. All other characters stay as they are, so
+/// escaping twice is harmless.
+pub fn escape_line(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\t' | '\n' | '\r' => out.extend(c.escape_default()),
+            _ if c.is_control() || is_layout_control(c) => out.extend(c.escape_unicode()),
+            _ => out.push(c),
+        }
+    }
+    out
+}
+
+/// Returns whether `c` is a Unicode character that ends a line or changes the text direction.
+pub fn is_layout_control(c: char) -> bool {
+    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 #[cfg(test)]
 mod tests {
     use alloc::format;

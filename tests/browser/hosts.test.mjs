@@ -61,6 +61,15 @@ describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
     assert.equal(rowBytes, 1e6);
   });
 
+  test("a revocation by a Durable Object's operator survives kill -9", async (t) => {
+    const first = await start(t, "workerd", OPEN_ACCESS);
+    assert.equal((await first.get("/revoke")).servers.length, 1);
+    await first.kill();
+    const second = await start(t, "workerd", OPEN_ACCESS, first.home);
+    await assert.rejects(connect(t, second), /its subject was disconnected/);
+    await connect(t, second, { token: tokenFor("bob") });
+  });
+
   for (const runtime of RUNTIMES) {
     test(`${runtime} verifies tokens and keeps every acknowledged message after kill -9`, async (t) => {
       const options = { ...OPEN_ACCESS, tokens: { ...OPEN_ACCESS.tokens, jwks } };

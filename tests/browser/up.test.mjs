@@ -237,6 +237,40 @@ test("with --tokens, WebSocket clients get only their rooms, and TCP and the con
   assert.equal(await server.stop(), 0);
 });
 
+test("with --config, it applies the native server's settings, and names those without effect", async (t) => {
+  const lines = [
+    "\ufeffBROKER_NAME = 'shop' # as in production",
+    "tls.server.mode=enforcing",
+    "bridge.to=tls://center.test",
+    "authenticationEnabled=true",
+    'initAuthenticationUser={"username":"admin","password":"secret"}',
+    "maxMessageSize=1M",
+  ];
+  writeFileSync(join(project.path, "up.conf"), lines.join("\r\n"), "utf16le");
+  const server = await up(["env", "SKYLARK_MAX_MESSAGE_SIZE=128K", ...NODE_22], "--dir", "shop", "--config", "up.conf");
+  for (const url of [server.url, `tcp://${server.namesrv}`]) {
+    await assert.rejects(connect(url, CLIENT), { codeName: "NO_PERMISSION" });
+    const client = await connect(url, { ...CLIENT, accessKey: "admin", secretKey: "secret" });
+    t.after(() => client.close());
+    const send = (body) => client.producer().send({ topic: "notes", body });
+    await send(randomBytes(100 << 10));
+    await send("hello");
+    await assert.rejects(send(randomBytes(200 << 10)), { codeName: "MESSAGE_ILLEGAL" });
+    assert.match(JSON.stringify(await client.admin.clusters()), /"shop"/);
+  }
+  const { page, close } = await openPage(browser, `http://${server.namesrv}/#place=topics&topic=notes&tab=messages`);
+  await messageRow(page, "hello").first().waitFor();
+  await close();
+  assert.equal(await server.stop(), 0);
+  const ignored = server.output.stderr.match(/up.conf.*(?= has no effect)/g);
+  assert.deepEqual(ignored, ["up.conf:2: tls.server.mode", "up.conf:3: bridge.to"]);
+
+  writeFileSync(join(project.path, "up.conf"), "brokerNme=a\ntokenSecret=short");
+  await assertFails(["--config", "up.conf"], 2, /:1: .*mean brokerName.*:2: tokenSecret has invalid value \[\.\.\.]/s);
+  writeFileSync(join(project.path, "up.conf"), "authenticationEnabled=true");
+  await assertFails(["--memory", "--config", "up.conf"], 1, /no user exists; set initAuthenticationUser/);
+});
+
 test("errors name the cause and the remedy", async () => {
   const port = shared.namesrv.split(":")[1];
   await assertFails(["--port", port, "--broker-port", "0"], 1, /it is in use.* --port/);

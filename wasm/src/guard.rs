@@ -1,31 +1,27 @@
-//! Access control for the sockets that a server or a Durable Object accepts. JavaScript verifies signatures and closes
-//! the socket when the token expires (`wasm/npm/src/server-socket.ts`). Core's session enforces the role's policies.
+//! Access control for the sockets that a server or a Durable Object accepts. Core's session checks each request against
+//! the broker's users. JavaScript closes a socket when its token expires (`wasm/npm/src/server-socket.ts`).
 //!
-//! Invariant: no request of a guarded connection reaches a state machine without a verified token (SEC-5).
+//! Invariant: no request of a guarded connection reaches a state machine without a valid token or signature (SEC-5).
 
-use std::sync::Arc;
+use std::rc::Rc;
 
-use js_sys::Promise;
 use serde::Deserialize;
-use skylark_core::auth::{
-    AccessControl, AuthConfig, Claims, Principal, Token, TokenConfig, Users, is_read_request, required_claims,
-    subject_claims,
-};
+use skylark_core::auth::{Principal, Token, is_read_request};
 use skylark_core::ids::Call;
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::session::{Incoming, Session};
-use skylark_core::time::{Now, Unix};
+use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
 use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_core::wire::request::{Auth, Body, Request};
+use skylark_core::wire::request::Request;
 use wasm_bindgen::prelude::*;
-use wasm_bindgen_futures::JsFuture;
 use web_sys::MessagePort;
 
+use crate::access::Access;
 use crate::convert::{error_message, from_js};
 
-/// Maximum number of reads, such as long polls, that a connection may have in flight.
+/// Maximum number of reads, such as long polls, that a connection with a token may have in flight.
 const MAX_READS: usize = 64;
 /// Maximum total size of the input buffers of one subject's connections, in bytes. It exceeds the maximum frame size.
 const SUBJECT_INPUT_BYTES: usize = 18 << 20;
@@ -33,8 +29,6 @@ const SUBJECT_INPUT_BYTES: usize = 18 << 20;
 pub(crate) const FREE_INPUT_BYTES: usize = 16 << 10;
 /// A pull returns no messages while this many bytes wait for its socket.
 const MAX_BACKLOG_BYTES: usize = 4 << 20;
-/// The name of the user that has the policies of token holders, and that user as the subject of an ACL.
-const ROLE: (&str, &str) = ("tokens", "User:tokens");
 
 #[wasm_bindgen]
 extern "C" {
@@ -42,12 +36,15 @@ extern "C" {
     #[derive(Clone)]
     #[wasm_bindgen(extends = MessagePort)]
     pub type SocketPort;
-    /// Resolves with a [`Verdict`] whose value is the token's payload.
+    /// Counts a presented token. Returns a [`Verdict`].
+    #[wasm_bindgen(method, js_name = countAttempt)]
+    fn count_attempt(this: &SocketPort) -> JsValue;
+    /// Counts the socket toward its subject's limit. Returns a [`Verdict`].
     #[wasm_bindgen(method)]
-    fn verify(this: &SocketPort, token: &str) -> Promise;
-    /// Resolves with a [`Verdict`] whose value is the subject name.
-    #[wasm_bindgen(method)]
-    fn admit(this: &SocketPort, id: &str, expires_at: f64) -> Promise;
+    fn admit(this: &SocketPort, id: &str, expires_at: f64) -> JsValue;
+    /// A plain field, like `queuedBytes`.
+    #[wasm_bindgen(method, setter, js_name = isSigned)]
+    fn set_is_signed(this: &SocketPort, is_signed: bool);
     /// A plain field, so reading it runs no JavaScript that could call back into the driver.
     #[wasm_bindgen(method, getter, js_name = queuedBytes)]
     fn queued_bytes(this: &SocketPort) -> usize;
@@ -60,66 +57,13 @@ struct Verdict {
     refusal: Option<String>,
     /// Whether a limit, not the token, is the reason for the refusal.
     is_busy: bool,
-    value: String,
-}
-
-/// The rules for all sockets of one broker.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct SocketOptions {
-    /// The body of a `CreateUser` request for the role, with a random password.
-    user: String,
-    /// The body of a `CreateAcl` request for the role.
-    policies: String,
-    issuer: String,
-    audience: String,
-    required_claims: String,
-    subject_claims: String,
-    /// Maximum total size of the sockets' input buffers, in bytes.
-    input_bytes: usize,
-}
-
-/// The validated form of [`SocketOptions`].
-#[derive(Clone)]
-pub(crate) struct SocketRules {
-    access: Arc<AccessControl>,
-    input_bytes: usize,
-}
-
-impl SocketRules {
-    /// Creates the role, and returns the rules with the broker's matching settings.
-    pub(crate) fn new(options: &SocketOptions, cluster: &str) -> Result<(Self, AuthConfig), String> {
-        let invalid = |option: &str, expected: String| format!("invalid tokens.{option}: expected {expected}");
-        // Core never reads keys, but it applies the rules for token holders only if a source of keys is set.
-        let tokens = TokenConfig {
-            role: ROLE.0.into(),
-            jwks: "tokens".into(),
-            issuer: options.issuer.clone(),
-            audience: options.audience.clone(),
-            required_claims: required_claims(&options.required_claims).map_err(|it| invalid("requiredClaims", it))?,
-            subject_claims: subject_claims(&options.subject_claims).map_err(|it| invalid("subjectClaims", it))?,
-            ..TokenConfig::default()
-        };
-        let config = AuthConfig { authentication: true, authorization: true, tokens, ..AuthConfig::default() };
-        let mut access = Arc::new(AccessControl::new(config.clone(), cluster, Users::default()));
-        for request in [
-            Auth::CreateUser { name: ROLE.0, user: Body(options.user.as_bytes()) },
-            Auth::CreateAcl { subject: ROLE.1, policies: Body(options.policies.as_bytes()) },
-        ] {
-            let result = AccessControl::handle(&mut access, &request, Unix(0));
-            result.map_err(|refusal| format!("invalid tokens.policies: {}", refusal.remark))?;
-        }
-        Ok((Self { access, input_bytes: options.input_bytes }, config))
-    }
-
-    pub(crate) fn users(&self) -> &Users {
-        self.access.users()
-    }
 }
 
 /// The access control state of one connection.
 pub(crate) struct Guard {
-    rules: SocketRules,
+    access: Rc<Access>,
+    /// Maximum total size of all sockets' input buffers, in bytes.
+    input_bytes: usize,
     port: SocketPort,
     /// The identity that the state machine has for this connection.
     principal: Principal,
@@ -129,13 +73,16 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(rules: SocketRules, port: SocketPort) -> Self {
-        Self { rules, port, principal: Principal::Anonymous, is_verifying: false, reads: 0 }
+    pub(crate) fn new(access: Rc<Access>, input_bytes: usize, port: SocketPort) -> Self {
+        Self { access, input_bytes, port, principal: Principal::Anonymous, is_verifying: false, reads: 0 }
     }
 
     /// Identifies the sender of the frames that `session` has just found in `input`.
     pub(crate) fn authenticate(&self, session: &mut Session, peer: std::net::IpAddr, input: &[u8]) {
-        session.authenticate(&self.rules.access, peer, false, input);
+        session.authenticate(&self.access.current(), peer, false, input);
+        if self.principal == Principal::Anonymous && session.is_verified() && session.token().is_none() {
+            self.port.set_is_signed(true);
+        }
     }
 
     /// Returns the verification of the token at which `session` has paused, unless one is already in progress.
@@ -143,7 +90,7 @@ impl Guard {
         let token = session.pending_token(input).filter(|_| !self.is_verifying)?;
         self.is_verifying = true;
         Some(Verification {
-            access: Arc::clone(&self.rules.access),
+            access: Rc::clone(&self.access),
             port: self.port.clone(),
             token: String::from_utf8_lossy(token).into_owned(),
         })
@@ -174,7 +121,7 @@ impl Guard {
             return None;
         }
         // A one-way read would be parked without ever getting a response that ends its count.
-        if is_read_request(call.code) && (call.oneway || self.reads >= MAX_READS) {
+        if session.token().is_some() && is_read_request(call.code) && (call.oneway || self.reads >= MAX_READS) {
             let remark =
                 format!("a connection with a token can have at most {MAX_READS} reads in flight; read fewer queues");
             return Some(Incoming::Refused(*call, Refusal::new(Code::FLOW_CONTROL, remark)));
@@ -199,43 +146,37 @@ impl Guard {
     }
 
     /// Returns whether the input `buffers` of all guarded connections, given by size, exceed the total limit or the
-    /// limit of this connection's subject (SEC-10).
+    /// limit of this connection's subject (SEC-10). All unauthenticated connections count as one subject.
     pub(crate) fn exceeds_input_limit<'a>(&self, buffers: impl Iterator<Item = (&'a Self, usize)>) -> bool {
         let (mut total, mut own) = (0, 0);
         for (guard, bytes) in buffers.filter(|(_, bytes)| *bytes > FREE_INPUT_BYTES) {
             total += bytes;
             own += if guard.principal.identity() == self.principal.identity() { bytes } else { 0 };
         }
-        total > self.rules.input_bytes || own > SUBJECT_INPUT_BYTES.min(self.rules.input_bytes / 2)
+        let has_share = matches!(self.principal, Principal::Token(_) | Principal::Anonymous);
+        total > self.input_bytes || (has_share && own > SUBJECT_INPUT_BYTES.min(self.input_bytes / 2))
     }
 }
 
 /// A token that JavaScript has yet to verify.
 pub(crate) struct Verification {
-    access: Arc<AccessControl>,
+    access: Rc<Access>,
     port: SocketPort,
     token: String,
 }
 
 impl Verification {
     pub(crate) async fn run(self) -> Result<Token, Refusal> {
-        let payload = await_verdict(self.port.verify(&self.token)).await?;
-        let claims = Claims::check(&payload, self.access.token_config(), Unix(js_sys::Date::now() as i64));
-        let claims = claims.map_err(|reason| {
-            // The setting `tokenIssuer` is the option `tokens.issuer` here, and so on.
-            let names =
-                [("tokenI", "tokens.i"), ("tokenA", "tokens.a"), ("tokenR", "tokens.r"), ("tokenS", "tokens.s")];
-            let reason = names.iter().fold(reason, |text, (setting, option)| text.replace(setting, option));
-            Refusal::new(Code::NO_PERMISSION, format!("token refused: {reason}"))
-        })?;
-        let name = await_verdict(self.port.admit(&claims.id, claims.expires_at.0 as f64)).await?;
-        Ok(claims.into_token(&name))
+        self.check(self.port.count_attempt())?;
+        let token = self.access.verify_token(&self.token).await?;
+        self.check(self.port.admit(&token.subject.id, token.expires_at.0 as f64))?;
+        Ok(token)
     }
-}
 
-async fn await_verdict(promise: Promise) -> Result<String, Refusal> {
-    let Verdict { refusal, is_busy, value } = (JsFuture::from(promise).await.and_then(from_js::<Verdict>))
-        .map_err(|error| Refusal::new(Code::SYSTEM_ERROR, format!("token refused: {}", error_message(&error))))?;
-    let code = if is_busy { Code::FLOW_CONTROL } else { Code::NO_PERMISSION };
-    refusal.map_or(Ok(value), |remark| Err(Refusal::new(code, remark)))
+    fn check(&self, verdict: JsValue) -> Result<(), Refusal> {
+        let Verdict { refusal, is_busy } = from_js(verdict)
+            .map_err(|error| Refusal::new(Code::SYSTEM_ERROR, format!("token refused: {}", error_message(&error))))?;
+        let code = if is_busy { Code::FLOW_CONTROL } else { Code::NO_PERMISSION };
+        refusal.map_or(Ok(()), |remark| Err(self.access.refusal(code, &remark)))
+    }
 }

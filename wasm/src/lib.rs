@@ -6,9 +6,10 @@
 //! - `client` is the client behind the npm package.
 //! - `bridge` copies topics between an embedded broker and a remote cluster.
 //! - `single_node` is a cluster of one NameServer and one broker. `store` persists its data in IndexedDB or SQLite, and
-//!   `guard` controls the access of remote clients.
+//!   `guard` checks the requests of remote clients against the broker's users in `access`.
 //! - `cluster_node` is one node of an in-browser cluster with several brokers, which also uses `store`.
 //! - `commands` provides mqadmin's commands and `operator` the typed operations, independently of the other modules.
+//!   `settings_file` parses the native server's settings.
 //! - `codecs` decompresses LZ4 and Zstandard bodies, also independently.
 //! - `convert`, `field_writer` and `events` convert values between Rust and JavaScript.
 //!
@@ -32,6 +33,8 @@
 #[global_allocator]
 static ALLOCATOR: rlsf::SmallGlobalTlsf = rlsf::SmallGlobalTlsf::new();
 
+#[cfg(feature = "broker")]
+mod access;
 #[cfg(feature = "client")]
 mod admin;
 #[cfg(feature = "bridge")]
@@ -62,6 +65,8 @@ mod link;
 mod operator;
 #[cfg(any(feature = "bridge", feature = "client", feature = "server", feature = "tools"))]
 mod panic;
+#[cfg(feature = "tools")]
+mod settings_file;
 #[cfg(feature = "broker")]
 mod single_node;
 #[cfg(feature = "server")]

@@ -8,6 +8,7 @@
 
 use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
 
 use js_sys::{Array, Function, RangeError};
 use serde::Deserialize;
@@ -25,10 +26,11 @@ use skylark_core::store::recovery::RecoveredStore;
 use wasm_bindgen::prelude::*;
 use web_sys::{MessageChannel, MessagePort};
 
+use crate::access::{Access, TokenRules, TokenVerifier};
 use crate::convert::{error_message, from_js};
 use crate::driver::{self, Driver};
 use crate::events::{Listener, Shortage};
-use crate::guard::{Guard, SocketOptions, SocketPort, SocketRules};
+use crate::guard::{Guard, SocketPort};
 use crate::store::backend::{self, Backend};
 use crate::store::open::{self, OpenedStore, SEGMENT, StoreOptions};
 use crate::store::sqlite::SqliteStorage;
@@ -66,8 +68,7 @@ pub struct SingleNode {
     broker: Driver<Broker<Backend>, BrokerHost>,
     broker_addr: SocketAddr,
     store: Option<PersistentStore>,
-    /// `None` if the cluster accepts no sockets.
-    socket_rules: Option<SocketRules>,
+    access: Rc<Access>,
     /// A `Cell`, so that JavaScript can call `accept` during an `export`.
     last_client_port: Cell<u16>,
 }
@@ -91,7 +92,9 @@ struct Options {
     resident_bytes: Option<u32>,
     /// Broker settings. Only those that can change at runtime are allowed.
     settings: Option<Vec<Setting>>,
-    sockets: Option<SocketOptions>,
+    /// The settings that `readSettings` has selected from a file.
+    file_settings: Option<Vec<Setting>>,
+    tokens: Option<TokenRules>,
     /// The port of 127.0.0.1 on which the caller listens for the broker. Routes and message IDs then have that address.
     loopback_port: Option<u16>,
 }
@@ -127,8 +130,14 @@ impl Options {
         if let Some(location) = location {
             backend::configure(&mut config, location, self.strict);
         }
-        for Setting { key, value } in self.settings.iter().flatten() {
-            let Some(setting) = settings::find(SETTINGS, key).filter(|setting| setting.live) else {
+        if let Some(tokens) = &self.tokens {
+            config.auth = tokens.auth_config()?;
+        }
+        let from_file = self.file_settings.iter().flatten().map(|setting| (setting, true));
+        for (Setting { key, value }, is_from_file) in
+            from_file.chain(self.settings.iter().flatten().map(|it| (it, false)))
+        {
+            let Some(setting) = settings::find(SETTINGS, key).filter(|setting| setting.live || is_from_file) else {
                 return Err(format!("invalid settings: {key} is not a broker setting that can change at runtime"));
             };
             (setting.set)(&mut config, value).map_err(|valid| format!("invalid settings.{key}: expected {valid}"))?;
@@ -142,17 +151,20 @@ impl Options {
 impl SingleNode {
     /// Opens the store and starts both servers. Resolves once the broker has registered with the NameServer. `on`
     /// receives the store's events. Rejects with a `RangeError` for an invalid option.
-    pub async fn open(options: JsValue, on: Function, platform: Option<Platform>) -> Result<Self, JsValue> {
+    pub async fn open(
+        options: JsValue,
+        on: Function,
+        platform: Option<Platform>,
+        verifier: Option<TokenVerifier>,
+    ) -> Result<Self, JsValue> {
         let mut options: Options = from_js(options)?;
         let sqlite = platform.as_ref().map(|platform| Location::Sqlite(platform.storage()));
         let location = sqlite.or(options.store.take().map(Location::IndexedDb));
         let invalid = |message: String| RangeError::new(&message);
         let mut config = options.broker_config(location.as_ref()).map_err(invalid)?;
-        let sockets = options.sockets.as_ref().map(|sockets| SocketRules::new(sockets, &config.cluster));
-        let sockets = sockets.transpose().map_err(invalid)?;
         let segment = segment_size(&config, platform.as_ref());
         let listener = Listener::new(on);
-        let (backend, store, recovered, mut tables) = match location {
+        let (backend, store, recovered, tables) = match location {
             None => {
                 let backend = Backend::Memory(MemoryStore::new(MAX_LOG_BYTES));
                 (backend, None, RecoveredStore::empty(segment, false), SavedTables::default())
@@ -174,7 +186,9 @@ impl SingleNode {
                 // created. Clients then see a recreated store as a different broker and do not reuse their old offsets
                 // (STO-8).
                 let [.., a, b, c] = store.incarnation().to_be_bytes();
-                config.name = format!("broker-{b:02x}{c:02x}");
+                if options.file_settings.iter().flatten().all(|setting| setting.key != "brokerName") {
+                    config.name = format!("broker-{b:02x}{c:02x}");
+                }
                 config.host.set_ip(Ipv4Addr::new(10, a, b, c).into());
                 (Backend::Persistent(store.clone()), Some(store), recovered, tables)
             }
@@ -182,10 +196,13 @@ impl SingleNode {
         if let Some(port) = options.loopback_port {
             config.host = (Ipv4Addr::LOCALHOST, port).into();
         }
-        let socket_rules = sockets.map(|(rules, auth)| {
-            (config.auth, tables.users) = (auth, rules.users().clone());
-            rules
-        });
+        let abort = |message: String| {
+            store.iter().for_each(PersistentStore::close);
+            invalid(message)
+        };
+        if options.tokens.is_none() {
+            config.auth.check(tables.users.len()).map_err(abort)?;
+        }
         let now = driver::now();
         let namesrv_config = NamesrvConfig { has_sole_broker: true, ..NamesrvConfig::default() };
         let namesrv = Driver::new(NameServer::new(namesrv_config, now), NamesrvHost);
@@ -195,12 +212,18 @@ impl SingleNode {
             // A Durable Object often runs for less than a minute.
             broker.skip_retention_delay(now);
         }
-        let broker = Driver::new(broker, BrokerHost { broker_addr, namesrv: namesrv.clone(), platform, listener });
+        if let Some(TokenRules { password, policies: Some(policies), .. }) = &options.tokens {
+            let result = broker.define_token_role(password, policies.as_bytes());
+            result.map_err(|refusal| abort(format!("cannot create the token role: {}", refusal.remark)))?;
+        }
+        let access = Rc::new(Access::new(broker.access(), verifier, options.tokens.is_some()));
+        let host = BrokerHost { broker_addr, namesrv: namesrv.clone(), platform, listener, access: Rc::clone(&access) };
+        let broker = Driver::new(broker, host);
         backend::attach(&broker);
         namesrv.run_iteration();
         broker.run_iteration();
         broker.wait_until(Broker::is_registered).await;
-        Ok(Self { namesrv, broker, broker_addr, store, socket_rules, last_client_port: Cell::new(0) })
+        Ok(Self { namesrv, broker, broker_addr, store, access, last_client_port: Cell::new(0) })
     }
 
     /// Returns the store's random id in hex, or `None` for an in-memory store. Pass the id as the `canary` option on
@@ -216,7 +239,7 @@ impl SingleNode {
             Some(addrs) if addrs.local == NAMESRV => _ = self.namesrv.accept(port, addrs, Session::new),
             Some(addrs) => {
                 let conn = self.broker.accept(port, addrs, Session::new);
-                if self.socket_rules.is_some() {
+                if self.is_authentication_enabled() {
                     self.broker.with_machine(&mut |broker, _| broker.handle_authenticated(conn, &Principal::Operator));
                 }
             }
@@ -224,14 +247,27 @@ impl SingleNode {
         }
     }
 
-    /// Accepts a connection to `address` that must present a token. Refuses it on `port` if the address is unknown or
-    /// if the cluster was opened without the `sockets` option.
+    /// Returns whether remote clients must present a token or sign their requests.
+    #[wasm_bindgen(js_name = isAuthenticationEnabled)]
+    pub fn is_authentication_enabled(&self) -> bool {
+        self.access.current().is_authentication_enabled()
+    }
+
+    /// Returns whether the broker has any user besides the token role.
+    #[wasm_bindgen(js_name = hasAccessKeys)]
+    pub fn has_access_keys(&self) -> bool {
+        let access = self.access.current();
+        access.users().names().any(|name| name != access.token_config().role)
+    }
+
+    /// Accepts a connection to `address` that must present credentials, or refuses it on `port` if the address is
+    /// unknown. `input_bytes` limits the total size of the input buffers of all such connections.
     #[wasm_bindgen(js_name = acceptSocket)]
-    pub fn accept_socket(&self, address: &str, port: SocketPort) {
-        let (Some(rules), Some(addrs)) = (&self.socket_rules, self.connection_to(address)) else {
+    pub fn accept_socket(&self, address: &str, port: SocketPort, input_bytes: usize) {
+        let Some(addrs) = self.connection_to(address) else {
             return refuse(&port, "no server has this address; look up the route again");
         };
-        let guard = Guard::new(rules.clone(), port.clone());
+        let guard = Guard::new(Rc::clone(&self.access), input_bytes, port.clone());
         if addrs.local == NAMESRV {
             self.namesrv.accept_guarded(port.into(), addrs, guard);
         } else {
@@ -241,9 +277,9 @@ impl SingleNode {
 
     /// Returns the addresses of a new connection to `address`, or `None` if neither server has that address.
     fn connection_to(&self, address: &str) -> Option<ConnAddrs> {
-        let local = address.parse().ok().filter(|local| [NAMESRV, self.broker_addr].contains(local))?;
+        let local: SocketAddr = address.parse().ok().filter(|local| [NAMESRV, self.broker_addr].contains(local))?;
         self.last_client_port.set(self.last_client_port.get().wrapping_add(1));
-        let ip = if local.ip().is_loopback() { local.ip() } else { CLIENT_IP };
+        let ip = if self.broker_addr.ip().is_loopback() { self.broker_addr.ip() } else { CLIENT_IP };
         Some(ConnAddrs { peer: SocketAddr::new(ip, self.last_client_port.get()), local })
     }
 
@@ -335,6 +371,7 @@ struct BrokerHost {
     namesrv: Driver<NameServer, NamesrvHost>,
     platform: Option<Platform>,
     listener: Listener,
+    access: Rc<Access>,
 }
 
 impl driver::Host<Never> for NamesrvHost {
@@ -360,6 +397,7 @@ impl driver::Host<Never> for BrokerHost {
 
     fn on_server_event(&self, event: &ServerEvent) {
         match event {
+            ServerEvent::AccessChanged(access) => self.access.set(access),
             ServerEvent::DiskFull { .. } if self.platform.is_some() => self.listener.set_shortage(Shortage::Disk, true),
             ServerEvent::DiskRecovered { .. } => self.listener.set_shortage(Shortage::Disk, false),
             event => self.listener.on_server_event(event),

@@ -281,6 +281,18 @@ impl Users {
         }
     }
 
+    /// Replaces the policies of the user `name` with those in the body of a `CreateAcl` request. An existing user keeps
+    /// its password, status and disconnected subjects.
+    pub fn define_role(&mut self, name: &str, password: &str, policies: &[u8]) -> Result<(), Refusal> {
+        check_username(name)?;
+        self.check_capacity(name)?;
+        let mut role = self.get(name).cloned().unwrap_or_else(|| User::new(password));
+        role.policies = Policies::default();
+        role.policies.merge_json(policies)?;
+        self.set(name, role);
+        Ok(())
+    }
+
     /// Handles a user or ACL request. Returns the response body for a query, and `None` for an update.
     pub(super) fn handle(&mut self, request: &Auth<'_>, now: Unix) -> Result<Option<Vec<u8>>, Refusal> {
         match *request {

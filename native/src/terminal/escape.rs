@@ -7,28 +7,11 @@
 use std::fmt::Write as _;
 
 use serde_json::Value;
+pub(crate) use skylark_core::text_encoding::escape_line as line;
+use skylark_core::text_encoding::is_layout_control;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::debug_fn;
-
-/// Escapes the control characters in `text`, for use within one line. All other characters stay as they are, so
-/// escaping twice is harmless.
-pub(crate) fn line(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '\t' | '\n' | '\r' => out.extend(c.escape_default()),
-            _ if c.is_control() || is_layout_control(c) => out.extend(c.escape_unicode()),
-            _ => out.push(c),
-        }
-    }
-    out
-}
-
-/// Returns whether `c` is a Unicode character that ends a line or changes the text direction.
-fn is_layout_control(c: char) -> bool {
-    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// Escapes multi-line text, such as a consumer's stack traces, preserving its line breaks.
 pub(crate) fn lines(text: &str) -> String {

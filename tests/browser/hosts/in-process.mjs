@@ -54,6 +54,41 @@ test("a token holder has only the role's permissions", async (t) => {
   await assert.rejects(connect(url, { accessKey: "tokens", secretKey: "guess" }), denied);
 });
 
+test("users and revocations survive a restart, and the option replaces the role's policies", async (t) => {
+  const [storage, denied] = [newPath(), { codeName: "NO_PERMISSION" }];
+  const tokens = { ...INBOX, role: "web", maxConnections: 4 };
+  const issue = () => tokenFor("bob", 600, { iat: Date.now() / 1000 });
+  const [revoked, keys] = [issue(), { accessKey: "backend", secretKey: "password" }];
+  const first = await serve(t, { storage, tokens });
+  const [operator, local] = await Promise.all([first.broker.operator(), first.broker.connect()]);
+  await Promise.all(["inbox", "orders"].map((topic) => local.admin.createTopic(topic)));
+  await operator.createUser("backend", { password: "password" });
+  await operator.grant("backend", ["Topic:inbox"], ["Pub"]);
+  const bob = await closing(t, connect(first.url, { token: issue }));
+  const inbox = bob.consumer("inbox", { lite: "bob", broadcast: true, from: "first" });
+  for (const body of ["before", "after"]) {
+    if (body === "after") await operator.disconnectSubject("web", "bob");
+    await local.producer().send({ topic: "inbox", lite: "bob", body });
+    assert.equal((await inbox.next()).value.text(), body);
+  }
+  await bob.close();
+  await first.broker.close();
+  await assert.rejects(first.broker.operator(), /the broker is closed/);
+
+  // Without policies, the role keeps those of the previous start.
+  for (const policies of [INBOX.policies.slice(0, 1), undefined]) {
+    const { broker, url } = await serve(t, { storage, tokens: { ...tokens, policies } });
+    await assert.rejects(connect(url, { token: revoked }), /its subject was disconnected/);
+    await assert.rejects(connect(url, { ...keys, secretKey: "wrong" }), denied);
+    const clients = await Promise.all([keys, keys, keys, { token: issue }].map((it) => closing(t, connect(url, it))));
+    for (const client of clients) await assert.rejects(client.producer().send({ topic: "orders", body: "x" }), denied);
+    const backend = await closing(t, connect(url, keys));
+    await backend.producer().send({ topic: "inbox", lite: "ann", body: randomBytes(MIB) });
+    await Promise.all([backend, ...clients].map((client) => client.close()));
+    await broker.close();
+  }
+});
+
 test("a socket can refresh its token, has at most 64 reads in flight, and closes at expiry", async (t) => {
   const { broker, url } = await serve(t, OPEN_ACCESS);
   const local = await broker.connect();
@@ -105,6 +140,7 @@ test("invalid options are refused with their names, and leave the file unlocked"
     [{ storage: undefined }, /option storage/],
     [{ storage: ":memory:" }, /option storage: ":memory:" is not supported/],
     [{ tokens: { ...INBOX, policies: [{ resource: "Topic:a", actions: ["Write"] }] } }, /tokens.policies.*Write/],
+    [{ tokens: { ...INBOX, role: "a b" } }, /tokens.role: expected/],
     [{ settings: { authenticationEnabled: false } }, /authenticationEnabled is not a broker setting that can/],
     [{ settings: { maxTopics: "many" } }, /settings.maxTopics: expected/],
     [{ maxLogBytes: 1000 }, /raise maxLogBytes to at least 9 MiB/],

@@ -50,6 +50,10 @@ export class Shop extends BrokerObject {
     return this.withArchive((archive) => new Response(archive).arrayBuffer());
   }
 
+  revoke() {
+    return this.withOperator((operator) => operator.disconnectSubject("tokens", "alice"));
+  }
+
   async state() {
     const wasmBytes = memories.reduce((bytes, memory) => bytes + memory.buffer.byteLength, 0);
     const { storage } = this.ctx;
@@ -65,6 +69,7 @@ export default {
     const shop = env.SHOP.getByName("test");
     const { pathname } = new URL(request.url);
     if (pathname === "/archive") return new Response(await shop.archive());
+    if (pathname === "/revoke") return Response.json(await shop.revoke());
     return pathname === "/state" ? Response.json(await shop.state()) : shop.fetch(request);
   },
 };

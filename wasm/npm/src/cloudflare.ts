@@ -10,6 +10,7 @@ import { DurableObject } from "cloudflare:workers";
 import type { BridgedTopic } from "./bridge-types.js";
 import { resolveStorageLimits } from "./cloudflare-limits.js";
 import { UsageError } from "./errors.js";
+import type { Operator } from "./operator-types.js";
 import { BROKER_OPTIONS, EmbeddedBroker } from "./server-broker.js";
 import type { BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
 import { type DurableObjectSql, openDurableObjectSql } from "./sqlite-drivers.js";
@@ -116,6 +117,11 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
     });
   }
 
+  /** Calls `use` with the operations of `skylark-mq/admin`. The broker keeps running until the result has settled. */
+  protected withOperator<T>(use: (operator: Operator) => T | Promise<T>): Promise<T> {
+    return this.#use(async (running) => use(await running.operator()));
+  }
+
   /** Calls `use` with an archive of the store. `use` must read the stream before its result settles. */
   protected withArchive<T>(use: (archive: ReadableStream<Uint8Array>) => T | Promise<T>): Promise<T> {
     return this.#use(async (running) => use(running.export()));
@@ -159,6 +165,7 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
         sockets: SOCKET_LIMITS,
         windowBytes: WINDOW_BYTES,
         modules: { broker, bridge, client },
+        loadAdminModule: async () => (await import("./wasm/admin.wasm")).default,
       },
     );
     this.#broker = running;

@@ -6,6 +6,7 @@ import { checkBridgeOptions, storeLimitsOf } from "./bridge-options.js";
 import type { BridgeOptions, BridgeStatus } from "./bridge-types.js";
 import { disposable } from "./dispose.js";
 import { SkylarkError, tell, UsageError } from "./errors.js";
+import type { Operator } from "./operator-types.js";
 import { OwnClients } from "./own-clients.js";
 import { openChannel, type PortLike } from "./server-channel.js";
 import { importInitialArchive } from "./server-import.js";
@@ -54,11 +55,15 @@ export interface Platform {
   openStorage(): Promise<SqliteStorage | undefined>;
   /** The port of 127.0.0.1 on which the caller listens for the broker, if any. */
   readonly loopbackPort?: number;
+  /** The settings from a native server's file. With them, the `tokens` option supplies only keys and a socket limit. */
+  readonly fileSettings?: Readonly<Record<string, string>> | undefined;
   readonly sockets: SocketLimits;
   /** The maximum number of message bytes that the bridge has in flight. */
   readonly windowBytes?: number;
   /** The compiled modules, for a runtime that cannot fetch or compile them. */
   readonly modules?: Readonly<Record<"broker" | "bridge" | "client", WebAssembly.Module>>;
+  /** Loads the compiled module of the operator, for the same runtimes. */
+  readonly loadAdminModule?: () => Promise<WebAssembly.Module>;
 }
 
 /** The brokers in this realm, which share one instance of the wasm module. */
@@ -70,7 +75,10 @@ export class EmbeddedBroker implements Broker {
   declare [Symbol.asyncDispose]: () => Promise<void>;
   readonly #platform: Platform;
   readonly #storage: SqliteStorage | undefined;
-  readonly #sockets: Sockets | undefined;
+  readonly #verifier: TokenVerifier | undefined;
+  /** Undefined if authentication is disabled. */
+  #sockets: Sockets | undefined;
+  #operator: Operator | undefined;
   readonly #on: (event: BrokerEvent) => void;
   readonly #clients = new OwnClients();
   /** The exports in progress, each with a function that cancels it. */
@@ -84,9 +92,9 @@ export class EmbeddedBroker implements Broker {
     const { on = printErrors, tokens } = options;
     if (typeof on !== "function") throw new UsageError("invalid option on: expected a function");
     const bridge = options.bridge === undefined ? undefined : checkBridgeOptions(options.bridge);
-    const sockets = tokens === undefined ? undefined : new Sockets(await TokenVerifier.open(tokens), platform.sockets);
-    const settings = nodeOptions({ ...options, bridge }, sockets, platform);
-    const broker = new EmbeddedBroker(platform, await platform.openStorage(), sockets, on);
+    const verifier = tokens === undefined ? undefined : await TokenVerifier.open(tokens);
+    const settings = nodeOptions({ ...options, bridge }, verifier, platform);
+    const broker = new EmbeddedBroker(platform, await platform.openStorage(), verifier, on);
     try {
       await broker.#start(options, settings, bridge);
       return broker;
@@ -99,12 +107,12 @@ export class EmbeddedBroker implements Broker {
   private constructor(
     platform: Platform,
     storage: SqliteStorage | undefined,
-    sockets: Sockets | undefined,
+    verifier: TokenVerifier | undefined,
     on: (event: BrokerEvent) => void,
   ) {
     this.#platform = platform;
     this.#storage = storage;
-    this.#sockets = sockets;
+    this.#verifier = verifier;
     this.#on = on;
     disposable(this, () => this.close());
     // Programs pass the method as an event listener.
@@ -121,7 +129,10 @@ export class EmbeddedBroker implements Broker {
     if (panic !== undefined) throw panic;
     if (this.#storage !== undefined) await importInitialArchive(this.#storage, options);
     const platform = this.#storage && { storage: this.#storage, openChannel };
-    this.#node = await glue.SingleNode.open(settings, (event) => this.#onStoreEvent(event), platform);
+    this.#node = await glue.SingleNode.open(settings, (event) => this.#onStoreEvent(event), platform, this.#verifier);
+    if (this.#node.isAuthenticationEnabled()) {
+      this.#sockets = new Sockets(this.#verifier?.maxConnections ?? 0, this.#platform.sockets);
+    }
     running.add(this);
     if (bridge === undefined) return;
     const { runBridge } = await import("./bridge.js");
@@ -152,6 +163,11 @@ export class EmbeddedBroker implements Broker {
     return this.#bridge?.status;
   }
 
+  /** Whether remote clients need a token or an access key. */
+  get isAuthenticationEnabled(): boolean {
+    return this.#sockets !== undefined;
+  }
+
   get hasSockets(): boolean {
     return (this.#sockets?.size ?? 0) > 0;
   }
@@ -180,16 +196,29 @@ export class EmbeddedBroker implements Broker {
       throw new UsageError("cannot accept the socket: remote clients need tokens; set the broker's tokens option");
     }
     if (node === undefined || this.isClosed) return refuse(socket, CLOSED);
-    return this.#sockets.accept(socket, url, (address, port) => node.acceptSocket(address, port));
+    return this.#sockets.accept(socket, url, (address, port) => {
+      port.canSign = node.hasAccessKeys();
+      node.acceptSocket(address, port, this.#platform.sockets.inputBytes);
+    });
   }
 
   async connect(options: LocalConnectOptions = {}): Promise<Client> {
     if (this.isClosed) throw new UsageError(`cannot connect: ${CLOSED}`);
     warnUnknown("connect", options, CONNECT_OPTIONS);
     const known = Object.entries(options).filter(([name]) => CONNECT_OPTIONS.includes(name));
-    const dialer = { dial: (address: string) => this.dial(address), close: () => undefined };
     const wasm = this.#platform.modules?.client;
-    return this.#clients.connect(() => dialer as unknown as Port, { ...Object.fromEntries(known), wasm });
+    return this.#clients.connect(() => this.#dialer(), { ...Object.fromEntries(known), wasm });
+  }
+
+  async operator(): Promise<Operator> {
+    if (this.isClosed) throw new UsageError(`cannot open the operator: ${CLOSED}`);
+    const [{ openCommands }, wasm] = await Promise.all([import("./commands.js"), this.#platform.loadAdminModule?.()]);
+    this.#operator ??= (await openCommands(this.#dialer(), { wasm })).operator;
+    return this.#operator;
+  }
+
+  #dialer(): Port {
+    return { dial: (address: string) => this.dial(address), close: () => undefined } as unknown as Port;
   }
 
   /** Opens a trusted connection to the NameServer or the broker. */
@@ -253,7 +282,7 @@ export class EmbeddedBroker implements Broker {
   }
 }
 
-function nodeOptions(options: BrokerOptions, sockets: Sockets | undefined, platform: Platform): glue.HubOptions {
+function nodeOptions(options: BrokerOptions, verifier: TokenVerifier | undefined, platform: Platform): glue.HubOptions {
   const { residentBytes, settings = {} } = options;
   if (
     residentBytes !== undefined &&
@@ -275,14 +304,14 @@ function nodeOptions(options: BrokerOptions, sockets: Sockets | undefined, platf
     ...storeLimitsOf(options),
     residentBytes,
     loopbackPort: platform.loopbackPort,
-    settings: Object.entries(settings).map(([key, value]) => ({ key, value: String(value) })),
-    sockets: sockets && {
-      // Every user needs a password. This one is discarded, so only a token gives access to the role.
-      user: JSON.stringify({ password: crypto.randomUUID() }),
-      ...sockets.verifier.rules,
-      inputBytes: platform.sockets.inputBytes,
-    },
+    settings: toList(settings),
+    fileSettings: toList(platform.fileSettings ?? {}),
+    tokens: platform.fileSettings === undefined ? verifier?.rules : undefined,
   };
+}
+
+function toList(settings: object): glue.HubOptions["settings"] {
+  return Object.entries(settings).map(([key, value]) => ({ key, value: String(value) }));
 }
 
 /** Converts an exception of the wasm module, which throws text for storage errors and a `RangeError` for bad options. */

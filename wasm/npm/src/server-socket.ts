@@ -5,16 +5,20 @@
 // - No message passes in either direction after the socket's token has expired.
 // - The subject of a socket never changes.
 
-import { liteName } from "./lite-name.js";
 import { PortLike, type PortMessage } from "./server-channel.js";
-import type { TokenVerifier } from "./server-tokens.js";
 import type { ServerSocket, SocketHandler } from "./server-types.js";
 import { TAB_NAMESRV } from "./way.js";
 
-/** The time in which a new socket must present a valid token. */
+/** The time in which a new socket must present a valid token or signature. */
 const AUTHENTICATION_MS = 10_000;
 /** Maximum number of bytes that a socket may send before it has a valid token. */
 const UNAUTHENTICATED_BYTES = 32 << 10;
+/** The same limit on a broker with access keys. A signature can be verified only when its whole frame has arrived. */
+const UNVERIFIED_FRAME_BYTES = 17 << 20;
+/** The subject of all sockets that sign their requests. No token has an empty subject. */
+const SIGNER = "";
+/** Without this parameter, the client would look for the broker at its virtual address. */
+const NO_GATEWAY = 'connection refused: the URL lacks "?gateway"; add it';
 const MAX_REFUSED_TOKENS = 8;
 /** The age at which a subject's oldest socket, which may be dead, gives way to a new one. */
 const REPLACEABLE_MS = 15_000;
@@ -54,11 +58,11 @@ interface AnySocket extends ServerSocket {
 type Identity = { readonly id: string; readonly expiresAt: number };
 
 /** See `Verdict` in wasm/src/guard.rs. */
-type Verdict = { readonly value: string } | { readonly refusal: string; readonly isBusy?: boolean };
+type Verdict = { readonly refusal?: string; readonly isBusy?: boolean };
 
 /** The open sockets of one broker. */
 export class Sockets {
-  readonly verifier: TokenVerifier;
+  readonly #maxSubjectSockets: number;
   readonly #limits: SocketLimits;
   readonly #ports = new Set<SocketPort>();
   /** In the order of their arrival. */
@@ -67,8 +71,8 @@ export class Sockets {
   readonly #subjects = new Map<string, Map<SocketPort, number>>();
   #queuedBytes = 0;
 
-  constructor(verifier: TokenVerifier, limits: SocketLimits) {
-    this.verifier = verifier;
+  constructor(maxSubjectSockets: number, limits: SocketLimits) {
+    this.#maxSubjectSockets = maxSubjectSockets;
     this.#limits = limits;
   }
 
@@ -92,7 +96,8 @@ export class Sockets {
 
   /** Counts a socket toward its subject's limit. Returns the reason if a limit is reached. */
   admit(port: SocketPort, subject: string): string | undefined {
-    const [ports, { maxConnections }] = [this.#subjects.get(subject) ?? new Map<SocketPort, number>(), this.verifier];
+    const ports = this.#subjects.get(subject) ?? new Map<SocketPort, number>();
+    const maxConnections = subject === SIGNER ? Number.POSITIVE_INFINITY : this.#maxSubjectSockets;
     const [oldest] = ports;
     if (ports.size >= maxConnections && oldest && Date.now() - oldest[1] >= REPLACEABLE_MS) {
       oldest[0].terminate("a newer connection of the subject needs its place (tokens.maxConnections)");
@@ -145,6 +150,10 @@ export function refuse(socket: ServerSocket, reason: string): SocketHandler {
 export class SocketPort extends PortLike {
   /** The size of the output that the socket has not accepted yet. The wasm module reads it. */
   queuedBytes = 0;
+  /** Whether the broker has users who can sign requests. */
+  canSign = false;
+  /** Whether a request had a valid signature. The wasm module sets it. */
+  isSigned = false;
   readonly #socket: AnySocket;
   readonly #sockets: Sockets;
   readonly #isGatewayUrl: boolean;
@@ -177,7 +186,7 @@ export class SocketPort extends PortLike {
     if (this.#identity === undefined) this.#unauthenticatedBytes += bytes ?? 0;
     if (bytes === undefined) {
       this.terminate("expected a binary message");
-    } else if (this.#unauthenticatedBytes > UNAUTHENTICATED_BYTES) {
+    } else if (this.#unauthenticatedBytes > (this.canSign ? UNVERIFIED_FRAME_BYTES : UNAUTHENTICATED_BYTES)) {
       this.terminate("too much data arrived before a valid token");
     } else {
       this.#receivedAt = Date.now();
@@ -185,22 +194,27 @@ export class SocketPort extends PortLike {
       const isUploading = bytes >= MESSAGE_BYTES && this.#queue.length === 0;
       if (isUploading && this.#receivedAt - this.#sentAt >= PROGRESS_MS) this.#send(new Uint8Array(0));
       this.onmessage?.({ data: data as ArrayBuffer });
+      this.#admitSigner();
     }
   }
 
   /** Called by the wasm module for each token that the client presents, one at a time. */
-  async verify(token: string): Promise<Verdict> {
+  countAttempt(): Verdict {
     if (this.#identity === undefined && this.#attempts++ >= MAX_REFUSED_TOKENS)
       this.terminate("too many refused tokens");
-    // Without this parameter, the client would look for the broker at its virtual address.
-    if (!this.#isGatewayUrl) return { refusal: 'connection refused: the URL lacks "?gateway"; add it' };
-    const verified = await this.#sockets.verifier.verify(token);
-    return typeof verified === "string" ? { refusal: `token refused: ${verified}` } : { value: verified.claims };
+    return this.#isGatewayUrl ? {} : { refusal: NO_GATEWAY };
   }
 
-  /** Called by the wasm module once it has accepted a token's claims. */
-  async admit(id: string, expiresAt: number): Promise<Verdict> {
-    const [identity, name] = [{ id, expiresAt }, await liteName(id)];
+  /** Admits the socket once the wasm module has verified a signature. */
+  #admitSigner(): void {
+    if (!this.isSigned || this.#identity !== undefined) return;
+    const refusal = this.#isGatewayUrl ? this.admit(SIGNER, Number.POSITIVE_INFINITY).refusal : NO_GATEWAY;
+    if (refusal !== undefined) this.end(refusal);
+  }
+
+  /** Called by the wasm module once it has accepted a token. */
+  admit(id: string, expiresAt: number): Verdict {
+    const identity = { id, expiresAt };
     if (!this.#checkOpen()) return { refusal: "connection refused: it is closed" };
     if (this.#identity === undefined) {
       const limit = this.#sockets.admit(this, identity.id);
@@ -210,7 +224,7 @@ export class SocketPort extends PortLike {
     }
     this.#identity = identity;
     this.#watchDeadlines(identity);
-    return { value: name };
+    return {};
   }
 
   #watchDeadlines(identity: Identity): void {
@@ -230,6 +244,7 @@ export class SocketPort extends PortLike {
 
   /** Called by the wasm module with output, or with the reason to close. */
   override postMessage(data: PortMessage): void {
+    this.#admitSigner();
     if (typeof data === "string") this.end(data);
     if (typeof data === "string" || data === null || !this.#checkOpen()) return;
     const bytes = new Uint8Array(data as ArrayBuffer);

@@ -6,6 +6,7 @@
 // - A refusal never quotes the token or any part of it.
 
 import { UsageError } from "./errors.js";
+import { liteName } from "./lite-name.js";
 import { ALGORITHMS, type Algorithm, fromBase64Url, KeySet } from "./server-keys.js";
 import type { TokenOptions, TokenPolicy } from "./server-types.js";
 import { namesOf } from "./unknown-options.js";
@@ -21,14 +22,15 @@ const OPTION_NAMES = namesOf<TokenOptions>({
   audience: true,
   requiredClaims: true,
   subjectClaims: true,
+  role: true,
   policies: true,
   maxConnections: true,
 });
 const POLICY_FIELDS = namesOf<TokenPolicy>({ resource: true, actions: true, decision: true });
 
 export class TokenVerifier {
-  /** The options that core validates and applies. `policies` is the body of a `CreateAcl` request. */
-  readonly rules: Record<"policies" | "issuer" | "audience" | "requiredClaims" | "subjectClaims", string>;
+  /** The options that core validates and applies. See `TokenRules` in wasm/src/access.rs. */
+  readonly rules: Readonly<Record<string, string | undefined>>;
   readonly maxConnections: number;
   #secret: CryptoKey | undefined;
   #keys: KeySet | undefined;
@@ -56,15 +58,18 @@ export class TokenVerifier {
   }
 
   private constructor(options: TokenOptions) {
-    const { issuer, audience, requiredClaims, subjectClaims = "sub", policies, maxConnections = 32 } = options;
-    for (const [name, value] of Object.entries({ issuer, audience, requiredClaims, subjectClaims })) {
+    const { issuer, audience, requiredClaims, subjectClaims = "sub", role, policies, maxConnections = 32 } = options;
+    for (const [name, value] of Object.entries({ issuer, audience, requiredClaims, subjectClaims, role })) {
       if (value === "" || typeof (value ?? "") !== "string") throw invalid(`tokens.${name}`, "a non-empty string");
     }
     if (!Number.isInteger(maxConnections) || maxConnections < 1) {
       throw invalid("tokens.maxConnections", "a positive integer");
     }
     this.rules = {
-      policies: encodePolicies(policies),
+      role: role ?? "tokens",
+      // Every user needs a password. Nobody learns this one, so only a token gives access to the role.
+      password: crypto.randomUUID(),
+      policies: role !== undefined && policies === undefined ? undefined : encodePolicies(policies),
       issuer: issuer ?? "",
       audience: audience ?? "",
       requiredClaims: requiredClaims ?? "",
@@ -89,6 +94,11 @@ export class TokenVerifier {
       if (isValid) return { claims };
     }
     return "its signature is wrong; sign it with the key in tokens.secret or tokens.jwks";
+  }
+
+  /** Returns the form of a subject's ID that is valid in resource names. The wasm module calls it. */
+  subjectName(id: string): Promise<string> {
+    return liteName(id);
   }
 
   async #findKeys(algorithm: Algorithm, keyId: string | undefined): Promise<CryptoKey[] | string> {
@@ -132,7 +142,7 @@ function parse(token: string): ParsedToken | undefined {
   }
 }
 
-function encodePolicies(policies: readonly TokenPolicy[]): string {
+function encodePolicies(policies: TokenOptions["policies"]): string {
   const example = '{ resource: "Topic:orders", actions: ["Pub"] }';
   if (!Array.isArray(policies) || policies.length === 0)
     throw invalid("tokens.policies", `a list such as [${example}]`);

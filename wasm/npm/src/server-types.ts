@@ -2,6 +2,7 @@
 
 import type { BridgeOptions, BridgeStatus } from "./bridge-types.js";
 import type { SkylarkError } from "./errors.js";
+import type { Operator } from "./operator-types.js";
 import type { Client, ConnectOptions } from "./types.js";
 
 /** The options that `openBroker` and `BrokerObject` share. */
@@ -45,8 +46,13 @@ export interface TokenOptions {
   requiredClaims?: string | undefined;
   /** The claims that together identify a user, such as `"tid,oid"`. Default: `"sub"`. */
   subjectClaims?: string | undefined;
-  /** The permissions of all token holders. Anything that no policy allows is denied. */
-  policies: readonly TokenPolicy[];
+  /** The user whose permissions apply to all token holders, and whom `disconnectSubject` names. Default: `"tokens"`. */
+  role?: string | undefined;
+  /**
+   * The role's permissions, which replace its stored ones at each start. Anything that no policy allows is denied. To
+   * manage the role with the operator instead, set `role` and omit this option.
+   */
+  policies?: readonly TokenPolicy[] | undefined;
   /** The maximum number of sockets for one subject. A client usually has two. Default: 32. */
   maxConnections?: number | undefined;
 }
@@ -109,11 +115,13 @@ export interface Broker extends AsyncDisposable {
   readonly bridge: BridgeStatus | undefined;
   /**
    * Serves a WebSocket. `request` is its upgrade request or that request's URL, which names the server that the client
-   * wants. Throws a `UsageError` if the broker has no `tokens` option.
+   * wants. The client needs a token or a user's access key. Throws a `UsageError` if the broker has no `tokens` option.
    */
   accept(socket: ServerSocket, request: string | { readonly url?: string | undefined }): SocketHandler;
   /** Connects a client in this process. It needs no token and has all permissions. */
   connect(options?: LocalConnectOptions): Promise<Client>;
+  /** Returns the operations of `skylark-mq/admin`, with all permissions. They load on first use. */
+  operator(): Promise<Operator>;
   /** Returns an archive of the store as it is now, for `initialArchive` or `skylark store import`. */
   export(): ReadableStream<Uint8Array>;
   /** Closes the clients from `connect`, the bridge and all sockets, saves the broker's state and releases the storage. */

@@ -7,12 +7,11 @@ import { folder } from "./package.mjs";
 const { Sockets } = await import(new URL("server-socket.js", folder));
 
 const LIMITS = { sockets: 3, unauthenticated: 2, inputBytes: 0, outputBytes: 4 << 20 };
-const verifier = { maxConnections: 2, verify: async () => "it is bad" };
 
 /** Returns a function that opens a socket, which buffers everything that it is sent. */
 function setUp(t) {
   t.mock.timers.enable({ apis: ["setTimeout", "Date"] });
-  const sockets = new Sockets(verifier, LIMITS);
+  const sockets = new Sockets(2, LIMITS);
   return async (token) => {
     const socket = { bufferedAmount: 0, sent: [], received: 0, reason: undefined };
     socket.send = (bytes) => {
@@ -40,7 +39,7 @@ test("a socket without a token is limited in time, data, attempts and number", a
   assert.deepEqual([large.received, large.reason], [32 << 10, "too much data arrived before a valid token"]);
 
   const guessing = await open();
-  for (let count = 0; count < 9; count++) await guessing.port.verify("bad");
+  for (let count = 0; count < 9; count++) guessing.port.countAttempt();
   assert.match((await guessing.port.admit("alice", 1)).refusal, /closed/);
   assert.equal(guessing.reason, "too many refused tokens");
 
@@ -56,12 +55,12 @@ test("sockets are limited per subject and in total, and a closed one frees its s
   const open = setUp(t);
   const [first, second] = [await open("alice"), await open("alice")];
   assert.match((await open("alice")).verdict.refusal, /raise tokens.maxConnections/);
-  assert.equal((await open("bob")).verdict.value, "bob");
+  assert.equal((await open("bob")).verdict.refusal, undefined);
   assert.match((await open("carol")).verdict.refusal, /limit of 3 connections/);
   first.handler.close();
-  assert.equal((await open("alice")).verdict.value, "alice");
+  assert.equal((await open("alice")).verdict.refusal, undefined);
   t.mock.timers.tick(15_000);
-  assert.equal((await open("alice")).verdict.value, "alice", "dead sockets do not lock their subject out");
+  assert.equal((await open("alice")).verdict.refusal, undefined, "dead sockets do not lock their subject out");
   assert.match(second.reason, /needs its place/);
 });
 

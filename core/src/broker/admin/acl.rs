@@ -7,16 +7,34 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
-use crate::auth::{AccessControl, Principal};
+use crate::auth::{AccessControl, Principal, Users};
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::{Call, ConnId};
 use crate::output::{Output, ServerEvent};
 use crate::store::{Store, Table};
 use crate::wire::body::catalog::Kind;
-use crate::wire::reply::Reply;
+use crate::wire::reply::{Refusal, Reply};
 use crate::wire::request::Auth;
 
 impl<S: Store> Broker<S> {
+    /// Returns the current users, policies and revocations.
+    #[must_use]
+    pub fn access(&self) -> &Arc<AccessControl> {
+        &self.tables.access
+    }
+
+    /// Applies [`Users::define_role`] to the token role of a standalone broker, and saves any change.
+    pub fn define_token_role(&mut self, password: &str, policies: &[u8]) -> Result<(), Refusal> {
+        let (role, mut users) = (&self.config.auth.tokens.role, self.tables.access.users().clone());
+        users.define_role(role, password, policies)?;
+        if users != *self.tables.access.users() {
+            AccessControl::copy_user(&mut self.tables.access, role, &users);
+            self.writer.mark_changed(Table::Users);
+            self.enforce_access_control(None);
+        }
+        Ok(())
+    }
+
     /// Records the principal for a connection's subsequent requests. Not called if authentication is disabled.
     pub(crate) fn set_principal(&mut self, conn: ConnId, principal: &Principal) {
         let earlier = self.clients.principals.insert(conn, principal.clone());
@@ -37,11 +55,11 @@ impl<S: Store> Broker<S> {
     pub(crate) fn handle_auth_request(&mut self, call: Call, request: &Auth<'_>) -> HandlerResult<S::LogSlice> {
         self.check_lockout(request)?;
         #[cfg(feature = "raft")]
-        if self.is_raft_node() && crate::auth::Users::changed_by(request).is_some() {
+        if self.is_raft_node() && Users::changed_by(request).is_some() {
             return self.replicate_request(call, &crate::wire::request::Request::Auth(*request));
         }
         // A tool that sends a change to each server can be slower than the catalog.
-        let row = crate::auth::Users::changed_by(request).and_then(|name| self.tables.catalog.get(Kind::User, name));
+        let row = Users::changed_by(request).and_then(|name| self.tables.catalog.get(Kind::User, name));
         if row.is_some_and(|row| self.is_slave() || row.entry(&self.config.name).is_none())
             && self.tables.access.users().is_repeat(request)
         {

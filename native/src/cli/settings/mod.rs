@@ -7,7 +7,6 @@
 //! - Flags override environment variables, which override files, which override the defaults.
 //! - A misspelled key in a file is an error. Apache settings that Skylark does not implement are listed in one warning.
 
-pub(super) mod apache_keys;
 pub(super) mod bridge;
 pub(super) mod file;
 pub(super) mod schema;
@@ -18,11 +17,12 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
+pub(super) use skylark_admin::settings_file::{apache_keys, env_name, flag_name};
 use skylark_core::broker::settings as broker;
 use skylark_core::settings::{Property, Setting, nearest};
 
+use super::CommandError;
 use super::args::paths;
-use super::{CommandError, escape};
 use bridge::BridgeSettings;
 use schema::Schema;
 
@@ -75,32 +75,6 @@ pub(crate) struct SettingsArgs<T: Schema> {
     /// The setting key, the value and the flag name of each flag that was passed.
     flags: Vec<SettingFlag>,
     schema: PhantomData<T>,
-}
-
-/// Splits `key` into words at uppercase characters and dots, and joins the words with `separator`.
-fn join_words(key: &str, separator: char) -> String {
-    let mut out = String::with_capacity(key.len() + 8);
-    let mut previous = 'A';
-    for c in key.chars() {
-        if c == '.' || c.is_ascii_uppercase() && !previous.is_ascii_uppercase() {
-            out.push(separator);
-        }
-        if c != '.' {
-            out.push(c);
-        }
-        previous = if c == '.' { 'A' } else { c };
-    }
-    out
-}
-
-/// Returns the flag name for `key`, without the leading dashes.
-pub(super) fn flag_name(key: &str) -> String {
-    join_words(key, '-').to_ascii_lowercase()
-}
-
-/// Returns the environment variable name for `key`.
-pub(super) fn env_name(key: &str) -> String {
-    format!("SKYLARK_{}", join_words(key, '_').to_ascii_uppercase())
 }
 
 /// Returns whether the environment variable `name` is a broker setting.
@@ -244,9 +218,7 @@ impl<T: Schema> SettingsArgs<T> {
                 Err(expected) => {
                     let name =
                         if let Origin::File(..) = origin { format!("{origin}: {key}") } else { origin.to_string() };
-                    let hint = file::hint(value);
-                    let value = if is_secret { "...".into() } else { escape::line(value) };
-                    errors.push(format!("{name} has invalid value [{value}]; set it to {expected}{hint}"));
+                    errors.push(file::invalid_value(&name, value, is_secret, &expected));
                 }
             }
         };

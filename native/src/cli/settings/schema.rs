@@ -34,6 +34,7 @@ pub(crate) trait Schema: Clone + fmt::Debug + Send + Sync + 'static {
         Self::SETTINGS.iter().map(|setting| (setting.key, setting.secret)).chain(bridge)
     }
 
+    #[cfg(test)]
     fn has_key(key: &str) -> bool {
         Self::keys().any(|(known, _)| known == key)
     }

@@ -4,10 +4,11 @@
 import process from "node:process";
 import type { BrokerEvent } from "../server-types.js";
 import { hasSqlite } from "../sqlite-drivers.js";
+import { type Config, readConfig } from "./config.js";
 import { HELP, LIMITATIONS, type Options, parseOptions } from "./options.js";
 import { startServer } from "./server.js";
 
-async function up(options: Options): Promise<void> {
+async function up(options: Options, config: Config | undefined): Promise<void> {
   // The listeners stay, because Ctrl-C arrives twice: from the terminal and from npx.
   const signaled = new Promise((resolve) => {
     for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, resolve);
@@ -18,7 +19,7 @@ async function up(options: Options): Promise<void> {
     console.error(`warning: Node ${process.versions.node} has no SQLite, so the data stays in memory; ${remedy}`);
     dir = undefined;
   }
-  const { namesrv, broker, close } = await startServer({ ...options, dir }, report);
+  const { namesrv, broker, close } = await startServer({ ...options, dir }, config, report);
   const summary = `Skylark is ready. Press Ctrl-C to stop it.
 
   Console     http://${namesrv}/
@@ -48,7 +49,10 @@ function exit(code: number, message: string): never {
 try {
   const options = parseOptions(process.argv.slice(2));
   if (options === "help") console.log(HELP);
-  else await up(options).catch((error: Error) => exit(1, error.message));
+  else {
+    const config = options.config === undefined ? undefined : await readConfig(options.config);
+    await up(options, config).catch((error: Error) => exit(1, error.message));
+  }
 } catch (error) {
   exit(2, `${(error as Error).message}\nFor usage, run \`npx skylark-mq up --help\`.`);
 }

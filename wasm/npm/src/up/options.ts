@@ -7,13 +7,14 @@ import { UsageError } from "../errors.js";
 import type { TokenOptions } from "../server-types.js";
 
 export const LIMITATIONS = `This server is for development. Unlike the native server (\`skylark up\`), it has no gRPC,
-HTTP API (skylark-mq/http), TLS, access keys, /metrics, replication, bridge, Lab or lessons.`;
+HTTP API (skylark-mq/http), TLS, /metrics, replication, bridge, Lab or lessons.`;
 
 export const HELP = `Run a NameServer, a broker and the console on 127.0.0.1
 
 Usage: skylark-mq up [OPTIONS]
 
 Options:
+  -c, --config <FILE>       The native server's settings file. The console keeps full access
       --port <PORT>         Port of the NameServer and the console; 0 picks a free port [default: 9876]
       --broker-port <PORT>  Port of the broker [default: 10911, or a free port with --port 0]
       --dir <DIR>           Data directory; needs Node 22.13 or later [default: .skylark]
@@ -30,6 +31,7 @@ The file for --tokens holds the tokens option of skylark-mq/server, as JSON:
 ${LIMITATIONS}`;
 
 const FLAGS = {
+  config: { type: "string", short: "c", multiple: true },
   port: { type: "string", default: "9876" },
   "broker-port": { type: "string" },
   dir: { type: "string" },
@@ -41,6 +43,8 @@ const FLAGS = {
 } as const;
 
 export interface Options {
+  /** The path of a settings file. */
+  readonly config: string | undefined;
   readonly port: number;
   readonly brokerPort: number;
   /** An absolute path, or `undefined` to keep the data in memory. */
@@ -59,15 +63,21 @@ export function parseOptions(args: string[]): Options | "help" {
   if (values.help) return "help";
   if (values.dir === "") throw new UsageError('invalid --dir "": expected the path of a directory');
   if (values.memory && values.dir) throw new UsageError("--memory conflicts with --dir; pass only one of them");
+  const [config, secondConfig] = values.config ?? [];
+  if (secondConfig !== undefined) throw new UsageError("--config is repeated; merge the files into one");
+  if (config !== undefined && values.tokens !== undefined) {
+    throw new UsageError("--config conflicts with --tokens; set tokenSecret and tokenRole in the settings file");
+  }
   const port = parsePort("--port", values.port);
   const brokerPort = parsePort("--broker-port", values["broker-port"] ?? (port === 0 ? "0" : "10911"));
   if (port !== 0 && port === brokerPort) throw new UsageError(`--port and --broker-port are both ${port}; change one`);
   return {
+    config,
     port,
     brokerPort,
     dir: values.memory ? undefined : resolve(values.dir ?? ".skylark"),
     origins: (values.origin ?? []).map(parseOrigin),
-    tokens: values.tokens === undefined ? undefined : readTokens(values.tokens),
+    tokens: values.tokens === undefined ? undefined : readJson<TokenOptions>("--tokens", values.tokens),
     json: values.json,
   };
 }
@@ -82,14 +92,14 @@ function parseOrigin(text: string): URL {
   throw new UsageError(`invalid --origin "${text}": expected one origin without a path, such as http://app.test:3000`);
 }
 
-/** Reads the file for --tokens. The broker validates its fields. */
-function readTokens(path: string): TokenOptions {
+/** Reads the file that the flag or setting `name` refers to. The broker validates its fields. */
+export function readJson<T>(name: string, path: string): T {
   try {
     // TextDecoder removes the byte order mark that some Windows editors write.
     return JSON.parse(new TextDecoder().decode(readFileSync(path)));
   } catch (error) {
     // A SyntaxError quotes the file, which holds a secret.
     const reason = error instanceof SyntaxError ? "it is not JSON in UTF-8" : (error as Error).message;
-    throw new UsageError(`cannot read --tokens ${path}: ${reason}`);
+    throw new UsageError(`cannot read ${name} ${path}: ${reason}`);
   }
 }

@@ -10,6 +10,7 @@ import type { BrokerEvent } from "../server-types.js";
 import type { SqliteStorage } from "../sqlite.js";
 import { openSqliteFile } from "../sqlite-drivers.js";
 import { TAB_NAMESRV } from "../way.js";
+import type { Config } from "./config.js";
 import { listen, type Protocols } from "./listener.js";
 import type { Options } from "./options.js";
 import { checkOrigin, isConsole } from "./origins.js";
@@ -27,12 +28,21 @@ export interface DevServer {
 }
 
 /** Starts the server. If this fails, the caller must exit to release the ports. */
-export async function startServer(options: Options, on: (event: BrokerEvent) => void): Promise<DevServer> {
+export async function startServer(
+  options: Options,
+  config: Config | undefined,
+  on: (event: BrokerEvent) => void,
+): Promise<DevServer> {
   const namesrvListener = await listen(options.port, "--port");
   const brokerListener = await listen(options.brokerPort, "--broker-port");
   const broker = await EmbeddedBroker.open(
-    { tokens: options.tokens, on },
-    { openStorage: () => openStorage(options.dir), sockets: SERVER_SOCKET_LIMITS, loopbackPort: brokerListener.port },
+    { tokens: config?.tokens ?? options.tokens, on },
+    {
+      openStorage: () => openStorage(options.dir),
+      sockets: SERVER_SOCKET_LIMITS,
+      loopbackPort: brokerListener.port,
+      fileSettings: config?.settings,
+    },
   );
   const bound = { ...options, port: namesrvListener.port };
   namesrvListener.serve(protocols(broker, TAB_NAMESRV, bound));
@@ -71,11 +81,30 @@ function protocols(broker: EmbeddedBroker, address: string, { origins, tokens, p
     if (path !== "/ws") return refuseUpgrade(socket, 404, "unknown path; connect to /ws");
     const to = new URLSearchParams(query).get("to") ?? address;
     webSockets.handleUpgrade(request, socket, head, (webSocket) => {
-      if (tokens === undefined || isConsole(request.headers, port)) pipe(createWebSocketStream(webSocket), broker, to);
-      else broker.accept(webSocket, `?gateway&${new URLSearchParams({ to })}`);
+      if (!broker.isAuthenticationEnabled || isConsole(request.headers, port))
+        pipe(createWebSocketStream(webSocket), broker, to);
+      else broker.accept(webSocket, gatewayUrl(to));
     });
   });
-  return { http, remoting: (socket) => pipe(socket, broker, address) };
+  // With --tokens, TCP clients keep full access.
+  const serve = broker.isAuthenticationEnabled && tokens === undefined ? acceptStream : pipe;
+  return { http, remoting: (socket) => serve(socket, broker, address) };
+}
+
+function gatewayUrl(to: string): string {
+  return `?gateway&${new URLSearchParams({ to })}`;
+}
+
+/** Connects a byte stream to the server at `address`. The client must present credentials. */
+function acceptStream(stream: Duplex, broker: EmbeddedBroker, address: string): void {
+  const socket = {
+    send: (bytes: Uint8Array) => stream.write(bytes),
+    close: () => stream.end(() => stream.destroy()),
+    terminate: () => stream.destroy(),
+    getBufferedAmount: () => stream.writableLength,
+  };
+  const { message, close } = broker.accept(socket, gatewayUrl(address));
+  stream.on("data", message).on("close", close);
 }
 
 let lastRefusal = "";

@@ -11,6 +11,9 @@ export function operate(
   operation: string, args: string, namesrvs: string[], exchange: Exchange, bodies: Uint8Array[], progress: (resent: number, selected: number) => boolean,
 ): Promise<string>;
 
+/** Parses a settings file and the `SKYLARK_*` variables in `env`. Returns `{values, warnings, errors}` as JSON. */
+export function readSettings(bytes: Uint8Array, file: string, env: object): string;
+
 /** All commands as JSON. */
 export function commands(): string;
 

@@ -22,8 +22,10 @@ export interface HubOptions {
   residentBytes?: number | undefined;
   /** Broker settings that can change at runtime. */
   settings?: readonly { readonly key: string; readonly value: string }[] | undefined;
-  /** Enables `acceptSocket`. `user` and `policies` are the JSON bodies of the requests that create the token role. */
-  sockets?: { readonly user: string; readonly policies: string; readonly inputBytes: number } | undefined;
+  /** The settings that `readSettings` has selected from a file. */
+  fileSettings?: HubOptions["settings"];
+  /** `TokenRules` in wasm/src/access.rs. */
+  tokens?: object | undefined;
   /** The port of 127.0.0.1 that the broker advertises in place of its virtual address. */
   loopbackPort?: number | undefined;
 }
@@ -58,13 +60,16 @@ export type HubEvent =
 export class SingleNode {
   private constructor();
   /** Opens the store and starts both. Rejects with a sentence. */
-  static open(options: HubOptions, on: (event: HubEvent) => void, platform?: Platform): Promise<SingleNode>;
+  static open(options: HubOptions, on: (event: HubEvent) => void, platform?: Platform, verifier?: object): Promise<SingleNode>;
   /** The store's incarnation; nothing for one in memory. */
   incarnation(): string | undefined;
   /** Takes a link to a host:port, or refuses it on the link itself. */
   accept(address: string, port: object): void;
-  /** Accepts a connection that must present a token. `port` is a `SocketPort`. */
-  acceptSocket(address: string, port: object): void;
+  /** Accepts a connection that must present credentials. `port` is a `SocketPort`. */
+  acceptSocket(address: string, port: object, inputBytes: number): void;
+  isAuthenticationEnabled(): boolean;
+  /** Whether the broker has any user besides the token role. */
+  hasAccessKeys(): boolean;
   /** Returns the time until the broker has work to do for a deferred message, if one is pending. */
   nextDeliveryMs(): number | undefined;
   /** Whether any popped message is unacknowledged. */

@@ -143,12 +143,6 @@ impl<S: Store> Broker<S> {
         self.finish(call, result);
     }
 
-    /// Returns the users and inner credentials, with which the driver authenticates Raft peers.
-    #[must_use]
-    pub fn access(&self) -> &alloc::sync::Arc<crate::auth::AccessControl> {
-        &self.tables.access
-    }
-
     /// Returns the Raft addresses of the group's current members.
     #[must_use]
     pub fn raft_member_addresses(&self) -> Vec<String> {

@@ -9,25 +9,25 @@
 //! - `never_read.txt`: keys that no version reads but that many published configuration files contain.
 
 /// Broker keys.
-pub(crate) const BROKER: &str = include_str!("apache_keys/broker.txt");
+pub const BROKER: &str = include_str!("apache_keys/broker.txt");
 /// NameServer keys that are not also broker keys.
-pub(crate) const NAMESRV: &str = include_str!("apache_keys/namesrv.txt");
+pub const NAMESRV: &str = include_str!("apache_keys/namesrv.txt");
 /// Keys that are common in published files although no Apache version reads them.
-pub(crate) const NEVER_READ: &str = include_str!("apache_keys/never_read.txt");
+pub const NEVER_READ: &str = include_str!("apache_keys/never_read.txt");
 
 /// Returns the keys of all `lists`.
-pub(crate) fn keys<'k>(lists: &[&'k str]) -> impl Iterator<Item = &'k str> {
+pub fn keys<'k>(lists: &[&'k str]) -> impl Iterator<Item = &'k str> {
     lists.iter().flat_map(|list| list.lines())
 }
 
 /// Returns whether any of `lists` contains `key`.
-pub(crate) fn contains(lists: &[&str], key: &str) -> bool {
+pub fn contains(lists: &[&str], key: &str) -> bool {
     keys(lists).any(|apache_key| apache_key == key)
 }
 
 /// Settings that enable an unsupported feature and are unsafe to ignore. Each entry has the key, the rejected value,
 /// and the error text that follows "KEY = VALUE requires".
-pub(crate) const REJECTED: &[(&str, &str, &str)] = &[
+pub const REJECTED: &[(&str, &str, &str)] = &[
     (
         "aclEnable",
         "true",
@@ -41,5 +41,4 @@ const NO_CONTROLLER: &str = "Apache RocketMQ's failover controller, which Skylar
     remove this setting and run a Raft group (enableDLegerCommitLog, dLegerPeers and dLegerSelfId; see docs/operate/clusters.md)";
 
 /// Older key names and their current equivalents.
-pub(crate) const RENAMED: &[(&str, &str)] =
-    &[("mapedFileSizeCommitLog", "mappedFileSizeCommitLog"), ("useTLS", "tls.enable")];
+pub const RENAMED: &[(&str, &str)] = &[("mapedFileSizeCommitLog", "mappedFileSizeCommitLog"), ("useTLS", "tls.enable")];

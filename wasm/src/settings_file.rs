@@ -1,0 +1,14 @@
+//! Exposes the parser of the native server's settings files to the development server.
+
+use js_sys::Reflect;
+use serde_json::json;
+use skylark_admin::settings_file::development::{self, DevelopmentSettings};
+use wasm_bindgen::prelude::*;
+
+/// Parses the contents of `file` and the variables in the object `env`. Returns `{values, warnings, errors}` as JSON.
+#[wasm_bindgen(js_name = readSettings)]
+pub fn read_settings(bytes: &[u8], file: &str, env: &JsValue) -> String {
+    let variable = |name: &str| Reflect::get(env, &name.into()).ok()?.as_string();
+    let DevelopmentSettings { values, warnings, errors } = development::read(bytes, file, &variable);
+    json!({ "values": values, "warnings": warnings, "errors": errors }).to_string()
+}
