@@ -1,12 +1,11 @@
 //! Token providers, and the names of token subjects.
 
 use std::error::Error;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ring::digest::{SHA256, digest};
 use skylark_core::auth::Subject;
 
 use crate::driver::Shared;
@@ -78,13 +77,7 @@ pub async fn fetch_token(provider: &TokenProvider) -> Option<Result<String, Stri
 /// assert_eq!(skylark_client::lite_name("auth0|7").len(), 41);
 /// ```
 pub fn lite_name(sub: &str) -> String {
-    if Subject::is_plain(sub) {
-        return sub.to_owned();
-    }
-    digest(&SHA256, sub.as_bytes()).as_ref().iter().take(20).fold("_".to_owned(), |mut name, byte| {
-        let _ = write!(name, "{byte:02x}");
-        name
-    })
+    Subject::name_of(sub)
 }
 
 #[cfg(test)]

@@ -85,7 +85,8 @@ macro_rules! settings_with_tls {
             "tokenSubjectClaims" "" fixed auth.tokens.subject_claims = subject_claims(), "Comma-separated claims that together identify a user, such as `tid,oid`.";
             "tokenRole" "" fixed auth.tokens.role = token_text(), "User whose ACL policies apply to all token holders.";
             "maxSubjectConnections" "" fixed auth.tokens.max_connections = number(1..=10_000), "Maximum number of connections to this server for one token subject.";
-            "trustedProxies" "" fixed trusted_proxies = networks(), "IP addresses or networks (CIDR) of the proxies whose X-Forwarded-For or PROXY protocol header names the client, separated by commas.";
+            "trustedProxies" "" fixed trusted_proxies.networks = networks(), "IP addresses or networks (CIDR) of the proxies whose X-Forwarded-For or PROXY protocol header names the client, separated by commas.";
+            "trustedProxyIdleSeconds" "" fixed trusted_proxies.idle_seconds = number(1..=86_400), "Time for which an idle HTTP connection of a trusted proxy stays open. It must exceed the proxy's own limit.";
             "tls.server.mode" "tls" fixed tls.mode = tls_mode(), "TLS mode of the port: `disabled` (plaintext only), `permissive` (TLS and plaintext) or `enforcing` (TLS only).";
             "tls.server.certPath" "tls-cert" fixed tls.cert = file(), "PEM file with the server certificate chain, reloaded when it changes. If unset, a self-signed certificate is generated at each start.";
             "tls.server.keyPath" "tls-key" fixed tls.key = file(), "PEM file with the private key of the server certificate.";

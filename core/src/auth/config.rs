@@ -41,6 +41,20 @@ impl fmt::Display for Networks {
     }
 }
 
+/// The proxies that may name their clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrustedProxies {
+    pub networks: Networks,
+    pub idle_seconds: u64,
+}
+
+impl Default for TrustedProxies {
+    fn default() -> Self {
+        // Some cloud load balancers keep an idle connection for 600 s.
+        Self { networks: Networks::default(), idle_seconds: 650 }
+    }
+}
+
 /// Parses a list of networks.
 pub fn networks(text: &str) -> Result<Networks, String> {
     let list: Result<_, _> = text.split([',', ';', ' ']).filter(|item| !item.is_empty()).map(Cidr::parse).collect();

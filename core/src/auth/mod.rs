@@ -32,13 +32,13 @@ use core::net::IpAddr;
 
 pub use claims::{Claims, Grants, MAX_LIFETIME_MS, required_claims, subject_claims};
 pub use config::{
-    AuthConfig, MIN_SECRET_BYTES, Networks, TokenConfig, TokenSecret, codes, credentials, format_codes,
+    AuthConfig, MIN_SECRET_BYTES, Networks, TokenConfig, TokenSecret, TrustedProxies, codes, credentials, format_codes,
     format_credentials, networks, token_secret, token_text,
 };
 use pattern::{Resource, ResourceKind};
 pub(crate) use policy::Actions;
 pub use policy::Cidr;
-pub use token::{MAX_TOKEN_BYTES, Subject, Token, is_read_request, tokens_disabled};
+pub use token::{MAX_READS, MAX_TOKEN_BYTES, Subject, Token, is_read_request, tokens_disabled};
 use users::User;
 pub use users::Users;
 

@@ -1,8 +1,12 @@
 //! The identity in a verified token (JWT). Drivers verify its signature, and `claims` checks the rest.
 
+use alloc::string::String;
 use alloc::string::ToString as _;
 use alloc::sync::Arc;
+use core::fmt::Write as _;
+
 use alloc::vec::Vec;
+use sha2::{Digest as _, Sha256};
 
 use super::{Grants, Principal};
 use crate::time::Unix;
@@ -20,6 +24,9 @@ pub fn tokens_disabled() -> Refusal {
         "token refused: this server does not accept tokens; set tokenSecret or tokenJwks on it",
     )
 }
+
+/// Maximum number of reads, such as long polls, that a connection with a token may have in flight.
+pub const MAX_READS: usize = 64;
 
 /// Returns whether a request with this code returns messages or waits for them.
 pub fn is_read_request(code: i32) -> bool {
@@ -49,6 +56,17 @@ pub struct Subject {
 }
 
 impl Subject {
+    /// Returns the [`Self::name`] of the subject `id`.
+    pub fn name_of(id: &str) -> String {
+        if Self::is_plain(id) {
+            return id.into();
+        }
+        Sha256::digest(id).iter().take(20).fold(String::from("_"), |mut name, byte| {
+            let _ = write!(name, "{byte:02x}");
+            name
+        })
+    }
+
     /// Validates an ID. The length limit is that of OpenID Connect.
     pub fn check_id(id: &str) -> Result<(), &'static str> {
         // All unpaired surrogates decode to the replacement character, so different users would get the same ID.

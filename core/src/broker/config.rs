@@ -331,7 +331,7 @@ pub struct BrokerConfig {
     /// Maximum number of connections, which the driver enforces.
     pub max_connections: usize,
     /// The proxies that may name their clients, used by the driver.
-    pub trusted_proxies: crate::auth::Networks,
+    pub trusted_proxies: crate::auth::TrustedProxies,
     /// The address through which outside clients use the cluster, used by the driver.
     pub front_door: Option<String>,
     /// The address at which the driver accepts those clients.
@@ -429,7 +429,7 @@ impl Default for BrokerConfig {
             hold: None,
             tls: TlsServer::default(),
             max_connections: crate::settings::DEFAULT_MAX_CONNECTIONS,
-            trusted_proxies: crate::auth::Networks::default(),
+            trusted_proxies: crate::auth::TrustedProxies::default(),
             front_door: None,
             front_door_listen: None,
             tls_client: TlsClient::default(),

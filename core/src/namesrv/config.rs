@@ -55,7 +55,7 @@ pub struct NamesrvConfig {
     /// Maximum number of connections, which the driver enforces.
     pub max_connections: usize,
     /// The proxies that may name their clients, used by the driver.
-    pub trusted_proxies: crate::auth::Networks,
+    pub trusted_proxies: crate::auth::TrustedProxies,
     /// Time after the start within which all running brokers register, in ms.
     pub warm_up_ms: u64,
 }
@@ -79,7 +79,7 @@ impl Default for NamesrvConfig {
             scan_interval: 10_000,
             tls: TlsServer::default(),
             max_connections: crate::settings::DEFAULT_MAX_CONNECTIONS,
-            trusted_proxies: crate::auth::Networks::default(),
+            trusted_proxies: crate::auth::TrustedProxies::default(),
             warm_up_ms: 3000,
         }
     }

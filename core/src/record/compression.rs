@@ -17,14 +17,21 @@ pub enum CompressionError {
 
 /// Decompresses a stored body with the algorithm that its system flags name.
 pub fn decompress(flags: i32, body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
+    #[cfg(feature = "codecs")]
+    return decompress_any(flags, body, max);
+    #[cfg(not(feature = "codecs"))]
     match flags & sys_flag::COMPRESSION {
-        #[cfg(feature = "codecs")]
-        0 | sys_flag::ZLIB => gzip_or_zlib(body, max),
-        #[cfg(not(feature = "codecs"))]
         0 | sys_flag::ZLIB => zlib(body, max),
-        #[cfg(feature = "codecs")]
+        _ => Err(CompressionError::Unsupported),
+    }
+}
+
+/// Like [`decompress`], with every algorithm.
+#[cfg(feature = "decoders")]
+pub fn decompress_any(flags: i32, body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
+    match flags & sys_flag::COMPRESSION {
+        0 | sys_flag::ZLIB => gzip_or_zlib(body, max),
         sys_flag::LZ4 => lz4_frame(body, max),
-        #[cfg(feature = "codecs")]
         sys_flag::ZSTD => zstd(body, max),
         _ => Err(CompressionError::Unsupported),
     }
@@ -73,7 +80,7 @@ fn split_gzip(body: &[u8]) -> Option<(&[u8], u32)> {
 
 /// Decompresses one LZ4 frame. `lz4_flex` decodes the blocks, but its frame decoder needs `std`. The frame's checksums
 /// are skipped, because the record's own checksum covers the body.
-#[cfg(feature = "codecs")]
+#[cfg(feature = "decoders")]
 fn lz4_frame(body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
     const CONTENT_SIZE: u8 = 8;
     const BLOCK_CHECKSUMS: u8 = 16;
@@ -103,7 +110,7 @@ fn lz4_frame(body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
     }
 }
 
-#[cfg(feature = "codecs")]
+#[cfg(feature = "decoders")]
 fn zstd(body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
     use ruzstd::io::Read as _;
     /// The decoder buffers one window in addition to its output.

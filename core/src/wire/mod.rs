@@ -26,6 +26,8 @@ pub mod light;
 pub mod names;
 #[cfg(feature = "raft")]
 pub mod raft_frame;
+#[cfg(feature = "grpc")]
+pub mod receipt_handle;
 pub mod reply;
 pub mod request;
 pub mod response;

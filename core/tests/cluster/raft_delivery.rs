@@ -10,6 +10,7 @@ use crate::raft_deferred::fail_over;
 use crate::raft_faults::elect;
 
 const RECEIVE: Request<'_> = Request::Delivery(Delivery::Receive {
+    from_first: false,
     group: "G",
     topic: "T",
     client: "push",

@@ -28,7 +28,7 @@ use skylark_core::wire::reply::Refusal;
 use reload::Jwks;
 
 const MALFORMED: &str = "it is not a JWT that is signed with HS256, RS256, ES256 or EdDSA";
-pub(crate) const KEYS_NOT_LOADED: &str =
+const KEYS_NOT_LOADED: &str =
     "the server has not loaded its signing keys (tokenJwks); retry later, and see the server's log";
 
 /// Verifies tokens for one server.

@@ -6,10 +6,11 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::HeaderMap;
 use proxy_header::{ParseConfig, ProxyHeader};
-use skylark_core::auth::Cidr;
+use skylark_core::auth::TrustedProxies;
 use skylark_core::ids::ConnAddrs;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -50,7 +51,7 @@ pub(crate) struct Source {
     pub(crate) is_tls: bool,
     /// Whether the client has presented the operator token.
     pub(crate) is_operator: bool,
-    pub(crate) trusted_proxies: Arc<[Cidr]>,
+    pub(crate) trusted_proxies: Arc<TrustedProxies>,
 }
 
 impl From<ConnAddrs> for Source {
@@ -64,8 +65,13 @@ impl Source {
         Client { address: self.addrs.peer, is_operator: self.is_operator }
     }
 
+    /// Returns the time for which an idle HTTP connection stays open, if the sender is a trusted proxy.
+    pub(crate) fn proxy_idle_timeout(&self) -> Option<Duration> {
+        self.trusts(self.addrs.peer.ip()).then(|| Duration::from_secs(self.trusted_proxies.idle_seconds))
+    }
+
     fn trusts(&self, ip: IpAddr) -> bool {
-        self.trusted_proxies.iter().any(|network| network.contains(ip))
+        self.trusted_proxies.networks.0.iter().any(|network| network.contains(ip))
     }
 
     /// Returns the sender of one request. Each proxy appends its peer to `X-Forwarded-For`, so the client is the last entry

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use skylark_core::auth::{Cidr, Networks};
+use skylark_core::auth::TrustedProxies;
 use skylark_core::ids::ConnAddrs;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
@@ -57,7 +57,7 @@ pub struct Listener {
     leader: Option<Arc<Leader>>,
     topics: Topics,
     grpc: Grpc,
-    trusted_proxies: Arc<[Cidr]>,
+    trusted_proxies: Arc<TrustedProxies>,
     /// Whether a front door may connect on behalf of its clients.
     accepts_introductions: bool,
 }
@@ -209,8 +209,8 @@ impl Listener {
         Self { tls, ..self }
     }
 
-    pub(crate) fn with_proxies(self, trusted: &Networks) -> Self {
-        Self { trusted_proxies: trusted.0.as_slice().into(), ..self }
+    pub(crate) fn with_proxies(self, trusted: &TrustedProxies) -> Self {
+        Self { trusted_proxies: trusted.clone().into(), ..self }
     }
 
     /// Passes the WebSockets that name a broker to `relay`.
@@ -285,7 +285,7 @@ struct Services {
     tls: Option<Arc<Acceptor>>,
     grpc: Grpc,
     remoting: Remoting,
-    trusted_proxies: Arc<[Cidr]>,
+    trusted_proxies: Arc<TrustedProxies>,
     accepts_introductions: bool,
 }
 

@@ -13,6 +13,7 @@ use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::time::Now;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Request;
+pub(crate) use skylark_http::NotAccepted;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,15 +26,6 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A response that has not been read. It fails if the session closes first.
 pub(crate) type Response<L> = oneshot::Receiver<Reply<L>>;
-
-/// The reason why a request has had no effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NotAccepted {
-    /// The session is closed, for example because the state machine has revoked the client's access.
-    Closed,
-    ShutDown,
-    Busy,
-}
 
 /// A registered connection. Dropping it cancels its parked requests.
 pub(crate) struct Session<M: ServerMachine> {

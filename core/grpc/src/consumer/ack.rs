@@ -10,11 +10,11 @@ use alloc::vec::Vec;
 use skylark_core::record::failure::Cause;
 use skylark_core::wire::codes::Code as Remoting;
 use skylark_core::wire::light::is_valid_lite_name;
+use skylark_core::wire::receipt_handle::Handle;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Request;
 
 use super::group_settings;
-use super::handle::Handle;
 use crate::proto::{
     AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
     ChangeInvisibleDurationResponse, Duration, ForwardMessageToDeadLetterQueueRequest, Language, Resource,
@@ -97,7 +97,7 @@ pub(crate) async fn dead_letter(
     let (group, topic) = group_and_topic(request.group.as_ref(), request.topic.as_ref())?;
     // Clients repeat this call after any error, even for an expired handle, and consume nothing more of the message
     // group meanwhile. An ended delivery therefore succeeds: its message is dead-lettered already, or is redelivered.
-    submit(host, parse(host, &request.receipt_handle)?.dead_letter(group, topic)).await.map(drop)
+    submit(host, parse(host, &request.receipt_handle)?.dead_letter(group, topic, None)).await.map(drop)
 }
 
 /// Returns the delay that the group's retry policy defines after a failed attempt.

@@ -1,7 +1,6 @@
 //! The consumer calls. They keep no table of deliveries: a receipt handle holds all that the broker needs.
 
 pub(crate) mod ack;
-mod handle;
 pub(crate) mod lite;
 pub(crate) mod receive;
 mod response;
@@ -13,6 +12,7 @@ use alloc::string::String;
 use bytes::Bytes;
 pub use response::Received;
 use skylark_core::broker::view::GroupView;
+use skylark_core::wire::receipt_handle::Handle;
 
 use crate::proto::{
     AckMessageRequest, ChangeInvisibleDurationRequest, ForwardMessageToDeadLetterQueueRequest, ReceiveMessageRequest,
@@ -38,5 +38,5 @@ pub fn named_broker(method: Method, request: Bytes) -> Option<String> {
         }
         _ => return None,
     };
-    Some(handle::Handle::parse(&handle)?.broker.into())
+    Some(Handle::parse(&handle)?.broker.into())
 }

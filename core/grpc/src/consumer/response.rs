@@ -12,10 +12,10 @@ use prost::Message as _;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::{Record, sys_flag};
 use skylark_core::time::Unix;
+use skylark_core::wire::receipt_handle::Handle;
 use skylark_core::wire::reply::Delivered;
 
 use super::ack::retry_delay_ms;
-use super::handle::Handle;
 use crate::proto::{
     Content, Digest, DigestType, Duration, Encoding, Language, Message, ReceiveMessageResponse, Resource,
 };
@@ -47,17 +47,7 @@ impl<L: AsRef<[u8]>> Batch<L> {
 
     fn handle(&self, index: usize) -> Option<Handle<'_>> {
         let (message, popped_at) = (self.delivered.messages.get(index)?, self.delivered.popped_at);
-        Some(Handle {
-            broker: &self.broker,
-            queue_id: message.queue_id,
-            offset: message.offset,
-            is_retry_topic: message.is_retry_topic,
-            lite: message.lite.as_deref(),
-            popped_at,
-            visible_at: popped_at + self.invisible_ms,
-            attempt: message.attempt,
-            is_renewed: self.is_renewed,
-        })
+        Some(Handle { is_renewed: self.is_renewed, ..Handle::new(&self.broker, message, popped_at, self.invisible_ms) })
     }
 
     fn record(&self, index: usize) -> Option<Record<'_>> {

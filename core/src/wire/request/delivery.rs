@@ -1,4 +1,4 @@
-//! Requests that serve gRPC consumers.
+//! Requests that serve gRPC consumers and HTTP workers.
 //!
 //! They work on the same state as pops, but the broker does what a remoting client does for itself: it chooses
 //! unordered, ordered or lite delivery, compares tags, renews invisible times and enforces the retry limit.
@@ -34,6 +34,8 @@ family! {
             expression: Option<&'a str> = "exp",
             /// The attempt id. Repeating an id reports that the response to its earlier request was lost.
             attempt: Option<&'a str> = "attemptId",
+            /// Whether a new group starts at the first retained message, however old it is.
+            from_first: bool = "fromFirst",
         },
         /// Acknowledges a message (code 190012).
         Ack = ACK_DELIVERY {
@@ -67,6 +69,8 @@ family! {
             offset: i64 = "offset",
             popped_at: Unix = "popTime",
             lite: Option<&'a str> = "liteTopic",
+            /// The reason to record.
+            failure: Option<&'a str> = "failure",
         },
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use futures::FutureExt as _;
-use skylark_core::auth::{AccessControl, AuthConfig, Networks, Users, networks};
+use skylark_core::auth::{AccessControl, AuthConfig, Networks, TrustedProxies, Users, networks};
 use skylark_core::settings::{TlsMode, TlsServer};
 
 use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
@@ -78,7 +78,10 @@ impl Gateway {
         let relay = Relay { command: "gateway", allowed: self.allow, tls, tls_flag: "--tls", requires_tls: false };
         let (forwarder, budgets) = (Forwarder::for_relay(directory, relay), Arc::<Budgets>::default());
         let remoting = Box::new(move |accepted| Arc::clone(&forwarder).relay(accepted).boxed());
-        let listener = listener.with_proxies(&self.trusted_proxies.unwrap_or_default());
+        let listener = listener.with_proxies(&TrustedProxies {
+            networks: self.trusted_proxies.unwrap_or_default(),
+            ..TrustedProxies::default()
+        });
         tokio::spawn(listener.serve_with(Arc::clone(&budgets), Arc::new(router), Box::new(budgets), remoting));
         assets.warn_if_missing();
         let url = playground_url(address, TlsMode::Disabled, &token).replace("/#", "/?gateway#");

@@ -415,6 +415,7 @@ mod tests {
             "frontDoor",
             "frontDoorListen",
             "trustedProxies",
+            "trustedProxyIdleSeconds",
             "createCatalog",
         ];
         let apache_keys = || apache_keys::keys(&[apache_keys::BROKER, apache_keys::NAMESRV]);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use skylark_core::auth::MAX_READS;
 use skylark_core::auth::is_read_request;
 use skylark_core::ids::Call;
 use skylark_core::session::Incoming;
@@ -12,9 +13,6 @@ use tokio::time::Instant;
 use super::{CloseReason, Connection};
 use crate::server::mailbox::{Outbound, Signals};
 use crate::server::traits::ServerMachine;
-
-/// Maximum number of reads, such as long polls, that a connection with a token may have in flight.
-pub(crate) const MAX_READS: usize = 64;
 
 impl<M: ServerMachine> Connection<M> {
     /// Verifies the tokens among the received frames, then submits the frames.

@@ -22,6 +22,7 @@ use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::sign::{self, Credentials};
+pub(crate) use skylark_http::placement::{DEFAULT_TOPIC, FRESH_ROUTE_TTL, ROUTE_TTL};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -30,12 +31,6 @@ use crate::server::engine::Engine;
 use crate::server::session::Session;
 use crate::tls::{self, Connector};
 
-/// The template for auto-created topics.
-pub(crate) const DEFAULT_TOPIC: &str = "TBW102";
-/// Maximum age of a route with which a server keeps doing what it did. Clients refresh their routes as often.
-pub(crate) const ROUTE_TTL: Duration = Duration::from_secs(30);
-/// Maximum age of a route that chooses a broker, creates a topic, or turns a request away.
-pub(crate) const FRESH_ROUTE_TTL: Duration = Duration::from_secs(1);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of lookups in flight. gRPC clients that start together each need a lookup within their 3 s deadline.
 const MAX_LOOKUPS: usize = 32;

@@ -49,6 +49,10 @@ pub(crate) struct UpgradeTarget {
 pub(crate) async fn serve(accepted: Accepted, site: Arc<Site>) -> Option<Accepted> {
     let Accepted { socket, source, reservation, bytes, lacks_tls, .. } = accepted;
     let peer = Peer::new(source, reservation, Instant::now() + UNVERIFIED_LIFETIME);
+    if peer.source().proxy_idle_timeout().is_some() {
+        // A proxy pools its connections, and may reuse one at any time.
+        peer.state().deadline = None;
+    }
     let buffers = peer.charge(socket.heap_size() + 2 * INITIAL_BUFFER_BYTES)?;
     let socket = Arc::new(Mutex::new(socket));
     let transport = Transport {
@@ -103,7 +107,7 @@ async fn run(transport: Transport, site: Arc<Site>, lacks_tls: bool) -> io::Resu
     });
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(frame_timeout(0))
+        .header_read_timeout(peer.source().proxy_idle_timeout().unwrap_or(frame_timeout(0)))
         .max_headers(MAX_HEADERS)
         .max_header_size(MAX_HEADER_BYTES)
         .max_buf_size(MAX_HEADER_BYTES)
@@ -121,10 +125,10 @@ async fn run(transport: Transport, site: Arc<Site>, lacks_tls: bool) -> io::Resu
         }
         let (deadline, is_streaming) = {
             let state = peer.state();
-            (state.deadline, state.stream.is_some())
+            (state.deadline, state.stream.is_some() || state.is_polling)
         };
         // hyper does not read during a response, so it would notice a departed reader only at a later write. The client
-        // of a stream has nothing more to send, so any input ends the stream.
+        // of a stream or a long poll has nothing more to send, so any input ends it.
         if is_streaming && Pin::new(&mut *lock(&socket)).poll_read(cx, &mut ReadBuf::new(&mut [0])).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }

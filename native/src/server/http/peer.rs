@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use skylark_core::ids::ConnAddrs;
+use skylark_http::Charge as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -31,9 +32,10 @@ pub(super) struct PeerState {
     pub(super) is_http_10: bool,
     /// Whether the client may still be sending a request body.
     pub(super) has_upload: bool,
+    pub(super) is_polling: bool,
     /// Set while the response is an event stream. A graceful shutdown waits until this receiver is dropped.
     pub(super) stream: Option<watch::Receiver<bool>>,
-    /// The broker session of the previous send, so that per-connection quotas span the requests of a connection.
+    /// The broker session of the previous request, so that per-connection quotas span the requests of a connection.
     pub(super) session: Option<BrokerSession>,
     pub(super) upstream: Option<Upstream>,
     /// The sender of the current request. A proxy uses one connection for many clients.
@@ -86,6 +88,14 @@ impl Peer {
         charge.resize(bytes).then_some(charge)
     }
 
+    /// Runs a long poll, which the connection cancels if the client leaves.
+    pub(super) async fn while_connected<T>(&self, poll: impl Future<Output = T>) -> T {
+        self.state().is_polling = true;
+        let result = poll.await;
+        self.state().is_polling = false;
+        result
+    }
+
     /// Removes and returns the state, when the connection stops serving HTTP.
     pub(super) fn detach(&self) -> PeerState {
         let mut state = self.state();
@@ -103,10 +113,8 @@ impl Peer {
     }
 }
 
-impl Charge {
-    /// Changes the amount to `bytes`. Returns `false`, and changes nothing, if that would exceed a budget.
-    #[must_use]
-    pub(super) fn resize(&mut self, bytes: usize) -> bool {
+impl skylark_http::Charge for Charge {
+    fn resize(&mut self, bytes: usize) -> bool {
         let mut state = self.peer.state();
         let total = state.charged - self.bytes + bytes;
         let fits = state.reservation.as_mut().is_none_or(|reservation| reservation.resize(total));

@@ -24,8 +24,7 @@ pub(crate) struct RequestHead {
     pub(super) registration: Registration,
     pub(super) host: Option<String>,
     pub(super) origin: Option<String>,
-    /// Whether the request has a `Sec-Fetch-*` header, which shows that it comes from a browser. `Sec-Fetch-Mode` does
-    /// not count, because Node's built-in `fetch` and WebSocket send it too.
+    /// Whether the request has a `Sec-Fetch-*` header, which shows that it comes from a browser.
     pub(super) has_fetch_metadata: bool,
     /// Whether the `Sec-Fetch-*` headers show a request from another site that is not a top-level navigation.
     pub(super) is_cross_site: bool,
@@ -56,7 +55,6 @@ impl RequestHead {
             && lists(CONNECTION, "upgrade")
             && lists(SEC_WEBSOCKET_VERSION, "13");
         let is_navigation = is("sec-fetch-mode", "navigate") && is("sec-fetch-dest", "document");
-        let is_metadata = |name: &HeaderName| name.as_str().starts_with("sec-fetch-") && name != "sec-fetch-mode";
         Ok(Self {
             method: request.method().clone(),
             path: request.uri().path().into(),
@@ -69,7 +67,7 @@ impl RequestHead {
             },
             host: text(HOST.as_str()).map(|host| host.to_ascii_lowercase()),
             origin: text(ORIGIN.as_str()).map(|origin| origin.to_ascii_lowercase()),
-            has_fetch_metadata: headers.keys().any(is_metadata),
+            has_fetch_metadata: skylark_http::cors::has_fetch_metadata(headers),
             is_cross_site: (is("sec-fetch-site", "cross-site") || is("sec-fetch-site", "same-site")) && !is_navigation,
             has_proxy_header: PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)),
             upgrade_key: headers

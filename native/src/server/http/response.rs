@@ -6,7 +6,8 @@ use std::task::{Context, Poll};
 
 use hyper::StatusCode;
 use hyper::body::{Bytes, Frame, Incoming, SizeHint};
-use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue, IntoHeaderName};
+pub(super) use skylark_http::response::ResponseExt;
+use skylark_http::response::{guarded, uncached};
 use tokio::sync::mpsc;
 
 pub(super) type Response = hyper::Response<Body>;
@@ -50,14 +51,7 @@ impl hyper::body::Body for Body {
 
 /// Returns a response without headers or a body.
 pub(super) fn empty(status: StatusCode) -> Response {
-    let mut response = Response::new(Body::Full(Bytes::new()));
-    *response.status_mut() = status;
-    response
-}
-
-/// Returns a response that must not be cached.
-pub(super) fn uncached(status: StatusCode, content_type: &str, body: Body) -> Response {
-    empty(status).map(|_| body).with(CONTENT_TYPE, content_type).with(CACHE_CONTROL, "no-store")
+    skylark_http::response::empty(status).map(Body::Full)
 }
 
 pub(super) fn plain(status: StatusCode, bytes: Bytes) -> Response {
@@ -69,48 +63,21 @@ pub(super) fn text(status: StatusCode, line: &str) -> Response {
     plain(status, format!("{line}\n").into())
 }
 
-pub(super) fn json(status: StatusCode, value: &serde_json::Value) -> Response {
-    uncached(status, "application/json", Body::Full(format!("{value}\n").into()))
-}
-
-/// Builder methods for a [`Response`].
-pub(super) trait ResponseExt: Sized {
-    /// Sets a header, unless `value` has characters that a header cannot contain.
-    fn with(self, name: impl IntoHeaderName, value: &str) -> Self;
+/// Builder methods for the parts of a [`Response`] that concern its connection.
+pub(super) trait ConnectionExt: ResponseExt {
     /// Keeps `guard` alive until a complete body has been written to the socket.
     fn holding(self, guard: impl Send + 'static) -> Self;
     /// Closes the connection after this response.
     fn closing(self) -> Self {
-        self.with(CONNECTION, "close")
+        self.with(hyper::header::CONNECTION, "close")
     }
 }
 
-impl ResponseExt for Response {
-    fn with(mut self, name: impl IntoHeaderName, value: &str) -> Self {
-        if let Ok(value) = HeaderValue::from_str(value) {
-            self.headers_mut().insert(name, value);
-        }
-        self
-    }
-
+impl ConnectionExt for Response {
     fn holding(self, guard: impl Send + 'static) -> Self {
         self.map(|body| match body {
             Body::Full(bytes) => Body::Full(guarded(bytes, guard)),
             stream => stream,
         })
     }
-}
-
-/// Wraps `bytes` so that `guard` is dropped together with them.
-pub(super) fn guarded(bytes: impl AsRef<[u8]> + Send + 'static, guard: impl Send + 'static) -> Bytes {
-    struct Guarded<B, G> {
-        bytes: B,
-        _guard: G,
-    }
-    impl<B: AsRef<[u8]>, G> AsRef<[u8]> for Guarded<B, G> {
-        fn as_ref(&self) -> &[u8] {
-            self.bytes.as_ref()
-        }
-    }
-    Bytes::from_owner(Guarded { bytes, _guard: guard })
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::connection::UpgradeTarget;
 use super::peer::Peer;
 use super::request::RequestHead;
-use super::response::{Response, ResponseExt as _, plain, text};
+use super::response::{ConnectionExt as _, Response, ResponseExt as _, plain, text};
 use super::topics::{self, Topics};
 use super::{HttpRouter, Route};
 use crate::server::budget::{Budgets, frame_timeout};

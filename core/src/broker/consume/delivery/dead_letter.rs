@@ -1,5 +1,6 @@
 //! Dead-letters a message at its gRPC consumer's request.
 
+use alloc::string::String;
 use alloc::sync::Arc;
 
 use crate::broker::clients::filter::Filter;
@@ -23,13 +24,15 @@ impl<S: Store> Broker<S> {
         now: Now,
         call: Call,
         receipt: Receipt,
+        report: Option<String>,
     ) -> HandlerResult<S::LogSlice> {
         // The broker may have lost the leadership while the request waited for storage.
         if self.is_slave() {
             return Err(not_master());
         }
         let (retries, failure) = self.delivery_state(&receipt).ok_or_else(|| receipt.stale())?;
-        let failure = failure.unwrap_or_else(|| Failure::expired("").into()).with((Cause::Handler, ""));
+        let failure =
+            failure.unwrap_or_else(|| Failure::expired("").into()).with(Cause::parse_report(report.as_deref()));
         let group = match &receipt.source {
             Source::Queue((group, ..)) => &**group,
             Source::Lite((group, _)) => group,
@@ -37,7 +40,9 @@ impl<S: Store> Broker<S> {
         let slice = match self.read_delivered(&receipt) {
             Ok(slice) => slice,
             Err(missing) => {
-                self.park_load(missing, call, move |broker, now, _| broker.dead_letter_delivery(now, call, receipt));
+                self.park_load(missing, call, move |broker, now, _| {
+                    broker.dead_letter_delivery(now, call, receipt, report)
+                });
                 return Ok(None);
             }
         };

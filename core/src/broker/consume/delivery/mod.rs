@@ -1,4 +1,4 @@
-//! Serves gRPC consumers with the state and the scans of pop consumption and lite groups.
+//! Serves gRPC consumers and HTTP workers with the state and the scans of pop consumption and lite groups.
 //!
 //! | Module | Responsibility |
 //! |---|---|
@@ -67,6 +67,7 @@ impl<S: Store> Broker<S> {
                 expression_type,
                 expression,
                 attempt,
+                from_first,
             } => {
                 let receiver = ReceiveOptions {
                     group: group.into(),
@@ -76,6 +77,7 @@ impl<S: Store> Broker<S> {
                     invisible_ms: renewal::invisible_time(self.validate_invisible_time(invisible_ms)?, renew),
                     renew,
                     tags: None,
+                    from_first,
                     max,
                     poll_ms,
                 };
@@ -105,9 +107,9 @@ impl<S: Store> Broker<S> {
                 self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
                 self.reply_when_committed(call, Reply::Done)
             }
-            Delivery::DeadLetter { group, queue, is_retry_topic, offset, popped_at, lite } => {
+            Delivery::DeadLetter { group, queue, is_retry_topic, offset, popped_at, lite, failure } => {
                 let source = self.delivery_source(group, queue, is_retry_topic, lite);
-                self.dead_letter_delivery(now, call, Receipt { offset, popped_at, source })
+                self.dead_letter_delivery(now, call, Receipt { offset, popped_at, source }, failure.map(String::from))
             }
         };
         self.serve_lite_pops(now);

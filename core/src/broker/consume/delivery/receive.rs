@@ -41,6 +41,7 @@ pub struct ReceiveOptions {
     pub attempt: Option<String>,
     pub invisible_ms: u64,
     pub renew: bool,
+    pub from_first: bool,
     pub max: i32,
     pub poll_ms: i64,
     /// The tag expression, unless it matches every message.
@@ -105,7 +106,8 @@ impl<S: Store> Broker<S> {
             }
             receiver.tags = Some(expression.into());
         }
-        self.run_pop(now, HeldPop { filter, start: PopStart::Recent, protocol: Protocol::Grpc(receiver), ..pop })
+        let start = if receiver.from_first { PopStart::First } else { PopStart::Recent };
+        self.run_pop(now, HeldPop { filter, start, protocol: Protocol::Grpc(receiver), ..pop })
     }
 
     /// Logs a warning the first time that an unordered group receives from a FIFO topic.

@@ -50,6 +50,7 @@ impl Consumer {
 
     fn request(self) -> Request<'static> {
         Request::Delivery(Delivery::Receive {
+            from_first: false,
             group: "G",
             topic: self.topic,
             client: self.client,
@@ -98,7 +99,7 @@ impl Message {
     }
 
     fn dead_letter(&self) -> Request<'_> {
-        request_about!(self, DeadLetter)
+        request_about!(self, DeadLetter, failure: None)
     }
 }
 

@@ -3,19 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::body::Incoming;
+use http_body_util::{Either, Empty};
+use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode, Version};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use skylark_core::auth::Principal;
+use skylark_http::params::{Operation, Target};
+use skylark_http::placement::{self, Access};
+use skylark_http::work::{Action, WorkParams};
+use skylark_http::{ApiError, Caller, upload};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::auth::Caller;
-use super::error::ApiError;
-use super::params::{Operation, Target};
-use super::placement::{self, Access};
+use super::host::Upload;
 use crate::server::forward::directory::DEFAULT_TOPIC;
 use crate::server::forward::{Client, Forwarder};
 use crate::server::http::peer::Peer;
@@ -30,7 +34,7 @@ const MAX_IDLE: Duration = Duration::from_secs(5);
 /// The connection of a client's previous request.
 pub(in crate::server::http) struct Upstream {
     key: (String, Client),
-    sender: SendRequest<Incoming>,
+    sender: SendRequest<Either<Incoming, Empty<Bytes>>>,
     used_at: Instant,
 }
 
@@ -39,31 +43,52 @@ pub(super) async fn forward(
     peer: &Arc<Peer>,
     caller: Caller,
     (target, operation): (Target, Operation),
-    mut request: Request<Incoming>,
+    mut parts: Parts,
+    body: Incoming,
 ) -> Result<Response, ApiError> {
     peer.mark_established();
     let client = client_of(peer, &caller);
     let address =
         destination(door, &target, Access::of(&target, &operation), client).await.map_err(ApiError::unavailable)?;
-    let key = (address, client);
+    (parts.headers, parts.version) = (upstream_headers(&parts.headers, &caller), Version::HTTP_11);
+    let body = if let Operation::Send(_) = operation {
+        Some(body)
+    } else {
+        upload::expect_empty(Upload(Arc::clone(peer), body)).await?;
+        None
+    };
+    let exchange = exchange(door, peer, (address, client), Request::from_parts(parts, body));
+    let is_long_poll = matches!(operation, Operation::Work(WorkParams { action: Action::Receive(_), .. }));
+    let response = if is_long_poll { peer.while_connected(exchange).await? } else { exchange.await? };
+    if response.status() == StatusCode::OK {
+        let mut state = peer.state();
+        state.has_upload = false;
+        state.stream = matches!(operation, Operation::Stream(_)).then(|| watch::channel(false).1);
+    }
+    Ok(response)
+}
+
+/// Makes a request to the broker whose address is in `key`. Only a send has a body.
+pub(super) async fn exchange(
+    door: &Arc<Forwarder>,
+    peer: &Arc<Peer>,
+    key: (String, Client),
+    request: Request<Option<Incoming>>,
+) -> Result<Response, ApiError> {
     let previous = peer.state().upstream.take().filter(|it| it.key == key && it.used_at.elapsed() < MAX_IDLE);
     let mut sender = match previous.filter(|upstream| upstream.sender.is_ready()) {
         Some(upstream) => upstream.sender,
-        None => connect(door, peer, key.0.clone(), client).await?,
+        None => connect(door, peer, key.0.clone(), key.1).await?,
     };
-    *request.headers_mut() = upstream_headers(request.headers(), &caller);
-    *request.version_mut() = Version::HTTP_11;
-    let is_send = matches!(operation, Operation::Send(_));
+    let is_send = request.body().is_some();
+    let request = request.map(|body| body.map_or(Either::Right(Empty::new()), Either::Left));
     let mut response = sender.send_request(request).await.map_err(|_| {
-        let cause = "the front door lost its connection to the broker";
+        let cause = "this server lost its connection to the broker";
         if is_send { ApiError::unconfirmed(cause) } else { ApiError::unavailable(format!("{cause}; retry")) }
     })?;
-    let mut state = peer.state();
-    state.upstream = Some(Upstream { key, sender, used_at: Instant::now() });
+    peer.state().upstream = Some(Upstream { key, sender, used_at: Instant::now() });
     match response.status() {
         StatusCode::TEMPORARY_REDIRECT => return Err(ApiError::unavailable("the topic's route is changing; retry")),
-        StatusCode::OK if is_send => state.has_upload = false,
-        StatusCode::OK => state.stream = Some(watch::channel(false).1),
         StatusCode::UNAUTHORIZED => {
             // The front door adds Basic where it applies.
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
@@ -72,6 +97,10 @@ pub(super) async fn forward(
     }
     response.headers_mut().remove(header::TRANSFER_ENCODING);
     Ok(response.map(Body::Forwarded))
+}
+
+pub(super) fn encode(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
 pub(super) fn client_of(peer: &Peer, caller: &Caller) -> Client {
@@ -114,7 +143,7 @@ pub(super) async fn connect<B>(
     client: Client,
 ) -> Result<SendRequest<B>, ApiError>
 where
-    B: hyper::body::Body<Data: Send, Error: std::error::Error + Send + Sync> + Send + 'static,
+    B: hyper::body::Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static,
 {
     let socket = door.connect(&address, client).await.map_err(|reason| ApiError::unavailable(reason + "; retry"))?;
     let charge = peer.charge(socket.heap_size() + BUFFER_BYTES).ok_or_else(ApiError::overloaded)?;

@@ -14,18 +14,17 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{HeaderMap, Request, StatusCode};
 use serde_json::Value;
-use tokio::sync::watch;
+use skylark_http::combined::{MEMBER_BYTES, SharedBody};
+use skylark_http::params::Member;
+use skylark_http::placement::Access;
+use skylark_http::{ApiError, Caller, event};
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use super::auth::Caller;
-use super::combined::{self, SharedBody};
-use super::error::ApiError;
 use super::forward::{client_of, connect, destination, upstream_headers};
-use super::params::Member;
-use super::placement::Access;
 use crate::server::forward::{Client, Forwarder};
 use crate::server::http::peer::Peer;
-use crate::server::http::response::Response;
+use crate::server::http::response::{Body, ConnectionExt as _, Response};
 
 /// Maximum time until a broker responds.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,11 +50,21 @@ pub(super) fn start(
 ) -> Result<Response, ApiError> {
     peer.mark_established();
     let (client, headers) = (client_of(peer, caller), upstream_headers(headers, caller));
-    let response = combined::respond(peer, members.len(), |body| {
-        Merger { door: Arc::clone(door), peer: Arc::clone(peer), client, headers, body }.run(members)
-    })?;
+    let charge = peer.charge(members.len() * MEMBER_BYTES).ok_or_else(ApiError::overloaded)?;
+    let (chunks, body) = mpsc::channel(1);
+    let merger = Merger {
+        door: Arc::clone(door),
+        peer: Arc::clone(peer),
+        client,
+        headers,
+        body: SharedBody::new(chunks.clone()),
+    };
+    tokio::spawn(async move {
+        event::until_closed(&chunks, Box::pin(merger.run(members))).await;
+        drop(charge);
+    });
     peer.state().stream = Some(watch::channel(false).1);
-    Ok(response)
+    Ok(event::response(Body::Stream(body)).closing())
 }
 
 impl Merger {
@@ -105,7 +114,7 @@ impl Merger {
             StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
                 Err(ApiError::unavailable("the topic's broker cannot serve combined streams; upgrade it").to_json())
             }
-            _ => Err(read_error(response.into_body()).await.unwrap_or_else(no_response)),
+            _ => Err(read_error(Body::Forwarded(response.into_body())).await.unwrap_or_else(no_response)),
         }
     }
 
@@ -130,7 +139,7 @@ impl Merger {
 }
 
 /// Reads the body of a broker's error response.
-pub(super) async fn read_error(body: Incoming) -> Option<Value> {
+pub(super) async fn read_error(body: Body) -> Option<Value> {
     serde_json::from_slice(&Limited::new(body, MAX_ERROR_BYTES).collect().await.ok()?.to_bytes()).ok()
 }
 

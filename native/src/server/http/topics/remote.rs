@@ -16,23 +16,23 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Request, StatusCode};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use skylark_core::wire::body::placement::{REPLACED_BROKERS, parse_replaced};
+use skylark_http::params::{Start, StreamParams, Target};
+use skylark_http::position::{MAX_BROKERS, Position, scope};
+use skylark_http::{ApiError, Charge as _, remote};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::BrokerTopics;
-use super::auth::Caller;
-use super::error::ApiError;
-use super::forward::{client_of, connect, upstream_headers};
+use super::forward::{client_of, connect, encode, upstream_headers};
+use super::host::Host;
 use super::merge::{OPEN_TIMEOUT, SILENCE, read_error};
-use super::params::{Start, StreamParams, Target};
-use super::position::{MAX_BROKERS, Position, scope};
 use super::route_watch::{self, OtherBrokers};
 use crate::server::forward::Client;
 use crate::server::http::peer::{Charge, Peer};
+use crate::server::http::response::Body;
 
 /// Maximum time for which a new stream waits for the end offsets of another broker.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,15 +44,8 @@ const WARNING_DELAY: Duration = Duration::from_secs(2);
 
 /// The reason that a broker cannot be read.
 type Failure = String;
-
-pub(super) enum Update {
-    /// The stream must call [`Remotes::follow_route`].
-    Route,
-    /// An event of the named broker.
-    Event(Arc<str>, Box<RemoteEvent>),
-    /// The warning about a broker that cannot be read.
-    Failed(Value),
-}
+type Update = remote::Update<Charge>;
+type RemoteEvent = remote::RemoteEvent<Charge>;
 
 /// The client's request, which each broker gets.
 struct Origin {
@@ -65,7 +58,7 @@ struct Origin {
 }
 
 /// One stream's readers of other brokers.
-pub(super) struct Remotes {
+pub(in crate::server::http) struct Remotes {
     origin: Arc<Origin>,
     names: OtherBrokers,
     /// The scopes of the brokers that have a task. A task returns its scope.
@@ -77,9 +70,7 @@ pub(super) struct Remotes {
 
 impl Remotes {
     pub(super) async fn new(
-        broker: &Arc<BrokerTopics>,
-        peer: &Arc<Peer>,
-        caller: &Caller,
+        Host { broker, peer, caller, .. }: &Host,
         target: &Target,
         params: &StreamParams,
     ) -> Box<Self> {
@@ -96,8 +87,25 @@ impl Remotes {
         Box::new(Self { origin, names, followed: BTreeSet::new(), tasks: JoinSet::new(), updates: None })
     }
 
-    /// Returns whether `wanted` is the scope of a current or retired broker of the topic.
-    pub(super) fn has_known(&self, wanted: u32) -> bool {
+    fn current_names(&mut self) -> Result<Vec<String>, ApiError> {
+        Some(self.names.borrow_and_update().clone()).filter(|names| names.len() < MAX_BROKERS).ok_or_else(|| {
+            ApiError::conflict(format!(
+                "a stream can read at most {MAX_BROKERS} brokers; open one with ?broker=NAME for each"
+            ))
+        })
+    }
+
+    fn spawn(&mut self, name: &str, position: Position, events: Option<Events>) {
+        self.followed.insert(position.scope);
+        let (origin, updates) =
+            (Arc::clone(&self.origin), self.updates.get_or_insert_with(|| mpsc::channel(1)).0.clone());
+        let reader = Reader { origin, name: name.into(), position, updates, outage: None };
+        self.tasks.spawn(reader.run(events, self.names.clone()));
+    }
+}
+
+impl remote::Remotes<Charge> for Remotes {
+    fn has_known(&self, wanted: u32) -> bool {
         let Origin { broker, topic, .. } = &*self.origin;
         let retired = broker.engine.read(|broker| {
             let attributes = &broker.topic_config(topic)?.attributes;
@@ -107,8 +115,7 @@ impl Remotes {
         self.names.borrow().iter().map(String::as_str).chain(retired).any(|name| scope(name, topic) == wanted)
     }
 
-    /// Adds the start on each other broker to the position of a new stream. `from` is `None` if the stream resumes.
-    pub(super) async fn start(&mut self, position: &mut Position, from: Option<Start>) -> Result<(), ApiError> {
+    async fn start(&mut self, position: &mut Position, from: Option<Start>) -> Result<(), ApiError> {
         let as_of = match from {
             None | Some(Start::First) => return Ok(()),
             Some(Start::Time(time)) => time.0,
@@ -131,8 +138,7 @@ impl Remotes {
         Ok(())
     }
 
-    /// Starts a task for each broker that lacks one. Returns a warning if a broker in `position` has left the topic.
-    pub(super) fn follow_route(&mut self, position: &mut Position) -> Result<Option<Value>, ApiError> {
+    fn follow_route(&mut self, position: &mut Position) -> Result<Option<Value>, ApiError> {
         for name in self.current_names()? {
             let first = Position::new(&name, &self.origin.topic);
             if !self.followed.contains(&first.scope) {
@@ -158,24 +164,7 @@ impl Remotes {
         }))
     }
 
-    fn current_names(&mut self) -> Result<Vec<String>, ApiError> {
-        Some(self.names.borrow_and_update().clone()).filter(|names| names.len() < MAX_BROKERS).ok_or_else(|| {
-            ApiError::conflict(format!(
-                "a stream can read at most {MAX_BROKERS} brokers; open one with ?broker=NAME for each"
-            ))
-        })
-    }
-
-    fn spawn(&mut self, name: &str, position: Position, events: Option<Events>) {
-        self.followed.insert(position.scope);
-        let (origin, updates) =
-            (Arc::clone(&self.origin), self.updates.get_or_insert_with(|| mpsc::channel(1)).0.clone());
-        let reader = Reader { origin, name: name.into(), position, updates, outage: None };
-        self.tasks.spawn(reader.run(events, self.names.clone()));
-    }
-
-    /// Waits for the next update. Canceling the wait loses nothing.
-    pub(super) async fn next(&mut self) -> Update {
+    async fn next(&mut self) -> Update {
         tokio::select! {
             // A task's last events must precede its end.
             biased;
@@ -244,7 +233,6 @@ impl Reader {
 impl Origin {
     /// Opens a stream on the broker `name` with the parameter `start`, and returns the position of its `start` event.
     async fn open(&self, name: &str, start: &str) -> Result<(Position, Events), Failure> {
-        let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         let mut uri = format!("/topics/{}?broker={}&{start}", encode(&self.topic), encode(name));
         uri.extend(self.tags.iter().map(|tag| format!("&tag={}", encode(tag))));
         let mut request = Request::get(uri).body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
@@ -254,7 +242,7 @@ impl Origin {
         let mut sender = connect(forwarder, &self.peer, address, self.client).await.map_err(|error| error.message)?;
         let (head, body) = sender.send_request(request).await.map_err(|error| error.to_string())?.into_parts();
         if head.status != StatusCode::OK {
-            let error = read_error(body).await.unwrap_or_default();
+            let error = read_error(Body::Forwarded(body)).await.unwrap_or_default();
             return Err(error["message"].as_str().map_or_else(|| head.status.to_string(), Into::into));
         }
         let mut events = Events { body, peer: Arc::clone(&self.peer), chunk: Bytes::new() };
@@ -292,30 +280,5 @@ impl Events {
             return Err(error["message"].as_str().unwrap_or_default().into());
         }
         Ok(Box::new(event))
-    }
-}
-
-pub(super) struct RemoteEvent {
-    /// The event's type, which is empty for a message or a keep-alive.
-    pub(super) name: String,
-    pub(super) position: Position,
-    /// The rest of the event after the opening brace of its data. A keep-alive has none.
-    pub(super) fields: Bytes,
-    pub(super) charge: Charge,
-}
-
-impl RemoteEvent {
-    fn parse(mut rest: Bytes, charge: Charge) -> Option<Self> {
-        const DATA: &[u8] = b"data: {";
-        let (mut name, mut position) = (String::new(), None);
-        while !rest.is_empty() && !rest.starts_with(DATA) {
-            let line = rest.split_to(rest.iter().position(|byte| *byte == b'\n')? + 1);
-            match str::from_utf8(&line).ok()?.trim_end().split_once(": ") {
-                Some(("event", value)) => name = value.into(),
-                Some(("id", value)) => position = Position::parse(value),
-                _ => {}
-            }
-        }
-        Some(Self { name, position: position?, fields: rest.slice(rest.len().min(DATA.len())..), charge })
     }
 }

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use skylark_http::placement::{FRESH_ROUTE_TTL, ROUTE_TTL, read_brokers};
 use tokio::sync::watch;
 
-use super::placement::read_brokers;
-use super::{BrokerTopics, FRESH_ROUTE_TTL, ROUTE_TTL};
+use super::BrokerTopics;
 
 /// Interval between the route lookups for one topic, in a cluster with several brokers.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -59,6 +59,6 @@ async fn run(broker: Arc<BrokerTopics>, topic: String, sender: watch::Sender<Vec
 async fn refresh(broker: &BrokerTopics, topic: &str, sender: &watch::Sender<Vec<String>>, max_age: Duration) {
     let Ok(Some(route)) = broker.routes.get(topic, max_age).await else { return };
     let mut names = read_brokers(&route);
-    names.retain(|name| *name != broker.name);
+    names.retain(|name| *name != broker.shared.name);
     sender.send_if_modified(|current| std::mem::replace(current, names) != *current);
 }

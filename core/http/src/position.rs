@@ -15,42 +15,42 @@ use std::fmt;
 
 use skylark_core::time::Unix;
 
-use super::error::ApiError;
-use super::params::Start;
+use crate::error::ApiError;
+use crate::params::Start;
 
 /// Maximum number of queues of one stream. The limit keeps an id small enough for a request header.
-pub(super) const MAX_QUEUES: usize = 1024;
+pub const MAX_QUEUES: usize = 1024;
 
 /// Maximum number of brokers in an id.
-pub(super) const MAX_BROKERS: usize = 64;
+pub const MAX_BROKERS: usize = 64;
 
 /// Returns the checksum that identifies a topic on one broker.
-pub(super) fn scope(broker: &str, topic: &str) -> u32 {
+pub fn scope(broker: &str, topic: &str) -> u32 {
     crc32fast::hash(format!("{broker}/{topic}").as_bytes())
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Position {
-    pub(super) scope: u32,
+pub struct Position {
+    pub scope: u32,
     /// The next offset to read in each queue. If there is none, reading starts at the time `as_of`.
-    pub(super) offsets: Vec<i64>,
+    pub offsets: Vec<i64>,
     /// A Unix time in ms at which all messages before `offsets` were stored, or 0 if it is unknown. A newer message at
     /// such an offset shows that the log has lost its end since, as in a restore.
-    pub(super) as_of: i64,
+    pub as_of: i64,
     /// Whether the client was told that this broker has left the topic. The position remains in case the broker returns.
-    pub(super) has_left: bool,
+    pub has_left: bool,
     /// The positions on the topic's other brokers, by scope.
-    pub(super) others: BTreeMap<u32, Self>,
+    pub others: BTreeMap<u32, Self>,
 }
 
 impl Position {
     /// Returns the position before a broker's first message.
-    pub(super) fn new(broker: &str, topic: &str) -> Self {
+    pub fn new(broker: &str, topic: &str) -> Self {
         Self { scope: scope(broker, topic), ..Self::default() }
     }
 
     /// Continues from the event id `id`, which must contain this position's scope or one that `is_known` accepts.
-    pub(super) fn resume(&mut self, id: &str, is_known: impl Fn(u32) -> bool) -> Result<(), ApiError> {
+    pub fn resume(&mut self, id: &str, is_known: impl Fn(u32) -> bool) -> Result<(), ApiError> {
         let invalid = |cause: &str| {
             ApiError::bad_request(format!("invalid Last-Event-ID: {cause}; pass an id from this stream, or omit it"))
         };
@@ -65,7 +65,7 @@ impl Position {
     }
 
     /// Parses the position on one broker.
-    pub(super) fn parse(id: &str) -> Option<Self> {
+    pub fn parse(id: &str) -> Option<Self> {
         let number = |text| i64::from_str_radix(text, 16).ok().filter(|n| *n >= 0);
         let (scope, rest) = id.strip_prefix('x').unwrap_or(id).split_once('-')?;
         let mut position =
@@ -81,7 +81,7 @@ impl Position {
     }
 
     /// Returns where reading starts, unless the position has offsets.
-    pub(super) fn start(&self) -> Option<Start> {
+    pub fn start(&self) -> Option<Start> {
         self.offsets.is_empty().then_some(if self.as_of > 0 { Start::Time(Unix(self.as_of)) } else { Start::First })
     }
 }

@@ -10,46 +10,39 @@
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
 
-use hyper::StatusCode;
+use http::StatusCode;
 use serde_json::json;
-use skylark_core::machine::Machine;
+use skylark_core::auth::MAX_READS;
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, TAGS};
-use skylark_core::time::Unix;
+use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::{PullResponse, Reply};
 use skylark_core::wire::request::{Boundary, PullMessage, QueueRef, Request, pull_flag};
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::auth::Caller;
-use super::error::ApiError;
-use super::event::{self, EventWriter};
-use super::params::{Start, StreamParams, Target};
-use super::placement::Access;
-use super::position::{MAX_QUEUES, Position};
-use super::remote::{RemoteEvent, Remotes, Update};
-use super::session::Session;
-use super::{BrokerSession, BrokerTopics, FRESH_ROUTE_TTL, FileBroker, LocalState, ROUTE_TTL};
-use crate::server::conn::token::MAX_READS;
-use crate::server::http::peer::{Charge, Peer};
-use crate::server::http::response::Response;
+use crate::event::{self, EventWriter};
+use crate::host::LogSlice;
+use crate::local::{LocalState, place};
+use crate::params::{Start, StreamParams, Target};
+use crate::placement::{Access, FRESH_ROUTE_TTL, ROUTE_TTL};
+use crate::position::{MAX_QUEUES, Position};
+use crate::remote::{RemoteEvent, Remotes as _, Update};
+use crate::response::Response;
+use crate::{ApiError, Body, Caller, Host, Session, Source, Task};
 
 /// Interval between keep-alive comments, and between checks of the topic's queues and route.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_MS: u64 = 15_000;
 /// Time for which the broker holds a pull that finds no message, in milliseconds.
 const LONG_POLL_MS: i64 = 120_000;
 /// Maximum number of messages per pull.
 const PULL_BATCH: i32 = 32;
 /// Minimum interval between pulls that make no progress, as when the broker cannot hold another pull.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MS: u64 = 1000;
 /// Approximate memory that a stream's state needs for each queue, in bytes.
 const QUEUE_BYTES: usize = 1 << 10;
-
-type LogSlice = <FileBroker as Machine>::LogSlice;
 
 /// The queues and messages that a stream reads.
 struct Subscription {
@@ -94,9 +87,7 @@ impl Subscription {
     fn queue_count(&self, local: LocalState) -> Result<usize, ApiError> {
         let (topic, max_queues) = (&self.target.topic, self.max_queues);
         match local.queues {
-            None => Err(ApiError::not_found(format!(
-                "topic [{topic}] does not exist; create it with: skylark topic create {topic}"
-            ))),
+            None => Err(ApiError::no_topic(topic)),
             Some(_) if self.target.lite.is_some() => Ok(1),
             Some((count, _)) if count as usize > max_queues => Err(ApiError::conflict(format!(
                 "topic [{topic}] has {count} queues, but this stream can read at most {max_queues}; use fewer queues"
@@ -154,90 +145,74 @@ fn max_queues(caller: &Caller) -> usize {
 }
 
 /// Returns a permit for each queue that one response may read.
-pub(super) fn queue_budget(caller: &Caller) -> Arc<Semaphore> {
+pub fn queue_budget(caller: &Caller) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(max_queues(caller)))
 }
 
-enum Input {
+enum Input<H: Host> {
     /// The broker's role or its permissions have changed.
     Change,
     Timer,
-    Reply(Option<(i32, Reply<LogSlice>)>),
-    Remote(Update),
+    Reply(Option<(i32, Reply<LogSlice<H>>)>),
+    Remote(Update<H::Charge>),
 }
 
-pub(super) struct Stream {
-    broker: Arc<BrokerTopics>,
-    peer: Arc<Peer>,
+pub struct Stream<H: Host> {
+    host: H,
     subscription: Subscription,
-    session: BrokerSession,
+    session: Session<H>,
     changes: watch::Receiver<bool>,
     position: Position,
     /// The topic's other brokers, if the stream reads a whole topic.
-    remotes: Option<Box<Remotes>>,
+    remotes: Option<Box<H::Remotes>>,
     /// The time of each queue's last pull.
     pulled_at: Vec<Instant>,
     /// The queues that have no pull in flight, and the time at which they are pulled again.
     paused: (Vec<usize>, Instant),
-    writer: EventWriter,
+    writer: EventWriter<H>,
     queues: QueueShare,
-    _charge: Charge,
+    _charge: H::Charge,
 }
 
 /// Returns the response that streams the events of one topic.
-pub(super) async fn start(
-    broker: &Arc<BrokerTopics>,
-    peer: &Arc<Peer>,
-    caller: Caller,
-    target: Target,
-    params: StreamParams,
-) -> Result<Response, ApiError> {
-    let (chunks, response) = event::response(peer)?;
-    let (budget, writer) = (queue_budget(&caller), EventWriter::new(Arc::clone(peer), chunks.clone()));
-    let mut stream = open(broker, peer, caller, (target, params), budget, writer).await?;
-    peer.state().stream = Some(broker.changes.subscribe());
-    event::spawn(chunks, async move { stream.run().await });
-    Ok(response)
+pub async fn start<H: Host>(host: &H, target: Target, params: StreamParams) -> Result<Response<Body<H>>, ApiError> {
+    let (chunks, body) = mpsc::channel(1);
+    let (budget, writer) = (queue_budget(host.caller()), EventWriter::new(host.clone(), chunks.clone()));
+    let source = Source::Stream(open(host, (target, params), budget, writer).await?);
+    Ok(event::response(Body::Stream(body, Task { chunks, source })))
 }
 
 /// Checks a request and finds its start position. The stream writes nothing until it runs.
-pub(super) async fn open(
-    broker: &Arc<BrokerTopics>,
-    peer: &Arc<Peer>,
-    caller: Caller,
+pub async fn open<H: Host>(
+    host: &H,
     (target, params): (Target, StreamParams),
     budget: Arc<Semaphore>,
-    writer: EventWriter,
-) -> Result<Box<Stream>, ApiError> {
-    let changes = broker.changes.subscribe();
+    writer: EventWriter<H>,
+) -> Result<Box<Stream<H>>, ApiError> {
+    let changes = host.shared().changes.subscribe();
     let expression = if params.tags.is_empty() { "*".into() } else { params.tags.join("||") };
-    let max_queues = max_queues(&caller);
+    let max_queues = max_queues(host.caller());
     let subscription = Subscription { queue_topic: target.queue_topic(), expression, max_queues, target, params };
-    caller.permit(&subscription.pull(0, 0))?;
-    peer.mark_established();
-    let local = broker.local_state(&subscription.target.topic);
+    host.permit(&subscription.pull(0, 0))?;
+    host.on_permitted();
+    let local = LocalState::of(host, &subscription.target.topic);
     // This precedes the first wait, so that the members of a combined stream get their queues in order.
     let mut queues = QueueShare { budget, count: 0 };
     queues.grow_to(subscription.queue_count(local).unwrap_or(0))?;
-    broker.place(peer, &subscription.target, subscription.access(), local, FRESH_ROUTE_TTL).await?;
+    place(host, &subscription.target, subscription.access(), local, FRESH_ROUTE_TTL).await?;
     let count = subscription.queue_count(local)?;
-    let charge = peer.charge(count * QUEUE_BYTES).ok_or_else(ApiError::overloaded)?;
+    let charge = host.charge(count * QUEUE_BYTES).ok_or_else(ApiError::overloaded)?;
     let Subscription { target, params, .. } = &subscription;
-    let remotes = if params.is_whole_topic(target) {
-        Some(Remotes::new(broker, peer, &caller, target, params).await)
-    } else {
-        None
-    };
+    let remotes = if params.is_whole_topic(target) { host.remotes(target, params).await } else { None };
     let mut stream = Box::new(Stream {
         remotes,
-        broker: Arc::clone(broker),
-        peer: Arc::clone(peer),
-        session: Session::open(&broker.engine, peer.addrs(), caller),
+        host: host.clone(),
+        session: host.session(),
         changes,
-        position: Position::new(&broker.name, &subscription.queue_topic),
+        position: Position::new(&host.shared().name, &subscription.queue_topic),
         subscription,
         pulled_at: Vec::new(),
-        paused: (Vec::new(), Instant::now()),
+        paused: (Vec::new(), host.now().mono),
         writer,
         queues,
         _charge: charge,
@@ -263,14 +238,14 @@ pub(super) async fn open(
     Ok(stream)
 }
 
-impl Stream {
+impl<H: Host> Stream<H> {
     /// Gives this broker's scope to an event id from a broker whose lite topics have moved here with their offsets.
     fn accept_id_of_former_home(&mut self) {
         let Subscription { target, params, queue_topic, .. } = &mut self.subscription;
         let Some(id) = params.last_event_id.as_mut().filter(|_| target.lite.is_some()) else { return };
         let scope = |broker: &str| format!("{:.8}", Position::new(broker, queue_topic).to_string());
-        if self.broker.engine.read(|broker| broker.former_lite_homes().any(|home| id.starts_with(&scope(home)))) {
-            id.replace_range(..8, &scope(&self.broker.name));
+        if self.host.read(|broker| broker.former_lite_homes().any(|home| id.starts_with(&scope(home)))) {
+            id.replace_range(..8, &scope(&self.host.shared().name));
         }
     }
 
@@ -320,25 +295,27 @@ impl Stream {
             Start::Last => Request::MaxOffset(queue),
             Start::Time(timestamp) => Request::SearchOffset { queue, timestamp, boundary: Boundary::Lower, lite: None },
         };
-        let Reply::Offset(offset) = self.session.call(request).await? else { return Err(ApiError::unexpected_reply()) };
+        let Reply::Offset(offset) = self.session.call(&self.host, request).await? else {
+            return Err(ApiError::unexpected_reply());
+        };
         Ok(offset.max(0))
     }
 
     fn update_time(&mut self) {
-        self.position.as_of = self.position.as_of.max(self.broker.engine.clock().now().wall.0);
+        self.position.as_of = self.position.as_of.max(self.host.now().wall.0);
     }
 
     fn report_gap(&mut self, queue: usize, from: i64) {
         let mut gap = json!({ "queue": queue, "from": from, "to": self.position.offsets[queue] });
         if !self.position.others.is_empty() {
-            gap["broker"] = self.broker.name.as_str().into();
+            gap["broker"] = self.host.shared().name.as_str().into();
         }
         self.writer.event("gap", &self.position, &gap);
     }
 
     fn report_start(&mut self, has_more: Option<bool>, gaps: Vec<(usize, i64)>) {
         let Target { topic, lite, .. } = &self.subscription.target;
-        let mut opened = json!({ "topic": topic, "broker": self.broker.name });
+        let mut opened = json!({ "topic": topic, "broker": self.host.shared().name });
         if let Some(lite) = lite {
             opened["lite"] = lite.as_str().into();
         }
@@ -351,22 +328,21 @@ impl Stream {
         }
     }
 
-    pub(super) async fn run(&mut self) {
-        let mut tick = Instant::now() + KEEP_ALIVE;
-        let mut timer = pin!(sleep_until(tick));
+    pub async fn run(&mut self) {
+        let mut tick = self.host.now().mono.plus_ms(KEEP_ALIVE_MS);
+        let (mut timer, mut timer_at) = (pin!(self.host.sleep(KEEP_ALIVE_MS)), None);
         let error = loop {
             if self.is_done() {
                 self.writer.event("done", &self.position, &json!({}));
                 return self.writer.flush().await;
             }
             self.writer.flush().await;
-            if let Err(error) = self.step(&mut tick, timer.as_mut()).await {
+            if let Err(error) = self.step(&mut tick, timer.as_mut(), &mut timer_at).await {
                 // A shutdown, a new role or an expired token also fails pulls, whose errors explain less.
                 break self.check_access().err().unwrap_or(error);
             }
         };
-        let error = if error.status == StatusCode::FORBIDDEN { ApiError { name: "revoked", ..error } } else { error };
-        self.writer.end(&self.position, error);
+        self.writer.end(&self.position, error.after_start());
         self.writer.flush().await;
     }
 
@@ -374,12 +350,18 @@ impl Stream {
         self.subscription.params.before.is_some_and(|end| self.position.offsets[0] >= end)
     }
 
-    /// Waits for one input and handles it.
-    async fn step(&mut self, tick: &mut Instant, mut timer: Pin<&mut Sleep>) -> Result<(), ApiError> {
+    /// Waits for one input and handles it. `timer_at` is the deadline for which `timer` is running, if any.
+    async fn step(
+        &mut self,
+        tick: &mut Instant,
+        mut timer: Pin<&mut H::Sleep>,
+        timer_at: &mut Option<Instant>,
+    ) -> Result<(), ApiError> {
         let resume_at = if self.paused.0.is_empty() { *tick } else { self.paused.1 };
-        let wake_at = resume_at.min(*tick).min(self.session.caller.expires_at.unwrap_or(*tick));
-        if timer.deadline() != wake_at {
-            timer.as_mut().reset(wake_at);
+        let wake_at = resume_at.min(*tick);
+        if timer_at.replace(wake_at) != Some(wake_at) {
+            let now = self.host.now();
+            timer.set(self.host.sleep(wake_at.ms_since(now.mono).min(self.host.caller().remaining_ms(now.wall)) + 1));
         }
         // This choice is random, so that neither a local nor a remote backlog starves the other.
         let next = async {
@@ -389,7 +371,7 @@ impl Stream {
                 update = remotes.next() => Input::Remote(update),
             }
         };
-        let input = tokio::select! {
+        let input: Input<H> = tokio::select! {
             biased;
             _ = self.changes.changed() => Input::Change,
             () = timer => Input::Timer,
@@ -397,21 +379,24 @@ impl Stream {
         };
         match input {
             Input::Change => self.check().await,
-            Input::Timer => Box::pin(self.on_timer(tick)).await,
+            Input::Timer => {
+                *timer_at = None;
+                Box::pin(self.on_timer(tick)).await
+            }
             Input::Reply(Some((queue, reply))) => self.on_reply(queue as usize, reply).await,
             Input::Reply(None) => Err(ApiError::revoked()),
             Input::Remote(update) => Box::pin(self.on_update(update)).await,
         }
     }
 
-    async fn on_update(&mut self, update: Update) -> Result<(), ApiError> {
+    async fn on_update(&mut self, update: Update<H::Charge>) -> Result<(), ApiError> {
         match update {
             Update::Route => self.follow_route()?,
             Update::Failed(error) => self.writer.event("warning", &self.position, &error),
             Update::Event(broker, event) => {
                 let RemoteEvent { name, position, fields, charge } = *event;
                 self.writer.start_charged_batch(charge).await;
-                self.session.caller.permit(&self.subscription.pull(0, 0))?;
+                self.host.permit(&self.subscription.pull(0, 0))?;
                 self.position.others.insert(position.scope, position);
                 if !fields.is_empty() {
                     self.writer.relay(&name, &self.position, &broker, &fields).await;
@@ -432,16 +417,16 @@ impl Stream {
 
     async fn on_timer(&mut self, tick: &mut Instant) -> Result<(), ApiError> {
         let local = self.check_access()?;
-        let now = Instant::now();
+        let now = self.host.now().mono;
         if now >= self.paused.1 {
             for queue in std::mem::take(&mut self.paused.0) {
                 self.pull(queue).await?;
             }
         }
         if now >= *tick {
-            *tick = now + KEEP_ALIVE;
+            *tick = now.plus_ms(KEEP_ALIVE_MS);
             let (target, access) = (&self.subscription.target, self.subscription.access());
-            match self.broker.place(&self.peer, target, access, local, ROUTE_TTL).await {
+            match place(&self.host, target, access, local, ROUTE_TTL).await {
                 // Without a route, nothing suggests that the topic has moved.
                 Err(error) if error.status != StatusCode::SERVICE_UNAVAILABLE => return Err(error),
                 _ => self.check().await?,
@@ -460,7 +445,7 @@ impl Stream {
         self.queues.grow_to(count)?;
         self.position.offsets.resize(count, 0);
         for queue in self.pulled_at.len()..count {
-            self.pulled_at.push(Instant::now());
+            self.pulled_at.push(self.host.now().mono);
             self.pull(queue).await?;
         }
         Ok(())
@@ -470,8 +455,8 @@ impl Stream {
         if *self.changes.borrow() {
             return Err(ApiError::shutting_down());
         }
-        self.session.caller.permit(&self.subscription.pull(0, 0))?;
-        let local = self.broker.local_state(&self.subscription.target.topic);
+        self.host.permit(&self.subscription.pull(0, 0))?;
+        let local = LocalState::of(&self.host, &self.subscription.target.topic);
         if local.is_master { Ok(local) } else { Err(ApiError::not_master()) }
     }
 
@@ -479,8 +464,8 @@ impl Stream {
         if self.is_done() {
             return Ok(());
         }
-        self.pulled_at[queue] = Instant::now();
-        self.session.submit(queue as i32, self.subscription.pull(queue, self.position.offsets[queue])).await
+        self.pulled_at[queue] = self.host.now().mono;
+        self.session.submit(&self.host, queue as i32, self.subscription.pull(queue, self.position.offsets[queue])).await
     }
 
     fn pause(&mut self, queue: usize, until: Instant) {
@@ -488,14 +473,14 @@ impl Stream {
         self.paused.0.push(queue);
     }
 
-    async fn on_reply(&mut self, queue: usize, reply: Reply<LogSlice>) -> Result<(), ApiError> {
+    async fn on_reply(&mut self, queue: usize, reply: Reply<LogSlice<H>>) -> Result<(), ApiError> {
         let (offset, is_partial) = (self.position.offsets[queue], reply.is_partial());
         let PullResponse { code, next, slices, .. } = match reply {
             Reply::Pulled(pulled) => pulled,
             Reply::Refused(refusal) => {
                 let error = ApiError::from(refusal);
                 let Some(delay) = error.quota_delay() else { return Err(error) };
-                self.pause(queue, Instant::now() + delay);
+                self.pause(queue, self.host.now().mono.plus_ms(delay.as_millis() as u64));
                 return Ok(());
             }
             _ => return Err(ApiError::unexpected_reply()),
@@ -504,14 +489,12 @@ impl Stream {
         if !slices.is_empty() {
             self.writer.start_batch(slices.iter().map(|slice| slice.as_ref().len()).sum()).await;
             // The permission may have been revoked while the pull or its response was waiting.
-            self.session.caller.permit(&self.subscription.pull(queue, offset))?;
+            self.host.permit(&self.subscription.pull(queue, offset))?;
         }
         for slice in &slices {
             let (record, _) = Record::parse(slice.as_ref()).map_err(|_| ApiError::unexpected_reply())?;
             if let Some(offset) = self.subscription.offset_of(&record) {
-                self.writer
-                    .message(&record, (queue, offset), &mut self.position, (&self.broker.name, &self.broker.events))
-                    .await;
+                self.writer.message(&record, (queue, offset), &mut self.position).await;
             }
         }
         self.position.offsets[queue] = next.min(self.subscription.end());
@@ -526,8 +509,8 @@ impl Stream {
         if is_partial {
             return Ok(());
         }
-        let earliest = self.pulled_at[queue] + RETRY_DELAY;
-        if next == offset && Instant::now() < earliest {
+        let earliest = self.pulled_at[queue].plus_ms(RETRY_DELAY_MS);
+        if next == offset && self.host.now().mono < earliest {
             self.pause(queue, earliest);
             return Ok(());
         }

@@ -7,10 +7,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use hyper::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
-use hyper::http::request::Parts;
-use hyper::{Method, StatusCode};
+use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
+use http::request::Parts;
+use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
+use skylark_core::auth::Subject;
 use skylark_core::client::is_reserved_property;
 use skylark_core::record::properties::{
     self, ASSIGN, DEDUP_KEY, KEYS, LITE_TOPIC, MAX_DEDUP_KEY, SEPARATOR, SHARDING_KEY, TAGS, TIMER_DELAY_MS,
@@ -20,11 +21,11 @@ use skylark_core::time::Unix;
 use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};
 use skylark_core::wire::names::is_name_char;
 
-use super::error::ApiError;
-use crate::jwt;
+use crate::error::ApiError;
+use crate::work::WorkParams;
 
 /// The user property that holds the `Content-Type` of a message that was sent over HTTP.
-pub(super) const CONTENT_TYPE_PROPERTY: &str = "contentType";
+pub const CONTENT_TYPE_PROPERTY: &str = "contentType";
 /// Maximum number of members of a combined stream.
 const MAX_MEMBERS: usize = 64;
 /// Maximum length of a member's label.
@@ -32,84 +33,110 @@ const MAX_LABEL: usize = 16;
 /// Maximum value of the parameter `last`.
 const MAX_LAST: i64 = 1000;
 
+pub enum ApiRequest {
+    Single(Target, Operation),
+    Combined(Vec<Member>),
+}
+
 /// The topic or lite topic that a request addresses.
 #[derive(Debug)]
-pub(super) struct Target {
-    pub(super) topic: String,
-    pub(super) lite: Option<String>,
+pub struct Target {
+    pub topic: String,
+    pub lite: Option<String>,
     /// The request's path and query, for a redirect.
-    pub(super) uri: String,
+    pub uri: String,
 }
 
 impl Target {
     /// Returns the topic name with which pulls and offset requests address the target.
-    pub(super) fn queue_topic(&self) -> String {
+    pub fn queue_topic(&self) -> String {
         self.lite.as_deref().map_or_else(|| self.topic.clone(), |name| LiteTopic { parent: &self.topic, name }.queue())
     }
 }
 
 #[derive(Debug)]
-pub(super) enum Operation {
+pub enum Operation {
     Send(SendParams),
     Stream(StreamParams),
+    Work(WorkParams),
 }
 
 #[derive(Debug, Default)]
-pub(super) struct SendParams {
+pub struct SendParams {
     /// The message's encoded properties.
-    pub(super) properties: String,
+    pub properties: String,
     /// The Java hash of the ordering key.
-    pub(super) order_hash: Option<i32>,
+    pub order_hash: Option<i32>,
     /// The Java hash of the `Idempotency-Key` header.
-    pub(super) dedup_hash: Option<i32>,
-    pub(super) is_delayed: bool,
+    pub dedup_hash: Option<i32>,
+    pub is_delayed: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct StreamParams {
-    pub(super) from: Start,
-    pub(super) last_event_id: Option<String>,
+pub struct StreamParams {
+    pub from: Start,
+    pub last_event_id: Option<String>,
     /// The tags to deliver. If there are none, all messages are delivered.
-    pub(super) tags: Vec<String>,
+    pub tags: Vec<String>,
     /// The broker whose part of the topic is read.
-    pub(super) broker: Option<String>,
+    pub broker: Option<String>,
     /// The number of messages by which the start precedes `before` or the end of a lite topic.
-    pub(super) last: Option<i64>,
+    pub last: Option<i64>,
     /// The offset at which the stream ends.
-    pub(super) before: Option<i64>,
+    pub before: Option<i64>,
     /// The client's credentials, if the stream may need them on other brokers.
-    pub(super) authorization: Option<HeaderValue>,
+    pub authorization: Option<HeaderValue>,
 }
 
 impl StreamParams {
     /// Returns whether the stream reads a topic on all of its brokers.
-    pub(super) fn is_whole_topic(&self, target: &Target) -> bool {
+    pub fn is_whole_topic(&self, target: &Target) -> bool {
         target.lite.is_none() && self.broker.is_none()
     }
 }
 
 /// One of the streams in a combined stream.
-pub(super) struct Member {
-    pub(super) label: String,
+pub struct Member {
+    pub label: String,
     /// The member's part of the query, still encoded.
-    pub(super) parameter: String,
-    pub(super) request: Result<(Target, StreamParams), ApiError>,
+    pub parameter: String,
+    pub request: Result<(Target, StreamParams), ApiError>,
 }
 
 /// The start of a stream that does not resume.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Start {
+pub enum Start {
     First,
     #[default]
     Last,
     Time(Unix),
 }
 
-pub(super) fn parse(request: &Parts) -> Result<(Target, Operation), ApiError> {
+/// Parses a request whose path starts with `/topics/`. `has_body` is whether it declares a body.
+pub fn parse(request: &Parts, has_body: bool) -> Result<ApiRequest, ApiError> {
+    if has_body && request.method == Method::GET {
+        return Err(ApiError::bad_request("a GET request cannot have a body; use POST to send a message"));
+    }
+    let members = parse_members(request)?;
+    if !members.is_empty() {
+        return Ok(ApiRequest::Combined(members));
+    }
     let names = request.uri.path().strip_prefix("/topics/").unwrap_or_default();
     let mut query = parse_query(request.uri.query().unwrap_or_default())?;
-    let mut target = parse_target(names, &mut query)?;
+    let work = names.split_once('/').and_then(|(topic, rest)| Some((topic, rest.strip_prefix("groups/")?)));
+    let mut target = work.map_or_else(|| parse_target(names, &mut query), |(topic, _)| parse_path(topic))?;
     target.uri = request.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+    if let Some((_, path)) = work {
+        if request.method != Method::POST {
+            return Err(ApiError::new(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "bad_request",
+                "this method is not supported; use POST",
+            ));
+        }
+        let params = WorkParams::parse(&target.topic, path, query)?;
+        return Ok(ApiRequest::Single(target, Operation::Work(params)));
+    }
     let operation = match request.method {
         Method::POST => Operation::Send(parse_send(request, &target, &query)?),
         Method::GET => {
@@ -123,11 +150,11 @@ pub(super) fn parse(request: &Parts) -> Result<(Target, Operation), ApiError> {
             return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message));
         }
     };
-    Ok((target, operation))
+    Ok(ApiRequest::Single(target, operation))
 }
 
 /// Returns the members of a combined stream, or none for any other request.
-pub(super) fn parse_members(request: &Parts) -> Result<Vec<Member>, ApiError> {
+fn parse_members(request: &Parts) -> Result<Vec<Member>, ApiError> {
     if request.method != Method::GET || request.uri.path() != "/topics/" {
         return Ok(Vec::new());
     }
@@ -170,9 +197,9 @@ fn last_event_id(request: &Parts) -> Option<String> {
 fn parse_target(names: &str, query: &mut Vec<(String, String)>) -> Result<Target, ApiError> {
     let mut target = parse_path(names)?;
     if let Some(index) = query.iter().position(|(name, _)| name == "sub") {
-        let subject = jwt::subject(&query.remove(index).1)
-            .map_err(|_| invalid("sub", "expected at most 255 bytes without control characters"))?;
-        if target.lite.replace(subject.name.to_string()).is_some() {
+        let (_, id) = query.remove(index);
+        Subject::check_id(&id).map_err(|_| invalid("sub", "expected at most 255 bytes without control characters"))?;
+        if target.lite.replace(Subject::name_of(&id)).is_some() {
             return Err(invalid("sub", "the path already names a lite topic; remove one of them"));
         }
     }
@@ -181,8 +208,7 @@ fn parse_target(names: &str, query: &mut Vec<(String, String)>) -> Result<Target
 
 fn parse_path(names: &str) -> Result<Target, ApiError> {
     let (topic, lite) = names.split_once('/').map_or((names, None), |(topic, lite)| (topic, Some(lite)));
-    let decode = |name| percent_decode_str(name).decode_utf8_lossy().into_owned();
-    let (topic, lite) = (decode(topic), lite.map(decode));
+    let (topic, lite) = (decode_name(topic), lite.map(decode_name));
     if light::is_light(&topic) {
         return Err(ApiError::bad_request(
             "a topic name cannot start with %LMQ%; use /topics/TOPIC/LITE for a lite topic",
@@ -201,6 +227,10 @@ fn parse_path(names: &str) -> Result<Target, ApiError> {
     Ok(Target { topic, lite, uri: String::new() })
 }
 
+pub(crate) fn decode_name(name: &str) -> String {
+    percent_decode_str(name).decode_utf8_lossy().into_owned()
+}
+
 fn split_query(query: &str) -> impl Iterator<Item = &str> {
     query.split('&').filter(|pair| !pair.is_empty())
 }
@@ -217,7 +247,8 @@ fn parse_query(query: &str) -> Result<Vec<(String, String)>, ApiError> {
     for pair in split_query(query) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (name, value) = (decode(name)?, decode(value)?);
-        if value.is_empty() {
+        // An exception may have no text.
+        if value.is_empty() && name != "error" {
             return Err(invalid(&name, "it is empty; give it a value or omit it"));
         }
         if !names.insert(name.clone()) && name != "key" && name != "tag" {
@@ -296,10 +327,7 @@ fn parse_stream(request: &Parts, target: &Target, query: Vec<(String, String)>) 
                     _ => return Err(invalid(&name, "expected first, last, or a Unix time in milliseconds")),
                 };
             }
-            "tag" if value.contains("||") || value.trim() == "*" => {
-                return Err(invalid(&name, "expected one tag; repeat the parameter for several, or omit it for all"));
-            }
-            "tag" => params.tags.push(value),
+            "tag" => params.tags.push(check_tag_filter(value)?),
             "lastEventId" => params.last_event_id = Some(value),
             "broker" => params.broker = Some(value),
             "last" if target.lite.is_none() => {
@@ -330,16 +358,23 @@ fn parse_stream(request: &Parts, target: &Target, query: Vec<(String, String)>) 
 }
 
 /// Returns whether a property belongs to the application, and means nothing to brokers and clients.
-pub(super) fn is_user_property(name: &str) -> bool {
+pub fn is_user_property(name: &str) -> bool {
     const SYSTEM_PREFIXES: [&str; 3] = ["__", "INNER_", "TIMER_"];
     !name.is_empty() && !is_reserved_property(name) && !SYSTEM_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-fn unknown(name: &str, supported: &str) -> ApiError {
+pub(crate) fn check_tag_filter(tag: String) -> Result<String, ApiError> {
+    if tag.contains("||") || tag.trim() == "*" {
+        return Err(invalid("tag", "expected one tag; repeat the parameter for several, or omit it for all"));
+    }
+    Ok(tag)
+}
+
+pub(crate) fn unknown(name: &str, supported: &str) -> ApiError {
     invalid(name, &format!("this method accepts {supported}; credentials belong in the Authorization header"))
 }
 
-fn invalid(name: &str, reason: &str) -> ApiError {
+pub(crate) fn invalid(name: &str, reason: &str) -> ApiError {
     let name = &name[..name.floor_char_boundary(40)];
     ApiError::bad_request(format!("invalid query parameter {name:?}: {reason}"))
 }

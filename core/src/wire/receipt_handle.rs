@@ -6,14 +6,15 @@
 
 use core::fmt;
 
-use skylark_core::time::Unix;
-use skylark_core::wire::request::{Delivery, QueueRef, Request};
+use crate::time::Unix;
+use crate::wire::reply::DeliveredMessage;
+use crate::wire::request::{Delivery, QueueRef, Request};
 
 const RETRY_TOPIC: u8 = 1;
 const RENEWED: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Handle<'a> {
+pub struct Handle<'a> {
     pub broker: &'a str,
     pub queue_id: i32,
     pub offset: i64,
@@ -28,6 +29,13 @@ pub(super) struct Handle<'a> {
 }
 
 impl<'a> Handle<'a> {
+    /// Returns the handle of a message that `broker` has delivered without renewal.
+    pub fn new(broker: &'a str, message: &'a DeliveredMessage, popped_at: Unix, invisible_ms: i64) -> Self {
+        let DeliveredMessage { queue_id, offset, is_retry_topic, attempt, .. } = *message;
+        let (lite, visible_at) = (message.lite.as_deref(), popped_at + invisible_ms);
+        Self { broker, queue_id, offset, is_retry_topic, lite, popped_at, visible_at, attempt, is_renewed: false }
+    }
+
     pub fn parse(text: &'a str) -> Option<Self> {
         let mut fields = text.strip_prefix("1 ")?.splitn(8, ' ');
         let flags: u8 = fields.next()?.parse().ok()?;
@@ -50,10 +58,10 @@ impl<'a> Handle<'a> {
         Request::Delivery(Delivery::Ack { group, queue, is_retry_topic, offset, popped_at, lite })
     }
 
-    pub fn dead_letter(self, group: &'a str, topic: &'a str) -> Request<'a> {
+    pub fn dead_letter(self, group: &'a str, topic: &'a str, failure: Option<&'a str>) -> Request<'a> {
         let Self { queue_id, offset, is_retry_topic, lite, popped_at, .. } = self;
         let queue = QueueRef { topic, queue_id };
-        Request::Delivery(Delivery::DeadLetter { group, queue, is_retry_topic, offset, popped_at, lite })
+        Request::Delivery(Delivery::DeadLetter { group, queue, is_retry_topic, offset, popped_at, lite, failure })
     }
 
     /// `failure` is the report of a failed attempt. Without one, the delivery does not count as an attempt.

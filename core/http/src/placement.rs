@@ -1,18 +1,26 @@
 //! Chooses the broker for a request from its topic's route, in the same way as the client libraries.
 
-use hyper::StatusCode;
+use std::time::Duration;
+
+use http::StatusCode;
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::body::placement::{
     READ, dedup_broker, dedup_brokers, is_absent, key_queue, key_queues, lite_broker, master_of, unknown_share,
 };
 
-use super::error::ApiError;
-use super::params::{Operation, SendParams, Target};
-use crate::server::http::peer::Peer;
+use crate::error::ApiError;
+use crate::params::{Operation, SendParams, Target};
+
+/// The template for auto-created topics.
+pub const DEFAULT_TOPIC: &str = "TBW102";
+/// Maximum age of a route with which a server keeps doing what it did. Clients refresh their routes as often.
+pub const ROUTE_TTL: Duration = Duration::from_secs(30);
+/// Maximum age of a route that chooses a broker, creates a topic, or turns a request away.
+pub const FRESH_ROUTE_TTL: Duration = Duration::from_secs(1);
 
 /// The part of a request that decides which broker serves it.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Access<'a> {
+pub enum Access<'a> {
     /// A send or a stream for a lite topic.
     Lite,
     /// A send that any writable broker can store.
@@ -21,37 +29,38 @@ pub(super) enum Access<'a> {
     Keyed(i32),
     /// A send with the hash of its idempotency key.
     Idempotent(i32),
-    /// A stream of a whole topic, or of its part on the named broker.
+    /// A stream or a worker of a whole topic, or of its part on the named broker.
     Read(Option<&'a str>),
 }
 
 impl<'a> Access<'a> {
-    pub(super) fn of(target: &Target, operation: &'a Operation) -> Self {
+    pub fn of(target: &Target, operation: &'a Operation) -> Self {
         match operation {
+            Operation::Work(params) => Self::Read(params.required_broker()),
             Operation::Send(params) => Self::send(target, params),
             Operation::Stream(params) => Self::stream(target, params.broker.as_deref()),
         }
     }
 
-    pub(super) fn send(target: &Target, params: &SendParams) -> Self {
+    pub fn send(target: &Target, params: &SendParams) -> Self {
         let unordered = params.dedup_hash.map_or(Self::AnyQueue, Self::Idempotent);
         if target.lite.is_some() { Self::Lite } else { params.order_hash.map_or(unordered, Self::Keyed) }
     }
 
-    pub(super) fn stream(target: &Target, broker: Option<&'a str>) -> Self {
+    pub fn stream(target: &Target, broker: Option<&'a str>) -> Self {
         if target.lite.is_some() { Self::Lite } else { Self::Read(broker) }
     }
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Choice {
-    pub(super) broker: String,
+pub struct Choice {
+    pub broker: String,
     /// The queue for a send, or -1 for any queue.
-    pub(super) queue: i32,
+    pub queue: i32,
 }
 
 /// Chooses a broker. `spread` selects among brokers that are equally suitable.
-pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread: i32) -> Result<Choice, ApiError> {
+pub fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread: i32) -> Result<Choice, ApiError> {
     let any_queue = |broker: &str| Choice { broker: broker.into(), queue: -1 };
     let mut names: Vec<&str> = route.queues.iter().map(|queues| queues.broker.as_str()).collect();
 
@@ -85,7 +94,7 @@ pub(super) fn choose(route: &TopicRoute, topic: &str, access: Access<'_>, spread
 }
 
 /// Returns the sorted names of the brokers that a stream of a whole topic follows, including those that are down.
-pub(super) fn read_brokers(route: &TopicRoute) -> Vec<String> {
+pub fn read_brokers(route: &TopicRoute) -> Vec<String> {
     let followed = route
         .queues
         .iter()
@@ -96,13 +105,13 @@ pub(super) fn read_brokers(route: &TopicRoute) -> Vec<String> {
 }
 
 /// Returns the redirect to the master of `broker`, or an error if it has none.
-pub(super) fn redirect(route: &TopicRoute, broker: &str, peer: &Peer, target: &Target) -> ApiError {
+pub fn redirect(route: &TopicRoute, broker: &str, is_tls: bool, target: &Target) -> ApiError {
     let is_valid =
         |address: &&str| address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".:-_[]".contains(&byte));
     let Some(address) = master_of(route, broker).filter(is_valid) else {
         return no_master(broker);
     };
-    let scheme = if peer.source().is_tls { "https" } else { "http" };
+    let scheme = if is_tls { "https" } else { "http" };
     let message = format!("broker [{broker}] serves this request; repeat it, with its credentials, at the location");
     let location = Some(format!("{scheme}://{address}{}", target.uri));
     ApiError { location, ..ApiError::new(StatusCode::TEMPORARY_REDIRECT, "moved", message) }
@@ -112,7 +121,7 @@ fn no_master(broker: &str) -> ApiError {
     ApiError::unavailable(format!("broker [{broker}] has no master or Raft leader; retry later"))
 }
 
-pub(super) fn not_on_broker(topic: &str, broker: &str) -> ApiError {
+pub fn not_on_broker(topic: &str, broker: &str) -> ApiError {
     let broker = &broker[..broker.floor_char_boundary(40)];
     ApiError::not_found(format!("topic [{topic}] is not on broker {broker:?}; check the name, or omit the parameter"))
 }

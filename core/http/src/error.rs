@@ -2,82 +2,88 @@
 
 use std::time::Duration;
 
-use hyper::{StatusCode, header};
+use bytes::Bytes;
+use http::{StatusCode, header};
 use serde_json::{Value, json};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 
-use crate::server::http::response::{Response, ResponseExt as _, json};
+use crate::NotAccepted;
+use crate::response::{Response, ResponseExt as _, json};
 
 /// The reason that a request was not served.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ApiError {
-    pub(super) status: StatusCode,
+pub struct ApiError {
+    pub status: StatusCode,
     /// The value of the `error` field, which programs may compare.
-    pub(super) name: &'static str,
+    pub name: &'static str,
     /// The cause and the remedy.
-    pub(super) message: String,
+    pub message: String,
     /// The URL at which the request can be served.
-    pub(super) location: Option<String>,
+    pub location: Option<String>,
 }
 
 impl ApiError {
-    pub(super) fn new(status: StatusCode, name: &'static str, message: impl Into<String>) -> Self {
+    pub fn new(status: StatusCode, name: &'static str, message: impl Into<String>) -> Self {
         Self { status, name, message: message.into(), location: None }
     }
 
-    pub(super) fn bad_request(message: impl Into<String>) -> Self {
+    pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }
 
-    pub(super) fn unauthorized(message: impl Into<String>) -> Self {
+    pub fn unauthorized(message: impl Into<String>) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "unauthorized", message)
     }
 
-    pub(super) fn revoked() -> Self {
+    pub fn revoked() -> Self {
         let message = "the user or the token role was disabled or lost a permission; repeat the request to check again";
         Self::new(StatusCode::FORBIDDEN, "revoked", message)
     }
 
-    pub(super) fn forbidden(message: impl Into<String>) -> Self {
+    pub fn forbidden(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", message)
     }
 
-    pub(super) fn not_found(message: impl Into<String>) -> Self {
+    pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
-    pub(super) fn conflict(message: impl Into<String>) -> Self {
+    pub(crate) fn no_topic(topic: &str) -> Self {
+        Self::not_found(format!("topic [{topic}] does not exist; create it with: skylark topic create {topic}"))
+    }
+
+    pub fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "conflict", message)
     }
 
-    pub(super) fn unavailable(message: impl Into<String>) -> Self {
+    pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
 
-    pub(super) fn shutting_down() -> Self {
+    pub fn shutting_down() -> Self {
         let message = "the broker is shutting down; repeat the request after it restarts or another node takes over";
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "shutting_down", message)
     }
 
-    pub(super) fn not_master() -> Self {
+    pub fn not_master() -> Self {
         let message = "this broker is not the master or Raft leader; repeat the request shortly, or at a NameServer";
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "not_master", message)
     }
 
-    pub(super) fn overloaded() -> Self {
+    pub fn overloaded() -> Self {
         Self::unavailable("the server has reached its memory limit for connection buffers; retry later")
     }
 
     /// Returns the error for a send whose message may be stored, but is not known to be durable.
-    pub(super) fn unconfirmed(cause: &str) -> Self {
+    pub fn unconfirmed(cause: &str) -> Self {
         let message = format!(
             "{cause}; the message may still be delivered, so a retry can create a duplicate unless it repeats an Idempotency-Key"
         );
         Self::new(StatusCode::GATEWAY_TIMEOUT, "unconfirmed", message)
     }
 
-    pub(super) fn unexpected_reply() -> Self {
+    pub fn unexpected_reply() -> Self {
         Self::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal",
@@ -86,7 +92,7 @@ impl ApiError {
     }
 
     /// Adapts the error to a member of a combined stream, which cannot be redirected.
-    pub(super) fn for_member(self) -> Self {
+    pub(crate) fn for_member(self) -> Self {
         if self.location.is_none() {
             return self;
         }
@@ -94,16 +100,21 @@ impl ApiError {
         Self::new(self.status, self.name, message)
     }
 
-    pub(super) fn is_not_found(&self) -> bool {
+    /// Adapts the error to a request that was permitted when it started.
+    pub(crate) fn after_start(self) -> Self {
+        if self.status == StatusCode::FORBIDDEN { Self { name: "revoked", ..self } } else { self }
+    }
+
+    pub fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
     }
 
     /// Returns the delay after which a quota admits the request.
-    pub(super) fn quota_delay(&self) -> Option<Duration> {
+    pub fn quota_delay(&self) -> Option<Duration> {
         retry_delay(&self.message).filter(|_| self.status == StatusCode::TOO_MANY_REQUESTS)
     }
 
-    pub(super) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         let mut value = json!({ "error": self.name, "message": self.message });
         if let Some(location) = &self.location {
             value["location"] = location.as_str().into();
@@ -111,11 +122,14 @@ impl ApiError {
         value
     }
 
-    pub(super) fn into_response(self) -> Response {
+    pub fn into_response(self) -> Response<Bytes> {
         let response = json(self.status, &self.to_json());
         match self.status {
             StatusCode::TEMPORARY_REDIRECT => response.with(header::LOCATION, &self.location.unwrap_or_default()),
             StatusCode::UNAUTHORIZED => response.with(header::WWW_AUTHENTICATE, "Bearer"),
+            StatusCode::METHOD_NOT_ALLOWED if !self.message.contains("GET") => {
+                response.with(header::ALLOW, "POST, OPTIONS")
+            }
             StatusCode::METHOD_NOT_ALLOWED => response.with(header::ALLOW, "GET, POST, OPTIONS"),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                 let default = if self.name == "lite_topic_limit" { 60 } else { 1 };
@@ -127,11 +141,21 @@ impl ApiError {
     }
 }
 
+impl From<NotAccepted> for ApiError {
+    fn from(reason: NotAccepted) -> Self {
+        match reason {
+            NotAccepted::Closed => Self::revoked(),
+            NotAccepted::ShutDown => Self::shutting_down(),
+            NotAccepted::Busy => Self::unavailable("the broker cannot accept the request at the moment; retry later"),
+        }
+    }
+}
+
 impl From<Refusal> for ApiError {
     fn from(Refusal { code, remark }: Refusal) -> Self {
         match code {
             Code::NO_PERMISSION => Self::forbidden(remark),
-            Code::TOPIC_NOT_EXIST => Self::not_found(remark),
+            Code::TOPIC_NOT_EXIST | Code::SUBSCRIPTION_GROUP_NOT_EXIST => Self::not_found(remark),
             Code::MESSAGE_ILLEGAL | Code::INVALID_PARAMETER | Code::SUBSCRIPTION_PARSE_FAILED => {
                 Self::bad_request(remark)
             }
@@ -139,7 +163,7 @@ impl From<Refusal> for ApiError {
             Code::SYSTEM_BUSY | Code::FLOW_CONTROL => {
                 Self::new(StatusCode::TOO_MANY_REQUESTS, "quota_exceeded", remark)
             }
-            Code::SERVICE_NOT_AVAILABLE => Self::unavailable(remark),
+            Code::SERVICE_NOT_AVAILABLE | Code::POLLING_FULL => Self::unavailable(remark),
             Code::LMQ_QUOTA_EXCEEDED => Self::new(StatusCode::SERVICE_UNAVAILABLE, "lite_topic_limit", remark),
             Code::FLUSH_DISK_TIMEOUT | Code::FLUSH_SLAVE_TIMEOUT | Code::SLAVE_NOT_AVAILABLE => {
                 Self::unconfirmed(&remark)

@@ -7,24 +7,23 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hyper::StatusCode;
-use hyper::body::Bytes;
+use bytes::Bytes;
+use http::StatusCode;
 use serde_json::{Map, Value, json};
 use skylark_core::ids::LogPos;
 use skylark_core::record::properties::{DEDUP_KEY, KEYS, LITE_TOPIC, SHARDING_KEY, SUBJECT, TAGS, UNIQ_KEY};
 use skylark_core::record::{self, Record, sys_flag};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
-use super::combined::SharedBody;
-use super::error::ApiError;
-use super::params::{CONTENT_TYPE_PROPERTY, is_user_property};
-use super::position::Position;
-use crate::server::http::peer::{Charge, Peer};
-use crate::server::http::response::{Body, Response, ResponseExt as _, guarded, uncached};
+use crate::Host;
+use crate::combined::SharedBody;
+use crate::error::ApiError;
+use crate::params::{CONTENT_TYPE_PROPERTY, is_user_property};
+use crate::position::Position;
+use crate::response::{Response, ResponseExt as _, guarded, uncached};
 
 /// Number of body bytes that are encoded at a time. A multiple of 3, so that Base64 needs no padding in between.
 const CHUNK_BYTES: usize = 12 << 10;
@@ -35,13 +34,15 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 /// Maximum size of a decompressed body. Client libraries have the same default.
 const MAX_DECOMPRESSED: usize = 16 << 20;
 /// Interval between attempts to reserve memory.
-const MEMORY_RETRY: Duration = Duration::from_millis(50);
+const MEMORY_RETRY_MS: u64 = 50;
+/// The bytes that end an event.
+const END: &[u8] = b"\n\n";
 /// Number of events that the cache holds.
 const CACHED_EVENTS: usize = 128;
 
 /// The encoded data of the newest small messages, which all streams share.
 #[derive(Default)]
-pub(super) struct EventCache(Mutex<BTreeMap<EventKey, Arc<[u8]>>>);
+pub(crate) struct EventCache(Mutex<BTreeMap<EventKey, Arc<[u8]>>>);
 
 /// A record's position, and the queue and offset at which it is read.
 type EventKey = (LogPos, (usize, i64));
@@ -61,36 +62,39 @@ impl EventCache {
     }
 }
 
-/// Returns the sender of an event stream's body, and its response.
-pub(super) fn response(peer: &Peer) -> Result<(mpsc::Sender<Bytes>, Response), ApiError> {
-    if peer.state().has_upload {
-        return Err(ApiError::bad_request("a GET request cannot have a body; use POST to send a message"));
-    }
-    let (sender, chunks) = mpsc::channel(1);
-    let response = uncached(StatusCode::OK, "text/event-stream", Body::Stream(chunks));
+/// Returns the response of an event stream.
+pub fn response<B>(body: B) -> Response<B> {
     // These headers keep nginx and compressing proxies from buffering the events.
-    Ok((sender, response.with("cache-control", "no-store, no-transform").with("x-accel-buffering", "no").closing()))
+    uncached(StatusCode::OK, "text/event-stream", body)
+        .with("cache-control", "no-store, no-transform")
+        .with("x-accel-buffering", "no")
 }
 
 /// Runs `writing` until it ends or the client leaves.
-pub(super) fn spawn(chunks: mpsc::Sender<Bytes>, writing: impl Future<Output = ()> + Send + 'static) {
-    // The task would otherwise have room for two copies of the future.
-    let writing = Box::pin(writing);
-    tokio::spawn(async move {
-        tokio::select! {
-            () = chunks.closed() => {}
-            () = writing => {}
+pub async fn until_closed(chunks: &mpsc::Sender<Bytes>, writing: impl Future<Output = ()>) {
+    tokio::select! {
+        () = chunks.closed() => {}
+        () = writing => {}
+    }
+}
+
+/// Repeats `attempt` until it succeeds.
+async fn retry<T, F: Future>(mut attempt: impl FnMut() -> Option<T>, mut pause: impl FnMut() -> F) -> T {
+    loop {
+        if let Some(value) = attempt() {
+            return value;
         }
-    });
+        pause().await;
+    }
 }
 
 /// The sending side of an event stream.
-pub(super) struct EventWriter {
-    peer: Arc<Peer>,
+pub(crate) struct EventWriter<H: Host> {
+    pub host: H,
     chunks: mpsc::Sender<Bytes>,
     buffer: Vec<u8>,
     /// The charge for the current batch of messages. Each of its chunks shares it until that chunk is written.
-    charge: Option<Arc<Charge>>,
+    charge: Option<Arc<H::Charge>>,
     /// The start of each event id.
     prefix: String,
     /// The body of the combined stream, if this stream is a member of one.
@@ -99,95 +103,92 @@ pub(super) struct EventWriter {
     guard: Option<OwnedMutexGuard<()>>,
 }
 
-impl EventWriter {
-    pub(super) fn new(peer: Arc<Peer>, chunks: mpsc::Sender<Bytes>) -> Self {
-        Self { peer, chunks, buffer: Vec::new(), charge: None, prefix: String::new(), shared: None, guard: None }
+impl<H: Host> EventWriter<H> {
+    pub fn new(host: H, chunks: mpsc::Sender<Bytes>) -> Self {
+        Self { host, chunks, buffer: Vec::new(), charge: None, prefix: String::new(), shared: None, guard: None }
     }
 
-    pub(super) fn member(peer: Arc<Peer>, body: SharedBody, label: &str) -> Self {
-        let writer = Self::new(peer, body.chunks.clone());
+    pub fn member(host: H, body: SharedBody, label: &str) -> Self {
+        let writer = Self::new(host, body.chunks.clone());
         Self { prefix: format!("{label}:"), shared: Some(body), ..writer }
     }
 
     /// Buffers the event that ends a stream with an error.
-    pub(super) fn end(&mut self, position: &Position, error: ApiError) {
+    pub fn end(&mut self, position: &Position, error: ApiError) {
         let error = if self.shared.is_some() { error.for_member() } else { error };
         self.event("end", position, &error.to_json());
     }
 
     /// Buffers an event that is not a message.
-    pub(super) fn event(&mut self, name: &str, position: &Position, data: &Value) {
+    pub fn event(&mut self, name: &str, position: &Position, data: &Value) {
         // Writing to memory cannot fail.
         let _ = write!(self.buffer, "event: {name}\nid: {}{position}\ndata: {data}\n\n", self.prefix);
     }
 
     /// Buffers a comment, and an id that moves the client past the messages that the filter rejected.
-    pub(super) fn keep_alive(&mut self, position: &Position) {
+    pub fn keep_alive(&mut self, position: &Position) {
         let _ = write!(self.buffer, ": keep-alive\nid: {}{position}\n\n", self.prefix);
     }
 
     /// Reserves the memory for a batch of messages whose records have `bytes` bytes, and waits if other connections hold
     /// it. [`Self::flush`] ends the batch.
-    pub(super) async fn start_batch(&mut self, bytes: usize) {
+    pub async fn start_batch(&mut self, bytes: usize) {
         self.lock().await;
-        loop {
-            self.charge = self.peer.charge(MAX_ESCAPE * bytes.min(CHUNKS_IN_FLIGHT * CHUNK_BYTES)).map(Arc::new);
-            if self.charge.is_some() {
-                return;
-            }
-            tokio::time::sleep(MEMORY_RETRY).await;
-        }
+        let bytes = MAX_ESCAPE * bytes.min(CHUNKS_IN_FLIGHT * CHUNK_BYTES);
+        self.charge = Some(Arc::new(retry(|| self.host.charge(bytes), || self.host.sleep(MEMORY_RETRY_MS)).await));
     }
 
     /// Like [`Self::start_batch`], for an event whose memory is already reserved.
-    pub(super) async fn start_charged_batch(&mut self, charge: Charge) {
+    pub async fn start_charged_batch(&mut self, charge: H::Charge) {
         self.lock().await;
         self.charge = Some(Arc::new(charge));
     }
 
     /// Writes the event for a record at `offset` of `queue`, and advances `position` past it.
-    pub(super) async fn message(
-        &mut self,
-        record: &Record<'_>,
-        (queue, offset): (usize, i64),
-        position: &mut Position,
-        (broker, cache): (&str, &EventCache),
-    ) {
+    pub async fn message(&mut self, record: &Record<'_>, (queue, offset): (usize, i64), position: &mut Position) {
         position.offsets[queue] = offset + 1;
         position.as_of = position.as_of.max(record.stored_at.0);
-        self.open_event(position, broker);
+        self.open_event(position, None);
         let at = (queue, offset);
         if record.size() <= CHUNK_BYTES && compression(record).is_none() {
-            let data = cache.get((record.position, at), || encode(record, None, at).collect::<Vec<_>>().concat());
+            let data = self.host.shared().events.get((record.position, at), || {
+                encode(record, None, at).chain([END.to_vec()]).collect::<Vec<_>>().concat()
+            });
             return self.append(&data).await;
         }
-        let plain = decompress(record).and_then(|plain| Some((self.peer.charge(plain.len())?, plain)));
+        self.record(record, at).await;
+        self.append(END).await;
+    }
+
+    /// Writes the fields of a message as a JSON object, without the opening brace.
+    pub async fn record(&mut self, record: &Record<'_>, at: (usize, i64)) {
+        let plain = decompress(record).and_then(|plain| Some((self.host.charge(plain.len())?, plain)));
         for chunk in encode(record, plain.as_ref().map(|(_, plain)| &**plain), at) {
             self.append(&chunk).await;
         }
     }
 
     /// Writes an event from another broker. `fields` is the rest of the event after the opening brace of its data.
-    pub(super) async fn relay(&mut self, name: &str, position: &Position, broker: &str, fields: &[u8]) {
+    pub async fn relay(&mut self, name: &str, position: &Position, broker: &str, fields: &[u8]) {
         if !name.is_empty() {
             let _ = writeln!(self.buffer, "event: {name}");
         }
-        self.open_event(position, broker);
+        self.open_event(position, Some(broker));
         for chunk in fields.chunks(CHUNK_BYTES) {
             self.append(chunk).await;
         }
     }
 
     /// Buffers an event's id and the start of its data, which names the broker if the stream has several.
-    fn open_event(&mut self, position: &Position, broker: &str) {
+    fn open_event(&mut self, position: &Position, broker: Option<&str>) {
         let _ = write!(self.buffer, "id: {}{position}\ndata: {{", self.prefix);
         if !position.others.is_empty() {
-            let _ = write!(self.buffer, "\"broker\":{},", Value::from(broker));
+            let _ = write!(self.buffer, "\"broker\":{},", Value::from(broker.unwrap_or(&self.host.shared().name)));
         }
     }
 
     /// Passes the buffered events to the connection. Waits while the client is behind.
-    pub(super) async fn flush(&mut self) {
+    pub async fn flush(&mut self) {
         self.send_buffer().await;
         (self.charge, self.guard) = (None, None);
     }
@@ -198,7 +199,7 @@ impl EventWriter {
         }
     }
 
-    async fn append(&mut self, bytes: &[u8]) {
+    pub async fn append(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() >= CHUNK_BYTES {
             self.send_buffer().await;
@@ -237,7 +238,7 @@ fn encode<'a>(
         let quoted = serde_json::to_vec(chunk).unwrap_or_default();
         quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default().to_vec()
     });
-    [head.into_bytes()].into_iter().chain(chunks).chain([b"\"}\n\n".to_vec()])
+    [head.into_bytes()].into_iter().chain(chunks).chain([b"\"}".to_vec()])
 }
 
 /// Returns the fields of a message's event, except its body.
@@ -277,16 +278,14 @@ fn compression(record: &Record<'_>) -> Option<&'static str> {
 
 fn decompress(record: &Record<'_>) -> Option<Box<[u8]>> {
     compression(record)?;
-    record::compression::decompress(record.sys_flag, record.body, MAX_DECOMPRESSED).ok().map(Vec::into)
+    record::compression::decompress_any(record.sys_flag, record.body, MAX_DECOMPRESSED).ok().map(Vec::into)
 }
 
 #[cfg(test)]
 mod tests {
-    use skylark_core::ids::ConnAddrs;
-    use tokio::time::Instant;
+    use futures::FutureExt as _;
 
     use super::*;
-    use crate::server::budget::Budgets;
 
     #[test]
     fn recent_message_is_encoded_once() {
@@ -301,17 +300,13 @@ mod tests {
         assert_eq!((encoded, cache.0.lock().expect("lock").len()), (200, CACHED_EVENTS));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn batch_waits_for_memory() {
-        let (budgets, address) = (Arc::new(Budgets::default()), ([127, 0, 0, 1], 1).into());
-        let mut other = budgets.admit_established();
-        assert!(other.resize(256 << 20));
-        let peer = Peer::new(ConnAddrs::new(address, address).into(), budgets.admit_established(), Instant::now());
-        let mut writer = EventWriter::new(peer, mpsc::channel(1).0);
-        let mut batch = Box::pin(writer.start_batch(300 << 10));
-        assert!(tokio::time::timeout(10 * MEMORY_RETRY, &mut batch).await.is_err());
-        drop(other);
-        batch.await;
-        assert!(writer.charge.is_some());
+    #[test]
+    fn batch_waits_for_memory() {
+        let (mut free, mut pauses) = ([None, None, Some(7)].into_iter(), 0);
+        let pause = || {
+            pauses += 1;
+            async {}
+        };
+        assert_eq!((retry(|| free.next().flatten(), pause).now_or_never(), pauses), (Some(7), 2));
     }
 }

@@ -1,0 +1,71 @@
+//! The parts of authentication that depend on the listener: the operator token, the keys for JWTs, and the log.
+
+use std::sync::Arc;
+
+use hyper::HeaderMap;
+use skylark_core::auth::{AccessControl, Principal, Token};
+use skylark_core::time::Unix;
+use skylark_core::wire::reply::Refusal;
+use skylark_http::{ApiError, Caller, auth};
+
+use crate::clock::Clock;
+use crate::server::http::HttpRouter;
+use crate::server::http::peer::Peer;
+use crate::server::http::request::RequestHead;
+use crate::server::sign_ins::{Protocol, SignIn};
+
+pub(super) struct Gate<'a> {
+    pub(super) router: &'a HttpRouter,
+    pub(super) peer: &'a Arc<Peer>,
+    pub(super) head: &'a RequestHead,
+}
+
+impl Gate<'_> {
+    pub(super) async fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, ApiError> {
+        Caller::authenticate(self, self.peer.addrs().peer.ip(), headers).await
+    }
+
+    fn sign_in(&self) -> SignIn {
+        SignIn(Protocol::Http, self.peer.addrs().peer.ip())
+    }
+}
+
+impl auth::Gate for Gate<'_> {
+    const NO_USERS: &'static str = "this server has no users, so a request from a browser, through a proxy or with credentials needs the header \
+         `Authorization: Bearer TOKEN` with the token from the URL that the server printed";
+
+    fn now(&self) -> Unix {
+        Clock::default().now().wall
+    }
+
+    fn access(&self) -> Option<Arc<AccessControl>> {
+        self.router.acl.access()
+    }
+
+    fn trusted(&self, bearer: Option<&str>) -> Option<Principal> {
+        let (Self { router, peer, head }, has_users) = (self, self.router.acl.is_enabled());
+        match bearer {
+            Some(token) if !router.is_operator_token(token) => None,
+            Some(_) if has_users => Some(Principal::Operator),
+            None if peer.source().is_operator => Some(Principal::Operator),
+            None if has_users || head.is_from_browser() || router.is_proxied(head, peer.addrs().local) => None,
+            _ => Some(Principal::Anonymous),
+        }
+    }
+
+    fn is_private(&self) -> bool {
+        self.peer.is_private()
+    }
+
+    async fn verify_token(&self, token: &str) -> Result<Token, Refusal> {
+        let token = self.router.acl.verify_token(token.as_bytes(), self.sign_in()).await?;
+        if let Some(reservation) = &mut self.peer.state().reservation {
+            self.router.acl.admit_subject(&token, reservation)?;
+        }
+        Ok(token)
+    }
+
+    fn on_refused(&self, user: &str, remark: &str) {
+        self.sign_in().refuse_user(user, remark);
+    }
+}
