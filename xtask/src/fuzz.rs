@@ -10,9 +10,9 @@ use anyhow::{Context, Result, bail};
 use std::fs;
 use std::path::Path;
 
-/// Fuzz targets. `store_dir` is defined by the simulator, `token` in tests/tests/tokens, `grpc` in
-/// core/grpc/tests/decoders, and the others in core/tests/decoders.
-const TARGETS: [&str; 12] = [
+/// Fuzz targets. `store_dir` is defined by the simulator, `token` in tests/tests/tokens, `grpc` and `http` in
+/// the tests/decoders of their crates, and the others in core/tests/decoders.
+const TARGETS: [&str; 13] = [
     "frames",
     "headers",
     "bodies",
@@ -25,6 +25,7 @@ const TARGETS: [&str; 12] = [
     "store_dir",
     "token",
     "grpc",
+    "http",
 ];
 
 const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \

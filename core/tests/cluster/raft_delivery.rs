@@ -10,7 +10,7 @@ use crate::raft_deferred::fail_over;
 use crate::raft_faults::elect;
 
 const RECEIVE: Request<'_> = Request::Delivery(Delivery::Receive {
-    from_first: false,
+    is_worker: false,
     group: "G",
     topic: "T",
     client: "push",

@@ -5,6 +5,8 @@
 mod decoders;
 #[path = "../../../core/grpc/tests/decoders/mod.rs"]
 mod grpc;
+#[path = "../../../core/http/tests/decoders/mod.rs"]
+mod http_api;
 #[path = "../../sim/tests/guarantees/store_dirs.rs"]
 mod store_dirs;
 #[path = "../../tests/tokens/verifier.rs"]
@@ -19,6 +21,9 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| {
     }
     if name == "grpc" {
         return grpc::check_grpc;
+    }
+    if name == "http" {
+        return http_api::check_http;
     }
     if name == "token" {
         return |data| _ = verifier::check_token(data);

@@ -41,6 +41,7 @@ const RULES: &[(&str, &str)] = &[
     ),
     ("core/bridge/", "unit:skylark-bridge sim:seeds mod:bridge web:bridge"),
     ("core/grpc/", "unit:skylark-grpc no_std mod:grpc grpc"),
+    ("core/http/", "unit:skylark-http mod:http_topics"),
     ("core/tests/kit/", "unit"),
     ("core/tests/", "unit:skylark-core"),
     ("native/src/cli/commands/cluster/", "unit:cli:: mod:clusters mod:cluster_admin"),

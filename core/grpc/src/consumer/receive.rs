@@ -64,7 +64,7 @@ async fn try_receive<H: Host>(host: &H, request: ReceiveMessageRequest) -> Resul
     let max = request.batch_size.min(if renew { max_push_batch(host, group) } else { MAX_BATCH });
     let delivery = |poll_ms| {
         Request::Delivery(Delivery::Receive {
-            from_first: false,
+            is_worker: false,
             group,
             topic,
             client: &host.metadata().client_id,

@@ -104,7 +104,7 @@ pub async fn receive<H: Host>(
             expression_type,
             expression,
             attempt: None,
-            from_first: true,
+            is_worker: true,
         }),
     };
     let delivered = match long_poll(host, topic, group, request).await? {
@@ -159,8 +159,8 @@ async fn settle(
 ) -> Result<Value, ApiError> {
     let (group, now, max_ms) =
         (params.group.as_str(), host.now().wall, host.read(|broker| broker.limits().max_delay_ms));
-    let (mut result, report);
-    result = json!({});
+    let mut result = json!({});
+    let report;
     let request = match outcome {
         Outcome::Ack => handle.ack(group, topic),
         Outcome::Extend => {

@@ -109,7 +109,9 @@ impl WorkParams {
             "fail" => "receipt, delayMs, error and invalid",
             "extend" => "receipt and leaseMs",
             _ => {
-                return Err(ApiError::bad_request("unknown action: end the path with /receive, /ack, /fail or /extend"));
+                return Err(ApiError::bad_request(
+                    "unknown action: end the path with /receive, /ack, /fail or /extend",
+                ));
             }
         };
         let mut receive = Receive { max: 1, wait_ms: DEFAULT_WAIT_MS, tags: Vec::new() };

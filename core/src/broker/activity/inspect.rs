@@ -92,7 +92,7 @@ impl<S: Store> Broker<S> {
         }
         let start = offsets.subscriptions.get(group, topic).and_then(|it| it.starts.get(*id as usize).copied());
         let committed = offsets.get(group, topic, *id).or(start).unwrap_or(0).max(0);
-        let is_online = self.clients.groups.consumers(group).is_some();
+        let is_online = self.consumer_count(group) > 0;
         // The messages that a pop consumer has fetched and that are not in flight are acknowledged.
         let passed = offsets.in_flight_stats(group, topic, *id).map_or(committed, |(_, next)| next);
         let is_reading = is_online && !offsets.has_pending_reset(group, topic, *id);

@@ -68,6 +68,12 @@ impl<S: Store> Broker<S> {
         Ok(Some(Reply::Done))
     }
 
+    /// Returns the number of a group's consumers. HTTP workers have no identity, so they count as one.
+    pub(super) fn consumer_count(&self, group: &str) -> usize {
+        let members = self.clients.groups.consumers(group).map_or(0, |members| members.client_ids().len());
+        members + usize::from(self.observations.workers.contains_key(group))
+    }
+
     pub(super) fn is_member(&self, conn: ConnId, group: &str) -> bool {
         self.clients.groups.consumers(group).is_some_and(|members| members.client_of(conn).is_some())
     }
@@ -109,11 +115,12 @@ impl<S: Store> Broker<S> {
     /// Notes the message at which each ordered queue stands. Runs every 10 s.
     pub(super) fn observe_groups(&mut self) {
         let (offsets, now, seen) = (&self.tables.offsets, self.now.mono, &mut self.observations);
+        seen.workers.retain(|_, until| *until > now);
         let mut queues = BTreeSet::<GroupQueue>::new();
         let name = |key| self.log.queues().topic_name(key).into();
         queues.extend(self.clients.locks.held().map(|(group, (key, id), _)| (group.into(), name(key), id)));
         queues.extend(offsets.ordered_queues().cloned());
-        queues.retain(|(group, ..)| self.clients.groups.consumers(group).is_some());
+        queues.retain(|(group, ..)| self.clients.groups.consumers(group).is_some() || seen.workers.contains_key(group));
         seen.heads.retain(|queue, _| queues.contains(queue));
         for queue in queues {
             let (group, topic, id) = &queue;

@@ -68,8 +68,9 @@ impl<S: Store> Broker<S> {
         on_topic: &mut dyn FnMut(&str, u64),
     ) -> GroupActivity {
         let (members, offsets) = (self.clients.groups.consumers(group), &self.tables.offsets);
+        let consumers = self.consumer_count(group) as u64;
         let heads = || {
-            let heads = self.observations.heads_of(group).filter(|_| members.is_some());
+            let heads = self.observations.heads_of(group).filter(|_| consumers > 0);
             heads.filter(|((_, topic, id), head)| Some(head.offset) >= offsets.get(group, topic, *id))
         };
         let blocked = heads().min_by_key(|(_, head)| head.since);
@@ -79,7 +80,7 @@ impl<S: Store> Broker<S> {
             blocked: blocked
                 .map(|((_, topic, id), it)| self.queue_head(topic, *id, it.offset, self.now.mono.ms_since(it.since))),
             has_conflict: members.is_some_and(|members| members.conflict.is_some()),
-            consumers: members.map_or(0, |members| members.client_ids().len() as u64),
+            consumers,
             is_disabled: self.tables.groups.get(group).is_some_and(|config| !config.consume_enable),
             retrying: self
                 .deferred

@@ -20,6 +20,8 @@ pub struct Observations {
     pub wanted: BTreeMap<Cursor, QueueOffset>,
     /// The number of further storage reads that the last request may cause.
     pub loads_left: usize,
+    /// The groups with HTTP workers, each with the time by which a live worker receives again.
+    pub workers: BTreeMap<String, Instant>,
 }
 
 #[derive(Debug)]

@@ -34,8 +34,8 @@ family! {
             expression: Option<&'a str> = "exp",
             /// The attempt id. Repeating an id reports that the response to its earlier request was lost.
             attempt: Option<&'a str> = "attemptId",
-            /// Whether a new group starts at the first retained message, however old it is.
-            from_first: bool = "fromFirst",
+            /// Whether the sender is an HTTP worker, which does not register. Its new group starts at the first message.
+            is_worker: bool = "worker",
         },
         /// Acknowledges a message (code 190012).
         Ack = ACK_DELIVERY {

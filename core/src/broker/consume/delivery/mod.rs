@@ -67,7 +67,7 @@ impl<S: Store> Broker<S> {
                 expression_type,
                 expression,
                 attempt,
-                from_first,
+                is_worker,
             } => {
                 let receiver = ReceiveOptions {
                     group: group.into(),
@@ -77,7 +77,7 @@ impl<S: Store> Broker<S> {
                     invisible_ms: renewal::invisible_time(self.validate_invisible_time(invisible_ms)?, renew),
                     renew,
                     tags: None,
-                    from_first,
+                    is_worker,
                     max,
                     poll_ms,
                 };

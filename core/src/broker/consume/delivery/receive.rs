@@ -41,7 +41,7 @@ pub struct ReceiveOptions {
     pub attempt: Option<String>,
     pub invisible_ms: u64,
     pub renew: bool,
-    pub from_first: bool,
+    pub is_worker: bool,
     pub max: i32,
     pub poll_ms: i64,
     /// The tag expression, unless it matches every message.
@@ -106,7 +106,10 @@ impl<S: Store> Broker<S> {
             }
             receiver.tags = Some(expression.into());
         }
-        let start = if receiver.from_first { PopStart::First } else { PopStart::Recent };
+        if receiver.is_worker {
+            self.observations.workers.insert(group.into(), pop.deadline.plus_ms(receiver.invisible_ms));
+        }
+        let start = if receiver.is_worker { PopStart::First } else { PopStart::Recent };
         self.run_pop(now, HeldPop { filter, start, protocol: Protocol::Grpc(receiver), ..pop })
     }
 

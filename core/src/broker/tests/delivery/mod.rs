@@ -50,7 +50,7 @@ impl Consumer {
 
     fn request(self) -> Request<'static> {
         Request::Delivery(Delivery::Receive {
-            from_first: false,
+            is_worker: false,
             group: "G",
             topic: self.topic,
             client: self.client,
@@ -99,7 +99,8 @@ impl Message {
     }
 
     fn dead_letter(&self) -> Request<'_> {
-        request_about!(self, DeadLetter, failure: None)
+        let failure = None;
+        request_about!(self, DeadLetter, failure)
     }
 }
 
