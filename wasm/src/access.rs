@@ -7,7 +7,8 @@ use std::sync::Arc;
 use js_sys::{Promise, Reflect};
 use serde::Deserialize;
 use skylark_core::auth::{
-    AccessControl, AuthConfig, Claims, Token, TokenConfig, Users, required_claims, subject_claims, tokens_disabled,
+    AccessControl, AuthConfig, Claims, Subject, Token, TokenConfig, Users, required_claims, subject_claims,
+    tokens_disabled,
 };
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
@@ -34,8 +35,6 @@ extern "C" {
     /// Resolves with `{claims}`, or with the reason to refuse the token.
     #[wasm_bindgen(method)]
     fn verify(this: &TokenVerifier, token: &str) -> Promise;
-    #[wasm_bindgen(method, js_name = subjectName)]
-    fn subject_name(this: &TokenVerifier, id: &str) -> Promise;
 }
 
 /// The access control state of one broker. Unlike the broker, it can be read while a driver's state is borrowed.
@@ -44,11 +43,19 @@ pub(crate) struct Access {
     verifier: Option<TokenVerifier>,
     /// Whether the rules for tokens come from the `tokens` option, and not from a settings file.
     has_token_option: bool,
+    #[cfg(feature = "embedded")]
+    pub(crate) changes: skylark_http::Changes,
 }
 
 impl Access {
     pub(crate) fn new(current: &Arc<AccessControl>, verifier: Option<TokenVerifier>, has_token_option: bool) -> Self {
-        Self { current: RefCell::new(Arc::clone(current)), verifier, has_token_option }
+        Self {
+            current: RefCell::new(Arc::clone(current)),
+            verifier,
+            has_token_option,
+            #[cfg(feature = "embedded")]
+            changes: skylark_http::Changes::default(),
+        }
     }
 
     /// Returns the broker's current state. While authentication is disabled, the broker publishes no changes of users.
@@ -76,8 +83,8 @@ impl Access {
         let payload = Reflect::get(&result, &"claims".into()).map_err(failed)?.as_string().unwrap_or_default();
         let now = Unix(js_sys::Date::now() as i64);
         let claims = Claims::check(&payload, self.current().token_config(), now).map_err(refused)?;
-        let name = JsFuture::from(verifier.subject_name(&claims.id)).await.map_err(failed)?;
-        let token = claims.into_token(&name.as_string().unwrap_or_default());
+        let name = Subject::name_of(&claims.id);
+        let token = claims.into_token(&name);
         self.current().check_token(&token).map(|()| token)
     }
 

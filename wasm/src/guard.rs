@@ -6,7 +6,7 @@
 use std::rc::Rc;
 
 use serde::Deserialize;
-use skylark_core::auth::{Principal, Token, is_read_request};
+use skylark_core::auth::{MAX_READS, Principal, Token, is_read_request};
 use skylark_core::ids::Call;
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::session::{Incoming, Session};
@@ -21,10 +21,8 @@ use web_sys::MessagePort;
 use crate::access::Access;
 use crate::convert::{error_message, from_js};
 
-/// Maximum number of reads, such as long polls, that a connection with a token may have in flight.
-const MAX_READS: usize = 64;
 /// Maximum total size of the input buffers of one subject's connections, in bytes. It exceeds the maximum frame size.
-const SUBJECT_INPUT_BYTES: usize = 18 << 20;
+pub(crate) const SUBJECT_INPUT_BYTES: usize = 18 << 20;
 /// Size of an input buffer that does not count toward any limit, in bytes.
 pub(crate) const FREE_INPUT_BYTES: usize = 16 << 10;
 /// A pull returns no messages while this many bytes wait for its socket.

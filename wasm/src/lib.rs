@@ -6,7 +6,7 @@
 //! - `client` is the client behind the npm package.
 //! - `bridge` copies topics between an embedded broker and a remote cluster.
 //! - `single_node` is a cluster of one NameServer and one broker. `store` persists its data in IndexedDB or SQLite, and
-//!   `guard` checks the requests of remote clients against the broker's users in `access`.
+//!   `guard` checks the requests of remote clients against the broker's users in `access`. `http` serves the HTTP API.
 //! - `cluster_node` is one node of an in-browser cluster with several brokers, which also uses `store`.
 //! - `commands` provides mqadmin's commands and `operator` the typed operations, independently of the other modules.
 //!   `settings_file` parses the native server's settings.
@@ -59,6 +59,8 @@ mod events;
 mod field_writer;
 #[cfg(feature = "broker")]
 mod guard;
+#[cfg(feature = "embedded")]
+mod http;
 #[cfg(any(feature = "bridge", feature = "client", feature = "server"))]
 mod link;
 #[cfg(feature = "tools")]

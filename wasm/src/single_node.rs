@@ -31,6 +31,8 @@ use crate::convert::{error_message, from_js};
 use crate::driver::{self, Driver};
 use crate::events::{Listener, Shortage};
 use crate::guard::{Guard, SocketPort};
+#[cfg(feature = "embedded")]
+use crate::http::HttpApi;
 use crate::store::backend::{self, Backend};
 use crate::store::open::{self, OpenedStore, SEGMENT, StoreOptions};
 use crate::store::sqlite::SqliteStorage;
@@ -61,11 +63,13 @@ extern "C" {
     fn open_channel(this: &Platform) -> Array;
 }
 
+pub(crate) type BrokerDriver = Driver<Broker<Backend>, BrokerHost>;
+
 /// A NameServer and a broker in one thread.
 #[wasm_bindgen]
 pub struct SingleNode {
     namesrv: Driver<NameServer, NamesrvHost>,
-    broker: Driver<Broker<Backend>, BrokerHost>,
+    broker: BrokerDriver,
     broker_addr: SocketAddr,
     store: Option<PersistentStore>,
     access: Rc<Access>,
@@ -275,6 +279,14 @@ impl SingleNode {
         }
     }
 
+    /// Returns the HTTP API, whose requests may use `bytes` of memory. If it `is_open` and authentication is disabled, they
+    /// need no credentials.
+    #[cfg(feature = "embedded")]
+    pub fn http(&self, bytes: usize, subject_requests: usize, is_open: bool) -> Option<HttpApi> {
+        let addrs = self.connection_to(&self.broker_addr.to_string())?;
+        Some(HttpApi::new(self.broker.clone(), Rc::clone(&self.access), addrs, (bytes, subject_requests), is_open))
+    }
+
     /// Returns the addresses of a new connection to `address`, or `None` if neither server has that address.
     fn connection_to(&self, address: &str) -> Option<ConnAddrs> {
         let local: SocketAddr = address.parse().ok().filter(|local| [NAMESRV, self.broker_addr].contains(local))?;
@@ -366,7 +378,7 @@ pub async fn erase(store: String) -> Result<(), JsValue> {
 struct NamesrvHost;
 
 /// The [`driver::Host`] of the broker. Connects the broker to its NameServer through a pair of ports.
-struct BrokerHost {
+pub(crate) struct BrokerHost {
     broker_addr: SocketAddr,
     namesrv: Driver<NameServer, NamesrvHost>,
     platform: Option<Platform>,
@@ -396,6 +408,8 @@ impl driver::Host<Never> for BrokerHost {
     }
 
     fn on_server_event(&self, event: &ServerEvent) {
+        #[cfg(feature = "embedded")]
+        self.access.changes.on_event(event);
         match event {
             ServerEvent::AccessChanged(access) => self.access.set(access),
             ServerEvent::DiskFull { .. } if self.platform.is_some() => self.listener.set_shortage(Shortage::Disk, true),

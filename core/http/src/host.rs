@@ -18,6 +18,9 @@ use crate::params::{StreamParams, Target};
 use crate::remote::Remotes;
 use crate::{ApiError, Caller, Session};
 
+/// Maximum time for which a request waits until the state machine can accept it.
+pub const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
+
 pub(crate) type LogSlice<H> = <<H as Host>::Store as Store>::LogSlice;
 
 /// One request's view of its broker and its client. The provided methods suit a single broker that sees no connections.

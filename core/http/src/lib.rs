@@ -34,7 +34,7 @@ use tokio::sync::mpsc;
 
 pub use self::auth::Caller;
 pub use self::error::ApiError;
-pub use self::host::{Changes, Charge, Host, NotAccepted, Shared};
+pub use self::host::{BLOCKED_TIMEOUT, Changes, Charge, Host, NotAccepted, Shared};
 use self::params::{ApiRequest, Operation};
 use self::response::Response;
 pub use self::session::Session;

@@ -26,6 +26,8 @@ use crate::work::WorkParams;
 
 /// The user property that holds the `Content-Type` of a message that was sent over HTTP.
 pub const CONTENT_TYPE_PROPERTY: &str = "contentType";
+/// Maximum size of the request line and headers, in bytes. It leaves 16 KiB beside a JWT of the maximum size.
+pub const MAX_HEADER_BYTES: usize = 32 << 10;
 /// Maximum number of members of a combined stream.
 const MAX_MEMBERS: usize = 64;
 /// Maximum length of a member's label.

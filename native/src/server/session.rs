@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
-use std::time::Duration;
 
 use futures::channel::{mpsc, oneshot};
 use skylark_core::auth::Principal;
@@ -13,6 +12,7 @@ use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::time::Now;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Request;
+use skylark_http::BLOCKED_TIMEOUT;
 pub(crate) use skylark_http::NotAccepted;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -20,9 +20,6 @@ use tokio::time::{Instant, timeout_at};
 use crate::server::engine::Engine;
 use crate::server::mailbox::{Mailbox, Outbound};
 use crate::server::traits::{Admission, ServerMachine};
-
-/// Maximum time for which a request waits until the state machine can accept it.
-const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A response that has not been read. It fails if the session closes first.
 pub(crate) type Response<L> = oneshot::Receiver<Reply<L>>;

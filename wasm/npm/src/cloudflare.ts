@@ -12,6 +12,7 @@ import { resolveStorageLimits } from "./cloudflare-limits.js";
 import { UsageError } from "./errors.js";
 import type { Operator } from "./operator-types.js";
 import { BROKER_OPTIONS, EmbeddedBroker } from "./server-broker.js";
+import { API_PATH } from "./server-http.js";
 import type { BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
 import { type DurableObjectSql, openDurableObjectSql } from "./sqlite-drivers.js";
 import type { Client } from "./types.js";
@@ -80,9 +81,10 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
   /** Returns the broker's options. It is called each time the broker starts. */
   protected abstract options(): BrokerObjectOptions | Promise<BrokerObjectOptions>;
 
-  /** Serves a client's WebSocket. Responds with status 426 to any other request. */
+  /** Serves a client's WebSocket, or a request of the HTTP API. Responds with status 426 to any other request. */
   async fetch(request: Request): Promise<Response> {
     if (request.headers.get("Upgrade")?.toLowerCase() !== "websocket") {
+      if (new URL(request.url).pathname.includes(API_PATH)) return this.#use((running) => running.fetch(request));
       return new Response("expected a WebSocket request\n", { status: 426, headers: { Upgrade: "websocket" } });
     }
     return this.#use(async (running) => {
@@ -182,13 +184,13 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
       if (running.isClosed) return void clearInterval(timer);
       const [now, topics] = [Date.now(), running.bridge?.topics ?? []];
       const handled = topics.reduce((sum, topic) => sum + topic.copied + topic.skipped + topic.deadLettered, 0);
-      const { hasUnsentMessages, hasSockets } = running;
+      const { hasUnsentMessages, hasRemoteClients } = running;
       const outbound = topics.filter(({ direction }) => direction === "out");
       // Until the bridge reports the age of a backlog, it has not found that backlog yet.
       const isCopying =
         topics.some(({ state }) => state === "copying" || state === "connecting") ||
         (hasUnsentMessages && outbound.every(({ ageMs }) => ageMs === undefined));
-      const isUsed = this.#users > 0 || hasSockets;
+      const isUsed = this.#users > 0 || hasRemoteClients;
       if (handled !== progress || isUsed) [progress, progressAt] = [handled, now];
       const delivery = running.nextDeliveryMs() ?? Number.POSITIVE_INFINITY;
       if (isUsed || delivery < idleTimeout || (isCopying && now - progressAt < BRIDGE_STALL_MS)) this.#lastUsedAt = now;

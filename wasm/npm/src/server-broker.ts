@@ -6,9 +6,11 @@ import { checkBridgeOptions, storeLimitsOf } from "./bridge-options.js";
 import type { BridgeOptions, BridgeStatus } from "./bridge-types.js";
 import { disposable } from "./dispose.js";
 import { SkylarkError, tell, UsageError } from "./errors.js";
+import { nextTask } from "./next-task.js";
 import type { Operator } from "./operator-types.js";
 import { OwnClients } from "./own-clients.js";
 import { openChannel, type PortLike } from "./server-channel.js";
+import { HttpRequests } from "./server-http.js";
 import { importInitialArchive } from "./server-import.js";
 import { startServerModule } from "./server-module.js";
 import { refuse, type SocketLimits, Sockets } from "./server-socket.js";
@@ -79,6 +81,7 @@ export class EmbeddedBroker implements Broker {
   /** Undefined if authentication is disabled. */
   #sockets: Sockets | undefined;
   #operator: Operator | undefined;
+  #http = new HttpRequests();
   readonly #on: (event: BrokerEvent) => void;
   readonly #clients = new OwnClients();
   /** The exports in progress, each with a function that cancels it. */
@@ -115,8 +118,9 @@ export class EmbeddedBroker implements Broker {
     this.#verifier = verifier;
     this.#on = on;
     disposable(this, () => this.close());
-    // Programs pass the method as an event listener.
+    // Programs pass these methods as callbacks.
     this.accept = this.accept.bind(this);
+    this.fetch = this.fetch.bind(this);
   }
 
   async #start(options: BrokerOptions, settings: glue.HubOptions, bridge: BridgeOptions | undefined): Promise<void> {
@@ -133,6 +137,11 @@ export class EmbeddedBroker implements Broker {
     if (this.#node.isAuthenticationEnabled()) {
       this.#sockets = new Sockets(this.#verifier?.maxConnections ?? 0, this.#platform.sockets);
     }
+    // Only the development server listens by itself, and it checks each request's origin.
+    const isOpen = this.#platform.loopbackPort !== undefined;
+    this.#http = new HttpRequests(
+      this.#node.http(this.#platform.sockets.inputBytes, this.#verifier?.maxConnections ?? 0, isOpen),
+    );
     running.add(this);
     if (bridge === undefined) return;
     const { runBridge } = await import("./bridge.js");
@@ -154,6 +163,7 @@ export class EmbeddedBroker implements Broker {
       for (const broker of running) {
         // The module must not be called again.
         broker.#node = undefined;
+        broker.#http.abandon();
         broker.#fail(panic);
       }
     });
@@ -168,8 +178,8 @@ export class EmbeddedBroker implements Broker {
     return this.#sockets !== undefined;
   }
 
-  get hasSockets(): boolean {
-    return (this.#sockets?.size ?? 0) > 0;
+  get hasRemoteClients(): boolean {
+    return (this.#sockets?.size ?? 0) + this.#http.size > 0;
   }
 
   /** Whether the bridge has a backlog. The bridge's own status can be late, for example for a new topic. */
@@ -200,6 +210,10 @@ export class EmbeddedBroker implements Broker {
       port.canSign = node.hasAccessKeys();
       node.acceptSocket(address, port, this.#platform.sockets.inputBytes);
     });
+  }
+
+  fetch(request: Request): Promise<Response> {
+    return this.#http.fetch(request);
   }
 
   async connect(options: LocalConnectOptions = {}): Promise<Client> {
@@ -252,6 +266,7 @@ export class EmbeddedBroker implements Broker {
 
   async #stop(): Promise<void> {
     try {
+      this.#http.shutDown();
       await this.#clients.close();
       this.#bridge?.close();
       for (const cancel of this.#exports.values()) cancel();
@@ -260,8 +275,10 @@ export class EmbeddedBroker implements Broker {
       this.#node = undefined;
       // The sockets stay open during the last flush, so that its sends are acknowledged.
       await node?.stop();
+      if (this.#http.size > 0) await new Promise<void>((resolve) => nextTask(resolve));
     } finally {
       running.delete(this);
+      this.#http.close();
       this.#sockets?.close(CLOSED);
       this.#storage?.close();
     }

@@ -6,7 +6,6 @@
 // - A refusal never quotes the token or any part of it.
 
 import { UsageError } from "./errors.js";
-import { liteName } from "./lite-name.js";
 import { ALGORITHMS, type Algorithm, fromBase64Url, KeySet } from "./server-keys.js";
 import type { TokenOptions, TokenPolicy } from "./server-types.js";
 import { namesOf } from "./unknown-options.js";
@@ -94,11 +93,6 @@ export class TokenVerifier {
       if (isValid) return { claims };
     }
     return "its signature is wrong; sign it with the key in tokens.secret or tokens.jwks";
-  }
-
-  /** Returns the form of a subject's ID that is valid in resource names. The wasm module calls it. */
-  subjectName(id: string): Promise<string> {
-    return liteName(id);
   }
 
   async #findKeys(algorithm: Algorithm, keyId: string | undefined): Promise<CryptoKey[] | string> {

@@ -118,6 +118,11 @@ export interface Broker extends AsyncDisposable {
    * wants. The client needs a token or a user's access key. Throws a `UsageError` if the broker has no `tokens` option.
    */
   accept(socket: ServerSocket, request: string | { readonly url?: string | undefined }): SocketHandler;
+  /**
+   * Serves a request of the HTTP API. The part of its path before `/topics/` is ignored. A request needs a token or an
+   * access key, so the broker needs the `tokens` option.
+   */
+  fetch(request: Request): Promise<Response>;
   /** Connects a client in this process. It needs no token and has all permissions. */
   connect(options?: LocalConnectOptions): Promise<Client>;
   /** Returns the operations of `skylark-mq/admin`, with all permissions. They load on first use. */

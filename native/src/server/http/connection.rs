@@ -17,6 +17,7 @@ use futures::FutureExt as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use skylark_http::params::MAX_HEADER_BYTES;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep, timeout};
 use tracing::debug;
@@ -29,8 +30,6 @@ use crate::server::budget::frame_timeout;
 use crate::server::conn::{CLOSE_TIMEOUT, IDLE_TIMEOUT};
 use crate::tls::Socket;
 
-/// Maximum size of the request line and headers, in bytes. It leaves 16 KiB beside a JWT of the maximum size.
-const MAX_HEADER_BYTES: usize = 32 << 10;
 const MAX_HEADERS: usize = 64;
 /// Initial size of hyper's read buffer, and of its buffer for response headers.
 const INITIAL_BUFFER_BYTES: usize = 8 << 10;

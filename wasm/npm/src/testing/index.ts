@@ -5,6 +5,7 @@ import { disposable } from "../dispose.js";
 import { UsageError } from "../errors.js";
 import type { Broker as BrokerGlue } from "../load.js";
 import type { DeadLetter, Operator } from "../operator-types.js";
+import { HttpRequests } from "../server-http.js";
 import type { Port } from "../types.js";
 import { namesOf, warnUnknown } from "../unknown-options.js";
 import type { SingleNode } from "../wasm/server.js";
@@ -18,6 +19,8 @@ import type { TestBroker, TestBrokerOptions } from "./types.js";
 
 /** The virtual time that the broker gets to register with its NameServer, in ms. */
 const STARTUP_MS = 1000;
+/** The memory that HTTP requests may use. */
+const HTTP_BYTES = 256 << 20;
 const UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 const MAX_ADVANCE_MS = 366 * 86_400_000;
 
@@ -58,6 +61,7 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
     node.accept(address, port2);
     return port1;
   };
+  const http = new HttpRequests(node.http(HTTP_BYTES, 0, true));
   let operator: Promise<Operator> | undefined;
 
   const broker: Omit<TestBroker, typeof Symbol.asyncDispose> = {
@@ -67,6 +71,12 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
     async connect(options = {}) {
       scheduler.checkOpen();
       return clients.connect({ dial } as unknown as Port, options);
+    },
+    async fetch(request) {
+      scheduler.checkOpen();
+      const anonymous = new Request(request);
+      anonymous.headers.delete("authorization");
+      return http.fetch(anonymous);
     },
     idle: () => broker.advance(0),
     advance: async (duration) => scheduler.advance(parseDuration(duration), idleTimeout),
@@ -79,6 +89,7 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
     async close() {
       scheduler.stop();
       clients.close();
+      http.close();
       node.shut();
     },
   };

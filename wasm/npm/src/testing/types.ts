@@ -27,6 +27,8 @@ export interface TestBroker extends AsyncDisposable {
   readonly now: Date;
   /** Connects a client, which has all permissions. */
   connect(options?: LocalConnectOptions): Promise<Client>;
+  /** Serves a request of the HTTP API, and ignores its credentials. Long polls and leases run in virtual time. */
+  fetch(request: Request): Promise<Response>;
   /**
    * Waits until consumers have handled every message that is due. That includes the asynchronous work of handlers,
    * `for await` bodies and transaction checks. Partial batches start at once. It does not wait for paused consumers,

@@ -7,7 +7,7 @@ import { UsageError } from "../errors.js";
 import type { TokenOptions } from "../server-types.js";
 
 export const LIMITATIONS = `This server is for development. Unlike the native server (\`skylark up\`), it has no gRPC,
-HTTP API (skylark-mq/http), TLS, /metrics, replication, bridge, Lab or lessons.`;
+TLS, /metrics, replication, bridge, Lab or lessons.`;
 
 export const HELP = `Run a NameServer, a broker and the console on 127.0.0.1
 

@@ -6,10 +6,12 @@ import type { Duplex } from "node:stream";
 import { setImmediate } from "node:timers/promises";
 import type { SkylarkError } from "../errors.js";
 import { EmbeddedBroker, SERVER_SOCKET_LIMITS } from "../server-broker.js";
+import { API_PATH } from "../server-http.js";
 import type { BrokerEvent } from "../server-types.js";
 import type { SqliteStorage } from "../sqlite.js";
 import { openSqliteFile } from "../sqlite-drivers.js";
 import { TAB_NAMESRV } from "../way.js";
+import { serveApi } from "./api.js";
 import type { Config } from "./config.js";
 import { listen, type Protocols } from "./listener.js";
 import type { Options } from "./options.js";
@@ -19,6 +21,9 @@ import { createWebSocketStream, WebSocketServer } from "./ws/wrapper.mjs";
 
 /** Maximum size of an incoming WebSocket message. A client that signs requests sends each frame as one message. */
 const MAX_MESSAGE_BYTES = 17 << 20;
+
+/** As on the native server, an upload has no time limit as a whole. */
+const HTTP_OPTIONS = { maxHeaderSize: 32 << 10, keepAliveTimeout: 10_000, requestTimeout: 0, headersTimeout: 10_000 };
 
 export interface DevServer {
   readonly namesrv: string;
@@ -69,10 +74,11 @@ async function openStorage(dir: string | undefined): Promise<SqliteStorage | und
 /** Returns the handlers for the port of the server at `address`. */
 function protocols(broker: EmbeddedBroker, address: string, { origins, tokens, port }: Options): Protocols {
   const webSockets = new WebSocketServer({ noServer: true, maxPayload: MAX_MESSAGE_BYTES });
-  const http = createServer((request, response) => {
+  const http = createServer(HTTP_OPTIONS, (request, response) => {
     const refusal = checkOrigin(request.headers, origins);
-    if (refusal === undefined) void respond(request, response);
-    else sendText(response, 403, refusal);
+    if (refusal !== undefined) sendText(response, 403, refusal);
+    else if (request.url?.startsWith(API_PATH)) void serveApi(broker, request, response);
+    else void respond(request, response);
   });
   http.on("upgrade", (request: IncomingMessage, socket: Duplex, head: Buffer) => {
     const [path, query] = (request.url ?? "").split("?");

@@ -30,7 +30,6 @@ const SANDBOX_HEADERS = { "content-security-policy": "connect-src 'none'; frame-
 /** Responds to a request whose origin is allowed. */
 export async function respond({ method, url = "" }: IncomingMessage, response: ServerResponse): Promise<void> {
   const [path = ""] = url.split("?");
-  if (/^\/topics(\/|$)/.test(path)) return refuseHttpApi(method, response);
   if (method !== "GET" && method !== "HEAD") {
     return sendText(response.setHeader("allow", "GET, HEAD"), 405, "this path supports only GET and HEAD");
   }
@@ -55,16 +54,4 @@ function fileOf(path: string): string | undefined {
   // xtask/src/play.rs leaves out the bundler's copies of the package's wasm modules, whose names have a hash.
   const isShared = name.endsWith(".wasm") || name.includes(".inline-");
   return isShared ? `../wasm/${name.replace(/-[\w-]+/, "")}` : `console/assets/${name}`;
-}
-
-/** Responds with an error in the HTTP API's format. A page can read it only if its preflight request succeeds. */
-function refuseHttpApi(method: string | undefined, response: ServerResponse): void {
-  const message =
-    "the development server has no HTTP API; use the WebSocket client, or the native server (`skylark up`)";
-  response.writeHead(method === "OPTIONS" ? 200 : 400, {
-    "access-control-allow-origin": "*",
-    "access-control-allow-headers": "authorization, *",
-    "content-type": "application/json",
-  });
-  response.end(JSON.stringify({ error: "bad_request", message }));
 }

@@ -68,6 +68,8 @@ export class SingleNode {
   /** Accepts a connection that must present credentials. `port` is a `SocketPort`. */
   acceptSocket(address: string, port: object, inputBytes: number): void;
   isAuthenticationEnabled(): boolean;
+  /** Only the server module has this method. */
+  http(bytes: number, subjectRequests: number, isOpen: boolean): HttpApi | undefined;
   /** Whether the broker has any user besides the token role. */
   hasAccessKeys(): boolean;
   /** Returns the time until the broker has work to do for a deferred message, if one is pending. */
@@ -108,3 +110,14 @@ export function onPanic(listener: (message: string) => void): void;
 
 /** Starts the module. */
 export default function init(options: { module_or_path: Response | BufferSource | WebAssembly.Module }): Promise<unknown>;
+
+/** See wasm/src/http/mod.rs. */
+export interface HttpApi {
+  serve(exchange: object): HttpTask;
+  shutDown(): void;
+}
+
+export interface HttpTask {
+  /** Cancels the request. */
+  free(): void;
+}

@@ -12,6 +12,9 @@
 //! These optimizations were measured, and each changes throughput by less than 3%: a different allocator, one shared
 //! request buffer, fewer clock reads from JavaScript, and smaller pulls.
 
+#[cfg(feature = "embedded")]
+mod sessions;
+
 use std::cell::RefCell;
 use std::mem;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -111,13 +114,15 @@ pub(crate) type MachineFn<'a, M> = &'a mut dyn FnMut(&mut M, Now);
 /// A handle to a running state machine. Clones share the same state.
 pub(crate) struct Driver<M: WasmMachine, H: Host<M::Event>>(Rc<Shared<M, H>>);
 
-struct Shared<M, H> {
+struct Shared<M: WasmMachine, H> {
     state: RefCell<State<M>>,
     host: H,
 }
 
-struct State<M> {
+struct State<M: WasmMachine> {
     machine: M,
+    #[cfg(feature = "embedded")]
+    sessions: sessions::Sessions<M::LogSlice>,
     conns: Map<ConnId, Conn>,
     last_conn: u64,
     timer: Option<Timer>,
@@ -158,6 +163,8 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
         let state = State {
             machine,
             conns: Map::new(),
+            #[cfg(feature = "embedded")]
+            sessions: sessions::Sessions::new(),
             last_conn: 0,
             timer: None,
             #[cfg(feature = "client")]
@@ -306,6 +313,8 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
     pub(crate) fn close_all(&self) {
         let mut state = self.0.state.borrow_mut();
         state.timer = None;
+        #[cfg(feature = "embedded")]
+        state.sessions.shut_down();
         let conns = mem::take(&mut state.conns);
         drop(state);
         for conn in conns.into_values() {
@@ -515,6 +524,10 @@ impl<M: WasmMachine> State<M> {
                         conn.reply(&call, &reply);
                         encoded += conn.output.len() - before;
                     }
+                    #[cfg(feature = "embedded")]
+                    if let Some(session) = self.sessions.open.get(&call.conn) {
+                        _ = session.unbounded_send((call.opaque, reply));
+                    }
                 }
                 Output::SendFrame { conn, frame } => {
                     if let Some(conn) = self.conns.get_mut(&conn) {
@@ -535,6 +548,8 @@ impl<M: WasmMachine> State<M> {
                 Output::Event(event) => effects.push(Effect::ServerEvent(event)),
                 #[cfg(not(any(feature = "broker", feature = "member")))]
                 Output::Event(_) => {}
+                #[cfg(feature = "embedded")]
+                Output::Close { conn } if self.sessions.open.remove(&conn).is_some() => {}
                 Output::Close { conn } => closing.push(conn),
                 Output::Store(request) => {
                     let now = now();
@@ -571,6 +586,8 @@ impl<M: WasmMachine> State<M> {
 
     /// Resubmits the requests that were rejected with `WouldBlock`.
     fn retry_blocked(&mut self, now: Now, closing: &mut Vec<ConnId>) {
+        #[cfg(feature = "embedded")]
+        self.sessions.blocked.clear();
         for (id, conn) in &mut self.conns {
             if conn.is_blocked() && conn.submit_frames(*id, &mut self.machine, now).is_err() {
                 self.machine.handle_closed(now, *id);
