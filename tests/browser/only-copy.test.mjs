@@ -113,6 +113,27 @@ for (const [megabytes, history] of FULL_STORES.slice(0, RELEASE_TIER ? undefined
 }
 
 if (RELEASE_TIER) {
+  test("in Firefox, unread messages yield to new ones near the quota, unless the cluster keeps them", async (t) => {
+    async function fill(options) {
+      const firefox = await launchFirefox({ "dom.quotaManager.temporaryStorage.fixedLimit": 400 << 10 });
+      t.after(firefox.close);
+      const page = await (await firefox.newContext()).newPage();
+      await load(page, options);
+      await page.evaluate(async () => {
+        while (!events.some(({ kind }) => /full|lost/.test(kind))) await globalThis.send(noise(), 1000).catch(String);
+      });
+      return page;
+    }
+    // The first cluster is older and has been full for longer, so it would delete first.
+    const [keeping, yielding] = [await fill({ keepUnread: true }), await fill({})];
+    await waitFor("the loss report", async () => /unconsumed messages/.test(await alarms(yielding)), 120_000);
+    await waitFor("free space", async () => Number(await send(yielding)), 60_000);
+    await keeping.evaluate(() => consume());
+    await arrival(keeping, 0);
+    await waitFor("free space", async () => Number(await send(keeping)), 60_000);
+    assert.deepEqual(await alarms(keeping), []);
+  });
+
   test("in Firefox, a full store opens, drains and reports its free space", async (t) => {
     const firefox = await launchFirefox({ "dom.quotaManager.temporaryStorage.fixedLimit": 20 << 10 });
     t.after(firefox.close);

@@ -1,9 +1,10 @@
-// Reconciles the tabs of one cluster that were started with different `bridge` or `maxLogBytes` options.
+// Reconciles the tabs of one cluster that were started with different options.
 //
 // The owner's options apply. A tab without a bridge is the owner only while no tab with a bridge is open, because it
 // would neither send nor hold the other tab's messages.
 
 import type { BridgeOptions } from "./bridge-types.js";
+import { UsageError } from "./errors.js";
 import { warnOnce } from "./warn-once.js";
 
 /** The options that the tabs of a cluster should agree on, in a form that can be compared. */
@@ -11,14 +12,20 @@ export interface SharedSettings {
   /** The `bridge` option as JSON, without credentials. */
   readonly bridge: string | undefined;
   readonly maxLogBytes: number;
+  readonly keepUnread?: boolean;
   /** Undefined in earlier releases, whose broker may ignore a `dedupKey`. */
   readonly hasDedup?: true;
 }
 
-export function sharedSettingsOf(bridge: BridgeOptions | undefined, maxLogBytes: number): SharedSettings {
+export function sharedSettingsOf(
+  bridge: BridgeOptions | undefined,
+  maxLogBytes: number,
+  keepUnread = false,
+): SharedSettings {
+  if (typeof keepUnread !== "boolean") throw new UsageError("invalid option keepUnread: expected true or false");
   const sorted = (mappings: readonly string[] = []): string[] => [...mappings].sort();
   const fields = bridge && [bridge.name, bridge.to, sorted(bridge.out), sorted(bridge.in), bridge.whenFull ?? "refuse"];
-  return { bridge: JSON.stringify(fields), maxLogBytes, hasDedup: true };
+  return { bridge: JSON.stringify(fields), maxLogBytes, keepUnread, hasDedup: true };
 }
 
 /** Returns whether this tab should run the broker in place of the owner. */
@@ -33,7 +40,7 @@ export function warnIfOverridden(own: SharedSettings, owner: SharedSettings | un
       "a tab with an earlier release of skylark-mq owns the cluster, and may ignore dedupKey; close or reload that tab",
     );
   }
-  for (const option of ["bridge", "maxLogBytes"] as const) {
+  for (const option of ["bridge", "maxLogBytes", "keepUnread"] as const) {
     if (!own[option] || own[option] === owner?.[option]) continue;
     warnOnce(
       `ignoring this tab's ${option} option while another tab owns the cluster with a different one; close or reload the other tab`,

@@ -41,6 +41,8 @@ export interface TabClusterOptions {
   bridge?: TabBridgeOptions | undefined;
   /** The maximum size of the broker's log in bytes. The oldest messages are deleted first; for unsent ones, see `bridge.whenFull`. Default: no limit. */
   maxLogBytes?: number | undefined;
+  /** Refuses sends instead of deleting unread messages, near the quota and at `maxLogBytes`. Pass the same value in every tab. Default: false. */
+  keepUnread?: boolean | undefined;
   /** Hears what happens to the cluster, also while it starts. */
   on?: ((event: TabEvent) => void) | undefined;
 }
@@ -234,7 +236,7 @@ export async function startTabCluster(options: TabClusterOptions | PresetOptions
   return options.preset === undefined || options.preset === "single" ? startSingle(options as TabClusterOptions) : startPreset(options as PresetOptions);
 }
 
-const OPTION_NAMES = namesOf<TabClusterOptions>({ preset: true, name: true, autoCreateTopic: true, persist: true, bridge: true, maxLogBytes: true, on: true });
+const OPTION_NAMES = namesOf<TabClusterOptions>({ preset: true, name: true, autoCreateTopic: true, persist: true, bridge: true, maxLogBytes: true, keepUnread: true, on: true });
 
 async function startSingle(options: TabClusterOptions): Promise<TabCluster> {
   warnUnknown("startTabCluster", options, OPTION_NAMES);
@@ -243,7 +245,7 @@ async function startSingle(options: TabClusterOptions): Promise<TabCluster> {
   const persist = options.persist ?? (canKeep() ? "relaxed" : false);
   const bridge = options.bridge === undefined ? undefined : await TabBridge.create(options.bridge);
   const limits = storeLimitsOf({ bridge: bridge?.options, maxLogBytes: options.maxLogBytes });
-  const settings = sharedSettingsOf(bridge?.options, limits.maxLogBytes);
+  const settings = sharedSettingsOf(bridge?.options, limits.maxLogBytes, options.keepUnread);
   const start = { cluster: name, autoCreateTopic, persist, store: `skylark ${name}`, limits, settings, bridge: bridge?.idleStatus() };
   const cluster = new WorkerCluster(start, bridge, on);
   await cluster.ready;

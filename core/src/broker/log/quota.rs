@@ -1,7 +1,8 @@
 //! Frees space in a store whose browser quota is used up.
 //!
 //! Retention then runs often, and deletes one segment at a time. It may also end and delete the newest segment, because
-//! a quota can be smaller than a segment. Claims decide as for any other deletion, and unread messages do not yield.
+//! a quota can be smaller than a segment. Claims decide as for any other deletion, and unread messages do not yield
+//! to a refused write.
 
 use super::Log;
 use crate::ids::LogPos;

@@ -45,6 +45,8 @@ pub struct PlannedDeletion {
     pub for_age: LogPos,
     /// Relieves the disk.
     pub for_disk: LogPos,
+    /// The part of `for_disk` that the reported usage asks for. A browser can refuse writes at any usage.
+    pub for_usage: LogPos,
     /// Keeps the log within `maxLogBytes`.
     pub for_cap: LogPos,
     /// Makes the disk accept sends again.
@@ -417,7 +419,8 @@ impl<S: Store, A> Log<S, A> {
         }
         for_disk = for_disk.max(needed_to_send);
         let for_cap = self.plan_for_cap(now);
-        PlannedDeletion { for_age, for_disk, for_cap, needed_to_send, needed_to_append, disk_reason }
+        let for_usage = config.retention.evaluate(&RetentionInput { out_of_space: false, ..*input }).new_start;
+        PlannedDeletion { for_age, for_disk, for_usage, for_cap, needed_to_send, needed_to_append, disk_reason }
     }
 
     /// Returns the deletion that waits for approval, if any.

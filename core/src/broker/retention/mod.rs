@@ -6,7 +6,7 @@
 //! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`raft::log_start`) |
 //! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
 //! | A hold | Limits the deletion to the messages that its group has committed (`holds`) |
-//! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk (not to a browser's quota), to producers and to the bridges of other topics (`bridges`) |
+//! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk (in a browser, only to its reported usage), to producers and to the bridges of other topics (`bridges`) |
 //! | Bridged messages that no one has read | The same, in a topic without a group |
 //! | A durable lane | It is renewed first |
 //!

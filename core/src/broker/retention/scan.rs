@@ -22,6 +22,8 @@ use crate::store::{CacheMiss, Store};
 use crate::time::{Now, Unix};
 use crate::wire::names::is_system_group;
 
+/// The time after a page opens a full store in which no unread message yields, so that the page can read it, in ms.
+const BROWSER_GRACE_MS: u64 = 60_000;
 /// Maximum number of queue entries that one step examines.
 const STEP_ENTRIES: usize = 1024;
 
@@ -209,7 +211,11 @@ impl<S: Store> Broker<S> {
     /// Runs one step of a scan. Returns `Ok` when the scan is complete.
     pub(super) fn continue_scan(&mut self, now: Now, run: &mut Run) -> Result<(), Pause> {
         let mut budget = Budget::new();
-        let for_disk = if self.config.in_browser { LogPos(0) } else { run.plan.for_disk };
+        let for_disk = match self.config.in_browser {
+            false => run.plan.for_disk,
+            true if now.mono.ms_since(self.statistics.started.mono) < BROWSER_GRACE_MS => LogPos(0),
+            true => run.plan.for_disk.min(run.plan.for_usage),
+        };
         let unheld = run.droppable.max(run.plan.for_age).max(for_disk).max(self.log.forced_start());
         while let Some(head) = run.heads.last_mut() {
             budget.spend(1)?;
