@@ -6,7 +6,8 @@ pub mod client;
 mod cluster;
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -297,4 +298,17 @@ fn curl_sends_and_streams() {
         reader.wait().expect("wait for curl");
         assert!(has_message, "{version}");
     }
+}
+
+#[test]
+fn idle_connection_of_a_trusted_proxy_outlives_that_of_a_client() {
+    let (first, second) = (TempDir::new(), TempDir::new());
+    let servers = [start(&first, "trustedProxies=127.0.0.1", &[]), start(&second, "", &[])];
+    let mut proxy = Http::connect(&servers[0].namesrv);
+    proxy.post("/topics/t", &[], b"x").ok();
+    let mut client = TcpStream::connect(&servers[1].namesrv).expect("connect");
+    client.write_all(b"POST /topics/t HTTP/1.1\r\nContent-Length: 1\r\n\r\nx").expect("write");
+    client.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    assert!(std::io::read_to_string(client).expect("the server closes").starts_with("HTTP/1.1 200"));
+    proxy.post("/topics/t", &[], b"x").ok();
 }

@@ -35,6 +35,7 @@ const MAX_LABEL: usize = 16;
 /// Maximum value of the parameter `last`.
 const MAX_LAST: i64 = 1000;
 
+#[allow(clippy::large_enum_variant, reason = "almost every request is the large variant")]
 pub enum ApiRequest {
     Single(Target, Operation),
     Combined(Vec<Member>),

@@ -52,6 +52,10 @@ pub async fn send(
     let limit = host.read(|broker| broker.config().size_limit(host.caller().principal.subject().is_some()));
     let mut charge = host.charge(0).ok_or_else(ApiError::overloaded)?;
     let body = upload::read(body, &mut charge, limit).await?;
+    // The broker would take an empty body with a known Idempotency-Key for a duplicate.
+    if body.is_empty() {
+        return Err(ApiError::bad_request("the message body is empty; send at least one byte"));
+    }
 
     let mut session = host.session();
     session.submit(host, 0, Request::Send(SendMessage { queue_id, body: &body, ..message })).await?;

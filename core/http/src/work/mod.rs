@@ -11,7 +11,8 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use skylark_core::broker::view::BrokerView as _;
 use skylark_core::record::Record;
-use skylark_core::record::failure::Cause;
+use skylark_core::record::failure::{Cause, INTERRUPTIONS};
+use skylark_core::record::properties::{self, ORIGIN_GROUP};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::receipt_handle::Handle;
 use skylark_core::wire::reply::{Delivered, Reply};
@@ -223,7 +224,12 @@ impl<H: Host> Batch<H> {
                 Value::from(&*broker)
             );
             writer.append(head.as_bytes()).await;
-            writer.record(&Record { topic: &topic, ..record }, (message.queue_id as usize, message.offset)).await;
+            let is_own =
+                |(name, _): &(&str, &str)| !message.is_retry_topic || ![ORIGIN_GROUP, INTERRUPTIONS].contains(name);
+            let properties = &properties::encode(record.properties().filter(is_own));
+            writer
+                .record(&Record { topic: &topic, properties, ..record }, (message.queue_id as usize, message.offset))
+                .await;
             start = ",{";
         }
         writer.append(b"]}\n").await;

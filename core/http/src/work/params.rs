@@ -131,7 +131,7 @@ impl WorkParams {
                 ("fail", "delayMs") => delay_ms = Some(number(0..=MAX_DELAY_MS)?),
                 ("fail", "error") => error = value,
                 ("fail", "invalid") => {
-                    is_invalid = value.parse().map_err(|_| invalid(&name, "expected true or false"))?
+                    is_invalid = value.parse().map_err(|_| invalid(&name, "expected true or false"))?;
                 }
                 _ => return Err(unknown(&name, supported)),
             }

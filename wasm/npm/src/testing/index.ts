@@ -87,6 +87,9 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
       return operator;
     },
     async close() {
+      // Streams write their last event in the tasks that this queues.
+      http.shutDown();
+      while (http.size > 0 && clock.runDue());
       scheduler.stop();
       clients.close();
       http.close();

@@ -25,6 +25,7 @@ const SIMPLE: Consumer = Consumer {
     client: "simple",
     topic: "T",
     renew: false,
+    is_worker: false,
     poll_ms: 0,
     filter: ("TAG", "*"),
     attempt: None,
@@ -38,6 +39,7 @@ struct Consumer {
     client: &'static str,
     topic: &'static str,
     renew: bool,
+    is_worker: bool,
     poll_ms: i64,
     filter: (&'static str, &'static str),
     attempt: Option<&'static str>,
@@ -50,7 +52,7 @@ impl Consumer {
 
     fn request(self) -> Request<'static> {
         Request::Delivery(Delivery::Receive {
-            is_worker: false,
+            is_worker: self.is_worker,
             group: "G",
             topic: self.topic,
             client: self.client,

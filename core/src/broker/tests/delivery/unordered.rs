@@ -73,3 +73,14 @@ fn a_retry_in_a_separate_queue_wakes_a_receive_and_is_acknowledged() {
     fixture.ok(retry.ack());
     assert_eq!(fixture.world.broker.tables.offsets.get("G", "%RETRY%G_T", 2), Some(1));
 }
+
+#[test]
+fn http_worker_starts_at_the_first_message_and_counts_as_a_consumer() {
+    let mut fixture = Fixture::with_config(Mode::Unordered, BrokerConfig { hot_bytes: 0, ..BrokerConfig::default() });
+    fixture.send("a b");
+    assert_eq!(text(&fixture.receive(Consumer { is_worker: true, ..SIMPLE })), "a#1 b#1");
+    fixture.run(INVISIBLE_MS / 2);
+    assert_eq!(fixture.world.broker.consumer_count("G"), 1);
+    fixture.run(INVISIBLE_MS);
+    assert_eq!(fixture.world.broker.consumer_count("G"), 0);
+}

@@ -105,7 +105,7 @@ impl Work<'_> {
                     Ok(None) => idle.push(name),
                     Err(error) if name == own => return Err(error),
                     Err(error) => {
-                        warnings.push(json!({ "error": "unavailable", "message": error.message, "broker": name }))
+                        warnings.push(json!({ "error": "unavailable", "message": error.message, "broker": name }));
                     }
                 }
             }
