@@ -25,7 +25,7 @@ export class HttpRequests {
     return this.#open.size;
   }
 
-  async fetch(request: Request): Promise<Response> {
+  async fetch(request: Request, ignoredHeader?: string): Promise<Response> {
     if (typeof request?.headers?.get !== "function") {
       throw new UsageError("invalid request: expected a standard Request; in Express, wrap broker.fetch in an adapter");
     }
@@ -34,7 +34,7 @@ export class HttpRequests {
     const [api, url] = [this.#api, new URL(request.url)];
     if (!url.pathname.includes(API_PATH)) return failure(404, "not_found", "unknown path; use /topics/TOPIC");
     if (api === undefined || request.signal.aborted) return closed();
-    return new Promise((resolve) => new Exchange(request, url, resolve, this.#open).start(api));
+    return new Promise((resolve) => new Exchange(request, url, resolve, this.#open).start(api, url, ignoredHeader));
   }
 
   /** Refuses new requests, and ends streams and long polls. Sends still get their responses. */
@@ -58,7 +58,7 @@ export class HttpRequests {
 
 /** One request and its response. See `Exchange` in wasm/src/http/mod.rs. */
 class Exchange {
-  readonly head: string;
+  head = "";
   readonly isPrivate: boolean;
   task: HttpTask | undefined;
   readonly #request: Request;
@@ -69,9 +69,6 @@ class Exchange {
   #onDrained: (() => void) | undefined;
 
   constructor(request: Request, url: URL, resolve: (response: Response) => void, open: Set<Exchange>) {
-    const lines = [request.method, url.pathname.slice(url.pathname.indexOf(API_PATH)) + url.search];
-    request.headers.forEach((value, name) => void lines.push(name, toByteString(value)));
-    this.head = lines.join("\n");
     this.isPrivate =
       url.protocol === "https:" || LOOPBACK.test(url.hostname) || request.headers.get("x-forwarded-proto") === "https";
     this.#request = request;
@@ -79,7 +76,13 @@ class Exchange {
     this.#open = open;
   }
 
-  start(api: HttpApi): void {
+  start(api: HttpApi, url: URL, ignoredHeader: string | undefined): void {
+    const lines = [this.#request.method, url.pathname.slice(url.pathname.indexOf(API_PATH)) + url.search];
+    this.#request.headers.forEach((value, name) => {
+      if (name !== ignoredHeader) lines.push(name, toByteString(value));
+    });
+    this.head = lines.join("\n");
+
     this.#open.add(this);
     this.#request.signal.addEventListener("abort", this.end);
     this.task = api.serve(this);

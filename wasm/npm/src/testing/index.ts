@@ -74,9 +74,7 @@ export async function startTestBroker(options: TestBrokerOptions = {}): Promise<
     },
     async fetch(request) {
       scheduler.checkOpen();
-      const anonymous = new Request(request);
-      anonymous.headers.delete("authorization");
-      return http.fetch(anonymous);
+      return http.fetch(request, "authorization");
     },
     idle: () => broker.advance(0),
     advance: async (duration) => scheduler.advance(parseDuration(duration), idleTimeout),
