@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { join } from "node:path";
 import { after, test } from "node:test";
@@ -35,13 +36,20 @@ async function startProxy(t, onData) {
   return `http://127.0.0.1:${proxy.address().port}`;
 }
 
-test("the client has at most 5,000 bytes, minified and gzipped", async (t) => {
-  const input = join(builtPackage(), "http/index.js");
+test("a page's bundle of the client has at most 5,000 bytes, minified and gzipped", async (t) => {
+  const home = folder();
+  t.after(home.remove);
+  const input = join(home.path, "page.js");
+  writeFileSync(
+    input,
+    `export { createClient, HttpError } from ${JSON.stringify(join(builtPackage(), "http/index.js"))}`,
+  );
   const { output } = await build({ input, write: false, output: { minify: true } });
   const { length } = gzipSync(output[0].code);
   t.diagnostic(`${length} bytes`);
   assert.ok(length <= 5000, `${length} bytes`);
   assert.deepEqual([output.length, output[0].imports], [1, []]);
+  assert.doesNotMatch(output[0].code, /receipt/);
 });
 
 test("events survive any chunk boundary, and a partial event is dropped", async () => {

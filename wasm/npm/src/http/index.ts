@@ -1,16 +1,18 @@
 /**
- * A client of at most 5 kB that sends and receives messages over HTTP, without wasm. It needs a native server.
+ * A client of at most 5 kB that sends and receives messages over HTTP, without wasm.
  *
  * @module
  */
 
 import { HttpError } from "./error.js";
 import { readEvents } from "./events.js";
-import { isTokenRefused, schedule } from "./retry.js";
+import { checkClientOptions, checkOptions } from "./options.js";
+import { isTokenRefused } from "./retry.js";
 import { Stream } from "./stream.js";
-import { Transport, topicPath } from "./transport.js";
+import { TRANSPORT, Transport, toByteString, topicPath } from "./transport.js";
 import type { HistoryOptions, HistoryPage, HttpClient, HttpClientOptions, SendOptions, SendResult } from "./types.js";
 
+export { receive } from "./jobs.js";
 export type * from "./types.js";
 export { HttpError };
 
@@ -20,21 +22,17 @@ export { HttpError };
  * @param url The URL of `skylark up`, a broker or a front door, with any path prefix of a reverse proxy.
  */
 export function createClient(url: string | URL, options: HttpClientOptions = {}): HttpClient {
-  const { protocol, origin, pathname } = new URL(url, globalThis.location?.href);
-  if (!/^https?:$/.test(protocol)) throw new TypeError("the URL must start with http:// or https://");
-  checkOptions(options, "token, onError, timeout, silenceTimeout");
-  for (const ms of [options.timeout, options.silenceTimeout]) {
-    if (ms !== undefined && !(ms > 0 && ms < 2 ** 31)) throw new RangeError("a timeout must be 1 to 2^31 - 1 ms");
-  }
+  const base = new URL(url, globalThis.location?.href);
+  checkClientOptions(base, options);
   const close = (reason?: HttpError): void => {
     globalThis.removeEventListener?.("online", stream.restart);
     transport.close(reason ?? new HttpError("closed", "the client is closed; create a new client"));
     stream.close(reason);
   };
-  const transport = new Transport(`${origin}${pathname.replace(/\/$/, "")}/topics/`, options, close);
+  const transport = new Transport(`${base.origin}${base.pathname.replace(/\/$/, "")}/topics/`, options, close);
   const stream = new Stream(transport, options);
   globalThis.addEventListener?.("online", stream.restart);
-  return {
+  const client: HttpClient = {
     send: (topic, body, sendOptions = {}) => send(transport, topic, body, sendOptions),
     history: (topic, historyOptions = {}) => history(transport, topic, historyOptions),
     subscribe(topic, onMessage, subscribeOptions = {}) {
@@ -48,11 +46,7 @@ export function createClient(url: string | URL, options: HttpClientOptions = {})
     },
     close: () => close(),
   };
-}
-
-function checkOptions(options: object, names: string): void {
-  const unknown = Object.keys(options).find((name) => !names.split(", ").includes(name));
-  if (unknown) throw new TypeError(`unknown option ${unknown}; the options are ${names}`);
+  return Object.assign(client, { [TRANSPORT]: transport });
 }
 
 async function send(
@@ -65,36 +59,16 @@ async function send(
   if (!(typeof body === "string" || body instanceof Blob || body?.byteLength >= 0)) {
     throw new TypeError("the body must be a string, bytes or a Blob; use JSON.stringify for other values");
   }
-  const { keys, properties = {}, dedupKey, signal: outer, ...rest } = options;
+  const { keys, properties = {}, dedupKey, signal, ...rest } = options;
   const named = Object.entries(properties).map(([name, value]) => [`property.${name}`, value]);
   const path = topicPath(topic, { ...rest, key: keys, ...Object.fromEntries(named) });
   // `randomUUID` exists only in secure contexts.
   const key = dedupKey ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
-  // Each character of a header is one byte. The server removes the quotes, which preserve spaces at the ends.
-  const headers = new Headers({ "idempotency-key": String.fromCharCode(...new TextEncoder().encode(`"${key}"`)) });
+  // The server removes the quotes, which preserve spaces at the ends.
+  const headers = new Headers({ "idempotency-key": toByteString(`"${key}"`) });
   // The Blob is a copy, so the caller may reuse its buffer.
-  const init = {
-    method: "POST",
-    headers,
-    body: typeof body === "string" || body instanceof Blob ? body : new Blob([body]),
-  };
-  // A frozen broker never responds, and its successor needs a new request. The limit allows for 5 kB/s.
-  let limit = 8000 + new Blob([init.body]).size / 5;
-  return await transport.call(async (signal) => {
-    const attempt = new AbortController();
-    const abort = (): void => attempt.abort(signal.reason);
-    signal.addEventListener("abort", abort);
-    const cancel = schedule(limit, () => {
-      limit *= 2;
-      attempt.abort(new HttpError("timeout", "no response"));
-    });
-    try {
-      return await (await transport.request(path, attempt.signal, init)).json();
-    } finally {
-      cancel();
-      signal.removeEventListener("abort", abort);
-    }
-  }, outer);
+  const copy = typeof body === "string" || body instanceof Blob ? body : new Blob([body]);
+  return await transport.post(path, { headers, body: copy }, signal);
 }
 
 async function history(transport: Transport, topic: string, options: HistoryOptions): Promise<HistoryPage> {

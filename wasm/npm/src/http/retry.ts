@@ -9,7 +9,7 @@ export function isTokenRefused({ code }: HttpError): boolean {
 
 /** Returns whether the same request would be refused again. */
 export function isPermanent({ code }: HttpError): boolean {
-  return ["bad_request", "forbidden", "conflict", "too_large", "lite_topic_limit"].includes(code);
+  return ["bad_request", "forbidden", "conflict", "too_large", "lite_topic_limit", "lease_lost"].includes(code);
 }
 
 /** Returns whether the topic is not on the server. A call then fails, and a subscription waits for the topic. */

@@ -88,7 +88,7 @@ export class Stream {
     const members = [...this.#members.values()];
     this.#members.clear();
     this.restart();
-    if (reason) for (const member of members) void this.#invoke(member, member.onEnd ?? this.#report, reason);
+    if (reason) for (const member of members) void this.#invoke(member, member.onEnd ?? this.#transport.report, reason);
   }
 
   async #run(): Promise<void> {
@@ -140,7 +140,7 @@ export class Stream {
     const interrupted = [...this.#members.values()].filter((member) => !member.hasEnded);
     if (interrupted.length === 0) return;
     retry(backoff(Math.min(...interrupted.map((member) => member.failures++)), error));
-    void this.#report(error);
+    void this.#transport.report(error);
   }
 
   #dispatch({ id, event, data }: ServerEvent, retry: (ms: number) => unknown): void {
@@ -160,16 +160,16 @@ export class Stream {
         topic,
         cause: data,
       });
-      void this.#invoke(member, member.onGap ?? (() => this.#report(error)), data);
+      void this.#invoke(member, member.onGap ?? (() => this.#transport.report(error)), data);
     } else if (event === "warning") {
-      void this.#report(new HttpError(data.error, data.message, { topic }));
+      void this.#transport.report(new HttpError(data.error, data.message, { topic }));
     } else if (event === "end") {
       const error = new HttpError(data.error, data.message, { topic });
       member.hasEnded = true;
       if (this.#recover(member, error)) retry(backoff(member.failures++, error));
       else {
         this.#members.delete(label);
-        void this.#invoke(member, member.onEnd ?? this.#report, error);
+        void this.#invoke(member, member.onEnd ?? this.#transport.report, error);
       }
     }
   }
@@ -187,7 +187,7 @@ export class Stream {
     // All messages of a topic that is created later are new.
     if (code === "not_found" && (member.from ?? "last") === "last") member.from = "first";
     if (code === "token_expired") member.failures = 0;
-    else if (code !== "revoked") void this.#report(error);
+    else if (code !== "revoked") void this.#transport.report(error);
     return true;
   }
 
@@ -195,15 +195,7 @@ export class Stream {
     try {
       await handler?.(value);
     } catch (cause) {
-      void this.#report(new HttpError("handler", `a handler of ${topic} failed: ${cause}`, { topic, cause }));
+      void this.#transport.report(new HttpError("handler", `a handler of ${topic} failed: ${cause}`, { topic, cause }));
     }
   }
-
-  readonly #report = async (error: HttpError): Promise<void> => {
-    try {
-      await (this.#options.onError ?? console.warn)(error);
-    } catch (cause) {
-      console.warn(cause);
-    }
-  };
 }

@@ -1,24 +1,39 @@
 // Makes authenticated requests to `/topics/`, and retries the calls that have a time limit.
 
 import { HttpError } from "./error.js";
+import { isPrivate } from "./options.js";
 import { abortable, backoff, isMissing, isPermanent, isTokenRefused, schedule, sleep } from "./retry.js";
 import type { HttpClientOptions } from "./types.js";
 
 /** After a disconnect, the server refuses the tokens of the same second. This many retries outlast that second. */
 const TOKEN_RETRIES = 4;
+const MAX_REDIRECTS = 4;
 
-/** Returns the part of a URL after `/topics/`. An array repeats its parameter. */
+/** The key of a client's transport, which is the same in every copy of the package. */
+export const TRANSPORT: unique symbol = Symbol.for("skylark-mq.http.transport");
+
+/** Returns the part of a URL after `/topics/`. */
 export function topicPath(topic: string, parameters: Record<string, unknown>): string {
   if (typeof topic !== "string" || !/^[\w|%-]+(\/[\w-]+)?$/.test(topic)) {
     throw new TypeError(
       `invalid topic ${JSON.stringify(topic)}: use TOPIC or TOPIC/LITE, with letters, digits, - and _`,
     );
   }
+  return `${encodeURI(topic)}?${toSearchParams(parameters)}`;
+}
+
+/** Builds a query. An array repeats its parameter. */
+export function toSearchParams(parameters: Record<string, unknown>): URLSearchParams {
   const query = new URLSearchParams();
   for (const [name, values] of Object.entries(parameters)) {
     for (const value of [values ?? []].flat()) query.append(name, String(value));
   }
-  return `${encodeURI(topic)}?${query}`;
+  return query;
+}
+
+/** Encodes text as UTF-8 with one character for each byte, as headers and `btoa` require. */
+export function toByteString(text: string): string {
+  return String.fromCharCode(...new TextEncoder().encode(text));
 }
 
 /** Converts a failure of `fetch`, or of reading its response. */
@@ -34,6 +49,7 @@ export class Transport {
   readonly #options: HttpClientOptions;
   readonly #onSignOut: (reason: HttpError) => void;
   readonly #calls = new Set<AbortController>();
+  readonly #requests = new WeakMap<AbortSignal, Request>();
   #token: Promise<string | undefined> | undefined;
   #closed: HttpError | undefined;
 
@@ -77,13 +93,44 @@ export class Transport {
     throw reason;
   }
 
+  /** Makes a POST request with retries, and returns its JSON. The server may hold the request for `waitMs`. */
+  post<T>(
+    path: string,
+    init: { headers?: Headers; body?: string | Blob },
+    outer?: AbortSignal,
+    waitMs = 0,
+  ): Promise<T> {
+    // A frozen broker never responds, and its successor needs a new request. The limit allows for 5 kB/s.
+    let limit = 8000 + new Blob([init.body ?? ""]).size / 5;
+    const postOnce = async (signal: AbortSignal): Promise<T> => {
+      const attempt = new AbortController();
+      const abort = (): void => attempt.abort(signal.reason);
+      signal.addEventListener("abort", abort);
+      const cancel = schedule(limit + waitMs, () => {
+        limit *= 2;
+        attempt.abort(new HttpError("timeout", "no response"));
+      });
+      try {
+        return await (await this.request(path, attempt.signal, { ...init, method: "POST" })).json();
+      } finally {
+        cancel();
+        signal.removeEventListener("abort", abort);
+      }
+    };
+    return this.call(postOnce, outer, waitMs);
+  }
+
   /** Makes one request, and throws unless it succeeds. */
   async request(path: string, signal: AbortSignal, init?: RequestInit): Promise<Response> {
     const token = await this.token(signal);
     const used = this.#token;
     const headers = new Headers(init?.headers);
     if (token) headers.set("authorization", `Bearer ${token}`);
-    const response = await fetch(this.#base + path, { ...init, headers, signal });
+    const { accessKey, secretKey } = this.#options;
+    if (accessKey) headers.set("authorization", `Basic ${btoa(toByteString(`${accessKey}:${secretKey}`))}`);
+    // An automatic redirect removes the credentials. Tokens still use it, because browsers hide a manual one.
+    const redirect = accessKey ? "manual" : "follow";
+    const response = await this.#fetch(this.#base + path, { ...init, headers, signal, redirect });
     const { ok, status, redirected } = response;
     if (ok) return response;
     if (status === 401 && redirected) {
@@ -98,17 +145,36 @@ export class Transport {
     );
   }
 
-  /** Repeats `attempt` until it succeeds, fails permanently or reaches the time limit. */
-  async call<T>(attempt: (signal: AbortSignal) => Promise<T>, outer?: AbortSignal): Promise<T> {
+  /** Calls `fetch`, and follows the redirects that keep the credentials private. */
+  async #fetch(url: string, init: RequestInit & { signal: AbortSignal }, redirects = 0): Promise<Response> {
+    const custom = this.#options.fetch;
+    const request = custom && new Request(url, init);
+    // In Node.js, a Request stops following its signal once it is garbage collected.
+    if (request) this.#requests.set(init.signal, request);
+    const response = await (request ? abortable(Promise.resolve(custom(request)), init.signal) : fetch(url, init));
+    const location = response.status === 307 && response.headers.get("location");
+    if (!location || redirects >= MAX_REDIRECTS) return response;
+    await response.body?.cancel();
+    const next = new URL(location, url);
+    if (isPrivate(next)) return this.#fetch(next.href, init, redirects + 1);
+    throw new HttpError(
+      "moved",
+      `a redirect to ${next.origin} would expose the secret key; use https:// or a front door`,
+    );
+  }
+
+  /** Repeats `attempt` until it succeeds, fails permanently or reaches the time limit, which `waitMs` extends. */
+  async call<T>(attempt: (signal: AbortSignal) => Promise<T>, outer?: AbortSignal, waitMs = 0): Promise<T> {
     this.checkOpen();
     outer?.throwIfAborted();
-    const { timeout = 30_000, token } = this.#options;
+    const { token } = this.#options;
+    const timeout = Math.min((this.#options.timeout ?? 30_000) + waitMs, 2 ** 31 - 1);
     const controller = new AbortController();
     const { signal } = controller;
     const abort = (): void => controller.abort(outer?.reason);
     let cause: HttpError | undefined;
     const cancel = schedule(timeout, () => {
-      const message = `the call timed out after ${timeout} ms (${cause?.message ?? "no complete response"}); a send may have taken effect`;
+      const message = `the call timed out after ${timeout} ms (${cause?.message ?? "no complete response"}); it may have taken effect`;
       controller.abort(new HttpError("timeout", message, { cause }));
     });
     outer?.addEventListener("abort", abort);
@@ -135,6 +201,15 @@ export class Transport {
       this.#calls.delete(controller);
     }
   }
+
+  /** Passes an error to `onError`. */
+  readonly report = async (error: HttpError): Promise<void> => {
+    try {
+      await (this.#options.onError ?? console.warn)(error);
+    } catch (cause) {
+      console.warn(cause);
+    }
+  };
 
   checkOpen(): void {
     if (this.#closed) throw this.#closed;

@@ -9,9 +9,15 @@ export interface HttpClientOptions {
    * permission. Return `null` if the user has signed out, which closes the client.
    */
   token?: string | (() => string | null | Promise<string | null>);
+  /** A user's name, for a backend. It replaces `token`, and needs an `https` or loopback URL. */
+  accessKey?: string | undefined;
+  /** That user's password. Never put it in a page. */
+  secretKey?: string | undefined;
+  /** Replaces the global `fetch`, for example with `broker.fetch`. It must end a response when the request's signal aborts. */
+  fetch?: ((request: Request) => Response | Promise<Response>) | undefined;
   /** Receives the errors of handlers and of the stream, after which the client continues. Default: `console.warn`. */
   onError?: (error: HttpError) => unknown;
-  /** The time limit of `send`, `history` and `refreshToken` in milliseconds, including retries. Default: 30,000. */
+  /** The time limit of a call in milliseconds, including retries. `receive` adds its `waitMs`. Default: 30,000. */
   timeout?: number;
   /** The client replaces a stream that is silent for this many milliseconds. Servers write every 15 s. Default: 35,000. */
   silenceTimeout?: number;
@@ -136,6 +142,50 @@ export interface HistoryPage {
   messages: Message[];
   /** Whether older messages exist. */
   more: boolean;
+}
+
+/** Options for `receive`. */
+export interface ReceiveOptions {
+  /** The consumer group. Each job goes to one of its workers. */
+  group: string;
+  /** The maximum number of jobs, from 1 to 32. Default: 1. */
+  max?: number;
+  /** The time to wait for a job in milliseconds, at most 60,000. Default: 20,000. */
+  waitMs?: number;
+  /** The time after which an unsettled job returns to the group, in milliseconds, at least 1,000. Default: 60,000. */
+  leaseMs?: number;
+  /** The group skips messages without one of these tags, so give all its workers the same list. */
+  tags?: readonly string[];
+  /** Receives only from this broker. Default: all of the topic's brokers. */
+  broker?: string;
+  /** Stops waiting. It does not affect the jobs that the call has returned. */
+  signal?: AbortSignal;
+}
+
+/** A leased message. Its methods reject with the code `lease_lost` if the delivery has ended. */
+export interface Job extends Omit<Message, "cursor"> {
+  /** The broker that stores the job. */
+  broker: string;
+  /** Identifies this delivery in the HTTP API. */
+  receipt: string;
+  /** The number of this delivery, from 1. */
+  attempt: number;
+  /** Completes the job. */
+  ack(): Promise<void>;
+  /** Schedules a retry, or makes the job a dead letter if the group's retries are used up. */
+  fail(options?: FailOptions): Promise<void>;
+  /** Makes the lease end `leaseMs` from now. Default: the `leaseMs` of `receive`. */
+  extend(leaseMs?: number): Promise<void>;
+}
+
+/** Options for `job.fail`. */
+export interface FailOptions {
+  /** The reason for the failure. A dead letter records the first 512 bytes of its text. */
+  error?: unknown;
+  /** The delay before the retry, in milliseconds. Default: the group's retry policy. */
+  delayMs?: number;
+  /** Makes the job a dead letter now. Default: false. */
+  invalid?: boolean;
 }
 
 /** A client that uses only `fetch`. Each `topic` is `"TOPIC"` or `"TOPIC/LITE"`. */
