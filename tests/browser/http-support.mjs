@@ -8,8 +8,8 @@ import { promisify } from "node:util";
 import { createClient } from "../../target/npm/skylark-mq/http/index.js";
 import { binary, folder, reserveAddress, serve, startServerIn, waitFor } from "./support.mjs";
 
-const SECRET = "0123456789abcdef".repeat(2);
-const CONFIG = `authenticationEnabled=true
+export const SECRET = "0123456789abcdef".repeat(2);
+export const CONFIG = `authenticationEnabled=true
 authorizationEnabled=true
 initAuthenticationUser={"username":"admin","password":"admin-secret"}
 innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-secret"}

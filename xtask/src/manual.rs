@@ -42,7 +42,7 @@ pub(crate) fn build(project: &Project, site: &Path) -> Result<()> {
     project.run(project.command("mdbook").env("MDBOOK_LOG", "warn").arg("build").arg(&book).arg("--dest-dir").arg(site))
 }
 
-/// Writes the npm package's README into `package`, with the manual's Markdown pages and the tutorial's app.
+/// Writes the npm package's README into `package`, with the manual's pages, the OpenAPI file and the tutorial's app.
 pub(crate) fn add_to_package(project: &Project, package: &Path) -> Result<()> {
     remove_dir(&package.join("docs"))?;
     remove_dir(&package.join("examples"))?;
@@ -72,7 +72,7 @@ fn copy_pages(project: &Project, dir: &Path, is_selected: fn(&str) -> bool) -> R
 fn is_in_package(path: &str) -> bool {
     // Running the app leaves its secrets and its store in the same directory.
     let is_source = ["md", "mjs", "js", "html", "css"].iter().any(|extension| has_extension(path, extension));
-    (path.starts_with("docs/") && has_extension(path, "md"))
+    (path.starts_with("docs/") && (has_extension(path, "md") || has_extension(path, "yaml")))
         || (path.starts_with("examples/private-chat/") && is_source)
 }
 

@@ -78,6 +78,7 @@ const RULES: &[(&str, &str)] = &[
     ("tests/go/", "go"),
     ("tests/bench/", "bench-smoke"),
     ("tests/src/", "server java interop grpc raft go"),
+    ("docs/reference/openapi.yaml", "web:openapi"),
     ("docs/reference/api/", "api-docs"),
     ("docs/clients/from-", "wasm:docs"),
     ("docs/clients/javascript", "wasm:docs"),
