@@ -46,7 +46,7 @@ export function installRuntime(runtime) {
  * package-lock.json, because building Skylark should not require downloading them.
  *
  * @param {string} directory The installation directory, relative to the target directory.
- * @param {string} spec The package and its version.
+ * @param {string} spec The packages and their versions, separated by spaces.
  * @param {string} program The executable, relative to the installation directory.
  * @returns {string}
  */
@@ -54,7 +54,7 @@ export function installTool(directory, spec, program) {
   const prefix = join(target, directory);
   buildOnce(prefix, spec, () => {
     writeFileSync(join(prefix, "package.json"), '{"private": true}');
-    npmInstall(prefix, spec);
+    npmInstall(prefix, ...spec.split(" "));
   });
   return join(prefix, program);
 }

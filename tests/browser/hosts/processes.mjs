@@ -55,10 +55,11 @@ export function newHome(...replacements) {
  * @param {"node" | "deno" | "bun" | "workerd"} runtime
  * @param {string} home
  * @param {Record<string, string>} env
+ * @param {string[]} [flags] The compatibility flags for workerd.
  * @returns {Promise<Host>}
  */
-export async function startHost(t, runtime, home, env) {
-  const args = runtime === "workerd" ? await prepareWorker(home, env) : PROGRAMS.get(`${runtime}.mjs`).args;
+export async function startHost(t, runtime, home, env, flags = []) {
+  const args = runtime === "workerd" ? await prepareWorker(home, env, flags) : PROGRAMS.get(`${runtime}.mjs`).args;
   const quiet = { DENO_NO_UPDATE_CHECK: "1", DO_NOT_TRACK: "1", NODE_NO_WARNINGS: "1" };
   const child = spawn(installRuntime(runtime), args, {
     cwd: home,
@@ -86,8 +87,9 @@ export async function startHost(t, runtime, home, env) {
  *
  * @param {string} home
  * @param {Record<string, string>} env
+ * @param {string[]} flags
  */
-async function prepareWorker(home, env) {
+async function prepareWorker(home, env, flags) {
   const names = new Set();
   const wasm = {
     name: "wasm",
@@ -108,6 +110,7 @@ async function prepareWorker(home, env) {
       services = [
         (name = "main", worker = (
           compatibilityDate = "2026-01-01",
+          compatibilityFlags = ${JSON.stringify(flags)},
           modules = [(name = "bundle.js", esModule = embed "bundle.js"), ${modules.join(", ")}],
           bindings = [(name = "SHOP", durableObjectNamespace = "Shop"), ${bindings.join(", ")}],
           durableObjectNamespaces = [(className = "Shop", uniqueKey = "shop", enableSql = true)],

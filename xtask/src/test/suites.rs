@@ -122,7 +122,7 @@ pub(super) const SUITES: &[Suite] = &[
         .needs(&[Tool::Chromium], &[Build::Package, Build::WasmTests])
         .runs(Schedule::Shared),
     suite("npm", "the packed npm package in Node.js 20 and 22, Deno, Bun and workerd", npm)
-        .needs(&[Tool::Chromium, Tool::Java], &[Build::Page, Build::Server])
+        .needs(&[Tool::Chromium, Tool::Java, Tool::Python], &[Build::Page, Build::Server])
         .runs(Schedule::Shared),
     suite("bench-smoke", "every benchmark, briefly and without thresholds", bench_smoke)
         .needs(&[Tool::Java, Tool::Chromium], &[Build::Page, Build::Tests, Build::Server])
@@ -147,11 +147,12 @@ const GRPC: &str = "grpc_clients|grpc_examples|message_states";
 pub(crate) const SERVER_TESTS: &str = "binary_id(skylark-tests::server)";
 
 /// The files in tests/browser that belong to the `npm` suite. The other files belong to the `browser` suite.
-const NPM_TESTS: [&str; 7] = ["grow", "hosts", "jobs", "npm", "outbox-sqlite", "runtimes", "up"];
+const NPM_TESTS: &[&str] =
+    &["conformance", "grow", "hosts", "http-workers", "jobs", "npm", "openapi", "outbox-sqlite", "runtimes", "up"];
 
 /// The files in tests/browser that `--all` leaves to the release tier, because they find the least per minute.
 pub(super) const LONG_FILES: &[&str] =
-    &["apache-console", "engines", "lab", "layout", "runtimes", "scale", "slow-link"];
+    &["apache-console", "engines", "lab", "layout", "openapi", "runtimes", "scale", "slow-link"];
 
 /// Returns the suite that runs the module `name` of tests/tests.
 pub(super) fn suite_of_module(name: &str) -> &'static str {
