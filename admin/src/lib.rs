@@ -19,6 +19,7 @@ mod lite;
 mod messages;
 pub mod operator;
 pub mod settings_file;
+pub mod topic_attributes;
 mod topics;
 mod transport;
 mod users;

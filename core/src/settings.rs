@@ -216,6 +216,14 @@ pub fn bytes<N: TryFrom<i64>>(text: &str, range: RangeInclusive<i64>) -> Result<
     })
 }
 
+/// Parses a number followed by `ms`, `s`, `m`, `h` or `d`, and returns the duration in ms.
+pub fn parse_duration(text: &str) -> Option<i64> {
+    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    let (_, unit) = units.into_iter().find(|(name, _)| *name == &text[digits.len()..])?;
+    digits.parse::<i64>().ok()?.checked_mul(unit).filter(|ms| *ms >= 0)
+}
+
 /// A key-value pair from Java properties text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {

@@ -62,6 +62,7 @@ const origin = `http://127.0.0.1:${/** @type {import("node:net").AddressInfo} */
 await provision(flags.skylark, adminPassword, () => {
   console.log(`Waiting for Skylark at ${flags.skylark}. Start it in this directory:`);
   console.log(`  skylark up --config ${CONFIG} --dir data/store --origin ${origin}`);
+  console.log(`Or start the development server:\n  npx skylark-mq up --config ${CONFIG} --dir data/dev`);
 });
 producer = (await connect(flags.skylark, admin)).producer({ timeout: 60_000 });
 console.log(`Ready. Open ${origin}`);

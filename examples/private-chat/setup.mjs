@@ -37,7 +37,7 @@ export function loadSecrets(path) {
 }
 
 /**
- * Waits until Skylark runs, then creates the topics and the role unless they exist.
+ * Waits until Skylark runs, then applies skylark.json as `skylark apply` does.
  *
  * @param {string} url
  * @param {string} adminPassword
@@ -47,18 +47,7 @@ export async function provision(url, adminPassword, onWait = () => undefined) {
   const admin = { accessKey: "admin", secretKey: adminPassword };
   await waitForBroker(url, admin, onWait);
   const { operator } = await openCommands(url, admin);
-  const { users } = await operator.listUsers();
-  // The role is an ordinary user whose permissions apply to every token. Its password is never used.
-  if (!users.some(({ user }) => user === ROLE)) await operator.createUser(ROLE, { password: randomSecret() });
-  // biome-ignore lint/suspicious/noTemplateCurlyInString: Skylark replaces the placeholder with the token's user.
-  await operator.grant(ROLE, ["Topic:inbox/${sub}"], ["Sub"]);
-  await operator.grant(ROLE, ["Topic:inbox/*"], ["Pub"]);
-  // biome-ignore lint/suspicious/noTemplateCurlyInString: The placeholder matches the rooms that the token names.
-  await operator.grant(ROLE, ["Topic:rooms/${grant}"], ["Pub", "Sub"]);
-  const attributes = { "message.type": "LITE", "reserve.time": "24" };
-  for (const topic of ["inbox", "rooms"]) {
-    await operator.applyTopic(await operator.planTopic(topic, { attributes }, { create: true }));
-  }
+  await operator.apply(readFileSync(new URL("skylark.json", import.meta.url)));
 }
 
 /**

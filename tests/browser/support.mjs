@@ -110,8 +110,8 @@ export function startCluster(preset) {
 }
 
 /** Starts the server command in `args`, with the additional environment variables in `env`. */
-export async function serve(home, args, env = {}) {
-  const child = spawn(binary(), [...args, "--json"], { env: { ...process.env, ...env }, stdio: ["ignore", "pipe", "pipe"] });
+export async function serve(home, args, env = {}, program = binary()) {
+  const child = spawn(program, [...args, "--json"], { env: { ...process.env, ...env }, stdio: ["ignore", "pipe", "pipe"] });
   children.add(child);
   let words = "";
   child.stderr.on("data", (data) => (words += data));
@@ -292,8 +292,7 @@ export async function connectHere(server, options = {}) {
 }
 
 /** Serves the built npm package on a free port, with an empty page at /, and the pages of examples/ beside it. */
-export async function servePackage(other = () => false) {
-  const built = builtPackage();
+export async function servePackage(other = () => false, built = builtPackage()) {
   const files = createServer((request, response) => {
     if (other(request, response)) return;
     const { pathname } = new URL(request.url, "http://x");

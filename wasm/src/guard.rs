@@ -34,9 +34,11 @@ extern "C" {
     #[derive(Clone)]
     #[wasm_bindgen(extends = MessagePort)]
     pub type SocketPort;
-    /// Counts a presented token. Returns a [`Verdict`].
+    /// Counts a presented token, and closes the socket after too many.
     #[wasm_bindgen(method, js_name = countAttempt)]
-    fn count_attempt(this: &SocketPort) -> JsValue;
+    fn count_attempt(this: &SocketPort);
+    #[wasm_bindgen(method, getter, js_name = isGatewayUrl)]
+    fn is_gateway_url(this: &SocketPort) -> bool;
     /// Counts the socket toward its subject's limit. Returns a [`Verdict`].
     #[wasm_bindgen(method)]
     fn admit(this: &SocketPort, id: &str, expires_at: f64) -> JsValue;
@@ -48,7 +50,7 @@ extern "C" {
     fn queued_bytes(this: &SocketPort) -> usize;
 }
 
-/// The result of one step in accepting a token.
+/// The result of admitting a socket.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Verdict {
@@ -65,6 +67,7 @@ pub(crate) struct Guard {
     port: SocketPort,
     /// The identity that the state machine has for this connection.
     principal: Principal,
+    is_gateway_url: bool,
     is_verifying: bool,
     /// Number of reads that have no response yet.
     reads: usize,
@@ -72,7 +75,15 @@ pub(crate) struct Guard {
 
 impl Guard {
     pub(crate) fn new(access: Rc<Access>, input_bytes: usize, port: SocketPort) -> Self {
-        Self { access, input_bytes, port, principal: Principal::Anonymous, is_verifying: false, reads: 0 }
+        Self {
+            is_gateway_url: port.is_gateway_url(),
+            access,
+            input_bytes,
+            port,
+            principal: Principal::Anonymous,
+            is_verifying: false,
+            reads: 0,
+        }
     }
 
     /// Identifies the sender of the frames that `session` has just found in `input`.
@@ -110,6 +121,11 @@ impl Guard {
         output: &mut Vec<u8>,
     ) -> Option<Incoming<'a>> {
         let Incoming::Request(call, request) = &incoming else { return Some(incoming) };
+        // Without this parameter, the client would look for the broker at its virtual address.
+        if !self.is_gateway_url {
+            let remark = "connection refused: the URL lacks \"?gateway\"; add it";
+            return Some(Incoming::Refused(*call, Refusal::new(Code::NO_PERMISSION, remark)));
+        }
         if let Some(signer) = session.signer(index).filter(|signer| **signer != self.principal) {
             machine.handle_authenticated(call.conn, signer);
             self.principal.clone_from(signer);
@@ -165,16 +181,11 @@ pub(crate) struct Verification {
 
 impl Verification {
     pub(crate) async fn run(self) -> Result<Token, Refusal> {
-        self.check(self.port.count_attempt())?;
+        self.port.count_attempt();
         let token = self.access.verify_token(&self.token).await?;
-        self.check(self.port.admit(&token.subject.id, token.expires_at.0 as f64))?;
-        Ok(token)
-    }
-
-    fn check(&self, verdict: JsValue) -> Result<(), Refusal> {
-        let Verdict { refusal, is_busy } = from_js(verdict)
+        let Verdict { refusal, is_busy } = from_js(self.port.admit(&token.subject.id, token.expires_at.0 as f64))
             .map_err(|error| Refusal::new(Code::SYSTEM_ERROR, format!("token refused: {}", error_message(&error))))?;
         let code = if is_busy { Code::FLOW_CONTROL } else { Code::NO_PERMISSION };
-        refusal.map_or(Ok(()), |remark| Err(self.access.refusal(code, &remark)))
+        refusal.map_or(Ok(token), |remark| Err(self.access.refusal(code, &remark)))
     }
 }

@@ -7,9 +7,11 @@
 //! Invariant: every server that is missing from a result is listed in [`Cluster::failures`].
 
 mod activity;
+mod apply;
 mod broker_settings;
 mod catalog;
 mod dead_letters;
+mod definitions;
 mod differences;
 mod drain;
 mod edges;
@@ -34,6 +36,7 @@ use std::collections::BTreeMap;
 pub use broker_settings::BrokerSetting;
 pub use catalog::CatalogCopy;
 pub use dead_letters::{DeadLetter, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic};
+pub use definitions::Definitions;
 pub use differences::{Comparison, Difference, ObjectKind};
 pub use drain::{Drain, DrainHost, DrainReport};
 pub use edges::EdgeState;

@@ -13,7 +13,7 @@ use crate::users::{change_servers, cluster_with_user};
 use crate::{AdminResponse, CommandError, Invocation, Transport};
 
 /// The actions that `All` stands for.
-const ACTIONS: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
+pub(super) const ACTIONS: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
 
 /// A user, as one or more brokers have it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,13 +42,15 @@ pub struct Permission {
 pub enum PermissionChange {
     /// Adds actions. An empty `source_ips` keeps the addresses of an existing entry.
     Grant { actions: Vec<String>, is_allowed: bool, source_ips: Vec<String> },
+    /// Replaces the actions and the decision. An entry with the same decision keeps its addresses.
+    Set { actions: Vec<String>, is_allowed: bool },
     /// Removes actions, and an entry once it has none left.
     Revoke { actions: Vec<String> },
 }
 
 impl PermissionChange {
     /// Returns the entry for `resource` after the change, given the entry before it.
-    fn apply(&self, resource: &str, before: Option<&Permission>) -> Result<Option<Permission>> {
+    pub(super) fn apply(&self, resource: &str, before: Option<&Permission>) -> Result<Option<Permission>> {
         let has = |actions: &[String], action: &str| actions.iter().any(|name| name == action || name == "All");
         let had = |action: &str| before.is_some_and(|entry| has(&entry.actions, action));
         let select = |keep: &dyn Fn(&str) -> bool| -> Vec<String> {
@@ -69,6 +71,11 @@ impl PermissionChange {
                 source_ips: before.filter(|_| source_ips.is_empty()).map_or(source_ips, |old| &old.source_ips).clone(),
                 is_fallback: false,
             })),
+            Self::Set { actions, is_allowed } => {
+                let before = before.filter(|entry| entry.is_allowed == *is_allowed);
+                let source_ips = before.map(|entry| entry.source_ips.clone()).unwrap_or_default();
+                Self::Grant { actions: actions.clone(), is_allowed: *is_allowed, source_ips }.apply(resource, None)
+            }
             Self::Revoke { actions } => {
                 let actions = select(&|action| had(action) && !has(actions, action));
                 Ok(before.filter(|_| !actions.is_empty()).map(|entry| Permission { actions, ..entry.clone() }))

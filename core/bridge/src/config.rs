@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::ops::RangeInclusive;
 
+use skylark_core::settings::parse_duration;
 use skylark_core::wire::body::bridge::{MAX_NAME, MAX_TOPICS, is_valid_name};
 use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, BROKER_ONLY, is_name_char};
@@ -157,14 +158,6 @@ pub fn validate_name(name: &str) -> Result<(), ConfigError> {
         "invalid bridge name '{}': use 1 to {MAX_NAME} characters from A-Z, a-z, 0-9, - and _",
         name.escape_debug()
     )))
-}
-
-/// Parses a number followed by `ms`, `s`, `m`, `h` or `d`, and returns the duration in ms.
-pub fn parse_duration(text: &str) -> Option<i64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-    let (_, unit) = units.into_iter().find(|(name, _)| *name == &text[digits.len()..])?;
-    digits.parse::<i64>().ok()?.checked_mul(unit).filter(|ms| *ms >= 0)
 }
 
 fn validate_mappings(mappings: &[Mapping]) -> Result<(), ConfigError> {

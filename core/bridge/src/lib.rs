@@ -45,7 +45,7 @@ mod window;
 pub use bridge::Bridge;
 pub use config::{
     BridgeConfig, CONNECT_TIMEOUT_MS, ConfigError, DEFAULT_KEEPALIVE_MS, DEFAULT_WINDOW_BYTES, Endpoint,
-    KEEPALIVE_RANGE_MS, MIN_WINDOW_BYTES, Mapping, Side, Start, TopicName, group_name, parse_duration, validate_name,
+    KEEPALIVE_RANGE_MS, MIN_WINDOW_BYTES, Mapping, Side, Start, TopicName, group_name, validate_name,
 };
 pub use event::{BridgeEvent, SourceQueue};
 pub use lane::summary::{LaneSummary, copied_from};

@@ -103,6 +103,8 @@ enum Command {
     Edge(commands::edge::Edge),
     /// Manage users and their permissions.
     User(commands::user::User),
+    /// Create or update the topics, consumer groups and users that a file defines.
+    Apply(commands::apply::Apply),
     /// Issue a token (JWT) for an application user, for trials.
     Token(commands::token::Token),
     /// Run mqadmin commands: show consumer lag, reset offsets, and manage brokers, topics, groups and users.
@@ -319,6 +321,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Dlq(dlq) => dlq.run().await,
             Command::Edge(edge) => edge.run().await,
             Command::User(user) => user.run().await,
+            Command::Apply(apply) => apply.run().await,
             Command::Token(token) => token.run(),
             Command::Admin(admin) => admin.run().await,
             Command::Config(config) => config.run().await,

@@ -77,9 +77,10 @@ test("users and revocations survive a restart, and the option replaces the role'
 
   // Without policies, the role keeps those of the previous start.
   for (const policies of [INBOX.policies.slice(0, 1), undefined]) {
-    const { broker, url } = await serve(t, { storage, tokens: { ...tokens, policies } });
+    const { broker, url } = await serve(t, { storage, tokens: { ...tokens, policies } }, { maxPayload: MIB });
     await assert.rejects(connect(url, { token: revoked }), /its subject was disconnected/);
     await assert.rejects(connect(url, { ...keys, secretKey: "wrong" }), denied);
+    await assert.rejects(connect(url.replace("?gateway", ""), keys), /lacks "\?gateway"/);
     const clients = await Promise.all([keys, keys, keys, { token: issue }].map((it) => closing(t, connect(url, it))));
     for (const client of clients) await assert.rejects(client.producer().send({ topic: "orders", body: "x" }), denied);
     const backend = await closing(t, connect(url, keys));
@@ -282,9 +283,9 @@ function newPath() {
 }
 
 /** Opens a broker behind a WebSocket server until the test ends. */
-async function serve(t, options) {
+async function serve(t, options, limits = {}) {
   const broker = await openBroker({ storage: newPath(), ...options });
-  const server = new WebSocketServer({ host: "127.0.0.1", port: 0 }).on("connection", broker.accept);
+  const server = new WebSocketServer({ host: "127.0.0.1", port: 0, ...limits }).on("connection", broker.accept);
   await once(server, "listening");
   t.after(async () => {
     await broker.close();

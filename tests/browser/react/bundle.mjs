@@ -14,12 +14,13 @@ const DEPENDENCY = /^(skylark-mq|react)/;
  * Returns a module for a page of `servePackage`. It contains the hooks, and imports the rest of the package.
  *
  * @param {string} input
+ * @param {string} [directory] The package's directory.
  */
-export function bundle(input) {
+export function bundle(input, directory = builtPackage()) {
   return compile(input, (id, importer) => {
     if (id === "skylark-mq") return { id: "/index.js", external: "absolute" };
-    if (id.startsWith("../") && importer?.startsWith(builtPackage())) return { id: id.slice(2), external: "absolute" };
-    return DEPENDENCY.test(id) ? resolve(id) : null;
+    if (id.startsWith("../") && importer?.startsWith(directory)) return { id: id.slice(2), external: "absolute" };
+    return DEPENDENCY.test(id) ? resolve(id).replace(builtPackage(), directory) : null;
   });
 }
 

@@ -17,6 +17,14 @@ import type { Message, QueueRef } from "./types.js";
  * signal's reason. Reading creates no topic, group or offset. A plan changes nothing until it is applied.
  */
 export interface Operator {
+  /**
+   * Creates or updates topics, groups and users, as `skylark apply` does, and describes each change. It is safe to repeat,
+   * and deletes nothing. Pass an object or a file's bytes. `env` has the variables that `passwordEnv` names.
+   */
+  apply(
+    definitions: Definitions | Uint8Array,
+    options?: { readonly env?: Readonly<Record<string, string | undefined>> | undefined },
+  ): Promise<PartialResult & { readonly changes: readonly string[] }>;
   /** Checks the whole cluster, as `skylark status` does. */
   diagnose(options?: DiagnosisOptions): Promise<ClusterDiagnosis>;
 
@@ -162,6 +170,48 @@ export interface PartialResult {
 export interface ChangeResult extends PartialResult {
   /** The names of the servers that have the change. */
   readonly servers: readonly string[];
+}
+
+/** The contents of a file for `skylark apply`. Each field maps names to definitions. */
+export interface Definitions {
+  /** The topics. */
+  readonly topics?: Readonly<Record<string, TopicDefinition>> | undefined;
+  /** The consumer groups. */
+  readonly groups?: Readonly<Record<string, GroupDefinition>> | undefined;
+  /** The users and roles. */
+  readonly users?: Readonly<Record<string, UserDefinition>> | undefined;
+}
+
+/** A topic in `Definitions`. An omitted field keeps its current value. */
+export interface TopicDefinition {
+  /** The message type. */
+  readonly type?: "NORMAL" | "FIFO" | "DELAY" | "TRANSACTION" | "LITE" | "PRIORITY" | undefined;
+  /** The number of queues on each broker, if the topic is new. Default: 8. */
+  readonly queues?: number | undefined;
+  /** The age at which messages expire, in whole hours, such as "24h", "7d" or "never". */
+  readonly retention?: string | undefined;
+  /** The time without a new message after which a lite topic is deleted, such as "30m" or "never". */
+  readonly liteExpiration?: string | undefined;
+  /** Further attributes. An empty value removes one. */
+  readonly attributes?: Readonly<Record<string, string>> | undefined;
+}
+
+/** A consumer group in `Definitions`. An omitted field keeps its current value. */
+export interface GroupDefinition {
+  /** The group's `retryMaxTimes`. */
+  readonly retries?: number | undefined;
+  /** Attributes. An empty value removes one. */
+  readonly attributes?: Readonly<Record<string, string>> | undefined;
+}
+
+/** A user or a token role in `Definitions`. */
+export interface UserDefinition {
+  /** The name of the variable that holds the password. A role needs none. */
+  readonly passwordEnv?: string | undefined;
+  /** The allowed actions by resource, such as `{ "Topic:orders": ["Pub"] }`. */
+  readonly allow?: Readonly<Record<string, readonly Action[]>> | undefined;
+  /** The denied actions by resource. */
+  readonly deny?: Readonly<Record<string, readonly Action[]>> | undefined;
 }
 
 /** The options of `planTopic` and `planGroup`. */

@@ -38,6 +38,18 @@ export function createOperator(backend: Backend): Operator {
       return read("diagnose", { expect: options.expect }, options);
     },
 
+    async apply(definitions, options = {}) {
+      warnUnknown("operator.apply", options, ["env"]);
+      if (typeof definitions !== "object" || definitions === null) {
+        throw new UsageError("invalid definitions: expected an object, or the bytes of a JSON file");
+      }
+      const file = ArrayBuffer.isView(definitions)
+        ? definitions
+        : new TextEncoder().encode(JSON.stringify(definitions));
+      const randomPassword = crypto.getRandomValues(new Uint32Array(8)).join("-");
+      return read("apply", { bytes: Array.from(file), env: options.env, randomPassword });
+    },
+
     async describeTopic(topic, options) {
       return read("describeTopic", topicScope(topic), options);
     },

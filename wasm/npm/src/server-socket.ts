@@ -17,8 +17,6 @@ const UNAUTHENTICATED_BYTES = 32 << 10;
 const UNVERIFIED_FRAME_BYTES = 17 << 20;
 /** The subject of all sockets that sign their requests. No token has an empty subject. */
 const SIGNER = "";
-/** Without this parameter, the client would look for the broker at its virtual address. */
-const NO_GATEWAY = 'connection refused: the URL lacks "?gateway"; add it';
 const MAX_REFUSED_TOKENS = 8;
 /** The age at which a subject's oldest socket, which may be dead, gives way to a new one. */
 const REPLACEABLE_MS = 15_000;
@@ -156,7 +154,7 @@ export class SocketPort extends PortLike {
   isSigned = false;
   readonly #socket: AnySocket;
   readonly #sockets: Sockets;
-  readonly #isGatewayUrl: boolean;
+  readonly isGatewayUrl: boolean;
   readonly #queue: Uint8Array<ArrayBuffer>[] = [];
   #identity: Identity | undefined;
   #isOpen = true;
@@ -171,7 +169,7 @@ export class SocketPort extends PortLike {
     super();
     this.#socket = socket;
     this.#sockets = sockets;
-    this.#isGatewayUrl = isGatewayUrl;
+    this.isGatewayUrl = isGatewayUrl;
     this.#deadline = setTimeout(() => this.terminate("no valid token arrived in time"), AUTHENTICATION_MS);
     if (socket.binaryType === "blob") socket.binaryType = "arraybuffer";
     socket.addEventListener?.("message", ({ data }) => this.receive(data));
@@ -199,16 +197,15 @@ export class SocketPort extends PortLike {
   }
 
   /** Called by the wasm module for each token that the client presents, one at a time. */
-  countAttempt(): Verdict {
+  countAttempt(): void {
     if (this.#identity === undefined && this.#attempts++ >= MAX_REFUSED_TOKENS)
       this.terminate("too many refused tokens");
-    return this.#isGatewayUrl ? {} : { refusal: NO_GATEWAY };
   }
 
   /** Admits the socket once the wasm module has verified a signature. */
   #admitSigner(): void {
     if (!this.isSigned || this.#identity !== undefined) return;
-    const refusal = this.#isGatewayUrl ? this.admit(SIGNER, Number.POSITIVE_INFINITY).refusal : NO_GATEWAY;
+    const { refusal } = this.admit(SIGNER, Number.POSITIVE_INFINITY);
     if (refusal !== undefined) this.end(refusal);
   }
 

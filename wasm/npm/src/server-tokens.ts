@@ -66,7 +66,7 @@ export class TokenVerifier {
     }
     this.rules = {
       role: role ?? "tokens",
-      // Every user needs a password. Nobody learns this one, so only a token gives access to the role.
+      // Every user needs a password. This one is never revealed, so only a token gives access to the role.
       password: crypto.randomUUID(),
       policies: role !== undefined && policies === undefined ? undefined : encodePolicies(policies),
       issuer: issuer ?? "",

@@ -10,6 +10,8 @@ interface Socket {
   close(): void;
 }
 
+/** Maximum size of a WebSocket message, as in wasm/src/driver.rs. */
+const MAX_MESSAGE_BYTES = 1 << 20;
 const encoder = new TextEncoder();
 
 /** What makes a WebSocket sign the requests that are sent through it. */
@@ -51,7 +53,11 @@ export async function signer(accessKey: string, secretKey: string): Promise<(soc
           const signed = sign(rest.subarray(0, size));
           rest = rest.subarray(size);
           // A socket that cannot send says so by its end.
-          last = last.then(async () => send.call(socket, await signed)).catch(() => undefined);
+          last = last.then(async () => {
+            const frame = await signed;
+            if (frame.byteLength <= MAX_MESSAGE_BYTES) return send.call(socket, frame);
+            for (let at = 0; at < frame.byteLength; at += MAX_MESSAGE_BYTES) send.call(socket, frame.slice(at, at + MAX_MESSAGE_BYTES));
+          }).catch(() => undefined);
         }
       },
       close: () => void last.then(() => close.call(socket)),

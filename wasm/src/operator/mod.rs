@@ -13,7 +13,7 @@ mod users;
 
 use js_sys::{Array, Function};
 use serde_json::Value;
-use skylark_admin::operator::{Broker, Cluster, EdgeState, Failure};
+use skylark_admin::operator::{Broker, Cluster, Definitions, EdgeState, Failure};
 use skylark_admin::{CommandError, Invocation};
 use wasm_bindgen::prelude::*;
 
@@ -58,10 +58,19 @@ pub async fn operate(
         "createUser" | "updateUser" | "deleteUser" | "disconnectUser" | "grant" | "revoke" => {
             users::change(&operation, Args(&args), &invocation).await
         }
+        "apply" => apply(Args(&args), invocation()).await,
         "diagnose" => Ok(diagnosis::run(&invocation(), Args(&args)).await),
         _ => run(&operation, Args(&args), invocation(), &bodies, &progress).await,
     };
     result.unwrap_or_else(|error| error_json(&error)).to_string()
+}
+
+async fn apply(args: Args<'_>, invocation: Invocation<JsTransport>) -> Result<Value> {
+    let bytes: Vec<u8> = args.list("bytes").filter_map(|byte| byte.0.as_u64()?.try_into().ok()).collect();
+    let definitions = Definitions::parse(&bytes, &|name| args.0["env"][name].as_str().map(Into::into))?;
+    let mut cluster = Cluster::discover(invocation, &[], None).await?;
+    let changes = cluster.apply(&definitions, args.text("randomPassword")).await?;
+    Ok(finish(object([("changes", changes.into())]), &[], cluster.take_notes()))
 }
 
 async fn run(

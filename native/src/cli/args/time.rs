@@ -43,7 +43,7 @@ pub(crate) fn parse_past_time(text: &str) -> Result<Unix, String> {
 
 /// Parses a number followed by `ms`, `s`, `m`, `h` or `d`, and returns the duration in milliseconds.
 pub(crate) fn parse_duration(text: &str) -> Result<i64, String> {
-    skylark_bridge::parse_duration(text).ok_or_else(|| {
+    skylark_core::settings::parse_duration(text).ok_or_else(|| {
         format!("invalid duration {text:?}; expected a number followed by ms, s, m, h or d, for example 10s")
     })
 }

@@ -1,6 +1,7 @@
 //! The subcommands of `skylark`, one module each.
 
 pub(crate) mod admin;
+pub(crate) mod apply;
 pub(crate) mod bench;
 pub(crate) mod bridge;
 pub(crate) mod broker;

@@ -1,11 +1,10 @@
 // Reads the native server's settings file. admin/src/settings_file has the parser, and selects the settings to honor.
 
-import { readFileSync } from "node:fs";
 import process from "node:process";
 import { loadAdmin } from "../admin-module.js";
 import { UsageError } from "../errors.js";
 import type { TokenOptions } from "../server-types.js";
-import { readJson } from "./options.js";
+import { readBytes, readJson } from "./options.js";
 
 type Settings = Readonly<Record<string, string>>;
 
@@ -17,19 +16,11 @@ export interface Config {
 
 /** Reads the file for --config, and prints a warning for each setting that has no effect. */
 export async function readConfig(path: string): Promise<Config> {
-  const parsed = (await loadAdmin(undefined)).readSettings(readBytes(path), path, process.env);
+  const parsed = (await loadAdmin(undefined)).readSettings(readBytes("--config", path), path, process.env);
   const { values, warnings, errors }: { values: Settings; warnings: string[]; errors: string[] } = JSON.parse(parsed);
   if (errors.length > 0) throw new UsageError(errors.join("\nerror: "));
   for (const warning of warnings) console.error(`warning: ${warning}`);
   return { settings: values, tokens: tokenOptions(values) };
-}
-
-function readBytes(path: string): Uint8Array {
-  try {
-    return readFileSync(path);
-  } catch (error) {
-    throw new UsageError(`cannot read --config ${path}: ${(error as Error).message}`);
-  }
 }
 
 function tokenOptions(settings: Settings): TokenOptions | undefined {

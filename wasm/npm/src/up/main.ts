@@ -1,9 +1,11 @@
 #!/usr/bin/env node
-// The package's executable: starts the development server, reports its addresses, and stops it on a signal.
+// The package's executable. Its `up` command starts the development server, reports its addresses, and stops it on a signal.
 
 import process from "node:process";
+import { SkylarkError } from "../errors.js";
 import type { BrokerEvent } from "../server-types.js";
 import { hasSqlite } from "../sqlite-drivers.js";
+import { apply } from "./apply.js";
 import { type Config, readConfig } from "./config.js";
 import { HELP, LIMITATIONS, type Options, parseOptions } from "./options.js";
 import { startServer } from "./server.js";
@@ -46,13 +48,21 @@ function exit(code: number, message: string): never {
   process.exit(code);
 }
 
-try {
-  const options = parseOptions(process.argv.slice(2));
-  if (options === "help") console.log(HELP);
-  else {
-    const config = options.config === undefined ? undefined : await readConfig(options.config);
-    await up(options, config).catch((error: Error) => exit(1, error.message));
+async function run(args: string[]): Promise<void> {
+  if (args[0] === "apply") {
+    // Exit without waiting for the idle connections to close.
+    return void process.stdout.write(`${await apply(args.slice(1))}\n`, () => process.exit());
   }
-} catch (error) {
-  exit(2, `${(error as Error).message}\nFor usage, run \`npx skylark-mq up --help\`.`);
+  const options = parseOptions(args);
+  if (options === "help") return console.log(HELP);
+  const config = options.config === undefined ? undefined : await readConfig(options.config);
+  await up(options, config).catch((error: Error) => exit(1, error.message));
 }
+
+await run(process.argv.slice(2)).catch((error: Error) => {
+  if (error instanceof SkylarkError && error.name !== "UsageError") exit(1, error.message);
+  exit(
+    2,
+    `${error.message}\nFor usage, run \`npx skylark-mq ${process.argv[2] === "apply" ? "apply" : "up"} --help\`.`,
+  );
+});

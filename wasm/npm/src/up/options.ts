@@ -12,6 +12,7 @@ TLS, /metrics, replication, bridge, Lab or lessons.`;
 export const HELP = `Run a NameServer, a broker and the console on 127.0.0.1
 
 Usage: skylark-mq up [OPTIONS]
+       skylark-mq apply [OPTIONS] <FILE>    Set up topics and users on a running server
 
 Options:
   -c, --config <FILE>       The native server's settings file. The console keeps full access
@@ -58,7 +59,7 @@ export interface Options {
 export function parseOptions(args: string[]): Options | "help" {
   const [command, ...flags] = args;
   if (command === undefined || ["help", "--help", "-h"].includes(command)) return "help";
-  if (command !== "up") throw new UsageError(`unknown command "${command}"; the only command is "up"`);
+  if (command !== "up") throw new UsageError(`unknown command "${command}"; the commands are "up" and "apply"`);
   const { values } = parseArgs({ args: flags, options: FLAGS });
   if (values.help) return "help";
   if (values.dir === "") throw new UsageError('invalid --dir "": expected the path of a directory');
@@ -94,12 +95,20 @@ function parseOrigin(text: string): URL {
 
 /** Reads the file that the flag or setting `name` refers to. The broker validates its fields. */
 export function readJson<T>(name: string, path: string): T {
+  // TextDecoder removes the byte order mark that some Windows editors write.
+  const text = new TextDecoder().decode(readBytes(name, path));
   try {
-    // TextDecoder removes the byte order mark that some Windows editors write.
-    return JSON.parse(new TextDecoder().decode(readFileSync(path)));
+    return JSON.parse(text);
+  } catch {
+    // A SyntaxError quotes the file, which may hold a secret.
+    throw new UsageError(`cannot read ${name} ${path}: it is not JSON in UTF-8`);
+  }
+}
+
+export function readBytes(name: string, path: string): Uint8Array {
+  try {
+    return readFileSync(path);
   } catch (error) {
-    // A SyntaxError quotes the file, which holds a secret.
-    const reason = error instanceof SyntaxError ? "it is not JSON in UTF-8" : (error as Error).message;
-    throw new UsageError(`cannot read ${name} ${path}: ${reason}`);
+    throw new UsageError(`cannot read ${name} ${path}: ${(error as Error).message}`);
   }
 }

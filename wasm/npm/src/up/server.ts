@@ -19,7 +19,7 @@ import { checkOrigin, isConsole } from "./origins.js";
 import { respond, sendText } from "./site.js";
 import { createWebSocketStream, WebSocketServer } from "./ws/wrapper.mjs";
 
-/** Maximum size of an incoming WebSocket message. A client that signs requests sends each frame as one message. */
+/** Maximum size of an incoming WebSocket message. An older client that signs requests sends each frame as one message. */
 const MAX_MESSAGE_BYTES = 17 << 20;
 
 /** As on the native server, an upload has no time limit as a whole. */

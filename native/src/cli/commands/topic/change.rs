@@ -3,23 +3,19 @@
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::operator::{TopicChange, TopicUpdate};
+use skylark_admin::topic_attributes::{MESSAGE_TYPES, named_attributes, parse_hours, parse_minutes};
 use skylark_admin::unreadable_queues_warning;
 use skylark_core::wire::types::TopicConfig;
 
 use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm, total_messages};
 use crate::cli::args::name::TopicName;
-use crate::cli::args::time::parse_duration;
 use crate::cli::commands::scope::{
     BrokerFilter, Cluster, Scope, broker_names, check_plan, not_found, parse_attribute, print_notes, print_sentence,
 };
 use crate::cli::confirm::{Confirmation, can_ask};
 use crate::cli::table::{Cell, Table, Tone};
 use crate::cli::{CommandError, pluralize};
-
-const MESSAGE_TYPES: [&str; 6] = ["NORMAL", "FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY"];
-const MINUTE_MS: i64 = 60_000;
-const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 #[derive(Debug, Args)]
 pub(super) struct Change {
@@ -44,10 +40,10 @@ pub(super) struct Change {
     #[arg(long = "type", value_name = "TYPE", value_parser = MESSAGE_TYPES, ignore_case = true)]
     message_type: Option<String>,
     /// Stop serving messages that are older than this, in whole hours, such as 12h or 2d (attribute reserve.time); `never` turns it off.
-    #[arg(long, value_name = "DURATION", value_parser = parse_whole::<HOUR_MS>)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_hours)]
     retention: Option<i64>,
     /// Delete a lite topic after this time without a new message, such as 30m or 7d (attribute lite.topic.expiration); `never` turns it off.
-    #[arg(long, value_name = "DURATION", value_parser = parse_whole::<MINUTE_MS>)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_minutes)]
     lite_expiration: Option<i64>,
     /// Set an attribute, such as message.type=FIFO, or remove it with `NAME=`; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_attribute)]
@@ -83,18 +79,6 @@ fn parse_perm(text: &str) -> Result<i32, String> {
         "w" => Ok(2),
         _ => Err(format!("invalid permission {text:?}; expected rw, r or w")),
     }
-}
-
-/// Parses a duration into a whole number of `UNIT_MS`. `never` becomes -1, which turns the setting off.
-fn parse_whole<const UNIT_MS: i64>(text: &str) -> Result<i64, String> {
-    if text == "never" {
-        return Ok(-1);
-    }
-    let (ms, unit) = (parse_duration(text)?, if UNIT_MS == HOUR_MS { "hours" } else { "minutes" });
-    if ms == 0 || ms % UNIT_MS != 0 {
-        return Err(format!("invalid duration {text:?}; expected a whole number of {unit} above 0, or never"));
-    }
-    Ok(ms / UNIT_MS)
 }
 
 impl Change {
@@ -142,12 +126,7 @@ impl Change {
     }
 
     fn change(&self) -> TopicChange {
-        let named = [
-            ("message.type", self.message_type.as_ref().map(|name| name.to_ascii_uppercase())),
-            ("reserve.time", self.retention.map(|hours| hours.to_string())),
-            ("lite.topic.expiration", self.lite_expiration.map(|minutes| minutes.to_string())),
-        ];
-        let named = named.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        let named = named_attributes(self.message_type.as_deref(), self.retention, self.lite_expiration);
         TopicChange {
             read_queues: self.read_queues.or(self.queues),
             write_queues: self.write_queues.or(self.queues),

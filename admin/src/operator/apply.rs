@@ -1,0 +1,191 @@
+//! Creates and updates the topics, consumer groups and users of a [`Definitions`] file.
+//!
+//! Invariants:
+//! - Anything that the file does not list stays as it is, including revocations.
+//! - An existing topic keeps its brokers and queues, because changing them would reorder or hide messages.
+
+use skylark_core::wire::body::GroupConfig;
+use skylark_core::wire::request::{Auth, Request};
+use skylark_core::wire::sign::Credentials;
+
+use super::definitions::{Definitions, GroupDefinition, Policy, TopicDefinition, UserDefinition};
+use super::{Cluster, Failure, PermissionChange, Result, TopicChange, User, changed_attributes, merge_attributes};
+use crate::transport::Isolated;
+use crate::{CommandError, Transport, send_request};
+
+impl<L: Transport> Cluster<L> {
+    /// Applies `definitions`, and returns one line per change. A new user without a password gets `random_password`.
+    /// Stops at the first error, which lists the changes so far.
+    pub async fn apply(&mut self, definitions: &Definitions, random_password: &str) -> Result<Vec<String>> {
+        let mut changes = Vec::new();
+        match self.apply_each(definitions, random_password, &mut changes).await {
+            Ok(()) => Ok(changes),
+            Err(error) if changes.is_empty() => Err(error),
+            Err(error) => Err(reword(&error, format!("{error}. Changes so far: {}", changes.join("; ")))),
+        }
+    }
+
+    async fn apply_each(&mut self, all: &Definitions, random_password: &str, changes: &mut Vec<String>) -> Result<()> {
+        // A broker that is down may have a topic that looks new.
+        self.require_absent().await;
+        self.check_failures()?;
+        let failed = |kind: &str, name: &str, error| reword(&error, format!("cannot apply {kind} {name}: {error}"));
+        for topic in &all.topics {
+            changes.extend(self.apply_topic(topic).await.map_err(|error| failed("topic", &topic.name, error))?);
+        }
+        for group in &all.groups {
+            changes.extend(self.apply_group(group).await.map_err(|error| failed("group", &group.name, error))?);
+        }
+        for user in &all.users {
+            self.apply_user(user, random_password, changes).await.map_err(|error| failed("user", &user.name, error))?;
+        }
+        Ok(())
+    }
+
+    async fn apply_topic(
+        &self,
+        TopicDefinition { name, queues, attributes }: &TopicDefinition,
+    ) -> Result<Option<String>> {
+        let mut change = TopicChange { attributes: attributes.clone(), ..TopicChange::default() };
+        let mut plan = self.plan_topic_change(name, &change, false).await;
+        if plan.is_empty() {
+            (change.read_queues, change.write_queues) = (*queues, *queues);
+            plan = self.plan_topic_change(name, &change, true).await;
+        } else if let Some(queues) = queues.filter(|queues| plan.iter().any(|it| it.after.write_queues != *queues)) {
+            self.cmd.note(format!(
+                "warning: topic {name} keeps its number of queues; change it in the console, or run: skylark topic update {name} --queues {queues}"
+            ));
+        }
+        self.check_failures()?;
+        plan.retain(|it| {
+            it.before.as_ref().is_none_or(|old| !changed_attributes(&old.attributes, &it.after.attributes).is_empty())
+        });
+        let updates = self.update_topic(plan).await;
+        self.check_failures()?;
+        let brokers: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
+        Ok(describe("topic", name, updates.iter().all(|update| update.before.is_none()), &brokers))
+    }
+
+    async fn apply_group(
+        &self,
+        GroupDefinition { name, retries, attributes }: &GroupDefinition,
+    ) -> Result<Option<String>> {
+        let change = |config: &mut GroupConfig| {
+            config.retry_max = retries.unwrap_or(config.retry_max);
+            config.attributes = merge_attributes(&config.attributes, attributes);
+        };
+        let plan = self.plan_group_change(name, &change, true).await;
+        self.check_failures()?;
+        if plan.iter().all(|update| update.before.as_ref() == Some(&update.after)) {
+            return Ok(None);
+        }
+        let updates = self.update_group(plan).await;
+        self.check_failures()?;
+        let brokers: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
+        Ok(describe("group", name, updates.iter().all(|update| update.before.is_none()), &brokers))
+    }
+
+    async fn apply_user(
+        &mut self,
+        user: &UserDefinition,
+        random_password: &str,
+        changes: &mut Vec<String>,
+    ) -> Result<()> {
+        let (name, password) = (&*user.name, user.password.as_deref().unwrap_or(random_password));
+        let variants = self.users(Some(name)).await;
+        self.check_failures()?;
+        if variants.is_empty() {
+            self.send_user("createUser", name, password, None).await?;
+            changes.push(format!("created user {name}"));
+            return self.apply_policies(user, &variants, changes).await;
+        }
+        // Without a catalog, a new broker starts without the cluster's users.
+        for broker in self.brokers.clone() {
+            if variants.iter().all(|(_, brokers)| !brokers.contains(&broker.name)) {
+                self.send_user("createUser", name, password, Some(&broker.address)).await?;
+                changes.push(format!("created user {name} on {}", broker.name));
+            }
+        }
+        self.apply_policies(user, &variants, changes).await?;
+        if user.password.is_some() {
+            // A connection that needs no credentials accepts any signature, so the update cannot depend on this check.
+            let is_new = self.is_password_refused(name, password).await?;
+            self.send_user("updateUser", name, password, None).await?;
+            changes.extend(is_new.then(|| format!("changed the password of user {name}")));
+        }
+        Ok(())
+    }
+
+    async fn apply_policies(
+        &self,
+        UserDefinition { name, policies, .. }: &UserDefinition,
+        variants: &[(User, Vec<String>)],
+        changes: &mut Vec<String>,
+    ) -> Result<()> {
+        for Policy { resource, actions, is_allowed } in policies {
+            let change = PermissionChange::Set { actions: actions.clone(), is_allowed: *is_allowed };
+            // A NameServer may lack a permission that all brokers have.
+            self.cmd.change_permissions(name, std::slice::from_ref(resource), &change).await?;
+            let was_set = |(user, _): &(User, _)| {
+                let before = user.permissions.iter().find(|entry| entry.resource == *resource && !entry.is_fallback);
+                change.apply(resource, before).is_ok_and(|after| after.as_ref() == before)
+            };
+            if variants.is_empty() || !variants.iter().all(was_set) {
+                let verb = if *is_allowed { "allowed" } else { "denied" };
+                changes.push(format!("{verb} {} on {resource} for user {name}", actions.join(",")));
+            }
+        }
+        for resource in variants.iter().flat_map(|(user, _)| &user.permissions).map(|entry| &entry.resource) {
+            if policies.iter().all(|policy| policy.resource != *resource) {
+                self.cmd.note(format!(
+                    "warning: user {name} keeps an unlisted permission on {resource}; remove it in the console or with `skylark user revoke`"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs `createUser` or `updateUser` on the server at `address`, or else on all servers.
+    async fn send_user(&mut self, command: &str, name: &str, password: &str, address: Option<&str>) -> Result<()> {
+        let original = self.cmd.flags.clone();
+        let flags =
+            [("username", name), ("password", password)].into_iter().chain(address.map(|it| ("brokerAddr", it)));
+        self.cmd.flags.extend(flags.map(|(flag, value)| (flag.into(), value.into())));
+        let result = self.cmd.change_user(command).await;
+        self.cmd.flags = original;
+        result.map(drop)
+    }
+
+    /// Returns whether any broker refuses a signature with `password`. Servers never reveal a password.
+    async fn is_password_refused(&self, name: &str, password: &str) -> Result<bool> {
+        let (request, credentials) = (Request::Auth(Auth::GetUser { name }), Credentials::new(name, password));
+        for broker in &self.brokers {
+            let response =
+                send_request(&Isolated(&self.cmd.transport), &broker.address, &request, Some(&credentials)).await?;
+            if response.error_message.contains("check signature failed") {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn check_failures(&self) -> Result<()> {
+        self.failures()
+            .first()
+            .map_or(Ok(()), |Failure { server, error }| Err(reword(error, format!("{server}: {error}"))))
+    }
+}
+
+/// Describes the change of a topic or group, unless `brokers` is empty.
+fn describe(kind: &str, name: &str, is_new: bool, brokers: &[&str]) -> Option<String> {
+    let verb = if is_new { "created" } else { "updated" };
+    (!brokers.is_empty()).then(|| format!("{verb} {kind} {name} on {}", brokers.join(", ")))
+}
+
+/// Replaces an error's message, and keeps its response code.
+fn reword(error: &CommandError, message: String) -> CommandError {
+    match error {
+        CommandError::Refused(code, _) => CommandError::Refused(*code, message),
+        CommandError::Usage(_) | CommandError::Failed(_) => CommandError::Failed(message),
+    }
+}

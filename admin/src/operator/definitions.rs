@@ -1,0 +1,184 @@
+//! Parses the JSON file of `skylark apply`, which defines topics, consumer groups and users.
+//!
+//! Invariant: an unknown field is an error, because ignoring a misspelled restriction would grant too much.
+
+use serde_json::{Value, json};
+use skylark_core::auth::Users;
+use skylark_core::text_encoding::{decode_text, escape_line};
+
+use super::normalize_resource;
+use super::user::ACTIONS;
+use crate::CommandError;
+use crate::topic_attributes::{MESSAGE_TYPES, named_attributes, parse_hours, parse_minutes};
+
+type Result<T> = std::result::Result<T, String>;
+/// Returns the value of an environment variable.
+type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The validated contents of a definitions file.
+pub struct Definitions {
+    pub(super) topics: Vec<TopicDefinition>,
+    pub(super) groups: Vec<GroupDefinition>,
+    pub(super) users: Vec<UserDefinition>,
+}
+
+pub(super) struct TopicDefinition {
+    pub name: String,
+    pub queues: Option<i32>,
+    pub attributes: Vec<(String, String)>,
+}
+
+pub(super) struct GroupDefinition {
+    pub name: String,
+    pub retries: Option<i32>,
+    pub attributes: Vec<(String, String)>,
+}
+
+pub(super) struct UserDefinition {
+    pub name: String,
+    pub password: Option<String>,
+    pub policies: Vec<Policy>,
+}
+
+pub(super) struct Policy {
+    pub resource: String,
+    pub actions: Vec<String>,
+    pub is_allowed: bool,
+}
+
+impl Definitions {
+    /// Parses a file's contents, and reads the passwords from `variables`.
+    pub fn parse(bytes: &[u8], variables: Variables<'_>) -> std::result::Result<Self, CommandError> {
+        let parse = || -> Result<Self> {
+            let value: Value = serde_json::from_slice(decode_text(bytes).as_bytes())
+                .map_err(|error| format!("{error}; use JSON without comments or trailing commas"))?;
+            let root = Field { path: String::new(), name: "", value: &value };
+            let [topics, groups, users] = root.fields(["topics", "groups", "users"])?;
+            Ok(Self {
+                topics: topics.entries()?.iter().map(parse_topic).collect::<Result<_>>()?,
+                groups: groups.entries()?.iter().map(parse_group).collect::<Result<_>>()?,
+                users: users.entries()?.iter().map(|user| parse_user(user, variables)).collect::<Result<_>>()?,
+            })
+        };
+        parse().map_err(|reason| CommandError::Usage(format!("invalid definitions: {}", escape_line(&reason))))
+    }
+}
+
+fn parse_topic(topic: &Field<'_>) -> Result<TopicDefinition> {
+    let [kind, queues, retention, expiration, attributes] =
+        topic.fields(["type", "queues", "retention", "liteExpiration", "attributes"])?;
+    if kind.text()?.is_some_and(|kind| !MESSAGE_TYPES.iter().any(|known| known.eq_ignore_ascii_case(kind))) {
+        return Err(kind.error(&format!("expected one of {}", MESSAGE_TYPES.join(", "))));
+    }
+    let mut attributes = attributes.attributes()?;
+    attributes.extend(named_attributes(
+        kind.text()?,
+        retention.duration(parse_hours)?,
+        expiration.duration(parse_minutes)?,
+    ));
+    Ok(TopicDefinition { name: topic.name.into(), queues: queues.count(1)?, attributes })
+}
+
+fn parse_group(group: &Field<'_>) -> Result<GroupDefinition> {
+    let [retries, attributes] = group.fields(["retries", "attributes"])?;
+    Ok(GroupDefinition { name: group.name.into(), retries: retries.count(0)?, attributes: attributes.attributes()? })
+}
+
+fn parse_user(user: &Field<'_>, variables: Variables<'_>) -> Result<UserDefinition> {
+    let [variable, allow, deny] = user.fields(["passwordEnv", "allow", "deny"])?;
+    let password = variable.text()?.map(|name| {
+        let password = variables(name).filter(|password| !password.trim().is_empty());
+        password
+            .ok_or_else(|| variable.error(&format!("the variable {name} is not set; set it to the user's password")))
+    });
+    let mut policies: Vec<Policy> = Vec::new();
+    // Denials come first, so that the user never has more access than the file gives.
+    for (list, is_allowed) in [(deny, false), (allow, true)] {
+        for entry in list.entries()? {
+            let policy = parse_policy(user.name, &entry, is_allowed)?;
+            if policies.iter().any(|other| other.resource == policy.resource) {
+                return Err(entry.error("a resource can have only one entry; remove the other one"));
+            }
+            policies.push(policy);
+        }
+    }
+    Ok(UserDefinition { name: user.name.into(), password: password.transpose()?, policies })
+}
+
+fn parse_policy(user: &str, entry: &Field<'_>, is_allowed: bool) -> Result<Policy> {
+    let action = |value: &Value| {
+        let name = value.as_str()?;
+        ACTIONS.into_iter().chain(["All"]).find(|known| known.eq_ignore_ascii_case(name)).map(String::from)
+    };
+    let actions: Vec<_> = (entry.value.as_array().and_then(|list| list.iter().map(action).collect()))
+        .ok_or_else(|| entry.error(&format!("expected a list of actions from {} and All", ACTIONS.join(", "))))?;
+    // Apply the servers' own checks before anything changes.
+    let acl =
+        json!({ "policies": [{ "entries": [{ "resource": entry.name, "actions": actions, "decision": "Allow" }] }] });
+    Users::default()
+        .define_role(user, "", acl.to_string().as_bytes())
+        .map_err(|refusal| entry.error(&refusal.remark))?;
+    Ok(Policy { resource: normalize_resource(entry.name), actions, is_allowed })
+}
+
+/// A JSON value with its location. A missing value is null.
+struct Field<'a> {
+    path: String,
+    name: &'a str,
+    value: &'a Value,
+}
+
+impl<'a> Field<'a> {
+    /// Returns the fields of an object that may have no others.
+    fn fields<const N: usize>(&self, names: [&'a str; N]) -> Result<[Self; N]> {
+        match self.entries()?.iter().find(|entry| !names.contains(&entry.name)) {
+            Some(unknown) => Err(unknown.error(&format!("unknown field; expected one of {}", names.join(", ")))),
+            None => Ok(names.map(|name| self.child(name))),
+        }
+    }
+
+    fn entries(&self) -> Result<Vec<Self>> {
+        match self.value {
+            Value::Null => Ok(Vec::new()),
+            Value::Object(entries) => Ok(entries.keys().map(|name| self.child(name)).collect()),
+            _ => Err(self.error("expected an object")),
+        }
+    }
+
+    fn attributes(&self) -> Result<Vec<(String, String)>> {
+        let attribute = |entry: &Self| match entry.value.as_str() {
+            // A request carries attributes as comma-separated pairs.
+            Some(value) if !value.contains(',') && !entry.name.contains([',', '=']) => {
+                Ok((entry.name.into(), value.into()))
+            }
+            _ => Err(entry.error("expected a string without commas")),
+        };
+        self.entries()?.iter().map(attribute).collect()
+    }
+
+    fn duration(&self, parse: fn(&str) -> Result<i64>) -> Result<Option<i64>> {
+        self.text()?.map(parse).transpose().map_err(|reason| self.error(&reason))
+    }
+
+    fn text(&self) -> Result<Option<&'a str>> {
+        match self.value {
+            Value::Null | Value::String(_) => Ok(self.value.as_str()),
+            _ => Err(self.error("expected a string")),
+        }
+    }
+
+    fn count(&self, min: u16) -> Result<Option<i32>> {
+        match self.value.as_u64().and_then(|count| u16::try_from(count).ok()).filter(|count| *count >= min) {
+            None if !self.value.is_null() => Err(self.error(&format!("expected a whole number from {min} to 65535"))),
+            count => Ok(count.map(i32::from)),
+        }
+    }
+
+    fn child(&self, name: &'a str) -> Self {
+        Self { path: format!("{}.{name}", self.path), name, value: &self.value[name] }
+    }
+
+    fn error(&self, reason: &str) -> String {
+        format!("{}: {reason}", self.path.strip_prefix('.').unwrap_or("the top level"))
+    }
+}
