@@ -20,6 +20,7 @@ mod fan_out;
 mod fleet;
 mod front_door;
 mod grpc;
+mod http;
 mod inboxes;
 mod jobs;
 mod latency;
@@ -84,7 +85,8 @@ struct Args {
     /// Duration of the steady benchmark, which runs only once.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     steady: u32,
-    /// A second `skylark` binary to compare with in the send, connections, sync, routes, grpc and fan-out benchmarks.
+    /// A second `skylark` binary to compare with in the send, connections, sync, routes, grpc, http and fan-out
+    /// benchmarks.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// Also measure Redis, NATS, Centrifugo and Apache RocketMQ, if they are installed.
@@ -94,8 +96,8 @@ struct Args {
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
-    /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, jobs, and
-    /// copies, which measures the cost of replication (default: all).
+    /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, jobs, http,
+    /// and copies, which measures the cost of replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
@@ -170,7 +172,8 @@ const TARGETS: &[Target] = &[
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
-const COMPARISONS: [(&str, Contenders); 6] = [
+const COMPARISONS: [(&str, Contenders); 7] = [
+    ("http", http::contenders),
     ("jobs", jobs::contenders),
     ("delivery", delivery::delivery),
     ("fan-out", fan_out::contenders),
@@ -426,12 +429,12 @@ impl NullServer {
 
     fn run(args: &[&Path]) -> Self {
         let exe = std::env::current_exe().expect("path of the current executable");
-        let mut child = Command::new(exe)
-            .args(args)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("start the null server");
+        Self::spawn(Command::new(exe).args(args))
+    }
+
+    /// Starts a server that prints its address, and exits when its input closes.
+    fn spawn(command: &mut Command) -> Self {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("start the null server");
         let mut address = String::new();
         BufReader::new(child.stdout.take().expect("stdout is piped"))
             .read_line(&mut address)

@@ -57,7 +57,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
-    let needs_page = args.names.is_empty() || args.names.iter().any(|name| name == "browser" || name == "jobs");
+    let needs_page =
+        args.names.is_empty() || args.names.iter().any(|name| ["browser", "http", "jobs"].contains(&name.as_str()));
     if needs_page {
         play::build_page(project, Quality::Release)?;
     }
