@@ -140,18 +140,18 @@ test("the tarball has the license of ws, and no second copy of a wasm module", a
   assert.equal(await statusOf(shared.namesrv, "/assets/codecs.inline-a1_b-2c3.js"), 200);
 });
 
-test("a page on localhost connects without setup, and learns that there is no HTTP API", async (t) => {
+test("a page on localhost sends over WebSocket and HTTP without setup", async (t) => {
   const files = await servePackage();
   t.after(files.close);
   const { page, close } = await openPage(browser, files.address);
-  const [status, error] = await page.evaluate(async (address) => {
+  const [status, sent] = await page.evaluate(async (address) => {
     const client = await (await import("/index.js")).connect(`ws://${address}/ws`, { timeout: 20_000 });
     const { status } = await client.producer().send({ topic: "notes", body: "hello" });
-    const response = await fetch(`http://${address}/topics/notes`, { headers: { authorization: "Bearer x" } });
+    const response = await fetch(`http://${address}/topics/notes`, { method: "POST", body: "hi" });
     return [status, await response.json()];
   }, shared.namesrv);
   assert.equal(status, "SEND_OK");
-  assert.match(error.message, /no HTTP API/);
+  assert.equal(sent.topic, "notes");
   await close();
 });
 
