@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { existsSync, readdirSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildOnce } from "./build-once.mjs";
 import { folder, root, target } from "./support.mjs";
@@ -19,14 +19,19 @@ const RUNTIMES = {
  * @returns {{ path: string, remove: () => void }}
  */
 export function installPackage() {
+  const project = folder();
+  writeFileSync(join(project.path, "package.json"), '{"name": "elsewhere", "private": true, "type": "module"}');
+  npmInstall(project.path, "--offline", findTarball());
+  return project;
+}
+
+/** @returns {string} The path of the package's tarball. */
+export function findTarball() {
   const packed = join(root, "target/test-package");
   const tarballs = existsSync(packed) ? readdirSync(packed).filter((name) => name.endsWith(".tgz")) : [];
   const tarball = tarballs.sort().at(-1);
   assert.ok(tarball, `there is no tarball in ${packed}: run \`cargo xtask test npm\``);
-  const project = folder();
-  writeFileSync(join(project.path, "package.json"), '{"name": "elsewhere", "private": true, "type": "module"}');
-  npmInstall(project.path, "--offline", join(packed, tarball));
-  return project;
+  return join(packed, tarball);
 }
 
 /**
@@ -57,6 +62,21 @@ export function installTool(directory, spec, program) {
     npmInstall(prefix, ...spec.split(" "));
   });
   return join(prefix, program);
+}
+
+/**
+ * Installs the packages of a lock file on first use, and returns the path of their node_modules directory.
+ *
+ * @param {string} directory The lock file's directory, relative to this file.
+ * @returns {string}
+ */
+export function installLocked(directory) {
+  const [source, prefix] = [join(import.meta.dirname, directory), join(target, directory)];
+  buildOnce(prefix, readFileSync(join(source, "package-lock.json"), "utf8"), () => {
+    cpSync(source, prefix, { recursive: true });
+    npmInstall(prefix);
+  });
+  return join(prefix, "node_modules");
 }
 
 /**

@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+const EMBED_SCRIPT: &str = "xtask/src/embed.mjs";
+
 /// Build the npm package into target/npm/skylark-mq, and check its size.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  cargo xtask build-web\n  cargo xtask build-web client")]
@@ -64,6 +66,8 @@ pub(crate) struct Variant {
     inline_threshold: Option<u32>,
     #[serde(default)]
     inline: bool,
+    #[serde(default)]
+    embed: bool,
     /// Maximum size of the module and its JavaScript glue, in bytes after Brotli compression.
     limit: u64,
 }
@@ -103,14 +107,16 @@ pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> 
         let name = entry?.file_name();
         copy_file(&bound.join(&name), &package.join("wasm").join(name))?;
     }
-    compile_typescript(project, &node, &package)
+    compile_typescript(project, &node, &package)?;
+    // The conversion needs the glue of every module.
+    if modules.is_empty() { add_commonjs(project, &package) } else { Ok(()) }
 }
 
 fn build_development(project: &Project, toolchain: &WasmToolchain, config: &Config, dir: &Path) -> Result<()> {
     let bindgen = wasm::bindgen(project)?;
     let options = ["--all-features"];
     let module = compile(project, toolchain, Quality::Development, &config.package, "all variants", &options)?;
-    let inputs = hash_files(&[&module, &project.root.join("wasm-pack.toml")])?;
+    let inputs = hash_files(&[&module, &project.root.join("wasm-pack.toml"), &project.root.join(EMBED_SCRIPT)])?;
     project.step_if_changed("bind all variants", &dir.join("client.wasm"), inputs, || {
         let all = dir.with_extension("all");
         // Function names are a third of the module, and the server limits the bytes that it holds for one client.
@@ -122,7 +128,8 @@ fn build_development(project: &Project, toolchain: &WasmToolchain, config: &Conf
             copy_file(&all.join("all_bg.wasm"), &dir.join(&file))?;
             copy_file(&all.join("all.d.ts"), &dir.join(format!("{name}.d.ts")))?;
             fs::write(dir.join(format!("{name}.js")), glue.replace("all_bg.wasm", &file))?;
-            write_inline_module(variant, &dir.join(file))?;
+            write_inline_module(variant, &dir.join(&file))?;
+            write_embedded_module(project, Quality::Development, variant, &dir.join(file))?;
         }
         Ok(())
     })
@@ -133,7 +140,8 @@ fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, conf
     for (name, variant) in &config.variants {
         // Cargo writes every variant to the same file, so it cannot tell which variants are up to date.
         let sources = ["admin", "core", "wasm/src", "wasm/Cargo.toml", "Cargo.toml", "Cargo.lock", "wasm-pack.toml"];
-        let sources: Vec<_> = sources.iter().chain(&["xtask/src/minify.mjs"]).map(|it| project.root.join(it)).collect();
+        let sources: Vec<_> =
+            sources.iter().chain(&["xtask/src/minify.mjs", EMBED_SCRIPT]).map(|it| project.root.join(it)).collect();
         let mut inputs = hash_files(&sources.iter().map(PathBuf::as_path).collect::<Vec<_>>())?;
         inputs ^= hash_text(&stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default());
         let module = dir.join(format!("{name}.wasm"));
@@ -144,7 +152,8 @@ fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, conf
             options.extend(inlining.iter().flat_map(|option| ["--", option]));
             let compiled = compile(project, toolchain, Quality::Release, &config.package, name, &options)?;
             bind(project, node, &bindgen, config, name, &compiled, dir)?;
-            write_inline_module(variant, &module)
+            write_inline_module(variant, &module)?;
+            write_embedded_module(project, Quality::Release, variant, &module)
         })?;
         check(project, name, variant, &module)?;
     }
@@ -248,6 +257,15 @@ fn write_inline_module(variant: &Variant, module: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Writes `NAME.embedded.cjs`, the compressed copy for server-side bundles, if the variant has one.
+fn write_embedded_module(project: &Project, quality: Quality, variant: &Variant, module: &Path) -> Result<()> {
+    if !variant.embed {
+        return Ok(());
+    }
+    let brotli_quality = if quality == Quality::Release { "11" } else { "2" };
+    project.run(project.command("node").arg(EMBED_SCRIPT).arg(module).arg(brotli_quality))
+}
+
 /// Prints the size of one wasm build variant. Fails if it exceeds its size limit, or if it imports from `env`, which
 /// indicates an unresolved C symbol.
 fn check(project: &Project, name: &str, variant: &Variant, module: &Path) -> Result<()> {
@@ -284,11 +302,26 @@ fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<
             project.run(node.tool(project, "typescript", "tsc").arg("--project").arg(dir).arg("--outDir").arg(package))
         })
     })?;
-    copy_dir(&project.root.join("node_modules/ws"), &package.join("up/ws"))?;
+    copy_ws(project, &package.join("up/ws"))?;
     for (from, name) in [(&source, "package.json"), (&project.root, "LICENSE")] {
         copy_file(&from.join(name), &package.join(name))?;
     }
     Ok(())
+}
+
+/// Copies the `ws` package into `dir`, without its `exports` field, which is not valid in a nested package.json.
+fn copy_ws(project: &Project, dir: &Path) -> Result<()> {
+    copy_dir(&project.root.join("node_modules/ws"), dir)?;
+    let path = dir.join("package.json");
+    let mut manifest: BTreeMap<String, serde_json::Value> = serde_json::from_slice(&fs::read(&path)?)?;
+    manifest.remove("exports");
+    Ok(fs::write(path, serde_json::to_string_pretty(&manifest)?)?)
+}
+
+fn add_commonjs(project: &Project, package: &Path) -> Result<()> {
+    project.step("convert wasm/npm to CommonJS (rolldown)", || {
+        project.run(project.command("node").arg("xtask/src/commonjs.mjs").arg(package))
+    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 // Loads the wasm module of the admin commands and the operator on first use.
 
-import { bytes, start } from "./load.js";
+import { fileOrEmbedded } from "./embedded.js";
+import { start } from "./load.js";
 import type * as Glue from "./wasm/admin.js";
 
 let loading: Promise<typeof Glue> | undefined;
@@ -19,5 +20,12 @@ export function loadAdmin(compiled: WebAssembly.Module | undefined): Promise<typ
 
 async function load(compiled: WebAssembly.Module | undefined): Promise<typeof Glue> {
   const glue = await import("./wasm/admin.js");
-  return start(glue, compiled ?? (await bytes(() => new URL("./wasm/admin.wasm", import.meta.url))));
+  return start(glue, compiled ?? (await readAdminModule()));
+}
+
+export function readAdminModule(): Promise<Response | BufferSource> {
+  return fileOrEmbedded(
+    () => new URL("./wasm/admin.wasm", import.meta.url),
+    () => import("#embedded/admin"),
+  );
 }

@@ -26,7 +26,7 @@ export interface BridgeHost {
   readonly provideToken?: ProvideToken | undefined;
   /** The maximum number of message bytes in flight. */
   readonly windowBytes?: number | undefined;
-  /** The compiled `skylark-mq/wasm/bridge.wasm`, for runtimes that cannot fetch or compile a module. */
+  /** The bytes or the compiled form of `skylark-mq/wasm/bridge.wasm`. By default, the bridge fetches that file. */
   readonly wasm?: object | undefined;
 }
 

@@ -12,7 +12,7 @@ import { OwnClients } from "./own-clients.js";
 import { openChannel, type PortLike } from "./server-channel.js";
 import { HttpRequests } from "./server-http.js";
 import { importInitialArchive } from "./server-import.js";
-import { startServerModule } from "./server-module.js";
+import { readBridgeModule, startServerModule } from "./server-module.js";
 import { refuse, type SocketLimits, Sockets } from "./server-socket.js";
 import { TokenVerifier } from "./server-tokens.js";
 import type { Broker, BrokerEvent, BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
@@ -151,7 +151,7 @@ export class EmbeddedBroker implements Broker {
       onStatus: (status) => tell(this.#on, { kind: "bridge", status }),
       onFailure: (error) => this.#fail(error),
       windowBytes,
-      wasm: modules?.bridge,
+      wasm: modules?.bridge ?? (await readBridgeModule()),
     });
   }
 

@@ -75,6 +75,8 @@ const RULES: &[(&str, &str)] = &[
     ("www/", "page web:first-page web:navigation web:layout"),
     ("tests/sim/", "sim determinism"),
     ("tests/tests/", "mod:*"),
+    ("tests/browser/packaging/next/", "web:next"),
+    ("tests/browser/packaging/", "web:packaging"),
     ("tests/browser/", "web:*"),
     ("tests/java/", "java interop raft"),
     ("tests/grpc/", "grpc"),

@@ -147,12 +147,24 @@ const GRPC: &str = "grpc_clients|grpc_examples|message_states";
 pub(crate) const SERVER_TESTS: &str = "binary_id(skylark-tests::server)";
 
 /// The files in tests/browser that belong to the `npm` suite. The other files belong to the `browser` suite.
-const NPM_TESTS: &[&str] =
-    &["conformance", "grow", "hosts", "http-workers", "jobs", "npm", "openapi", "outbox-sqlite", "runtimes", "up"];
+const NPM_TESTS: &[&str] = &[
+    "conformance",
+    "grow",
+    "hosts",
+    "http-workers",
+    "jobs",
+    "next",
+    "npm",
+    "openapi",
+    "outbox-sqlite",
+    "packaging",
+    "runtimes",
+    "up",
+];
 
 /// The files in tests/browser that `--all` leaves to the release tier, because they find the least per minute.
 pub(super) const LONG_FILES: &[&str] =
-    &["apache-console", "engines", "lab", "layout", "openapi", "runtimes", "scale", "slow-link"];
+    &["apache-console", "engines", "lab", "layout", "next", "openapi", "runtimes", "scale", "slow-link"];
 
 /// Returns the suite that runs the module `name` of tests/tests.
 pub(super) fn suite_of_module(name: &str) -> &'static str {

@@ -1,4 +1,7 @@
 // The error of `skylark-mq/http`.
+// biome-ignore-all lint/complexity/noThisInStatic: `instanceof` must distinguish a subclass from its parent
+
+const BRAND = Symbol.for("skylark-mq/http");
 
 /** A failed call, stream or handler. An invalid argument throws a `TypeError` or `RangeError` instead. */
 export class HttpError extends Error {
@@ -17,5 +20,11 @@ export class HttpError extends Error {
     super(message);
     this.code = code;
     Object.assign(this, details);
+    Object.defineProperty(this, BRAND, {});
+  }
+
+  /** Also recognizes the errors of another copy of the package. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return this === HttpError ? BRAND in Object(value) : super[Symbol.hasInstance](value);
   }
 }

@@ -4,9 +4,11 @@
 // evaluates the glue as a function whose parameters shadow those globals. Each test broker thus runs the production
 // modules on its own clock, and the main client needs no code for it.
 
-import type { Broker, Client } from "../load.js";
-import { builtin } from "../node-link.js";
+import { readAdminModule } from "../admin-module.js";
+import { type Broker, bytes, bytesOf, type Client } from "../load.js";
+import { readServerModule } from "../server-module.js";
 import type * as Admin from "../wasm/admin.js";
+import { GLUE_SOURCES } from "../wasm/glue-sources.js";
 
 interface Modules {
   admin: typeof Admin;
@@ -14,22 +16,17 @@ interface Modules {
   server: Broker;
 }
 
-interface FileSystem {
-  readFile(path: URL): Promise<Uint8Array<ArrayBuffer>>;
-}
+const READERS = { admin: readAdminModule, client: readClientModule, server: readServerModule };
 
-interface Compiled {
-  readonly module: WebAssembly.Module;
-  readonly body: string;
-}
-
-const compiled: Record<string, Promise<Compiled>> = {};
+const compiled: Record<string, Promise<WebAssembly.Module>> = {};
 
 /** Returns a new instance of a module, which sees `globals` in place of the globals with the same names. */
 export async function instantiate<Name extends keyof Modules>(name: Name, globals: object): Promise<Modules[Name]> {
-  const { module, body } = await compile(name);
-  const evaluate = new Function(...Object.keys(globals), body);
-  const glue: Modules[Name] & { initSync(options: object): void } = evaluate(...Object.values(globals));
+  const module = await compile(name);
+  const glue = {} as Modules[Name] & { initSync(options: object): void };
+  // The CommonJS form imports the two text classes, because Jest's jsdom environment lacks them.
+  const scope = { ...globals, exports: glue, TextDecoder, TextEncoder };
+  new Function(...Object.keys(scope), GLUE_SOURCES[name])(...Object.values(scope));
   // During an asynchronous instantiation, an otherwise idle Node waits until V8 has optimized the running modules.
   glue.initSync({ module });
   // A panic then throws from the call into the module, but that exception has no details.
@@ -38,29 +35,15 @@ export async function instantiate<Name extends keyof Modules>(name: Name, global
 }
 
 /** Compiles a module once per process. */
-function compile(name: string): Promise<Compiled> {
-  compiled[name] ??= Promise.all([read(`../wasm/${name}.wasm`), read(`../wasm/${name}.js`)]).then(([wasm, glue]) => ({
-    module: new WebAssembly.Module(wasm),
-    body: toFunctionBody(new TextDecoder().decode(glue)),
-  }));
+function compile(name: keyof Modules): Promise<WebAssembly.Module> {
+  compiled[name] ??= READERS[name]().then(
+    async (source) => new WebAssembly.Module("arrayBuffer" in source ? await source.arrayBuffer() : source),
+  );
   return compiled[name];
 }
 
-async function read(path: string): Promise<Uint8Array<ArrayBuffer>> {
-  return (await builtin<FileSystem>("node:fs/promises")).readFile(new URL(path, import.meta.url));
-}
-
-/** Converts the glue, which may be minified and has no imports, to the body of a function that returns its exports. */
-function toFunctionBody(glue: string): string {
-  const exports: string[] = [];
-  const statements = glue
-    .replace(/\bexport (?=(?:class|function) (\w+))/g, (_, name: string) => {
-      exports.push(name);
-      return "";
-    })
-    .replace(/\bexport ?\{([^}]*)\}/, (_, list: string) => {
-      exports.push(list.replace(/([\w$]+) as (\w+)/g, "$2: $1"));
-      return "";
-    });
-  return `"use strict";${statements}\nreturn { ${exports.join()} };`;
+function readClientModule(): Promise<Response | BufferSource> {
+  return bytes(() => new URL("../wasm/client.wasm", import.meta.url)).catch(async () =>
+    bytesOf((await import("../wasm/client.inline.js")).base64),
+  );
 }

@@ -1,4 +1,5 @@
 // Validates values with any validator that implements Standard Schema.
+// biome-ignore-all lint/complexity/noThisInStatic: `instanceof` must distinguish a subclass from its parent
 
 import { SkylarkError } from "../errors.js";
 
@@ -42,6 +43,12 @@ export class ValidationError extends SkylarkError {
     const reasons = all.slice(0, MAX_DESCRIBED_ISSUES).map(describe).join("; ");
     super(`invalid message for topic "${topic}": ${reasons}`, -1, "INVALID_MESSAGE", false);
     this.issues = all;
+  }
+
+  /** Also recognizes the errors of another copy of the package. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    if (super[Symbol.hasInstance](value)) return true;
+    return this === ValidationError && value instanceof SkylarkError && value.name === "ValidationError";
   }
 }
 
