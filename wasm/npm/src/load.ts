@@ -75,7 +75,8 @@ export function bytesOf(base64: string): Uint8Array<ArrayBuffer> {
 export async function bytes(place: () => URL): Promise<Response | BufferSource> {
   let url: URL | undefined;
   try {
-    url = inPackage(place());
+    // Next.js replaces the URL with an object whose `href` is relative to the page.
+    url = inPackage(new URL(place().href, globalThis.location?.href));
     if (url.protocol === "file:") {
       // Not a literal, so that bundlers for browsers do not look for it.
       const name = "node:fs/promises";
