@@ -139,11 +139,15 @@ fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, conf
     let bindgen = wasm::bindgen(project)?;
     for (name, variant) in &config.variants {
         // Cargo writes every variant to the same file, so it cannot tell which variants are up to date.
-        let sources = ["admin", "core", "wasm/src", "wasm/Cargo.toml", "Cargo.toml", "Cargo.lock", "wasm-pack.toml"];
+        let sources = ["admin", "core", "wasm/src", "wasm/Cargo.toml", "Cargo.toml", "Cargo.lock"];
         let sources: Vec<_> =
             sources.iter().chain(&["xtask/src/minify.mjs", EMBED_SCRIPT]).map(|it| project.root.join(it)).collect();
         let mut inputs = hash_files(&sources.iter().map(PathBuf::as_path).collect::<Vec<_>>())?;
         inputs ^= hash_text(&stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default());
+        // A new size limit does not change the module.
+        let Variant { features, inline_threshold, inline, embed, limit: _ } = variant;
+        inputs ^=
+            hash_text(&format!("{:?}", (features, inline_threshold, inline, embed, &config.target, &config.wasm_opt)));
         let module = dir.join(format!("{name}.wasm"));
         project.step_if_changed(&format!("build {name}.wasm"), &module, inputs, || {
             let features = variant.features.join(",");
