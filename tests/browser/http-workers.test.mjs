@@ -146,6 +146,7 @@ test("two Python workers share 100 jobs through a front door, and killing one lo
     [],
   );
 
+  assert.equal(JSON.parse((await cli("group describe mailers --json")).stdout).state, "online");
   await post(door, "emails", "not JSON");
   await waitFor("the failure", async () => /JSONDecodeError/.test((await cli("group describe mailers --json")).stdout));
 });

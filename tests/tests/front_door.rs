@@ -262,3 +262,19 @@ fn readers_leave_a_frozen_leader() {
             .expect("the consumer follows the leader");
     }
 }
+
+#[test]
+fn http_workers_get_jobs_while_the_first_broker_is_frozen() {
+    let mut cluster = Cluster::builder().masters(2).start_namesrv();
+    let door = &start_with_doors(&mut cluster)[1];
+    admin(door, "topic create jobs");
+    let receive = || Http::connect(door).post("/topics/jobs/groups/g/receive?waitMs=0", &[], b"");
+    wait_for("the route", TIMEOUT, || (receive().status == 200).then_some(()));
+    cluster.node(0).set_paused(true);
+    wait_for("the warning", TIMEOUT, || (receive().ok()["warnings"][0]["broker"] == "broker-0").then_some(()));
+    for _ in 0..4 {
+        cluster.node(1).connect().send("jobs", 0, "", b"job").expect("a response").expect("stored");
+        assert_eq!(receive().header("skylark-messages"), Some("1"));
+    }
+    cluster.node(0).set_paused(false);
+}

@@ -36,6 +36,7 @@ const group = (n: number, lag = 0): GroupSummary => ({
   diagnosis: {
     cause: lag > 0 ? "slow" : "none",
     isLagging: lag > 0,
+    hasConsumers: false,
     isPartial: false,
     waitingMs: null,
     lagChange: null,

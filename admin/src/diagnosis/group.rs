@@ -262,6 +262,7 @@ impl GroupDiagnosis {
         object([
             ("cause", self.cause().name().into()),
             ("isLagging", self.is_lagging().into()),
+            ("hasConsumers", (it.consumers > 0).into()),
             ("isPartial", self.is_partial.into()),
             ("waitingMs", it.waiting_ms.filter(|ms| *ms > 0 || !self.is_partial).into()),
             ("lagChange", it.lag_change.into()),

@@ -69,7 +69,8 @@ pub(super) fn start(
     let router =
         HttpRouter::new(true, token.into(), vec![bound], &origins).for_gateway().with_acl(&acl).with_assets(assets);
     let own = broker.advertised.clone().map(|advertised| (advertised, connect_address(broker.bound).to_string()));
-    let front_door = Some(FrontDoor { address, cluster: config.cluster, credentials: config.auth.inner, own });
+    let front_door =
+        Some(FrontDoor { address, cluster: config.cluster, broker: config.name, credentials: config.auth.inner, own });
     let door = Arc::new(Forwarder { front_door, ..Forwarder::new(&running.directory) });
     let listener = listener
         .with_topics(Topics::FrontDoor(Arc::clone(&door)))

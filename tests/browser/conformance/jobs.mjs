@@ -102,8 +102,11 @@ export const JOB_CASES = [
       const [job] = await receive(api.client(), api.topic, { group: api.topic });
       await job.fail({ invalid: true, error: new Error(`\u0001${"x".repeat(50_000)}`) });
       assertFields(await deadLetter(api), { DLQ_CAUSE: "invalid", DLQ_ERROR: "Error:  ".padEnd(512, "x") });
+      await job.fail({ invalid: true });
       await api.send("failed");
-      await api.settle("fail", (await api.receive())[0]);
+      const [failed] = await receive(api.client(), api.topic, { group: api.topic });
+      await failed.fail();
+      await assert.rejects(failed.extend(), { code: "lease_lost" });
       await api.assertEmpty();
     },
   },

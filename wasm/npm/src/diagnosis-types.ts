@@ -88,6 +88,8 @@ export interface GroupDiagnosis {
     | "none";
   /** Whether a message has waited for over 10 s, or waits while no consumer is connected. */
   readonly isLagging: boolean;
+  /** Whether the group has a member, or an HTTP worker has received recently. */
+  readonly hasConsumers: boolean;
   /** Whether a broker's figures are missing, which makes each figure a minimum. */
   readonly isPartial: boolean;
   /** The age of the oldest message that is neither committed nor popped. */

@@ -189,8 +189,11 @@ async fn settle(
     host.keep_session(session);
     match reply {
         Reply::Refused(refusal) if refusal.code != Code::NO_MESSAGE => Err(refusal.into()),
-        // If the delivery ended within its lease, an ack repeats one whose response was lost.
-        Reply::Refused(_) if !matches!(outcome, Outcome::Ack) || now >= handle.visible_at => {
+        // If the delivery ended within its lease, the request repeats one whose response was lost.
+        Reply::Refused(_)
+            if !matches!(outcome, Outcome::Ack | Outcome::Fail { is_invalid: true, .. })
+                || now >= handle.visible_at =>
+        {
             let message = "the message's lease has ended, or it already has an outcome; if the work takes longer, raise leaseMs or call extend";
             Err(ApiError::new(StatusCode::CONFLICT, "lease_lost", message))
         }

@@ -66,6 +66,8 @@ pub(crate) struct FrontDoor {
     /// The address that clients use. It is empty if a broker forwards the clients of its own port.
     pub(crate) address: String,
     pub(crate) cluster: String,
+    /// The name of the broker in this process.
+    pub(crate) broker: String,
     /// The credentials with which the front door vouches for a client's address.
     pub(crate) credentials: Option<Credentials>,
     /// This broker's advertised address, which may be unreachable from its own host, and the address to dial instead.
@@ -87,7 +89,8 @@ impl Forwarder {
     /// Returns a forwarder that introduces the clients of a broker's own port to other brokers, as a front door does.
     pub(crate) fn for_broker(directory: &Arc<Directory>, config: &BrokerConfig) -> Arc<Self> {
         let (cluster, credentials) = (config.cluster.clone(), config.auth.inner.clone());
-        let front_door = Some(FrontDoor { address: String::new(), cluster, credentials, own: None });
+        let front_door =
+            Some(FrontDoor { address: String::new(), cluster, broker: config.name.clone(), credentials, own: None });
         Arc::new(Self { front_door, ..Self::new(directory) })
     }
 

@@ -29,7 +29,7 @@ export const isDisabled = (group: GroupSummary): boolean =>
 export function statusOf(group: GroupSummary): Status {
   const { cause, isLagging } = group.diagnosis;
   if (Object.hasOwn(TONES, cause) && cause !== "retrying") return cause as Status;
-  if (group.members.length === 0) return "offline";
+  if (group.members.length === 0 && !group.diagnosis.hasConsumers) return "offline";
   if (group.conflict !== null) return "conflict";
   if (isLagging) return "lagging";
   if (cause === "retrying") return cause;

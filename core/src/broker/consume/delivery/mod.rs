@@ -22,7 +22,7 @@ use alloc::string::String;
 pub use receive::ReceiveOptions;
 use renewal::Renewals;
 
-use super::receipt::{Change, Receipt};
+use super::receipt::{Change, Receipt, Source};
 use crate::broker::{Broker, HandlerResult};
 use crate::ids::Call;
 use crate::record::failure::Cause;
@@ -102,6 +102,10 @@ impl<S: Store> Broker<S> {
                     (self.validate_invisible_time(invisible_ms)?, Cause::parse_report(failure));
                 let receipt =
                     Receipt { offset, popped_at, source: self.delivery_source(group, queue, is_retry_topic, lite) };
+                // A late extension must not replace the backoff of a failure.
+                if failure.0 == Cause::Expired && self.has_failed(&receipt) {
+                    return Err(receipt.stale());
+                }
                 self.deliveries.renewals.remove_message(&receipt);
                 let change = Change { invisible_ms, suspend, failure, replaces_receipt: false };
                 self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
@@ -114,6 +118,13 @@ impl<S: Store> Broker<S> {
         };
         self.serve_lite_pops(now);
         result
+    }
+
+    /// Returns whether the consumer of a queue's message has reported its failure.
+    fn has_failed(&self, receipt: &Receipt) -> bool {
+        let Source::Queue(queue) = &receipt.source else { return false };
+        let message = self.tables.offsets.in_flight_message(queue, receipt.offset).filter(|it| !it.is_suspended);
+        message.and_then(|it| it.failure.as_ref()).is_some_and(|it| it.cause.is_reported())
     }
 
     fn ack_received(&mut self, now: Now, call: Call, receipt: &Receipt) -> HandlerResult<S::LogSlice> {

@@ -199,10 +199,11 @@ async fn find_group(cluster: &Cluster, name: &str) -> Result<GroupState, Command
     Some(cluster.group(name).await).filter(GroupState::exists).ok_or_else(|| not_found(cluster, "group", name))
 }
 
-fn state(group: &GroupState) -> (&'static str, Tone) {
+/// HTTP workers are not members, so only a diagnosis knows of them.
+fn state(group: &GroupState, diagnosis: Option<&GroupDiagnosis>) -> (&'static str, Tone) {
     if group.configs.values().any(|config| !config.consume_enable) {
         ("disabled", Tone::Bad)
-    } else if group.members.is_empty() {
+    } else if group.members.is_empty() && diagnosis.is_none_or(|it| it.activity.consumers == 0) {
         ("offline", Tone::Muted)
     } else {
         ("online", Tone::Good)
@@ -213,7 +214,7 @@ fn state(group: &GroupState) -> (&'static str, Tone) {
 fn shown_state(group: &GroupState, diagnosis: &GroupDiagnosis) -> (&'static str, Tone) {
     match diagnosis.cause() {
         cause @ (Cause::Failing | Cause::Blocked) => (cause.name(), Tone::Bad),
-        _ => state(group),
+        _ => state(group, Some(diagnosis)),
     }
 }
 
@@ -226,10 +227,10 @@ fn pending_dead_letters(queues: &[DeadLetterQueue], group: &str) -> u64 {
     queues.iter().filter(|queue| queue.group == group).map(|queue| queue.select(false).count()).sum()
 }
 
-fn summary_json(group: &GroupState, dead_letters: &[DeadLetterQueue]) -> Value {
+fn summary_json(group: &GroupState, diagnosis: Option<&GroupDiagnosis>, dead_letters: &[DeadLetterQueue]) -> Value {
     json!({
         "group": group.name,
-        "state": state(group).0,
+        "state": state(group, diagnosis).0,
         "broadcasting": group.is_broadcasting,
         "members": group.members.len(),
         "lag": group.lag(),
@@ -249,7 +250,8 @@ impl List {
         groups.retain(|group| self.topic.as_deref().is_none_or(|topic| group.topics().contains(topic)));
         let diagnoses = cluster.diagnose_groups(&groups).await;
         let dead_letters = cluster.dead_letter_queues(None).await;
-        let mut summaries: Vec<_> = groups.iter().map(|group| summary_json(group, &dead_letters)).collect();
+        let mut summaries: Vec<_> =
+            groups.iter().zip(&diagnoses).map(|(group, it)| summary_json(group, Some(it), &dead_letters)).collect();
         for (summary, diagnosis) in summaries.iter_mut().zip(&diagnoses) {
             summary["diagnosis"] = diagnosis.to_json();
         }
@@ -364,7 +366,7 @@ impl Describe {
         let group = find_group(&cluster, self.group.get()).await?;
         let diagnosis = cluster.diagnose_groups(std::slice::from_ref(&group)).await.remove(0);
         let dead_letters = cluster.dead_letter_queues(Some(&group.name)).await;
-        let mut json = summary_json(&group, &dead_letters);
+        let mut json = summary_json(&group, Some(&diagnosis), &dead_letters);
         let members = group.members.iter();
         let settings = group.configs.iter().map(|(broker, config)| {
             json!({
@@ -635,7 +637,7 @@ impl Delete {
         );
         self.confirmation.ask(&format!("This deletes {effect}."), name)?;
         let dry_run = self.confirmation.dry_run;
-        let mut json = summary_json(&group, &dead_letters);
+        let mut json = summary_json(&group, None, &dead_letters);
         (json["dryRun"], json["retries"], json["brokers"]) =
             (dry_run.into(), retries.into(), broker_names(&cluster).into());
         if !dry_run {

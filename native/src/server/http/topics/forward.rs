@@ -12,6 +12,7 @@ use hyper::{HeaderMap, Request, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use skylark_core::auth::Principal;
+use skylark_core::wire::body::placement::master_of;
 use skylark_http::params::{Operation, Target};
 use skylark_http::placement::{self, Access};
 use skylark_http::work::{Action, WorkParams};
@@ -20,8 +21,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::host::Upload;
+use super::merge::read_error;
 use crate::server::forward::directory::DEFAULT_TOPIC;
-use crate::server::forward::{Client, Forwarder};
+use crate::server::forward::{Client, Forwarder, FrontDoor};
 use crate::server::http::peer::Peer;
 use crate::server::http::response::{Body, Response};
 
@@ -81,6 +83,7 @@ pub(super) async fn exchange(
         None => connect(door, peer, key.0.clone(), key.1).await?,
     };
     let is_send = request.body().is_some();
+    let is_work = !is_send && request.method() == hyper::Method::POST;
     let request = request.map(|body| body.map_or(Either::Right(Empty::new()), Either::Left));
     let mut response = sender.send_request(request).await.map_err(|_| {
         let cause = "this server lost its connection to the broker";
@@ -89,6 +92,13 @@ pub(super) async fn exchange(
     peer.state().upstream = Some(Upstream { key, sender, used_at: Instant::now() });
     match response.status() {
         StatusCode::TEMPORARY_REDIRECT => return Err(ApiError::unavailable("the topic's route is changing; retry")),
+        StatusCode::BAD_REQUEST if is_work => {
+            let error = read_error(Body::Forwarded(response.into_body())).await.unwrap_or_default();
+            // An earlier release takes the rest of the path for a lite topic.
+            let message = error["message"].as_str().filter(|it| !it.starts_with("invalid lite topic name"));
+            let too_old = || ApiError::unavailable("a broker of the topic cannot serve HTTP workers; upgrade it");
+            return Err(message.map_or_else(too_old, ApiError::bad_request));
+        }
         StatusCode::UNAUTHORIZED => {
             // The front door adds Basic where it applies.
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
@@ -129,6 +139,13 @@ pub(super) async fn destination(
         route = door.directory.route(DEFAULT_TOPIC).await?;
     }
     let spread = client.address.port().into();
+    // Any master reads the whole topic, and the one in this process is known to respond.
+    if let (Access::Read(None), Some(route), Some(FrontDoor { broker, .. })) = (access, &route, &door.front_door)
+        && master_of(route, broker).is_some()
+        && placement::read_brokers(route).contains(broker)
+    {
+        return door.address_of(broker).await;
+    }
     let name = match route.and_then(|route| placement::choose(&route, &target.topic, access, spread).ok()) {
         Some(choice) => choice.broker,
         None => door.broker_names().await?.pop().ok_or("no broker is registered; retry later")?,

@@ -16,7 +16,7 @@ use skylark_http::params::Target;
 use skylark_http::placement::read_brokers;
 use skylark_http::work::{self, Action, MESSAGE_COUNT, Receive, WorkParams};
 use skylark_http::{ApiError, Host as _};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::forward::{client_of, encode, exchange, upstream_headers};
 use super::host::Host;
@@ -31,6 +31,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(3);
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum time until another broker responds, in addition to the time that it may wait for a message.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Receives skip a broker for a while if a request to it has taken this long to fail.
+const SLOW_FAILURE: Duration = Duration::from_secs(1);
 
 /// The state that the receives of one broker share.
 #[derive(Default)]
@@ -133,11 +135,12 @@ impl Work<'_> {
             let mut uri = format!("{path}?max={max}&waitMs={wait_ms}");
             uri.extend(params.lease_ms.map(|ms| format!("&leaseMs={ms}")));
             uri.extend(tags.iter().map(|tag| format!("&tag={}", encode(tag))));
-            let response = timeout(TIMEOUT + Duration::from_millis(*wait_ms as u64), self.post(name, &uri)).await;
-            response.map_err(|_| {
+            let due = Instant::now() + Duration::from_millis(*wait_ms as u64);
+            let response = timeout_at(due + TIMEOUT, self.post(name, &uri)).await.unwrap_or_else(|_| Err(silent(name)));
+            if response.is_err() && due.elapsed() >= SLOW_FAILURE {
                 host.broker.rotation.silent().insert(name.into(), Instant::now() + 3 * TIMEOUT);
-                silent(name)
-            })??
+            }
+            response?
         };
         if response.headers().get(MESSAGE_COUNT).is_some_and(|count| count != "0") {
             return Ok(Some(response));
@@ -147,12 +150,10 @@ impl Work<'_> {
             response.status(),
             timeout(TIMEOUT, read_error(response.into_body())).await.ok().flatten().unwrap_or_default(),
         );
-        let cause = match body["message"].as_str().unwrap_or(status.as_str()) {
-            _ if status == StatusCode::OK => return Ok(None),
-            // An earlier release takes the rest of the path for a lite topic.
-            cause if cause.starts_with("invalid lite topic name") => "it cannot serve HTTP workers; upgrade it",
-            cause => cause,
-        };
+        if status == StatusCode::OK {
+            return Ok(None);
+        }
+        let cause = body["message"].as_str().unwrap_or(status.as_str());
         Err(ApiError::unavailable(format!("broker [{name}] refused the request: {cause}")))
     }
 
