@@ -201,6 +201,8 @@ fn consume(broker: &str, crashed: &AtomicBool, history: &Mutex<History>) {
                 lock(history).acked.entry((queue, record.offset)).or_insert(message);
             }
             if conn.try_commit(GROUP, TOPIC, queue, *at).is_err() {
+                // The broker may have saved this commit without responding. Its time makes it allowed, but never required.
+                lock(history).committed.entry(queue).or_default().push((*at, Some(Instant::now())));
                 return;
             }
             lock(history).committed.entry(queue).or_default().push((*at, Some(seen_at)));
