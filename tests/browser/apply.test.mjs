@@ -82,7 +82,10 @@ test("an edited file changes only what it lists, and never the number of queues"
   const users = { backend: { passwordEnv: "PASSWORD", allow: { "Topic:orders": ["Pub"] } }, web: {} };
   const edited = { topics: { orders: { queues: 1, retention: "2h" } }, users };
   const { stdout, stderr } = apply(edited, "second");
-  assert.match(stdout, /^updated topic orders.*\nallowed Pub on.*\nchanged the password of user backend\n$/);
+  assert.match(
+    stdout,
+    /^updated topic orders.*: reserve.time \w+ -> \d+\nallowed Pub on.*\nchanged the password of user backend\n$/,
+  );
   assert.match(stderr, /orders keeps its number of queues.*web keeps an unlisted permission/s);
   assert.equal(apply(edited, "second").stdout, "no changes\n");
   assert.equal((await operator.describeTopic("orders")).queues.length, 4);
@@ -91,7 +94,11 @@ test("an edited file changes only what it lists, and never the number of queues"
 });
 
 test("a failure lists the earlier changes, and a broker that is down prevents all changes", async () => {
-  assert.match(apply({ topics: { a: {}, "b c": {} } }).stderr, /cannot apply topic b c: .*so far: created topic a/s);
+  assert.match(apply({ topics: { a: {}, "b c": {} } }).stderr, /topics.b c: invalid name/);
+  assert.match(
+    apply({ topics: { a: {}, ["b".repeat(300)]: {} } }).stderr,
+    /cannot apply topic b+: .*so far: created topic a/s,
+  );
   await second.stop();
   const { status, stderr } = apply({ topics: { late: {} } });
   assert.equal(status, 1);

@@ -63,7 +63,14 @@ impl<L: Transport> Cluster<L> {
         let updates = self.update_topic(plan).await;
         self.check_failures()?;
         let brokers: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
-        Ok(describe("topic", name, updates.iter().all(|update| update.before.is_none()), &brokers))
+        let line = describe("topic", name, updates.iter().all(|update| update.before.is_none()), &brokers);
+        let Some(old) = updates.iter().find_map(|update| update.before.as_ref()) else { return Ok(line) };
+        let before = |key: &str| {
+            old.attributes.iter().find(|(name, _)| name == key).map_or("unset", |(_, value)| value.as_str())
+        };
+        let changed = attributes.iter().filter(|(key, value)| before(key) != value.as_str());
+        let details: Vec<_> = changed.map(|(key, value)| format!("{key} {} -> {value}", before(key))).collect();
+        Ok(line.map(|line| format!("{line}: {}", details.join(", "))))
     }
 
     async fn apply_group(

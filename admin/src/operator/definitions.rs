@@ -5,6 +5,7 @@
 use serde_json::{Value, json};
 use skylark_core::auth::Users;
 use skylark_core::text_encoding::{decode_text, escape_line};
+use skylark_core::wire::names::is_name_char;
 
 use super::normalize_resource;
 use super::user::ACTIONS;
@@ -76,12 +77,16 @@ fn parse_topic(topic: &Field<'_>) -> Result<TopicDefinition> {
         retention.duration(parse_hours)?,
         expiration.duration(parse_minutes)?,
     ));
-    Ok(TopicDefinition { name: topic.name.into(), queues: queues.count(1)?, attributes })
+    Ok(TopicDefinition { name: topic.resource_name()?, queues: queues.count(1)?, attributes })
 }
 
 fn parse_group(group: &Field<'_>) -> Result<GroupDefinition> {
     let [retries, attributes] = group.fields(["retries", "attributes"])?;
-    Ok(GroupDefinition { name: group.name.into(), retries: retries.count(0)?, attributes: attributes.attributes()? })
+    Ok(GroupDefinition {
+        name: group.resource_name()?,
+        retries: retries.count(0)?,
+        attributes: attributes.attributes()?,
+    })
 }
 
 fn parse_user(user: &Field<'_>, variables: Variables<'_>) -> Result<UserDefinition> {
@@ -135,6 +140,14 @@ impl<'a> Field<'a> {
             Some(unknown) => Err(unknown.error(&format!("unknown field; expected one of {}", names.join(", ")))),
             None => Ok(names.map(|name| self.child(name))),
         }
+    }
+
+    /// Returns the field's name, which must be valid for a topic or a group.
+    fn resource_name(&self) -> Result<String> {
+        let is_valid = !self.name.is_empty() && self.name.chars().all(is_name_char);
+        is_valid
+            .then(|| self.name.into())
+            .ok_or_else(|| self.error("invalid name; use only letters, digits, '-', '_', '|' and '%'"))
     }
 
     fn entries(&self) -> Result<Vec<Self>> {

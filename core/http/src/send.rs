@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde_json::json;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::{Dedup, Reply, SendResponse};
+use skylark_core::wire::reply::{Dedup, Refusal, Reply, SendResponse};
 use skylark_core::wire::request::{Attempt, Request, SendMessage};
 
 use crate::local::{LocalState, place};
@@ -64,7 +64,10 @@ pub async fn send(
     host.keep_session(session);
     match reply {
         Some((_, Reply::Sent(sent))) => Ok(receipt(&host.shared().name, target, params, &sent)),
-        Some((_, Reply::Refused(refusal))) => Err(refusal.into()),
+        Some((_, Reply::Refused(refusal))) => {
+            let remark = refusal.remark.replace("set the property __LITE_TOPIC", "use the path /topics/TOPIC/LITE");
+            Err(Refusal { remark, ..refusal }.into())
+        }
         Some(_) => Err(ApiError::unexpected_reply()),
         None => Err(ApiError::unconfirmed("the broker closed the session before it confirmed the message")),
     }

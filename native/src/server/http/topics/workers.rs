@@ -113,8 +113,12 @@ impl Work<'_> {
             }
             let wait = Receive { max: 0, wait_ms: pause_ms(), ..take };
             if !is_alone && wait.wait_ms > 0 && !idle.is_empty() {
-                // The next pass reports any error.
-                drop(select_all(idle.into_iter().map(|name| Box::pin(self.receive_from(name, &wait)))).await);
+                let (result, ..) =
+                    select_all(idle.into_iter().map(|name| Box::pin(self.receive_from(name, &wait)))).await;
+                // The next pass reports any other error.
+                if let Err(error @ ApiError { name: "revoked", .. }) = result {
+                    return Err(error);
+                }
             }
             if options.max == 0 || Instant::now() >= deadline {
                 return Ok(work::no_messages(warnings).map(Body::Full));
