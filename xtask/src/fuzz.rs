@@ -35,7 +35,7 @@ const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-l
 /// Fuzz one target, or all targets one after another.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Targets: frames, headers, bodies, records, properties, store, index, light, sql, store_dir, token, grpc\n\nExamples:\n  cargo xtask fuzz\n  cargo xtask fuzz store_dir --minutes 30\n  cargo xtask fuzz store_dir --input target/fuzz/store_dir-crash-..."
+    after_help = "Targets: frames, headers, bodies, records, properties, store, index, light, sql, store_dir, token, grpc, http\n\nExamples:\n  cargo xtask fuzz\n  cargo xtask fuzz store_dir --minutes 30\n  cargo xtask fuzz store_dir --input target/fuzz/store_dir-crash-..."
 )]
 pub(crate) struct Args {
     /// Target to fuzz (default: all).
