@@ -155,6 +155,7 @@ impl MemoryStore {
                 }
                 Ok(walk.finish().encode())
             }
+            CacheMiss::Records(_) => Ok(Vec::new()),
             CacheMiss::Timer(request) => self.timer.load(*request),
             CacheMiss::Units { topic, queue_id, from, count, .. } => {
                 let mut out = alloc::vec![0; count * UNIT];

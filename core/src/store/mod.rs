@@ -49,6 +49,9 @@ pub trait Store {
     /// A reference-counted, immutable range of the log. Holding the slice keeps its bytes alive.
     type LogSlice: AsRef<[u8]> + Clone;
 
+    /// Whether the backend serves [`CacheMiss::Records`]. Others read ahead by log position.
+    const LOADS_RECORDS: bool = false;
+
     /// Reads `len` bytes at `at`. Completed [`StoreRequest::Write`] requests must cover the whole range.
     fn read(&self, at: LogPos, len: usize) -> ReadResult<Self::LogSlice>;
 
@@ -100,6 +103,8 @@ pub enum CacheMiss {
         /// The backend then loads the whole record, if one starts there.
         len: usize,
     },
+    /// The positions and sizes of a reader's next records, in log order.
+    Records(Vec<(LogPos, usize)>),
     /// A range of ConsumeQueue entries.
     Units {
         topic: String,

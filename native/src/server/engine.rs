@@ -45,6 +45,8 @@ pub const OUTPUT_BUDGET: usize = 256;
 const BATCH_THRESHOLD: u64 = 8;
 /// Deadlines are rounded up to a multiple of this many microseconds, so that nearby timers fire together.
 const TIMER_GRANULARITY_US: u64 = 10_000;
+/// The I/O queues that all readers of old records share, so that any number of them leaves disk time for writes.
+const COLD_READ_QUEUES: std::ops::Range<usize> = 5..8;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for which rendered metrics are cached.
 const METRICS_TTL: Duration = Duration::from_secs(1);
@@ -131,7 +133,8 @@ pub struct Engine<M: ServerMachine> {
     flush_inline: bool,
     /// I/O queues for log flushes (0), the index (1), other derived data (2), tables (3) and the Raft vote (4). Separate
     /// queues keep acks and elections from waiting behind derived data, and limit index queries to one blocking thread.
-    io_queues: [Mutex<IoQueue>; 5],
+    /// The rest are [`COLD_READ_QUEUES`].
+    io_queues: [Mutex<IoQueue>; COLD_READ_QUEUES.end],
     clock: Clock,
     /// TLS connector for outgoing connections. `None` means plaintext.
     tls: Option<Connector>,
@@ -522,6 +525,14 @@ impl<M: ServerMachine> Engine<M> {
             StoreRequest::Write { .. } => return Some(self.execute(request)),
             StoreRequest::Flush | StoreRequest::Truncate { .. } | StoreRequest::Repair { .. } => 0,
             StoreRequest::Index { .. } | StoreRequest::Load { miss: CacheMiss::Index { .. }, .. } => 1,
+            // Replication reads with a length of 0, and acks may wait for it.
+            StoreRequest::Load { miss: CacheMiss::Log { len: 1.., .. } | CacheMiss::Records(_), .. } => {
+                let backlog = |index: &usize| {
+                    let queue = self.io_queues[*index].lock().unwrap_or_else(PoisonError::into_inner);
+                    queue.pending.len() + usize::from(queue.running)
+                };
+                COLD_READ_QUEUES.min_by_key(backlog).unwrap_or(COLD_READ_QUEUES.start)
+            }
             // Each of these requests gets its own blocking thread, so that a consumer's read does not wait behind
             // flushes, and a flush does not wait behind a segment deletion.
             StoreRequest::Load { .. }

@@ -79,6 +79,17 @@ pub trait File: Debug + Send + Sync + 'static {
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
     /// Hints that a range will be written soon. Returns immediately and does not change the file.
     fn prefetch(&self, _range: Range<u64>) {}
+    /// Starts reading exactly `range` into memory, and returns immediately.
+    fn read_ahead(&self, _range: Range<u64>) {}
+
+    /// Returns the number of bytes at the start of `range` whose slice can be read without waiting for the disk.
+    fn cached_len(&self, range: Range<u64>) -> u64 {
+        range.end - range.start
+    }
+
+    /// Makes a range that was just read count as cached, even if the file system reports otherwise.
+    fn on_loaded(&self, _range: Range<u64>) {}
+
     /// Makes the file's content and length durable.
     fn sync_data(&self) -> io::Result<()>;
     /// Allocates blocks for `len` bytes at `at`, within the file's length, so that later writes there cannot fail for

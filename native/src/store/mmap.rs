@@ -4,8 +4,8 @@
 //! written to, so a full disk cannot raise `SIGBUS` (STO-1). Two causes of `SIGBUS` remain:
 //!
 //! - Another process truncates the file. The lock on the store directory guards against this.
-//! - An evicted page cannot be read back from disk. To reduce this risk, bytes that this process has neither written
-//!   nor verified are first read with a system call (see `Segments::verify`), and slices are written to sockets with a
+//! - An evicted page cannot be read back from disk. To reduce this risk, bytes that are not in the page cache
+//!   are first read with a system call (see `Segments::fetch_record`), and slices are written to sockets with a
 //!   system call. A system call returns an error instead of raising the signal.
 #![allow(unsafe_code)]
 
@@ -15,6 +15,7 @@ use std::ops::{Deref, Range};
 use std::sync::Arc;
 
 use memmap2::{Mmap, MmapOptions};
+use nix::libc;
 
 /// A shared, read-only mapping of a whole file. It is unmapped when the last slice is dropped.
 #[derive(Debug)]
@@ -28,7 +29,24 @@ impl MappedFile {
         // excludes other brokers. Callers take slices only of log bytes whose write has completed, and those bytes no
         // longer change.
         let map = unsafe { MmapOptions::new().len(len).map(file)? };
+        // The store reads ahead by itself. The kernel would do that on the thread that touches a page.
+        _ = map.advise(memmap2::Advice::Random);
         Ok(Arc::new(Self(map)))
+    }
+
+    pub fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the pages among `len` bytes at the page boundary `at` that are not in memory, or none if that is unknown.
+    pub fn missing_pages(&self, at: usize, len: usize) -> impl Iterator<Item = Range<usize>> + use<> {
+        let bytes = &self.0[at..self.size().min(at + len)];
+        // SAFETY: `sysconf` has no preconditions.
+        let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let mut flags = vec![1_u8; bytes.len().div_ceil(page)];
+        // SAFETY: the range is mapped, `mincore` does not access it, and `flags` has one byte for each of its pages.
+        unsafe { libc::mincore(bytes.as_ptr().cast_mut().cast(), bytes.len(), flags.as_mut_ptr().cast()) };
+        (at..).step_by(page).zip(flags).filter(|(_, flag)| flag & 1 == 0).map(move |(start, _)| start..start + page)
     }
 }
 

@@ -45,6 +45,8 @@ mod mmap;
 mod namesrv;
 #[cfg(feature = "server")]
 mod os;
+#[cfg(feature = "server")]
+mod page_cache;
 #[cfg(all(feature = "server", target_os = "linux"))]
 mod prefetch;
 mod queue_ends;
@@ -295,7 +297,7 @@ fn load<F: FileSystem>(
             recovery.handle_loaded(light.read(at, len).as_deref().map_err(store_error));
         }
         // Recovery needs nothing else.
-        CacheMiss::Index { .. } | CacheMiss::Light(_) | CacheMiss::Timer(_) => recovery.handle_loaded(Ok(&[])),
+        _ => recovery.handle_loaded(Ok(&[])),
     }
 }
 
@@ -414,13 +416,14 @@ fn store_error(error: &io::Error) -> StoreError {
 
 impl<F: FileSystem> Store for LogReader<F> {
     type LogSlice = <F::File as File>::Slice;
+    const LOADS_RECORDS: bool = true;
 
     fn read(&self, at: LogPos, len: usize) -> ReadResult<Self::LogSlice> {
         self.0.log.read(at, len)
     }
 
     fn verified_len(&self, at: LogPos, max: usize) -> usize {
-        self.0.log.verified_len(at, max)
+        self.0.log.readable_len(at, max)
     }
 
     fn capacity(&self, end: LogPos) -> Capacity {
@@ -509,7 +512,11 @@ impl<F: FileSystem> FileStore<F> {
                 StoreCompletion::Loaded { id, result: timer.load(timer_load).map_err(|e| store_error(&e)) }
             }
             StoreRequest::Load { id, miss: CacheMiss::Log { at, len } } => {
-                shared.log.verify(at, len);
+                shared.log.fetch_record(at, len);
+                StoreCompletion::Loaded { id, result: Ok(Vec::new()) }
+            }
+            StoreRequest::Load { id, miss: CacheMiss::Records(records) } => {
+                shared.log.fetch_records(&records);
                 StoreCompletion::Loaded { id, result: Ok(Vec::new()) }
             }
             StoreRequest::Load { id, miss: CacheMiss::Units { topic, queue_id, from, count, checksum } } => {

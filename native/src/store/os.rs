@@ -16,6 +16,7 @@ use skylark_core::time::Unix;
 use super::Shortage;
 use super::fs::{DirEntry, File, FileSystem, read_or_zeros, write_zeros};
 use super::mmap::{FileSlice, MappedFile};
+use super::page_cache::PageCache;
 
 /// Disk space that preallocation leaves free, in bytes. Retention deletes a segment only after a checkpoint covers it, so
 /// a log that used the last block could never shrink again.
@@ -37,12 +38,20 @@ pub struct OsFileSystem {
 #[derive(Debug)]
 pub struct OsFile {
     file: fs::File,
-    map: OnceLock<Arc<MappedFile>>,
+    map: OnceLock<PageCache>,
     /// Limits the warning about a failed mapping to one per file.
     map_warning: Once,
 }
 
 impl OsFile {
+    fn mapping(&self) -> io::Result<&PageCache> {
+        if let Some(cache) = self.map.get() {
+            return Ok(cache);
+        }
+        let map = MappedFile::new(&self.file, self.size()? as usize)?;
+        Ok(self.map.get_or_init(|| PageCache::new(map)))
+    }
+
     /// Reads `range` into a buffer, after mapping the file failed with `error`.
     #[cold]
     fn copy_range(&self, range: Range<u64>, error: &io::Error) -> io::Result<FileSlice> {
@@ -321,7 +330,28 @@ impl File for OsFile {
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
+        if let Some(cache) = self.map.get() {
+            cache.mark_cached(at as usize..at as usize + bytes.len());
+        }
         self.file.write_all_at(bytes, at)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_ahead(&self, range: Range<u64>) {
+        use nix::fcntl::{PosixFadviseAdvice::POSIX_FADV_WILLNEED, posix_fadvise};
+        _ = posix_fadvise(&self.file, range.start as i64, (range.end - range.start) as i64, POSIX_FADV_WILLNEED);
+    }
+
+    fn cached_len(&self, range: Range<u64>) -> u64 {
+        let range = range.start as usize..range.end as usize;
+        self.mapping().map_or(range.len(), |cache| cache.cached_len(range)) as u64
+    }
+
+    fn on_loaded(&self, range: Range<u64>) {
+        let range = range.start as usize..range.end as usize;
+        if let Some(cache) = self.map.get().filter(|cache| cache.cached_len(range.clone()) < range.len()) {
+            cache.mark_cached(range);
+        }
     }
 
     #[cfg(target_os = "linux")]
@@ -369,15 +399,11 @@ impl File for OsFile {
     }
 
     fn slice(&self, range: Range<u64>) -> io::Result<FileSlice> {
-        let map = if let Some(map) = self.map.get() {
-            map
-        } else {
-            match self.size().and_then(|len| MappedFile::new(&self.file, len as usize)) {
-                Ok(map) => self.map.get_or_init(|| map),
-                // The data is intact, but the caller would treat an error as corruption and skip the records (DEL-1).
-                // The next call tries to map the file again.
-                Err(error) => return self.copy_range(range, &error),
-            }
+        let map = match self.mapping() {
+            Ok(cache) => &cache.map,
+            // The data is intact, but the caller would treat an error as corruption and skip the records (DEL-1).
+            // The next call tries to map the file again.
+            Err(error) => return self.copy_range(range, &error),
         };
         let range = range.start as usize..range.end as usize;
         FileSlice::mapped(map.clone(), range).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())

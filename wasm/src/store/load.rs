@@ -62,6 +62,7 @@ impl PersistentStore {
                     None => Ok(Vec::new()),
                 }
             }
+            CacheMiss::Records(_) => Ok(Vec::new()),
             CacheMiss::Light(load) => self.load_light(load).await,
             CacheMiss::Timer(timer_load) => self.0.state.borrow().timer.load(timer_load),
             CacheMiss::Index { topic, key, start, end, max, catch_up_to } => {

@@ -298,7 +298,7 @@ async fn run_recovery(
                 recovery.handle_loaded(light::read(conn, at, len).await.as_deref().map_err(StoreError::clone));
             }
             // Recovery needs nothing else.
-            RecoveryStep::Load(CacheMiss::Index { .. } | CacheMiss::Light(_) | CacheMiss::Timer(_)) => {
+            RecoveryStep::Load(_) => {
                 recovery.handle_loaded(Ok(&[]));
             }
             RecoveryStep::Save(runs, blocks) => {

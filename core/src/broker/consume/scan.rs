@@ -10,6 +10,7 @@ use core::ops::Range;
 
 use crate::broker::Broker;
 use crate::broker::clients::filter::Filter;
+use crate::broker::log::READ_AHEAD_RECORDS;
 use crate::ids::QueueOffset;
 use crate::record;
 use crate::store::consume_queue::{CqUnit, TopicKey};
@@ -19,6 +20,8 @@ use crate::store::{CacheMiss, ReadResult, Store};
 /// Maximum number of queue entries that one scan visits, including filtered ones. Equals Java's `maxFilterMessageSize`
 /// divided by the entry size of 20 bytes.
 const MAX_SCAN_UNITS: u64 = 800;
+/// Number of batches that a scan loads after a cache miss.
+const READ_AHEAD_BATCHES: usize = 16;
 /// Number of queue entries read at a time.
 const SCAN_BATCH: usize = 64;
 /// Maximum number of bytes that the SQL92 filter examines in one scan. The last message may exceed the limit.
@@ -85,6 +88,9 @@ impl<S: Store> Broker<S> {
         is_expected: impl Fn(&[u8], &CqUnit, QueueOffset) -> bool,
     ) -> Result<PullBatch<S::LogSlice>, CacheMiss> {
         let mut batch = PullBatch::empty(from);
+        let ahead = end
+            .saturating_sub(from)
+            .min(READ_AHEAD_RECORDS.min(limits.messages.saturating_mul(READ_AHEAD_BATCHES)) as u64);
         let end = end.min(from.saturating_add(MAX_SCAN_UNITS));
         let (mut bytes, mut work) = (0, 0);
         let mut units: Vec<CqUnit> = Vec::with_capacity(SCAN_BATCH.min(limits.messages));
@@ -116,7 +122,13 @@ impl<S: Store> Broker<S> {
                             }
                             work += cost;
                         }
-                        ReadResult::Missing(missing) if batch.next == from => return Err(missing),
+                        ReadResult::Missing(missing) if batch.next == from => {
+                            let mut next = Vec::new();
+                            _ = read_units(from, ahead as usize, &mut next);
+                            return Err(self
+                                .log
+                                .read_ahead(missing, next.into_iter().filter(|unit| filter.matches(unit.tags))));
+                        }
                         ReadResult::Trimmed if batch.slices.is_empty() => batch.deleted_end = Some(batch.next + 1),
                         ReadResult::Missing(_) | ReadResult::Trimmed => return Ok(batch),
                         // Skip a corrupt record and report its range. The next match arm silently skips a record that

@@ -38,6 +38,7 @@ use indexing::IndexState;
 use light::LightWork;
 pub use preallocate::AppendError;
 use preallocate::Preallocator;
+pub use reading::READ_AHEAD_RECORDS;
 pub use replica::ReplicaAppendError;
 use replica::Truncation;
 pub use retention::PlannedDeletion;

@@ -5,6 +5,7 @@ use super::Log;
 use crate::ids::{LogPos, QueueOffset};
 use crate::record::decode::{MIN_RECORD_BYTES, POSITION, Record};
 use crate::sorted::Map;
+use crate::store::consume_queue::CqUnit;
 use crate::store::consume_queue::{OffsetRange, TopicKey};
 use crate::store::{CacheMiss, ReadResult, Store};
 use crate::time::Unix;
@@ -12,6 +13,9 @@ use crate::wire::request::Boundary;
 
 /// Maximum size of a record that can be read by position, in bytes.
 const MAX_RECORD_BYTES: usize = 16 << 20;
+/// The limits of one read-ahead.
+const READ_AHEAD_BYTES: usize = 1 << 20;
+pub const READ_AHEAD_RECORDS: usize = 256;
 /// Length of a record's leading size field, in bytes.
 const SIZE_FIELD_LEN: usize = 4;
 
@@ -33,6 +37,24 @@ impl<S: Store, A> Log<S, A> {
     #[cfg(feature = "raft")]
     pub fn read_local(&self, at: LogPos, len: usize) -> ReadResult<S::LogSlice> {
         self.store.read(at, len)
+    }
+
+    /// Extends the miss of a record to the reader's `next` records, which start with that one.
+    pub fn read_ahead(&self, missing: CacheMiss, next: impl Iterator<Item = CqUnit>) -> CacheMiss {
+        let (true, &CacheMiss::Log { at, len }) = (S::LOADS_RECORDS, &missing) else { return missing };
+        #[cfg(feature = "replication")]
+        if self.is_repairable(at, len) {
+            return missing;
+        }
+        let (mut records, mut bytes) = (alloc::vec![(at, len)], len);
+        for unit in next.filter(|unit| unit.at > at && unit.size > 0) {
+            bytes += unit.size as usize;
+            if bytes > READ_AHEAD_BYTES || records.len() == READ_AHEAD_RECORDS {
+                break;
+            }
+            records.push((unit.at, unit.size as usize));
+        }
+        CacheMiss::Records(records)
     }
 
     /// Returns how many log bytes starting at `at` can be read immediately, up to `max_len`. The store may first have

@@ -105,14 +105,17 @@ impl<S: Store> Broker<S> {
         for (conn, slave) in self.replication.slaves.iter_mut() {
             while let Some(len) = slave.next_chunk_len(now.mono, end, segment, is_urgent) {
                 let len = self.log.verified_len(slave.next, len);
-                if len == 0 {
-                    slave.loading = Some(slave.next);
-                    missing.push(slave.next);
-                    break;
-                }
-                let ReadResult::Ready(slice) = self.log.read(slave.next, len) else {
-                    corrupt.push(conn);
-                    break;
+                let slice = match (len > 0).then(|| self.log.read(slave.next, len)) {
+                    Some(ReadResult::Ready(slice)) => slice,
+                    None | Some(ReadResult::Missing(_)) if self.log.verified_len(slave.next, len) < len.max(1) => {
+                        slave.loading = Some(slave.next);
+                        missing.push(slave.next);
+                        break;
+                    }
+                    _ => {
+                        corrupt.push(conn);
+                        break;
+                    }
                 };
                 self.out.push_back(Output::SendFrame { conn, frame: encode_log_data(slave.next, slice.as_ref()) });
                 slave.on_sent(now.mono, len);

@@ -16,14 +16,16 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use skylark_core::ids::LogPos;
 use skylark_core::planted::{Bug, planted};
-use skylark_core::record::decode::{MIN_RECORD_BYTES, POSITION};
-use skylark_core::record::{self, FILLER_MAGIC, ScanResult};
+
+use skylark_core::record::{self, ScanResult};
 use skylark_core::store::trailer::{self, TRAILER_LEN};
 use skylark_core::store::{CacheMiss, Capacity, ReadResult};
 use skylark_core::time::Unix;
 
 use super::Shortage;
 use super::fs::{self, File, FileSystem, ignore_not_found};
+
+mod fetch;
 
 /// Minimum size of a preallocation, in bytes.
 ///
@@ -40,14 +42,10 @@ const PREFETCH: u64 = 4 << 20;
 /// Minimum size of a write that triggers a prefetch, in bytes. Prefetching makes the kernel cache the file in large
 /// folios (groups of pages), and small writes into large folios are slow.
 const LARGE_WRITE: usize = 8 << 10;
-/// Read size when verifying old records, in bytes.
-const VERIFY_SIZE: usize = 1 << 20;
+/// Size of a sequential read, in bytes.
+const READ_SIZE: usize = 1 << 20;
 /// Maximum size in bytes of a record that is loaded by position alone, without a known length.
 const MAX_RECORD_SIZE: usize = 16 << 20;
-/// Maximum number of verified log ranges and corrupt positions to cache. Beyond this limit the cache is cleared, and
-/// records are verified again when they are read.
-const MAX_TRACKED: usize = 4096;
-
 #[derive(Debug)]
 struct Segment<T> {
     file: T,
@@ -199,7 +197,7 @@ impl<F: FileSystem> Segments<F> {
     }
 
     /// Returns `len` log bytes at `at`. Returns a cache miss if the checksums of the records in that range must be
-    /// verified first.
+    /// verified first, or if the bytes are not in memory.
     pub fn read(&self, at: LogPos, len: usize) -> ReadResult<<F::File as File>::Slice> {
         let (Some(segment), Some(range)) = (self.segment(at), self.file_range(at, len as u64)) else {
             return self.no_segment(at);
@@ -216,6 +214,9 @@ impl<F: FileSystem> Segments<F> {
         } else if unpoison(self.corrupt.read()).iter().any(|bad| bad.start < at.0 + len as u64 && at.0 < bad.end) {
             return ReadResult::Corrupt;
         }
+        if segment.file.cached_len(range.clone()) < len as u64 {
+            return ReadResult::Missing(CacheMiss::Log { at, len });
+        }
         match segment.file.slice(range) {
             Ok(slice) => ReadResult::Ready(slice),
             Err(error) => {
@@ -225,9 +226,15 @@ impl<F: FileSystem> Segments<F> {
         }
     }
 
+    /// Like [`Self::verified_len`], but also stops at the first byte that is not in memory.
+    pub fn readable_len(&self, at: LogPos, max: usize) -> usize {
+        let (from, len) = (at.0 % self.size, self.verified_len(at, max.min(MAX_RECORD_SIZE)));
+        self.segment(at).map_or(len, |segment| segment.file.cached_len(from..from + len as u64) as usize)
+    }
+
     /// Returns how many contiguous bytes starting at `at` can be read without checking their record checksums first.
     /// The count is at most `max` and stops at the end of the segment.
-    pub fn verified_len(&self, at: LogPos, max: usize) -> usize {
+    fn verified_len(&self, at: LogPos, max: usize) -> usize {
         let end = (at.0 + max as u64).min(at.0 - at.0 % self.size + self.size);
         let verified = if at.0 < self.verified_from {
             let verified = unpoison(self.verified.lock());
@@ -247,75 +254,6 @@ impl<F: FileSystem> Segments<F> {
         } else {
             ReadResult::Corrupt
         }
-    }
-
-    /// Verifies the checksum of the `len`-byte record at `at`. Also verifies the records that follow it, as read-ahead.
-    /// Later reads then return the record or report it as corrupt.
-    ///
-    /// If the record's size is unknown, pass a `len` below the minimum record size. `at` then does not have to be a
-    /// record boundary: if no record starts there, this method does not mark the position as corrupt.
-    pub fn verify(&self, at: LogPos, len: usize) {
-        let rest = self.size - at.0 % self.size;
-        let size_unknown = len < MIN_RECORD_BYTES;
-        let mut bytes = vec![0; len.max(VERIFY_SIZE).min(rest as usize)];
-        let mut end = at;
-        if let Err(error) = self.load(at, &mut bytes) {
-            // The first read went past the end of the record, and the error may lie in that extra part. Retry with just
-            // the record.
-            bytes.truncate(len);
-            if self.load(at, &mut bytes).is_err() {
-                tracing::error!(%error, position = at.0, "failed to read a log record");
-                bytes.clear();
-            }
-        }
-        // If the caller did not know the record's size, the first read may have been too short. Read the whole record
-        // in that case.
-        let stored_size = bytes.first_chunk().map_or(0, |size| u32::from_be_bytes(*size) as usize);
-        if size_unknown && stored_size > bytes.len() && stored_size <= MAX_RECORD_SIZE.min(rest as usize) {
-            bytes.resize(stored_size, 0);
-            if self.load(at, &mut bytes).is_err() {
-                bytes.clear();
-            }
-        }
-        let mut i = 0;
-        while let ScanResult::Record(record) = record::scan(&bytes[i..], end) {
-            if i == 0 && record.size() != len && !size_unknown {
-                break;
-            }
-            i += record.size();
-            end = at.plus(i as u64);
-        }
-        let filler = [((rest - i as u64) as u32).to_be_bytes(), FILLER_MAGIC.to_be_bytes()].concat();
-        if size_unknown && bytes[i..].starts_with(&filler) {
-            // A filler record marks the rest of the segment as unused, so there is nothing more to verify in this
-            // segment.
-            end = at.plus(rest);
-        }
-        // A record header contains the record's own log position, which usually survives corruption. If the bytes do
-        // not contain that position, assume that no record starts at `at`.
-        let has_header = bytes.get(POSITION).is_some_and(|position| *position == at.0.to_be_bytes());
-        if end == at && size_unknown && !has_header {
-            return;
-        }
-        let mut verified = unpoison(self.verified.lock());
-        if verified.ranges.len() + verified.corrupt.len() >= MAX_TRACKED {
-            *verified = VerifiedRanges::default();
-        }
-        if end == at {
-            tracing::error!(position = at.0, length = len, "a log record is corrupt and will not be served");
-            verified.corrupt.insert(at.0);
-            return;
-        }
-        // Merge adjacent ranges.
-        let before =
-            verified.ranges.range(..=at.0).next_back().filter(|(_, stop)| **stop >= at.0).map(|(start, _)| *start);
-        let start = before.unwrap_or(at.0);
-        let mut stop = end.0.max(verified.ranges.get(&start).copied().unwrap_or(0));
-        while let Some((next, next_stop)) = verified.ranges.range(start + 1..=stop).next().map(|(a, b)| (*a, *b)) {
-            verified.ranges.remove(&next);
-            stop = stop.max(next_stop);
-        }
-        verified.ranges.insert(start, stop);
     }
 
     /// Returns the start position and modification time of each segment.
@@ -550,7 +488,7 @@ impl<F: FileSystem> Segments<F> {
     pub fn rewrite(&self, range: Range<LogPos>) -> io::Result<()> {
         let mut at = range.start;
         while at < range.end {
-            let len = (range.end.0 - at.0).min(self.size - at.0 % self.size).min(VERIFY_SIZE as u64);
+            let len = (range.end.0 - at.0).min(self.size - at.0 % self.size).min(READ_SIZE as u64);
             let mut bytes = vec![0; len as usize];
             // Skip unreadable ranges, which recovery reports as corrupt.
             let has_data = self.load(at, &mut bytes).is_ok() && bytes.iter().any(|b| *b != 0);
