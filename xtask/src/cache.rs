@@ -42,10 +42,18 @@ const EXCLUDED: [&str; 13] = [
     RESTORED_MARKER,
     SAVED_MARKER,
 ];
-/// Top-level entries that are not cached. `grpc` has a Python environment, which cannot be moved, and only `dist` uses
-/// the others.
-const EXCLUDED_AT_TOP: [&str; 6] =
-    ["aarch64-apple-darwin", "aarch64-unknown-linux-musl", "dist", "dist.new", "grpc", "x86_64-unknown-linux-musl"];
+/// Top-level entries that are not cached. `grpc` and `schemathesis` have Python environments, which cannot be moved, and
+/// only `fuzz` and `dist` use the others.
+const EXCLUDED_AT_TOP: [&str; 8] = [
+    "aarch64-apple-darwin",
+    "aarch64-unknown-linux-musl",
+    "dist",
+    "dist.new",
+    "fuzz",
+    "grpc",
+    "schemathesis",
+    "x86_64-unknown-linux-musl",
+];
 
 /// The inputs from which a cached target directory was built.
 #[derive(Serialize, Deserialize)]
@@ -173,6 +181,13 @@ fn copy(from: &Path, to: &Path, previous: Option<&Path>) -> Result<()> {
             copy(&source, &target, previous.as_deref())?;
             continue;
         }
+        #[cfg(unix)]
+        if entry.file_type()?.is_symlink() {
+            if !target.is_symlink() && !target.exists() {
+                std::os::unix::fs::symlink(fs::read_link(&source)?, &target)?;
+            }
+            continue;
+        }
         let stamp = |path: &Path| fs::metadata(path).and_then(|it| Ok((it.len(), it.modified()?))).ok();
         if previous
             .is_some_and(|previous| stamp(&previous) == stamp(&source) && fs::hard_link(previous, &target).is_ok())
@@ -211,6 +226,8 @@ mod tests {
         for name in ["dist/a", "java/dist/a", "grpc/python/a"] {
             write(cached.join("target").join(name), "built");
         }
+        #[cfg(unix)]
+        std::os::unix::fs::symlink("dist", cached.join("target/java/link")).expect("create a link");
         let compiled = time(cached.join("target/debug/deps/a.rlib"));
         write(clone.join("same.rs"), "same");
         write(clone.join("other.rs"), "after");
@@ -225,6 +242,7 @@ mod tests {
         assert!(exists("debug/.fingerprint/a") && exists("java/a"));
         assert!(!exists("debug/a") && !exists("debug/incremental"), "cargo recreates these cheaply");
         assert!(!exists("dist") && !exists("grpc") && exists("java/dist/a"));
+        assert!(cfg!(not(unix)) || exists("java/link/a"), "a link to a directory does not fail the copy");
         fs::remove_dir_all(dir).expect("clean up");
     }
 }
