@@ -65,7 +65,13 @@ export const HOSTS = {
   workerd: {
     lacks: ["shutdown"],
     async start(t, home) {
-      const { url: socket, kill } = await startHost(t, "workerd", home, { OPTIONS }, ["enable_request_signal"]);
+      const { url: socket, kill } = await startHost(
+        t,
+        "workerd",
+        home,
+        { OPTIONS },
+        { flags: ["enable_request_signal"] },
+      );
       const url = await startResettingProxy(t, Number(new URL(socket).port));
       return { url, operator: remoteOperator(url), stop: kill };
     },

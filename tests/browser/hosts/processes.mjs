@@ -49,17 +49,24 @@ export function newHome(...replacements) {
  */
 
 /**
+ * @typedef {object} WorkerOptions
+ * @property {string[]} [flags] The compatibility flags.
+ * @property {string[]} [wasmFiles] The modules in the configuration. Default: those that the bundle imports.
+ * @property {string} [wasmPrefix] The start of the modules' names.
+ */
+
+/**
  * Starts a broker in `home`, and kills it when the test ends.
  *
  * @param {import("node:test").TestContext} t
  * @param {"node" | "deno" | "bun" | "workerd"} runtime
  * @param {string} home
  * @param {Record<string, string>} env
- * @param {string[]} [flags] The compatibility flags for workerd.
+ * @param {WorkerOptions} [worker]
  * @returns {Promise<Host>}
  */
-export async function startHost(t, runtime, home, env, flags = []) {
-  const args = runtime === "workerd" ? await prepareWorker(home, env, flags) : PROGRAMS.get(`${runtime}.mjs`).args;
+export async function startHost(t, runtime, home, env, worker = {}) {
+  const args = runtime === "workerd" ? await prepareWorker(home, env, worker) : PROGRAMS.get(`${runtime}.mjs`).args;
   const quiet = { DENO_NO_UPDATE_CHECK: "1", DO_NOT_TRACK: "1", NODE_NO_WARNINGS: "1" };
   const child = spawn(installRuntime(runtime), args, {
     cwd: home,
@@ -87,9 +94,9 @@ export async function startHost(t, runtime, home, env, flags = []) {
  *
  * @param {string} home
  * @param {Record<string, string>} env
- * @param {string[]} flags
+ * @param {WorkerOptions} options
  */
-async function prepareWorker(home, env, flags) {
+async function prepareWorker(home, env, { flags = [], wasmFiles, wasmPrefix = "" }) {
   const names = new Set();
   const wasm = {
     name: "wasm",
@@ -97,12 +104,14 @@ async function prepareWorker(home, env, flags) {
       if (!source.endsWith(".wasm")) return null;
       const name = source.split("/").at(-1);
       names.add(name);
-      return { id: name, external: true };
+      return { id: wasmPrefix + name, external: true };
     },
   };
   const output = { file: join(home, "bundle.js"), codeSplitting: false };
   await build({ cwd: home, input: "worker.mjs", external: /^(node|cloudflare):/, plugins: [wasm], output });
-  const modules = [...names].map((name) => `(name = "${name}", wasm = embed "node_modules/skylark-mq/wasm/${name}")`);
+  const modules = (wasmFiles ?? [...names]).map(
+    (name) => `(name = "${wasmPrefix}${name}", wasm = embed "node_modules/skylark-mq/wasm/${name}")`,
+  );
   const bindings = Object.entries(env).map(([name, text]) => `(name = "${name}", text = ${JSON.stringify(text)})`);
   const config = `
     using Workerd = import "/workerd/workerd.capnp";

@@ -9,6 +9,7 @@
 import { DurableObject } from "cloudflare:workers";
 import type { BridgedTopic } from "./bridge-types.js";
 import { resolveStorageLimits } from "./cloudflare-limits.js";
+import { loadModules } from "./cloudflare-modules.js";
 import { UsageError } from "./errors.js";
 import type { Operator } from "./operator-types.js";
 import { BROKER_OPTIONS, EmbeddedBroker } from "./server-broker.js";
@@ -17,9 +18,6 @@ import type { BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-
 import { type DurableObjectSql, openDurableObjectSql } from "./sqlite-drivers.js";
 import type { Client } from "./types.js";
 import { warnUnknown } from "./unknown-options.js";
-import bridge from "./wasm/bridge.wasm";
-import client from "./wasm/client.wasm";
-import broker from "./wasm/server.wasm";
 
 /** These limits keep one busy broker within the 128 MB of an isolate. */
 const SOCKET_LIMITS = { sockets: 2048, unauthenticated: 256, inputBytes: 24 << 20, outputBytes: 24 << 20 };
@@ -84,8 +82,12 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
   /** Serves a client's WebSocket, or a request of the HTTP API. Responds with status 426 to any other request. */
   async fetch(request: Request): Promise<Response> {
     if (request.headers.get("Upgrade")?.toLowerCase() !== "websocket") {
-      if (new URL(request.url).pathname.includes(API_PATH)) return this.#use((running) => running.fetch(request));
-      return new Response("expected a WebSocket request\n", { status: 426, headers: { Upgrade: "websocket" } });
+      if (!new URL(request.url).pathname.includes(API_PATH)) return upgradeRequired("");
+      return this.#use(async (running) =>
+        running.hasHttp
+          ? running.fetch(request)
+          : upgradeRequired("; for HTTP, add server.wasm to the Worker's modules"),
+      );
     }
     return this.#use(async (running) => {
       const { 0: webSocket, 1: socket } = new (globalThis as unknown as { WebSocketPair: SocketPair }).WebSocketPair();
@@ -166,8 +168,7 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
         openStorage: () => openDurableObjectSql(this.#storage, storageBytes),
         sockets: SOCKET_LIMITS,
         windowBytes: WINDOW_BYTES,
-        modules: { broker, bridge, client },
-        loadAdminModule: async () => (await import("./wasm/admin.wasm")).default,
+        modules: await loadModules(),
       },
     );
     this.#broker = running;
@@ -207,6 +208,10 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
     };
     const timer = setInterval(check, Math.min(idleTimeout / 2, 1000));
   }
+}
+
+function upgradeRequired(remedy: string): Response {
+  return new Response(`expected a WebSocket request${remedy}\n`, { status: 426, headers: { Upgrade: "websocket" } });
 }
 
 /** Returns the time until the bridge's next attempt, which grows with the age of the oldest unsent message. */

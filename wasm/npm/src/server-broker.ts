@@ -6,20 +6,21 @@ import { checkBridgeOptions, storeLimitsOf } from "./bridge-options.js";
 import type { BridgeOptions, BridgeStatus } from "./bridge-types.js";
 import { disposable } from "./dispose.js";
 import { SkylarkError, tell, UsageError } from "./errors.js";
+import type { Broker as Bindings } from "./load.js";
 import { nextTask } from "./next-task.js";
 import type { Operator } from "./operator-types.js";
 import { OwnClients } from "./own-clients.js";
 import { openChannel, type PortLike } from "./server-channel.js";
 import { HttpRequests } from "./server-http.js";
 import { importInitialArchive } from "./server-import.js";
-import { readBridgeModule, startServerModule } from "./server-module.js";
+import { type CompiledModules, readBridgeModule, startServerModule } from "./server-module.js";
 import { refuse, type SocketLimits, Sockets } from "./server-socket.js";
 import { TokenVerifier } from "./server-tokens.js";
 import type { Broker, BrokerEvent, BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
 import { type SqliteStorage, storageError } from "./sqlite.js";
 import type { Client, Port } from "./types.js";
 import { namesOf, warnUnknown } from "./unknown-options.js";
-import * as glue from "./wasm/server.js";
+import type * as glue from "./wasm/server.js";
 import { TAB_NAMESRV } from "./way.js";
 
 const CLOSED = "the broker is closed";
@@ -62,15 +63,12 @@ export interface Platform {
   readonly sockets: SocketLimits;
   /** The maximum number of message bytes that the bridge has in flight. */
   readonly windowBytes?: number;
-  /** The compiled modules, for a runtime that cannot fetch or compile them. */
-  readonly modules?: Readonly<Record<"broker" | "bridge" | "client", WebAssembly.Module>>;
-  /** Loads the compiled module of the operator, for the same runtimes. */
-  readonly loadAdminModule?: () => Promise<WebAssembly.Module>;
+  readonly modules?: CompiledModules;
 }
 
 /** The brokers in this realm, which share one instance of the wasm module. */
 const running = new Set<EmbeddedBroker>();
-let loading: Promise<void> | undefined;
+let loading: Promise<Bindings> | undefined;
 let panic: SkylarkError | undefined;
 
 export class EmbeddedBroker implements Broker {
@@ -125,23 +123,25 @@ export class EmbeddedBroker implements Broker {
 
   async #start(options: BrokerOptions, settings: glue.HubOptions, bridge: BridgeOptions | undefined): Promise<void> {
     const { modules, windowBytes } = this.#platform;
-    loading ??= EmbeddedBroker.#loadModule(modules?.broker).catch((error: unknown) => {
+    loading ??= EmbeddedBroker.#loadModule(modules).catch((error: unknown) => {
       loading = undefined;
       throw error;
     });
-    await loading;
+    const wasm = await loading;
     if (panic !== undefined) throw panic;
-    if (this.#storage !== undefined) await importInitialArchive(this.#storage, options);
+    if (this.#storage !== undefined) await importInitialArchive(wasm, this.#storage, options);
     const platform = this.#storage && { storage: this.#storage, openChannel };
-    this.#node = await glue.SingleNode.open(settings, (event) => this.#onStoreEvent(event), platform, this.#verifier);
+    this.#node = await wasm.SingleNode.open(settings, (event) => this.#onStoreEvent(event), platform, this.#verifier);
     if (this.#node.isAuthenticationEnabled()) {
       this.#sockets = new Sockets(this.#verifier?.maxConnections ?? 0, this.#platform.sockets);
     }
     // Only the development server listens by itself, and it checks each request's origin.
     const isOpen = this.#platform.loopbackPort !== undefined;
-    this.#http = new HttpRequests(
-      this.#node.http(this.#platform.sockets.inputBytes, this.#verifier?.maxConnections ?? 0, isOpen),
-    );
+    if (this.hasHttp) {
+      this.#http = new HttpRequests(
+        this.#node.http(this.#platform.sockets.inputBytes, this.#verifier?.maxConnections ?? 0, isOpen),
+      );
+    }
     running.add(this);
     if (bridge === undefined) return;
     const { runBridge } = await import("./bridge.js");
@@ -155,10 +155,10 @@ export class EmbeddedBroker implements Broker {
     });
   }
 
-  static async #loadModule(compiled: WebAssembly.Module | undefined): Promise<void> {
-    await startServerModule(compiled);
+  static async #loadModule(compiled: CompiledModules | undefined): Promise<Bindings> {
+    const wasm = await startServerModule(compiled);
     // Replace the listener that `startServerModule` set, so that a panic of the broker does not stop clients of other clusters.
-    glue.onPanic((message) => {
+    wasm.onPanic((message) => {
       panic = new SkylarkError(`the broker panicked: ${message}; restart, and report this bug`, -1, "PANIC", false);
       for (const broker of running) {
         // The module must not be called again.
@@ -167,6 +167,7 @@ export class EmbeddedBroker implements Broker {
         broker.#fail(panic);
       }
     });
+    return wasm;
   }
 
   get bridge(): BridgeStatus | undefined {
@@ -176,6 +177,10 @@ export class EmbeddedBroker implements Broker {
   /** Whether remote clients need a token or an access key. */
   get isAuthenticationEnabled(): boolean {
     return this.#sockets !== undefined;
+  }
+
+  get hasHttp(): boolean {
+    return this.#platform.modules?.glueWithoutHttp === undefined;
   }
 
   get hasRemoteClients(): boolean {
@@ -226,7 +231,7 @@ export class EmbeddedBroker implements Broker {
 
   async operator(): Promise<Operator> {
     if (this.isClosed) throw new UsageError(`cannot open the operator: ${CLOSED}`);
-    const [{ openCommands }, wasm] = await Promise.all([import("./commands.js"), this.#platform.loadAdminModule?.()]);
+    const [{ openCommands }, wasm] = await Promise.all([import("./commands.js"), this.#platform.modules?.loadAdmin()]);
     this.#operator ??= (await openCommands(this.#dialer(), { wasm })).operator;
     return this.#operator;
   }

@@ -1,20 +1,24 @@
 // Creates a SQLite store from an archive.
 
 import { UsageError } from "./errors.js";
+import type { Broker } from "./load.js";
 import type { BrokerOptions } from "./server-types.js";
 import type { SqliteStorage } from "./sqlite.js";
-import { Import } from "./wasm/server.js";
 
 /** The maximum number of bytes that one call copies into wasm memory, which never shrinks. */
 const CHUNK_BYTES = 1 << 20;
 const INVALID = "invalid option initialArchive: expected a function that returns a Uint8Array or a stream of bytes";
 
-/** Imports `initialArchive` unless `storage` already has a store. The broker's wasm module must be loaded. */
-export async function importInitialArchive(storage: SqliteStorage, options: BrokerOptions): Promise<void> {
+/** Imports `initialArchive` unless `storage` already has a store. */
+export async function importInitialArchive(
+  wasm: Broker,
+  storage: SqliteStorage,
+  options: BrokerOptions,
+): Promise<void> {
   const { initialArchive, maxLogBytes = 0 } = options;
   if (initialArchive === undefined) return;
   if (typeof initialArchive !== "function") throw new UsageError(INVALID);
-  const target = await Import.beginIfEmpty(storage, maxLogBytes);
+  const target = await wasm.Import.beginIfEmpty(storage, maxLogBytes);
   if (target === undefined) return;
   try {
     const source = await initialArchive();

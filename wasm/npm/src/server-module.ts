@@ -1,12 +1,19 @@
 // Loads the wasm modules of the embedded broker and its bridge.
 
 import { fileOrEmbedded } from "./embedded.js";
-import { start } from "./load.js";
+import { type Broker, start } from "./load.js";
 import * as glue from "./wasm/server.js";
 
-/** Instantiates the broker's module. `compiled` is for runtimes that cannot fetch or compile one. */
-export async function startServerModule(compiled: WebAssembly.Module | undefined): Promise<void> {
-  await start(glue, compiled ?? (await readServerModule()));
+/** The modules for a runtime that cannot fetch or compile them. */
+export interface CompiledModules extends Readonly<Record<"broker" | "bridge" | "client", WebAssembly.Module>> {
+  /** The bindings for `broker` if it is broker.wasm instead of server.wasm. */
+  readonly glueWithoutHttp?: Broker;
+  loadAdmin(): Promise<WebAssembly.Module>;
+}
+
+/** Instantiates the broker's module, and returns its bindings. */
+export async function startServerModule(compiled: CompiledModules | undefined): Promise<Broker> {
+  return start(compiled?.glueWithoutHttp ?? glue, compiled?.broker ?? (await readServerModule()));
 }
 
 export function readServerModule(): Promise<Response | BufferSource> {
