@@ -320,6 +320,7 @@ fn check_admin(request: &Admin<'_>, cluster: &str, require: &mut dyn FnMut(Resou
         Admin::ImportRecords { .. }
         | Admin::DrainStep { .. }
         | Admin::ReportLosses { .. }
+        | Admin::KeptParts { .. }
         | Admin::UpdateConfig { .. }
         | Admin::AcknowledgeLosses { .. }
         | Admin::CleanQueues

@@ -238,6 +238,8 @@ impl<S: Store> Broker<S> {
             catalog: CatalogState::new(seed),
             replication: Replication {
                 slaves: Slaves::default(),
+                #[cfg(feature = "replication")]
+                mirror: super::replication::mirror::Mirror::default(),
                 master: (HAS_REPLICATION && config.role == Role::Slave && !config.raft.enabled)
                     .then(|| MasterLink::new(now.mono)),
                 #[cfg(feature = "raft")]
@@ -422,6 +424,8 @@ impl<S: Store> Broker<S> {
         self.deliver_due(now);
         self.drive_lanes(now);
         self.drive_retention(now);
+        #[cfg(feature = "replication")]
+        self.drive_mirror();
         self.drive_catalog();
     }
 

@@ -7,7 +7,8 @@
 //!   1 table    name length u8, name ("config/topics.json"), file content
 //!   2 log      position u64, consecutive complete records, optionally followed by a filler (8 bytes)
 //!   3 entries  topic length u8, topic, queue u32, first offset u64, ConsumeQueue entries of 20 bytes
-//!   4 light    position u64, blocks of a light index without entries (only in versions 2 and 4)
+//!   4 light    position u64, blocks of a light index without entries (only in even versions)
+//!   5 kept     name length u8, name, a part of the kept records (only from version 5)
 //!   0 end      no payload
 //! ```
 //!
@@ -28,6 +29,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use super::consume_queue::{MAX_QUEUES, UNIT};
+use super::kept::PartId;
 use super::light::LightWrite;
 use super::recovery::check::{Probe, probe};
 use super::{Table, UnitRun, is_valid_topic};
@@ -39,6 +41,8 @@ pub const VERSION: u32 = 1;
 const LIGHT_VERSION: u32 = 2;
 /// Added to either version if the archive has a catalog or runtime settings.
 const CLUSTER_VERSIONS: u32 = 2;
+/// Added to any version if the archive has kept records.
+const KEPT_VERSIONS: u32 = 4;
 /// Recommended size of a log section, in bytes.
 pub const SECTION_SIZE: usize = 1 << 20;
 /// Maximum size of a section that the reader accepts, in bytes. Larger than the largest record.
@@ -57,6 +61,8 @@ pub struct Header {
     pub end: LogPos,
     /// Whether the store has had a light queue.
     pub light: bool,
+    /// Whether the archive has kept records.
+    pub kept: bool,
 }
 
 /// A section of an archive.
@@ -70,6 +76,7 @@ pub enum Section {
     Units(UnitRun),
     /// The next part of the light index; see [`super::light::LightQueues::export`].
     Light(LightWrite),
+    Kept(PartId, Vec<u8>),
     /// Marks the end of a complete archive.
     End,
 }
@@ -119,7 +126,7 @@ impl Writer {
         let mut out = Vec::with_capacity(HEADER_LEN);
         out.extend(MAGIC);
         let has_cluster_state = tables.iter().any(|(table, _)| matches!(table, Table::Catalog | Table::Settings));
-        let version = if header.light { LIGHT_VERSION } else { VERSION };
+        let version = if header.light { LIGHT_VERSION } else { VERSION } + if header.kept { KEPT_VERSIONS } else { 0 };
         out.extend((version + if has_cluster_state { CLUSTER_VERSIONS } else { 0 }).to_be_bytes());
         for word in [header.segment, header.first.0, header.end.0] {
             out.extend(word.to_be_bytes());
@@ -154,6 +161,11 @@ impl Writer {
                 out[0] = 4;
                 out.extend(write.at.to_be_bytes());
                 out.extend(&write.bytes);
+            }
+            Section::Kept(id, bytes) => {
+                out[0] = 5;
+                put_name(&mut out, &alloc::format!("{id}"));
+                out.extend(bytes);
             }
             Section::End => {}
         }
@@ -268,7 +280,7 @@ impl Reader {
         // Check the version first, because a newer format may have a longer header.
         let Some((version, rest)) = rest.split_first_chunk() else { return Ok(None) };
         let version = u32::from_be_bytes(*version);
-        if version > LIGHT_VERSION + CLUSTER_VERSIONS {
+        if version > LIGHT_VERSION + CLUSTER_VERSIONS + KEPT_VERSIONS {
             return Err(ArchiveError::UnsupportedVersion(version));
         }
         let word = |index: usize| rest.get(index * 8..)?.first_chunk().map(|b| u64::from_be_bytes(*b));
@@ -281,7 +293,13 @@ impl Reader {
             return Err(ArchiveError::Invalid("invalid log bounds"));
         }
         self.next_log_pos = LogPos(first);
-        Ok(Some(Header { segment, first: LogPos(first), end: LogPos(end), light: version.is_multiple_of(2) }))
+        Ok(Some(Header {
+            segment,
+            first: LogPos(first),
+            end: LogPos(end),
+            light: version.is_multiple_of(2),
+            kept: version > KEPT_VERSIONS,
+        }))
     }
 
     /// Consumes the next `len` bytes and the checksum after them. Returns their range in the buffer, or `None` if more
@@ -350,6 +368,13 @@ fn decode_section(header: Header, next_log_pos: &mut LogPos, bytes: &[u8]) -> Re
             let (at, bytes) = content.split_first_chunk().ok_or(invalid)?;
             Ok(Section::Light(LightWrite { at: u64::from_be_bytes(*at), bytes: bytes.to_vec(), delete_below: 0 }))
         }
+        5 if header.kept => {
+            let (name, bytes) = take_name(content).ok_or(invalid.clone())?;
+            Ok(Section::Kept(
+                PartId::parse(name).filter(|id| id.len as usize == bytes.len()).ok_or(invalid)?,
+                bytes.to_vec(),
+            ))
+        }
         _ => Err(invalid),
     }
 }
@@ -403,7 +428,8 @@ mod tests {
     use crate::store::conformance::sample;
     use alloc::vec;
 
-    const HEADER: Header = Header { segment: 64 << 10, first: LogPos(128 << 10), end: LogPos(1 << 20), light: false };
+    const HEADER: Header =
+        Header { kept: false, segment: 64 << 10, first: LogPos(128 << 10), end: LogPos(1 << 20), light: false };
 
     fn sections() -> Vec<Section> {
         let first = sample(HEADER.first, "T", 0, 5, b"hello");

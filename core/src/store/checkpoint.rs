@@ -35,6 +35,8 @@ const RAFT_VERSION: u32 = 4;
 const LIGHT_VERSION: u32 = 5;
 /// The format version of a Raft node that has had a light queue.
 const RAFT_LIGHT_VERSION: u32 = 6;
+/// The version that replaces each of the others once a store has had kept records, which earlier releases would not serve.
+const KEPT_VERSIONS: [(u32, u32); 4] = [(VERSION, 7), (RAFT_VERSION, 8), (LIGHT_VERSION, 9), (RAFT_LIGHT_VERSION, 10)];
 
 /// The content of a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,10 +117,10 @@ impl Checkpoint {
         if word(12) != checksum(bytes) {
             return CheckpointFile::Unknown;
         }
-        let version = word(8);
+        let version = KEPT_VERSIONS.iter().find(|(_, kept)| *kept == word(8)).map_or(word(8), |(plain, _)| *plain);
         let raft = version > VERSION && version != LIGHT_VERSION;
         if version > RAFT_LIGHT_VERSION || raft && !HAS_RAFT {
-            return CheckpointFile::UnsupportedVersion(version);
+            return CheckpointFile::UnsupportedVersion(word(8));
         }
         let light = LightCheckpoint { start: long(ext, 32), replay_from: long(ext, 40), end: long(ext, 48) };
         let checkpoint = Self {
@@ -156,6 +158,21 @@ pub fn upgrade(bytes: &[u8], raft: bool) -> Option<Vec<u8>> {
     let mut upgraded = Checkpoint { light: Some(LightCheckpoint::default()), ..checkpoint }.encode(&corrupt);
     set_index_time(&mut upgraded, index_time(bytes));
     Some(upgraded)
+}
+
+/// Returns an encoded checkpoint in the format of a store with kept records. An invalid checkpoint is replaced as in
+/// [`upgrade`].
+pub fn with_kept_format(bytes: &[u8]) -> Vec<u8> {
+    let mut out = match Checkpoint::decode(bytes) {
+        CheckpointFile::Valid(checkpoint, corrupt) => checkpoint.encode(&corrupt),
+        _ => Checkpoint { digest: u64::MAX, ..Checkpoint::default() }.encode(&[]),
+    };
+    let version = &mut out[EXT + 8..EXT + 12];
+    if let Some((_, kept)) = KEPT_VERSIONS.iter().find(|(plain, _)| *version == plain.to_be_bytes()) {
+        version.copy_from_slice(&kept.to_be_bytes());
+    }
+    set_index_time(&mut out, index_time(bytes));
+    out
 }
 
 /// Reads the index timestamp from an encoded checkpoint (Java: `indexMsgTimestamp`). It is the store time of the last

@@ -42,7 +42,13 @@ pub struct ChunkSlice {
 
 impl ChunkSlice {
     pub fn zeros(len: usize) -> Self {
-        Self { chunk: vec![0; len].into(), range: 0..len }
+        vec![0; len].into()
+    }
+}
+
+impl From<Vec<u8>> for ChunkSlice {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self { range: 0..bytes.len(), chunk: bytes.into() }
     }
 }
 
@@ -392,6 +398,8 @@ pub struct StoreHeader {
     pub end: LogPos,
     /// Whether the store has had a light queue.
     pub light: bool,
+    /// Whether the store has had kept records.
+    pub kept: bool,
 }
 
 impl StoreHeader {
@@ -399,11 +407,15 @@ impl StoreHeader {
     pub const VERSION: u32 = 1;
     /// The format version of a store that has had a light queue.
     const LIGHT_VERSION: u32 = 2;
+    /// Added to either version if the store has had kept records.
+    const KEPT_VERSIONS: u32 = 2;
+    const MAX_VERSION: u32 = Self::LIGHT_VERSION + Self::KEPT_VERSIONS;
 
     /// Encodes the header with its checksum.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(48);
-        out.extend_from_slice(&if self.light { Self::LIGHT_VERSION } else { Self::VERSION }.to_be_bytes());
+        let version = if self.light { Self::LIGHT_VERSION } else { Self::VERSION };
+        out.extend_from_slice(&(version + if self.kept { Self::KEPT_VERSIONS } else { 0 }).to_be_bytes());
         for long in [self.incarnation, self.epoch, self.segment, self.start.0, self.end.0] {
             out.extend_from_slice(&long.to_be_bytes());
         }
@@ -416,7 +428,7 @@ impl StoreHeader {
         let (version, longs) = strip_checksum(bytes).and_then(<[u8]>::split_first_chunk).ok_or(None)?;
         let version = u32::from_be_bytes(*version);
         match (version, longs.as_chunks().0) {
-            (Self::VERSION | Self::LIGHT_VERSION, [incarnation, epoch, segment, start, end]) => {
+            (Self::VERSION..=Self::MAX_VERSION, [incarnation, epoch, segment, start, end]) => {
                 let long = |bytes: &[u8; 8]| u64::from_be_bytes(*bytes);
                 Ok(Self {
                     incarnation: long(incarnation),
@@ -424,10 +436,11 @@ impl StoreHeader {
                     segment: long(segment),
                     start: LogPos(long(start)),
                     end: LogPos(long(end)),
-                    light: version == Self::LIGHT_VERSION,
+                    light: version.is_multiple_of(2),
+                    kept: version > Self::LIGHT_VERSION,
                 })
             }
-            _ => Err((version > Self::LIGHT_VERSION).then_some(version)),
+            _ => Err((version > Self::MAX_VERSION).then_some(version)),
         }
     }
 }

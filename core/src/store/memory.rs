@@ -10,6 +10,7 @@ use super::chunks::{Chunks, copy_range};
 use super::consume_queue::UNIT;
 use super::index::scan::KeyScan;
 use super::index::{PendingKeys, keys};
+use super::kept::{KeptWrite, PartId};
 use super::light::LightWrite;
 use super::light::seek::{LightLoad, Walk};
 use super::retention::{DiskSpace, DiskUsage, first_retained};
@@ -28,6 +29,8 @@ pub struct MemoryStore {
     /// The position and the bytes of the light index.
     light: Box<(u64, Vec<u8>)>,
     tables: BTreeMap<Table, Vec<u8>>,
+    pub parts: BTreeMap<PartId, Vec<u8>>,
+    part_bytes: u64,
     timer: timer::MemoryTimerFiles,
 }
 
@@ -41,6 +44,8 @@ impl MemoryStore {
             units: BTreeMap::new(),
             light: Box::default(),
             tables: BTreeMap::new(),
+            parts: BTreeMap::new(),
+            part_bytes: 0,
             timer: timer::MemoryTimerFiles::default(),
         }
     }
@@ -94,10 +99,24 @@ impl MemoryStore {
                 self.timer.save(&write);
                 stored(StoreRequestKind::Timer, Ok(None))
             }
+            StoreRequest::Kept(write) => {
+                match write {
+                    KeptWrite::Put(parts) => self.parts.extend(parts),
+                    KeptWrite::Delete(ids) => {
+                        for id in &ids {
+                            self.parts.remove(id);
+                        }
+                    }
+                }
+                self.part_bytes = self.parts.keys().map(|id| u64::from(id.len)).sum();
+                stored(StoreRequestKind::Kept, Ok(None))
+            }
             StoreRequest::UpgradeFormat => stored(StoreRequestKind::UpgradeFormat, Ok(None)),
             StoreRequest::Load { id, miss } => StoreCompletion::Loaded { id, result: self.load(&miss) },
             StoreRequest::MeasureUsage { id } => {
-                let free = self.capacity.saturating_sub(self.chunks.end().0.saturating_sub(self.chunks.start().0));
+                let free = self
+                    .capacity
+                    .saturating_sub(self.chunks.end().0.saturating_sub(self.chunks.start().0) + self.part_bytes);
                 let log = Some(DiskSpace { total: self.capacity, free });
                 StoreCompletion::Measured { id, usage: DiskUsage { log, queues: log, ..DiskUsage::default() } }
             }
@@ -155,6 +174,7 @@ impl MemoryStore {
                 }
                 Ok(walk.finish().encode())
             }
+            CacheMiss::Kept(load) => Ok(load.slice(self.parts.get(&load.part).map_or(&[], Vec::as_slice))),
             CacheMiss::Records(_) => Ok(Vec::new()),
             CacheMiss::Timer(request) => self.timer.load(*request),
             CacheMiss::Units { topic, queue_id, from, count, .. } => {
@@ -212,7 +232,11 @@ impl Store for MemoryStore {
     }
 
     fn capacity(&self, end: LogPos) -> Capacity {
-        if end.0.saturating_sub(self.chunks.start().0) > self.capacity { Capacity::Full } else { Capacity::Ready }
+        if end.0.saturating_sub(self.chunks.start().0) + self.part_bytes > self.capacity {
+            Capacity::Full
+        } else {
+            Capacity::Ready
+        }
     }
 }
 

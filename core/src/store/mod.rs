@@ -21,6 +21,7 @@ pub mod consume_queue;
 pub mod corruption;
 pub mod dedup;
 pub mod index;
+pub mod kept;
 pub mod light;
 pub mod memory;
 pub mod recovery;
@@ -47,10 +48,12 @@ pub fn is_valid_topic(name: &str) -> bool {
 /// The synchronous interface of a storage backend: positional log reads and capacity checks.
 pub trait Store {
     /// A reference-counted, immutable range of the log. Holding the slice keeps its bytes alive.
-    type LogSlice: AsRef<[u8]> + Clone;
+    type LogSlice: AsRef<[u8]> + Clone + From<Vec<u8>>;
 
-    /// Whether the backend serves [`CacheMiss::Records`]. Others read ahead by log position.
-    const LOADS_RECORDS: bool = false;
+    /// Returns whether the backend serves [`CacheMiss::Records`]. Others read ahead by log position.
+    fn loads_records(&self) -> bool {
+        false
+    }
 
     /// Reads `len` bytes at `at`. Completed [`StoreRequest::Write`] requests must cover the whole range.
     fn read(&self, at: LogPos, len: usize) -> ReadResult<Self::LogSlice>;
@@ -135,6 +138,8 @@ pub enum CacheMiss {
     Timer(timer::TimerLoad),
     /// Data from the light index.
     Light(light::seek::LightLoad),
+    /// Bytes of a part of the kept records.
+    Kept(kept::KeptLoad),
 }
 
 /// Whether the log has space to grow.
@@ -299,6 +304,7 @@ pub enum StoreRequestKind {
     Index,
     Timer,
     UpgradeFormat,
+    Kept,
 }
 
 /// An I/O request for the storage backend. Each request gets exactly one [`StoreCompletion`].
@@ -333,7 +339,9 @@ pub enum StoreRequest {
         bytes: Vec<u8>,
     },
     /// Preallocates log space up to `end`. The backend may round the position up.
-    Preallocate { end: LogPos },
+    Preallocate {
+        end: LogPos,
+    },
     /// Writes entries to the ConsumeQueue files and to the light index.
     WriteUnits {
         /// The entries to write, as one or more ranges of consecutive entries.
@@ -343,7 +351,10 @@ pub enum StoreRequest {
         flush: bool,
     },
     /// Atomically and durably replaces a table file. Either the old or the new version exists at all times (DUR-6).
-    WriteTable { table: Table, bytes: Vec<u8> },
+    WriteTable {
+        table: Table,
+        bytes: Vec<u8>,
+    },
     /// Adds the messages below log position `end` to the key index.
     ///
     /// The result is `None` if the index reached `end`. If the backlog is large, the backend may stop early and return
@@ -357,14 +368,22 @@ pub enum StoreRequest {
         pending: Option<index::PendingKeys>,
     },
     /// Durably writes to the timer log and timer wheel.
-    Timer { write: timer::TimerWrite },
+    Timer {
+        write: timer::TimerWrite,
+    },
     /// Durably raises the store's format version to one that has light queues, which older releases refuse to open. A
     /// checkpoint that is written later must not lower it again.
     UpgradeFormat,
+    Kept(kept::KeptWrite),
     /// Loads data after a cache miss.
-    Load { id: LoadId, miss: CacheMiss },
+    Load {
+        id: LoadId,
+        miss: CacheMiss,
+    },
     /// Measures disk usage and the modification times of the log segments.
-    MeasureUsage { id: LoadId },
+    MeasureUsage {
+        id: LoadId,
+    },
     /// Deletes the log segments below `new_start` and the ConsumeQueue files that refer only to those segments, then
     /// finds the new minimum offset of each queue.
     ///
@@ -396,6 +415,7 @@ impl StoreRequest {
             Self::Index { .. } => StoreRequestKind::Index,
             Self::Timer { .. } => StoreRequestKind::Timer,
             Self::UpgradeFormat => StoreRequestKind::UpgradeFormat,
+            Self::Kept(_) => StoreRequestKind::Kept,
             Self::Load { .. } | Self::MeasureUsage { .. } | Self::DeleteSegments { .. } => return None,
         })
     }

@@ -227,7 +227,7 @@ impl RetentionPolicy {
     }
 
     /// Returns the number of bytes to delete to bring the fullest disk down to the `forced` threshold.
-    fn excess(&self, input: &RetentionInput<'_>) -> u64 {
+    pub fn excess(&self, input: &RetentionInput<'_>) -> u64 {
         let (low, high) = LIMITS[1];
         let over = |space: DiskSpace| {
             let allowed = u128::from(space.total) * u128::from(self.forced.clamp(low, high)) / 100;

@@ -28,7 +28,9 @@ pub const ADD_MEMBER: i32 = 190_002;
 /// The oldest protocol version that this release speaks. Versions 1 and 2 had no version range.
 pub const MIN_VERSION: u8 = 3;
 /// The newest protocol version that this release speaks.
-pub const MAX_VERSION: u8 = 4;
+pub const MAX_VERSION: u8 = 5;
+/// The first version whose nodes copy kept records.
+pub const KEPT_VERSION: u8 = 5;
 /// Maximum number of log entries or Raft group members that one `RaftEnvelope` may list.
 const MAX_ITEMS: usize = 1 << 16;
 
@@ -126,6 +128,8 @@ pub enum RaftPayload<'a> {
     /// A message about the replicated tables.
     Tables(TableMessage<'a>),
     Retention(RetentionNotice),
+    /// An encoded message about kept records. Since protocol version 5.
+    Parts(&'a [u8]),
 }
 
 /// A node's message to its peers about the start of the log. Since protocol version 4.
@@ -135,6 +139,8 @@ pub struct RetentionNotice {
     pub wanted: LogPos,
     /// The start of the sender's log, if the sender serves as the leader.
     pub leader_start: Option<LogPos>,
+    /// The digest of the sender's kept records, which is 0 for none.
+    pub kept: u64,
 }
 
 /// A message between Raft nodes about the replicated tables.
@@ -285,9 +291,13 @@ impl<'a> RaftEnvelope<'a> {
                     out.push(7);
                     put_u64s(out, &[as_of.0, as_of.1]);
                 }
-                RaftPayload::Retention(RetentionNotice { wanted, leader_start }) => {
+                RaftPayload::Retention(RetentionNotice { wanted, leader_start, kept }) => {
                     out.extend_from_slice(&[8, leader_start.is_some().into()]);
-                    put_u64s(out, &[leader_start.map_or(0, |start| start.0), wanted.0]);
+                    put_u64s(out, &[leader_start.map_or(0, |start| start.0), wanted.0, *kept]);
+                }
+                RaftPayload::Parts(message) => {
+                    out.push(9);
+                    out.extend_from_slice(message);
                 }
                 RaftPayload::Unknown => out.push(u8::MAX),
             }
@@ -336,8 +346,13 @@ impl<'a> RaftEnvelope<'a> {
             7 => RaftPayload::NotMember { as_of: (r.u64()?, r.u64()?) },
             8 => {
                 let leader_start = (r.byte()? == 1).then_some(LogPos(r.u64()?));
-                RaftPayload::Retention(RetentionNotice { wanted: LogPos(r.u64()?), leader_start })
+                RaftPayload::Retention(RetentionNotice {
+                    wanted: LogPos(r.u64()?),
+                    leader_start,
+                    kept: r.u64().unwrap_or(0),
+                })
             }
+            9 => RaftPayload::Parts(r.0),
             16 => TableMessage::decode(&mut r)?,
             _ => RaftPayload::Unknown,
         };
@@ -517,7 +532,8 @@ mod tests {
             RaftPayload::LogData { at: LogPos(5), log: b"log" },
             RaftPayload::Ping(1 << 33),
             RaftPayload::Pong { received: 7, can_serve: true, is_current: false, committed: LogPos(9) },
-            RaftPayload::Retention(RetentionNotice { wanted: LogPos(8), leader_start: Some(LogPos(4)) }),
+            RaftPayload::Retention(RetentionNotice { wanted: LogPos(8), leader_start: Some(LogPos(4)), kept: 3 }),
+            RaftPayload::Parts(b"list"),
             RaftPayload::NotMember { as_of: (3, 90) },
             RaftPayload::Tables(TableMessage::Keys(&[7; 32])),
             RaftPayload::Tables(TableMessage::NeedSnapshot(9)),

@@ -526,7 +526,10 @@ impl<M: ServerMachine> Engine<M> {
             StoreRequest::Flush | StoreRequest::Truncate { .. } | StoreRequest::Repair { .. } => 0,
             StoreRequest::Index { .. } | StoreRequest::Load { miss: CacheMiss::Index { .. }, .. } => 1,
             // Replication reads with a length of 0, and acks may wait for it.
-            StoreRequest::Load { miss: CacheMiss::Log { len: 1.., .. } | CacheMiss::Records(_), .. } => {
+            StoreRequest::Load {
+                miss: CacheMiss::Log { len: 1.., .. } | CacheMiss::Records(_) | CacheMiss::Kept(_),
+                ..
+            } => {
                 let backlog = |index: &usize| {
                     let queue = self.io_queues[*index].lock().unwrap_or_else(PoisonError::into_inner);
                     queue.pending.len() + usize::from(queue.running)
@@ -538,6 +541,7 @@ impl<M: ServerMachine> Engine<M> {
             StoreRequest::Load { .. }
             | StoreRequest::Preallocate { .. }
             | StoreRequest::MeasureUsage { .. }
+            | StoreRequest::Kept(_)
             | StoreRequest::DeleteSegments { .. } => {
                 let engine = Arc::clone(self);
                 tokio::task::spawn_blocking(move || {

@@ -67,7 +67,7 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
 pub trait File: Debug + Send + Sync + 'static {
     /// A reference-counted range of the file, which keeps its bytes alive. The store requests slices only of ranges
     /// that it has finished writing.
-    type Slice: AsRef<[u8]> + Clone + Debug + Send + Sync + 'static;
+    type Slice: AsRef<[u8]> + From<Vec<u8>> + Clone + Debug + Send + Sync + 'static;
 
     /// Returns the file length in bytes.
     fn size(&self) -> io::Result<u64>;

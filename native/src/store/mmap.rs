@@ -55,7 +55,7 @@ impl MappedFile {
 pub enum FileSlice {
     /// A range of the segment's mapping. Keeps the mapping alive.
     Mapped(Arc<MappedFile>, Range<usize>),
-    /// A copy of the bytes, for a segment that cannot be mapped.
+    /// A copy of the bytes, for a kept record or a segment that cannot be mapped.
     Copied(Arc<Vec<u8>>),
 }
 
@@ -63,6 +63,12 @@ impl FileSlice {
     /// Returns the slice for `range` of `map`, or `None` if the range is out of bounds.
     pub fn mapped(map: Arc<MappedFile>, range: Range<usize>) -> Option<Self> {
         (range.start <= range.end && range.end <= map.0.len()).then_some(Self::Mapped(map, range))
+    }
+}
+
+impl From<Vec<u8>> for FileSlice {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::Copied(Arc::new(bytes))
     }
 }
 

@@ -6,6 +6,7 @@
 //! consumequeue/case.<mask>/<topic>/...          a topic whose name is taken on a case-insensitive file system
 //! consumequeue/deleted.ends                     the last entry of each queue whose files were freed
 //! index/<17 digits>                             key index; full length, sparse, rebuilt if missing
+//! kept/<part ID>                                the records that have outlived their segments
 //! skylark/disk-limit                            the broker's disk usage limit, for exports and imports
 //! skylark/flushed                               how far a Raft node has flushed its log
 //! skylark/index                                 how far the key index is valid
@@ -38,6 +39,7 @@ pub(crate) mod faulty;
 mod flush_mark;
 pub mod fs;
 mod index;
+mod kept;
 mod light;
 #[cfg(feature = "server")]
 mod mmap;
@@ -86,6 +88,7 @@ pub use dir::OpenError;
 use dir::{StoreDir, io as io_error};
 use flush_mark::FlushMark;
 use fs::{File, FileSystem};
+use kept::KeptFiles;
 #[cfg(feature = "server")]
 pub use namesrv::NamesrvStore;
 #[cfg(feature = "server")]
@@ -147,6 +150,8 @@ struct Shared<F: FileSystem> {
     timer: Mutex<timer::TimerFiles<F>>,
     levels: DelayLevels,
     failed: AtomicBool,
+    /// Whether this process has given the checkpoint the format of a store with kept records.
+    has_kept_format: AtomicBool,
     store_dir: StoreDir<F>,
 }
 
@@ -222,6 +227,7 @@ pub fn open<F: FileSystem>(
     recovered.report.has_lost_tail = is_short;
     let mark = if is_raft_node { FlushMark::open(files, dir, &mut recovered) } else { Ok(None) };
     let mark = mark.map_err(io_error("update", &dir.join(flush_mark::NAME)))?;
+    KeptFiles(files, dir).restore(&mut recovered).map_err(io_error("read the kept messages in", dir))?;
     let corrupt = recovered.report.corrupt.iter().map(|d| d.at.0..d.at.0 + d.len).collect();
     log.on_recovered(recovered.end, recovered.report.scanned_from, corrupt);
     // Open the store even if the disk is full, so that existing messages can be read.
@@ -245,6 +251,7 @@ pub fn open<F: FileSystem>(
         timer: Mutex::new(timer::TimerFiles::new(store_dir.files.clone(), dir)),
         levels: options.delay_levels,
         failed: AtomicBool::new(false),
+        has_kept_format: AtomicBool::new(false),
         store_dir,
     });
     Ok(OpenedStore { log: LogReader(shared.clone()), backend: FileStore(shared), recovered })
@@ -330,7 +337,7 @@ fn persist_recovery<F: FileSystem>(
     let mut bytes = recovered.checkpoint.encode(&recovered.report.corrupt);
     set_index_time(&mut bytes, index_flushed_at);
     let stored = checkpoint.unwrap_or_default();
-    let unchanged = stored == bytes;
+    let unchanged = stored == bytes || stored == skylark_core::store::checkpoint::with_kept_format(&bytes);
     // Skip the flush only after a clean shutdown. After a crash, there may be unflushed data even if the checkpoint is
     // unchanged.
     if recovered.report.clean && unchanged {
@@ -416,7 +423,10 @@ fn store_error(error: &io::Error) -> StoreError {
 
 impl<F: FileSystem> Store for LogReader<F> {
     type LogSlice = <F::File as File>::Slice;
-    const LOADS_RECORDS: bool = true;
+
+    fn loads_records(&self) -> bool {
+        true
+    }
 
     fn read(&self, at: LogPos, len: usize) -> ReadResult<Self::LogSlice> {
         self.0.log.read(at, len)
@@ -523,6 +533,13 @@ impl<F: FileSystem> FileStore<F> {
                 let loaded = queue_pages::load(shared, (&topic, queue_id), from, count, checksum);
                 StoreCompletion::Loaded { id, result: loaded.map_err(|e| store_error(&e)) }
             }
+            StoreRequest::Kept(write) => StoreCompletion::Stored {
+                kind: StoreRequestKind::Kept,
+                result: shared.unless_failed(|s| retention::write_parts(s, &write)).map(|()| None),
+            },
+            StoreRequest::Load { id, miss: CacheMiss::Kept(load) } => {
+                StoreCompletion::Loaded { id, result: shared.kept().load(load).map_err(|e| store_error(&e)) }
+            }
             StoreRequest::MeasureUsage { id } => StoreCompletion::Measured { id, usage: retention::measure(shared) },
             StoreRequest::DeleteSegments { new_start: upto, queues } => {
                 let result = shared.unless_failed(|s| retention::delete_below(s, upto, &queues));
@@ -611,6 +628,10 @@ impl<F: FileSystem> Shared<F> {
 
     fn index(&self) -> MutexGuard<'_, index::KeyIndex<F>> {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn kept(&self) -> KeptFiles<'_, F> {
+        KeptFiles(&self.store_dir.files, &self.store_dir.path)
     }
 
     fn light(&self) -> MutexGuard<'_, light::LightFiles<F>> {

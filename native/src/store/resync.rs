@@ -7,10 +7,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use skylark_core::ids::LogPos;
 use skylark_core::output::Resync;
 
 use super::dir::OpenError;
 use super::fs::{self, File as _, FileSystem, ignore_not_found};
+use super::kept::KeptFiles;
 use super::segments::{parse_base, segment_name};
 use super::{flush_mark, io_error};
 
@@ -66,6 +68,15 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
             let file = files.open(&dir.join("config").join(&entry.name), false)?;
             copy::<F>(&file, &files.open(&quarantine.join("config").join(&entry.name), true)?, entry.len)?;
         }
+    }
+    // A replica copies its source's kept records before a reset to a later position.
+    if resync == Resync::ResetTo(LogPos(0)) {
+        let kept = KeptFiles(files, dir);
+        let parts = Vec::from_iter(kept.list()?);
+        if let Some(quarantine) = quarantine.as_ref().filter(|_| !parts.is_empty()) {
+            kept.move_to(&parts, quarantine)?;
+        }
+        kept.delete(&parts)?;
     }
     // Remove the newest segment first, and make each removal durable before the next step. Otherwise a power failure could
     // leave a hole in the log, or bring back old segments in front of the new one.
@@ -135,8 +146,6 @@ fn create_quarantine_dir<F: FileSystem>(files: &F, dir: &Path) -> io::Result<Pat
 #[cfg(all(test, feature = "server"))]
 mod tests {
     use std::fs;
-
-    use skylark_core::ids::LogPos;
 
     use super::*;
     use crate::store::OsFileSystem;

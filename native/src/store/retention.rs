@@ -6,14 +6,18 @@
 //! retention run. A deleted segment's disk space is freed only when the last slice of its mapping is dropped.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::store::Table;
+use skylark_core::store::kept::KeptWrite;
 use skylark_core::store::retention::{DiskUsage, QueueToTrim, first_retained};
 
 use super::Shared;
 use super::dir::StoreDir;
 use super::fs::{File as _, FileSystem};
 use super::segments::is_disk_full;
+use super::tables;
 
 /// A file that only occupies space. Retention needs a checkpoint, and a Raft election needs a saved vote, so the store
 /// gives this space up if another program fills the disk.
@@ -91,4 +95,27 @@ pub fn delete_below<F: FileSystem>(
         tracing::warn!(%error, "failed to delete obsolete index files; will retry");
     }
     Ok(min_offsets)
+}
+
+/// Adds or deletes parts. An earlier release must refuse the store before it has a part (STO-7).
+pub fn write_parts<F: FileSystem>(shared: &Shared<F>, write: &KeptWrite) -> io::Result<()> {
+    let StoreDir { files, path, .. } = &shared.store_dir;
+    let result = with_reserve(shared, || match write {
+        KeptWrite::Delete(ids) => shared.kept().delete(ids),
+        KeptWrite::Put(parts) => {
+            if !shared.has_kept_format.load(Ordering::Acquire) {
+                let _guard = shared.tables.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                shared.kept().mark_used()?;
+                tables::write(
+                    files,
+                    path,
+                    Table::Checkpoint,
+                    &tables::read_checkpoint(files, path)?.unwrap_or_default(),
+                )?;
+                shared.has_kept_format.store(true, Ordering::Release);
+            }
+            shared.kept().put(parts)
+        }
+    });
+    result.inspect_err(|error| tracing::warn!(%error, "failed to update the kept messages; will retry"))
 }

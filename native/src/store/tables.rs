@@ -25,8 +25,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use skylark_core::store::Table;
+use skylark_core::store::checkpoint::with_kept_format;
 
 use super::fs::{self, File, FileSystem, ignore_not_found};
+use super::kept::KeptFiles;
 use crate::text_encoding;
 
 /// Returns the path of a table's file in the store directory `dir`.
@@ -117,6 +119,8 @@ impl TableFiles {
 
 /// Atomically replaces a table's file.
 pub fn write<F: FileSystem>(files: &F, dir: &Path, table: Table, bytes: &[u8]) -> io::Result<()> {
+    let has_kept_format = table == Table::Checkpoint && KeptFiles(files, dir).is_used()?;
+    let bytes = if has_kept_format { &with_kept_format(bytes) } else { bytes };
     let path = path(dir, table);
     let (new, old) = (with_suffix(&path, NEW), with_suffix(&path, ".bak"));
     let existing = (!table.embeds_checksum()).then(|| TableFiles::new(files, &path)).transpose()?;

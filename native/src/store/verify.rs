@@ -136,6 +136,14 @@ pub fn verify<F: FileSystem>(
         let accept = |bytes: &[u8]| SavedTables::default().read(*table, bytes).is_ok();
         result.problems.extend(tables::read(files, dir, *table, accept).map_err(io_error("read the tables in", dir))?);
     }
+    let kept = super::kept::KeptFiles(files, dir);
+    for id in kept.list().map_err(io_error("list the kept messages in", dir))? {
+        if !kept.read(id).is_ok_and(|bytes| id.is_intact(&bytes)) {
+            result.problems.push(format!(
+                "kept/{id} is corrupt; the broker serves its valid records, and a replica has a copy with the same name"
+            ));
+        }
+    }
     // After a crash, the index files are repaired on first use, so skip them.
     if store_dir.clean {
         // The layout depends on `maxLogBytes`.

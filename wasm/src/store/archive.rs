@@ -10,12 +10,14 @@ use skylark_core::ids::LogPos;
 use skylark_core::store::archive::{ArchiveError, Header, RangeScan, Reader, Section, Writer, scan_range};
 use skylark_core::store::chunks::strip_checksum;
 use skylark_core::store::chunks::{StoreHeader, append_checksum};
+use skylark_core::store::kept::{KeptWrite, PartId};
 use skylark_core::store::light::LightWrite;
 use skylark_core::store::{Table, UnitRun};
 use skylark_core::wire::body::TopicConfigTable;
 use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 
+use super::kept;
 use crate::convert::error_message;
 use crate::store::sqlite::SqliteStorage;
 use crate::store::storage::QUEUES;
@@ -26,6 +28,7 @@ use crate::store::{PersistentStore, light};
 
 /// Number of bytes that an import writes per transaction.
 const BATCH_BYTES: usize = 4 << 20;
+const OVERTAKEN: &str = "export failed: retention deleted messages before they were exported; retry";
 /// The start of an exported topic table. The rest of the broker's name follows: the low 16 bits of the store's
 /// incarnation, as four hex digits. Readers of the table ignore unknown members, so this needs no new archive version.
 const NAME_PREFIX: &str = r#"{"brokerName":"broker-"#;
@@ -53,17 +56,32 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
             tables.push((table, bytes));
         }
     }
-    let header = Header { segment: store_header.segment, first, end: store_header.end, light: store_header.light };
+    let header = Header {
+        segment: store_header.segment,
+        first,
+        end: store_header.end,
+        light: store_header.light,
+        kept: store_header.kept,
+    };
     let (mut writer, header) = Writer::new(&header, &tables);
     push(&header).await?;
     for (table, bytes) in tables {
         push(&writer.section(&Section::Table(table, bytes))).await?;
     }
+    if store_header.kept {
+        let conn = store.connection().await.map_err(|error| error.message)?;
+        for id in kept::list(&conn).await.map_err(|error| format!("{error:?}"))? {
+            let bytes = store.load_part(id).await.map_err(|error| format!("{error:?}"))?.ok_or(OVERTAKEN)?;
+            if let Some((id, bytes)) = id.before(first, bytes) {
+                push(&writer.section(&Section::Kept(id, bytes))).await?;
+            }
+        }
+    }
     let mut at = store_header.start;
     while at < store_header.end {
         let Some((from, chunk)) = store.chunk_at(at).await? else {
             if store.committed_header().start > store_header.start {
-                return Err("export failed: retention deleted messages before they were exported; retry".into());
+                return Err(OVERTAKEN.into());
             }
             break;
         };
@@ -141,6 +159,7 @@ pub struct Import {
     buffered_bytes: usize,
     units: Vec<UnitRun>,
     light: Vec<LightWrite>,
+    parts: Vec<(PartId, Vec<u8>)>,
     tables: Vec<(Table, Vec<u8>)>,
 }
 
@@ -203,6 +222,10 @@ impl Import {
                     self.buffered_bytes += part.bytes.len();
                     self.light.push(part);
                 }
+                Section::Kept(id, bytes) => {
+                    self.buffered_bytes += bytes.len();
+                    self.parts.push((id, bytes));
+                }
                 Section::End => {}
             }
             if self.buffered_bytes >= BATCH_BYTES {
@@ -227,6 +250,7 @@ impl Import {
             start: header.first,
             end: header.end,
             light: header.light,
+            kept: header.kept,
         };
         self.save(Some(store_header)).await.map_err(|error| self.error(error))
     }
@@ -265,6 +289,7 @@ impl Import {
         if let Some(store_header) = store_header {
             tx.put(TABLES, &HEADER_KEY.into(), &store_header.encode())?;
         }
+        kept::write(&tx, &KeptWrite::Put(std::mem::take(&mut self.parts)))?;
         write_units(&tx, &self.units).await?;
         self.units.clear();
         for part in std::mem::take(&mut self.light) {

@@ -14,6 +14,7 @@ use gloo_timers::future::TimeoutFuture;
 use js_sys::Math;
 use skylark_core::ids::LogPos;
 use skylark_core::store::chunks::StoreHeader;
+use skylark_core::store::kept::KeptWrite;
 use skylark_core::store::{Store, StoreCompletion, StoreError, StoreRequestKind};
 use wasm_bindgen::JsValue;
 
@@ -94,20 +95,25 @@ impl PersistentStore {
     async fn commit_deletions(&self, conn: &Connection) {
         let (batch, header, fence) = {
             let state = self.0.state.borrow();
-            let batch = WriteBatch { expired_below: state.pending.expired_below, ..WriteBatch::default() };
+            let kept = state.pending.kept.as_ref().filter(|write| matches!(write, KeptWrite::Delete(_))).cloned();
+            let batch = WriteBatch { expired_below: state.pending.expired_below, kept, ..WriteBatch::default() };
             let (start, end) = (state.header.start, state.committed.end);
             (batch, StoreHeader { start, end: end.max(start), ..state.committed }, state.fence)
         };
         // A browser has no space for the header, so `open` also derives the start of the log from the chunks.
         let saved = Some(header).filter(|_| self.is_sqlite());
-        if batch.expired_below.is_none() || !matches!(write_batch(conn, &batch, saved, fence).await, Ok(None)) {
+        if batch.expired_below.is_none() && batch.kept.is_none()
+            || !matches!(write_batch(conn, &batch, saved, fence).await, Ok(None))
+        {
             return;
         }
         let mut state = self.0.state.borrow_mut();
         (state.committed, state.pending.expired_below) = (header, None);
+        state.pending.kept.take_if(|_| batch.kept.is_some());
         let is_empty = state.header.start == state.header.end;
         let is_done = |completion: &mut StoreCompletion| match completion {
             StoreCompletion::Stored { kind: StoreRequestKind::Write(_) | StoreRequestKind::Flush, .. } => is_empty,
+            StoreCompletion::Stored { kind: StoreRequestKind::Kept, .. } => batch.kept.is_some(),
             other => matches!(other, StoreCompletion::SegmentsDeleted { .. }),
         };
         let done: Vec<_> = state.pending.completions.extract_if(.., is_done).collect();
@@ -121,10 +127,11 @@ impl PersistentStore {
         let mut failed = Vec::new();
         {
             let pending = &mut self.0.state.borrow_mut().pending;
-            (pending.tables, pending.units, pending.light, pending.window) = Default::default();
+            (pending.tables, pending.units, pending.light, pending.window, pending.kept) = Default::default();
             pending.completions.retain(|completion| {
-                use StoreRequestKind::{WriteTable, WriteUnits};
-                let StoreCompletion::Stored { kind: kind @ (WriteTable(_) | WriteUnits), .. } = *completion else {
+                use StoreRequestKind::{Kept, WriteTable, WriteUnits};
+                let StoreCompletion::Stored { kind: kind @ (Kept | WriteTable(_) | WriteUnits), .. } = *completion
+                else {
                     return true;
                 };
                 failed.push(StoreCompletion::Stored { kind, result: Err(StoreError::Full) });
@@ -211,6 +218,10 @@ impl PersistentStore {
     /// deleted values only as later writes compact its files, which never happens over the quota.
     async fn rebuild(&self, conn: &Connection) -> Result<(), StorageError> {
         let Location::IndexedDb(name) = &self.0.location else { return Ok(()) };
+        // A crash between the two databases must lose no message.
+        if !super::kept::list(conn).await?.is_empty() {
+            return Ok(());
+        }
         let mut values = Vec::new();
         for space in SPACES {
             // The pages of the deduplication window refer to deleted records.

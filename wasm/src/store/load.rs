@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use skylark_core::ids::{LoadId, LogPos};
 use skylark_core::store::index::scan::KeyScan;
+use skylark_core::store::kept::PartId;
 use skylark_core::store::{CacheMiss, StoreCompletion, StoreError};
 
 use super::PersistentStore;
@@ -62,6 +63,7 @@ impl PersistentStore {
                     None => Ok(Vec::new()),
                 }
             }
+            CacheMiss::Kept(load) => self.load_part(load.part).await.map(|part| load.slice(&part.unwrap_or_default())),
             CacheMiss::Records(_) => Ok(Vec::new()),
             CacheMiss::Light(load) => self.load_light(load).await,
             CacheMiss::Timer(timer_load) => self.0.state.borrow().timer.load(timer_load),
@@ -74,6 +76,11 @@ impl PersistentStore {
         self.report_completion(StoreCompletion::Loaded { id: load_id, result });
         self.0.state.borrow_mut().load_chain = None;
         drop(chunk);
+    }
+
+    pub(super) async fn load_part(&self, id: PartId) -> Result<Option<Vec<u8>>, StoreError> {
+        let conn = self.connection().await.map_err(|error| StoreError::Failed(error.message))?;
+        super::kept::read(&conn, id).await.map_err(to_store_error)
     }
 
     pub(super) async fn load_units(

@@ -20,6 +20,7 @@ pub(crate) mod backend;
 mod capacity;
 mod full;
 pub(crate) mod idb;
+mod kept;
 mod light;
 mod load;
 pub(crate) mod open;
@@ -265,6 +266,10 @@ impl PersistentStore {
                 state.pending.light.push(light);
                 state.pending.units.extend(runs);
                 done(StoreRequestKind::WriteUnits, None)
+            }
+            StoreRequest::Kept(write) => {
+                (state.header.kept, state.pending.kept) = (true, Some(write));
+                done(StoreRequestKind::Kept, None)
             }
             StoreRequest::UpgradeFormat => {
                 state.header.light = true;

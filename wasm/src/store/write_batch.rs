@@ -13,6 +13,7 @@ use js_sys::Array;
 use skylark_core::ids::LogPos;
 use skylark_core::store::chunks::{StoreHeader, append_checksum, copy_range, strip_checksum};
 use skylark_core::store::consume_queue::UNIT;
+use skylark_core::store::kept::KeptWrite;
 use skylark_core::store::light::LightWrite;
 use skylark_core::store::{StoreCompletion, StoreError, Table, UnitRun};
 use wasm_bindgen::JsValue;
@@ -39,6 +40,7 @@ pub(crate) struct WriteBatch {
     pub(crate) window: Option<super::window::WindowPage>,
     /// The ConsumeQueue pages to delete, as (topic, queue id, first page to keep).
     pub(crate) queue_trims: Vec<(String, u32, u64)>,
+    pub(crate) kept: Option<KeptWrite>,
     pub(crate) strict: bool,
     /// Completions to report once the transaction has completed.
     pub(crate) completions: Vec<StoreCompletion>,
@@ -57,6 +59,7 @@ impl WriteBatch {
         self.tables.extend(later.tables);
         self.window = later.window.or(self.window.take());
         self.queue_trims.extend(later.queue_trims);
+        self.kept = later.kept.or(self.kept.take());
         self.strict |= later.strict;
         self.completions.extend(later.completions);
     }
@@ -109,6 +112,9 @@ pub(crate) async fn write_batch(
     }
     for (table, bytes) in &batch.tables {
         tx.put(TABLES, &table.name().into(), &append_checksum(bytes.clone()))?;
+    }
+    if let Some(write) = &batch.kept {
+        super::kept::write(&tx, write)?;
     }
     if let Some(page) = &batch.window {
         page.write(&tx)?;

@@ -156,6 +156,12 @@ impl<S: Store> Broker<S> {
             }
             Admin::HaStatus => Ok(Some(Reply::Body(self.ha_status().encode()))),
             Admin::History { since } => Ok(Some(Reply::Body(self.encode_history(since.unwrap_or(Unix(i64::MIN)))))),
+            #[cfg(feature = "replication")]
+            Admin::KeptParts { request } => self.send_parts(call, request.0),
+            #[cfg(not(feature = "replication"))]
+            Admin::KeptParts { .. } => {
+                Err(Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, "this broker cannot have slaves"))
+            }
             Admin::AcknowledgeLosses { until } => self.acknowledge_losses(call, until),
             #[cfg(not(target_family = "wasm"))]
             Admin::DrainStatus { query } => self.drain_status(query.0),

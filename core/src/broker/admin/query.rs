@@ -48,6 +48,8 @@ pub struct Query {
     copy: Option<CopyFilter>,
     candidates: Option<IndexResult>,
     loads: usize,
+    /// The kept records before this position have not been searched.
+    kept_before: LogPos,
 }
 
 /// The properties that identify a bridge's copy among the messages with its unique key.
@@ -86,6 +88,7 @@ impl<S: Store> Broker<S> {
             copy: None,
             candidates: None,
             loads: 0,
+            kept_before: self.log.start(),
         })
     }
 
@@ -122,6 +125,7 @@ impl<S: Store> Broker<S> {
             copy: Some(CopyFilter { lite: lite.into(), via: via.into(), origin: origin.into() }),
             candidates: None,
             loads: 0,
+            kept_before: self.log.start(),
         })
     }
 
@@ -146,7 +150,7 @@ impl<S: Store> Broker<S> {
             let (indexed_end, positions) = (query.visible_end, core::mem::take(&mut scan.positions));
             query.candidates = Some(IndexResult { indexed_end, last: (self.now.wall, indexed_end), positions });
         }
-        let Some(candidates) = &query.candidates else {
+        let Some(candidates) = &mut query.candidates else {
             let missing = CacheMiss::Index {
                 topic: query.topic.clone(),
                 key: query.key.clone(),
@@ -157,13 +161,37 @@ impl<S: Store> Broker<S> {
             };
             return self.resume_query_after(missing, query);
         };
+        // The key index can still list kept records, but not all of them.
+        if query.tag_scan.is_none()
+            && query.kept_before > LogPos(0)
+            && self.log.kept().parts_of(&query.topic).next().is_some()
+        {
+            let positions = &mut candidates.positions;
+            positions.retain(|at| *at >= query.kept_before);
+            while positions.len() < MAX_CANDIDATES {
+                match self.log.kept().find_key(
+                    (&query.topic, &query.key),
+                    &(query.start..=query.end),
+                    &mut query.kept_before,
+                ) {
+                    Ok(Some(at)) => {
+                        positions.insert(0, at);
+                        query.kept_before = at;
+                    }
+                    Ok(None) => break,
+                    Err(missing) => return self.resume_query_after(missing, query),
+                }
+            }
+            query.kept_before = LogPos(0);
+        }
+        let candidates = candidates.clone();
         let (mut slices, mut bytes) = (Vec::new(), 0);
         for at in candidates.positions.iter().rev().take(MAX_CANDIDATES) {
             let slice = match self.log.record_at(*at) {
                 Ok(Some(slice)) if self.is_query_result(&query, slice.as_ref()) => slice,
                 // Limit the number of storage reads, so that the query cannot loop forever. The index may return a
                 // position that is not the start of a record, and reading such a position misses the cache every time.
-                Err(missing) if query.loads < 2 * candidates.positions.len() => {
+                Err(missing) if query.loads < 2 * candidates.positions.len() + self.log.kept().parts().len() => {
                     query.loads += 1;
                     return self.resume_query_after(missing, query);
                 }

@@ -163,7 +163,8 @@ impl<S: Store> Broker<S> {
         let next = self.log.visit_light(cursor.unwrap_or(0) as usize, LITE_PAGE, &mut |queue, state| {
             let Some(lite) = LiteTopic::from_queue(queue).filter(|lite| lite.parent == topic) else { return };
             let is_empty = self.live_light_state(queue).is_none()
-                || self.log.last_light_entry(queue).is_some_and(|(at, _)| at < self.log.start());
+                || self.log.last_light_entry(queue).is_some_and(|(at, _)| at < self.log.start())
+                    && self.log.kept_light_range(queue).is_none();
             let groups = offsets.readers(queue).iter();
             let groups = groups.filter_map(|it| Some((it.to_string(), offsets.get(it, queue)?.offset))).collect();
             page.lite_topics.push(LiteEnd { end: state.max, groups, is_empty, name: lite.name.into() });

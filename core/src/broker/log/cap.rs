@@ -19,7 +19,8 @@ const MAX_WAIT_MS: u64 = 10_000;
 /// The limit, and the state of the attempts to stay below it.
 #[derive(Debug)]
 pub struct Cap {
-    /// Maximum size of the log in bytes; 0 means unlimited.
+    max_log_bytes: u64,
+    /// Maximum size of the segments in bytes, which the kept records reduce; 0 means unlimited.
     pub limit: u64,
     /// The highest log end that a send which did not fit would have reached.
     wanted_end: LogPos,
@@ -37,9 +38,10 @@ pub struct Cap {
 }
 
 impl Cap {
-    pub fn new(limit: u64) -> Self {
-        Self {
-            limit,
+    pub fn new(max_log_bytes: u64, kept_bytes: u64) -> Self {
+        let mut cap = Self {
+            max_log_bytes,
+            limit: 0,
             wanted_end: LogPos(0),
             forced_end: LogPos(0),
             bridge_limit: 0,
@@ -47,7 +49,13 @@ impl Cap {
             waiting_since: None,
             last_attempt: None,
             is_held: false,
-        }
+        };
+        cap.set_kept_bytes(kept_bytes);
+        cap
+    }
+
+    pub fn set_kept_bytes(&mut self, bytes: u64) {
+        self.limit = self.max_log_bytes.saturating_sub(bytes).max(self.max_log_bytes.min(1));
     }
 }
 
@@ -132,6 +140,15 @@ impl<S: Store, A> Log<S, A> {
         self.cap.last_attempt = (required > self.start()).then_some((self.start(), now));
         self.cap.waiting_since.take_if(|_| self.cap.last_attempt.is_none());
         required
+    }
+
+    /// Returns the number of bytes by which the segments and the kept records exceed `maxLogBytes`.
+    pub(super) fn cap_excess(&self) -> u64 {
+        if self.cap.limit == 0 {
+            0
+        } else {
+            (self.size() + self.kept().disk_bytes()).saturating_sub(self.cap.max_log_bytes)
+        }
     }
 
     /// Returns the time at which retention must run because of the limit.

@@ -11,9 +11,9 @@ use super::Log;
 use crate::ids::{LogPos, QueueOffset};
 use crate::store::light::lanes::LaneSet;
 use crate::store::light::seek::Seek;
-use crate::store::light::{LightEntry, LightKey, LightQueues, LightState};
-use crate::store::{CacheMiss, Store, StoreRequest};
-use crate::time::{Instant, Unix, earliest};
+use crate::store::light::{LightKey, LightQueues, LightState};
+use crate::store::{Store, StoreRequest};
+use crate::time::{Instant, earliest};
 
 /// Delay before a failed format upgrade is retried, in ms.
 const RETRY_MS: u64 = 1000;
@@ -59,23 +59,6 @@ impl<S: Store, A> Log<S, A> {
     /// Returns the name of a queue in a [`super::Dispatched`].
     pub fn light_name(&self, key: LightKey) -> &str {
         self.light.name(key)
-    }
-
-    /// See [`LightQueues::read`].
-    pub fn read_light(
-        &self,
-        name: &str,
-        from: QueueOffset,
-        max: usize,
-        out: &mut Vec<LightEntry>,
-    ) -> Result<QueueOffset, CacheMiss> {
-        self.light.read(name, from, max, out)
-    }
-
-    /// Returns the first retained offset whose message was stored at or after `at`, or the end of the queue. `Unix(0)`
-    /// gives the minimum offset.
-    pub fn light_offset_at(&self, name: &str, at: Unix) -> Result<QueueOffset, CacheMiss> {
-        self.light.offset_at(name, at)
     }
 
     /// Returns the number of lite topics of `parent`, or the number of all light queues, in constant time.

@@ -15,6 +15,7 @@
 mod cap;
 mod flush;
 mod indexing;
+mod kept;
 mod light;
 mod preallocate;
 mod quota;
@@ -105,6 +106,7 @@ pub struct Log<S: Store, A> {
     queues: ConsumeQueues,
     light: LightQueues,
     light_work: LightWork,
+    part_writes: kept::PartWrites,
     /// Appended messages, oldest first. Each stays here until consumers can see it and [`Log::next_dispatched`] has
     /// returned it.
     entries: VecDeque<Undispatched>,
@@ -173,6 +175,7 @@ impl<S: Store, A> Log<S, A> {
             _ => WatermarkSet::WRITTEN,
         };
         let sizes = TopicSizes::new(segment, &queues);
+        let cap = Cap::new(config.max_log_bytes, queues.kept.disk_bytes());
         Self {
             store,
             commit_log: CommitLog::new(segment, end),
@@ -193,7 +196,8 @@ impl<S: Store, A> Log<S, A> {
             flush: FlushState::new(now, checkpoint, checkpointed, config),
             corrupt_ranges: report.corrupt,
             retention: Retention::new(first, now),
-            cap: Cap::new(config.max_log_bytes),
+            cap,
+            part_writes: kept::PartWrites::default(),
             index: IndexState::new(now.mono),
             sizes,
             truncation: Truncation::default(),
@@ -234,7 +238,7 @@ impl<S: Store, A> Log<S, A> {
 
     /// Raises a queue's minimum offset to `min`.
     pub fn trim(&mut self, topic: TopicKey, queue_id: u32, min: QueueOffset) {
-        self.queues.trim(topic, queue_id, min);
+        self.queues.hide(topic, queue_id, min);
     }
 
     /// Returns the position at which the next record is appended.
@@ -333,6 +337,7 @@ impl<S: Store, A> Log<S, A> {
             #[cfg(feature = "replication")]
             StoreRequestKind::Repair => self.on_repaired(result),
             StoreRequestKind::UpgradeFormat => self.on_format_upgraded(now.mono, result.is_ok()),
+            StoreRequestKind::Kept => self.on_parts_written(result.err()),
             StoreRequestKind::Index => self.on_indexed(now.mono, &result),
             StoreRequestKind::WriteTable(Table::Checkpoint) => self.finish_checkpoint(now, result.is_ok()),
             StoreRequestKind::WriteTable(_) | StoreRequestKind::Timer | StoreRequestKind::Truncate => {}
@@ -455,6 +460,7 @@ impl<S: Store, A> Log<S, A> {
     /// Returns whether no request is in flight and nothing is left to write, flush or save.
     pub fn is_quiescent(&self) -> bool {
         let flushed = self.commit_log.flushed() == self.end();
-        self.failed || flushed && self.is_saved() && self.retention.is_idle() && self.is_indexed()
+        self.failed
+            || flushed && self.is_saved() && self.retention.is_idle() && !self.is_writing_parts() && self.is_indexed()
     }
 }

@@ -7,6 +7,7 @@ use crate::record::decode::{MIN_RECORD_BYTES, POSITION, Record};
 use crate::sorted::Map;
 use crate::store::consume_queue::CqUnit;
 use crate::store::consume_queue::{OffsetRange, TopicKey};
+use crate::store::kept::queue_name;
 use crate::store::{CacheMiss, ReadResult, Store};
 use crate::time::Unix;
 use crate::wire::request::Boundary;
@@ -23,7 +24,7 @@ impl<S: Store, A> Log<S, A> {
     /// Reads `len` bytes at `at`. The range must come from a ConsumeQueue entry or a record.
     #[cfg(not(feature = "replication"))]
     pub fn read(&self, at: LogPos, len: usize) -> ReadResult<S::LogSlice> {
-        self.store.read(at, len)
+        self.read_stored(at, len)
     }
 
     /// Always returns `None`. Without replication, no replica can supply a missing message, so a read never waits for a
@@ -41,7 +42,7 @@ impl<S: Store, A> Log<S, A> {
 
     /// Extends the miss of a record to the reader's `next` records, which start with that one.
     pub fn read_ahead(&self, missing: CacheMiss, next: impl Iterator<Item = CqUnit>) -> CacheMiss {
-        let (true, &CacheMiss::Log { at, len }) = (S::LOADS_RECORDS, &missing) else { return missing };
+        let (true, &CacheMiss::Log { at, len }) = (self.store.loads_records(), &missing) else { return missing };
         #[cfg(feature = "replication")]
         if self.is_repairable(at, len) {
             return missing;
@@ -89,7 +90,7 @@ impl<S: Store, A> Log<S, A> {
             if at.0.saturating_add(len as u64) > end.0 {
                 return Ok(None);
             }
-            match self.store.read(at, len) {
+            match self.read_stored(at, len) {
                 ReadResult::Ready(slice) => Ok(Some(slice)),
                 ReadResult::Missing(missing) => Err(missing),
                 ReadResult::Corrupt | ReadResult::Trimmed => Ok(None),
@@ -128,7 +129,11 @@ impl<S: Store, A> Log<S, A> {
         match self.store.read(unit.at, unit.size as usize) {
             ReadResult::Ready(slice) => Ok(Record::parse(slice.as_ref()).ok().map(|(record, _)| record.stored_at)),
             ReadResult::Missing(missing) => Err(missing),
-            ReadResult::Corrupt | ReadResult::Trimmed => Ok(None),
+            ReadResult::Corrupt => Ok(None),
+            ReadResult::Trimmed => {
+                let entries = self.kept().entries(&queue_name(self.queues.topic_name(topic), queue_id), offset)?;
+                Ok(entries.and_then(|mut entries| Some(entries.next()?.stored)))
+            }
         }
     }
 

@@ -57,6 +57,7 @@ impl<S: Store, A> Log<S, A> {
     pub fn read(&self, at: LogPos, len: usize) -> ReadResult<S::LogSlice> {
         match self.store.read(at, len) {
             ReadResult::Corrupt if self.repairs.can_repair(at) => ReadResult::Missing(CacheMiss::Log { at, len }),
+            ReadResult::Trimmed => self.kept().read(at, len),
             read => read,
         }
     }

@@ -30,6 +30,9 @@ const IDLE_INTERVAL_MS: u64 = 60_000;
 /// deletes only one batch of segments and more segments may expire in the meantime.
 const MANUAL_RUNS: u32 = 20;
 
+/// The space that a forced deletion frees at least, unless a segment is smaller.
+const MIN_FREED_BYTES: u64 = 16 << 20;
+
 /// Totals of the data deleted for one reason since startup.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DeletedTotals {
@@ -53,6 +56,8 @@ pub struct PlannedDeletion {
     pub needed_to_send: LogPos,
     /// Makes a completely full disk accept any append.
     pub needed_to_append: LogPos,
+    /// The bytes by which the store exceeds `maxLogBytes` or the disk's threshold.
+    pub excess: u64,
     /// The reason of `for_disk`.
     pub disk_reason: Reason,
 }
@@ -207,7 +212,7 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns whether retention may delete a segment early to free disk space.
     pub fn can_reclaim(&self, config: &BrokerConfig) -> bool {
-        config.retention.clean_forcibly && self.sealed_segments() > 0
+        config.retention.clean_forcibly && (self.sealed_segments() > 0 || !self.kept().is_empty())
     }
 
     /// Handles a log preallocation that failed for lack of disk space. Starts deleting the oldest segments, even if
@@ -403,6 +408,14 @@ impl<S: Store, A> Log<S, A> {
             reason => (input.start, decision.new_start, reason),
         };
         let mut needed = config.retention.forced_start(input).min(decision.new_start);
+        let mut excess = self.cap_excess();
+        if decision.reason == Reason::Forced || self.store.is_over_quota() {
+            excess = excess.max(config.retention.excess(input)).max(input.segment.min(MIN_FREED_BYTES));
+            // This position deletes no segment, but asks for the space of kept records.
+            if !self.kept().is_empty() && decision.new_start == input.start {
+                (needed, for_disk, disk_reason) = (input.start.plus(1), input.start.plus(1), Reason::Forced);
+            }
+        }
         // A hold has let sends use up the preallocated space, and one segment may be too little to replace it. A failed
         // preallocation would delay the next deletion by `cleanResourceInterval`.
         if self.cap.is_held && self.retention.exhausted && input.out_of_space && config.retention.clean_forcibly {
@@ -420,7 +433,7 @@ impl<S: Store, A> Log<S, A> {
         for_disk = for_disk.max(needed_to_send);
         let for_cap = self.plan_for_cap(now);
         let for_usage = config.retention.evaluate(&RetentionInput { out_of_space: false, ..*input }).new_start;
-        PlannedDeletion { for_age, for_disk, for_usage, for_cap, needed_to_send, needed_to_append, disk_reason }
+        PlannedDeletion { for_age, for_disk, for_usage, for_cap, needed_to_send, needed_to_append, excess, disk_reason }
     }
 
     /// Returns the deletion that waits for approval, if any.
@@ -449,14 +462,36 @@ impl<S: Store, A> Log<S, A> {
         }
     }
 
+    /// Lowers `target` to the start that the checkpoint allows.
+    fn deletable_start(&self, target: LogPos) -> LogPos {
+        // Keep the segment that contains the last byte before the checkpoint position. Data before that position is
+        // committed, so a restarted Raft node then knows that its first remaining entry is committed.
+        let covered = self.flush.checkpointed.0.saturating_sub(1) / self.segment_size() * self.segment_size();
+        if self.store.is_over_quota() { target } else { LogPos(target.0.min(covered)) }
+    }
+
+    /// Returns the start, up to `target`, to which the log can move at once. If it cannot move, requests a checkpoint.
+    pub fn prepare_deletion(&mut self, now: Now, target: LogPos) -> Option<LogPos> {
+        let start = Some(self.deletable_start(target)).filter(|start| *start > self.start());
+        if start.is_none() {
+            self.request_flush(self.visible());
+            self.request_checkpoint(now);
+        }
+        start
+    }
+
+    /// Returns whether a write of `bytes` besides the log would probably fail.
+    pub fn lacks_space_for(&self, bytes: u64) -> bool {
+        self.is_storage_full()
+            || self.store.is_over_quota()
+            || self.retention.space[0].is_some_and(|disk| disk.free / 2 < bytes)
+    }
+
     /// Deletes the log segments that lie before both `target` and the checkpoint position. If the checkpoint is too old
     /// to allow any deletion, requests a new checkpoint and retries once it is written.
     fn delete_segments(&mut self, now: Now, target: LogPos, reason: Reason) {
-        // Keep the segment that contains the last byte before the checkpoint position. Data before that position is
-        // committed, so a restarted Raft node then knows that its first remaining entry is committed.
-        let covered =
-            self.flush.checkpointed.0.saturating_sub(1) / self.commit_log.segment() * self.commit_log.segment();
-        let new_start = if self.store.is_over_quota() { target } else { LogPos(target.0.min(covered)) };
+        self.release(target);
+        let new_start = self.deletable_start(target);
         if self.failed || self.stopping || new_start <= self.retention.start {
             // Retention may delete only segments that lie before the checkpoint position, so request a new checkpoint.
             // The broker writes a checkpoint only if the log has grown since the last one. Waiting for a checkpoint of

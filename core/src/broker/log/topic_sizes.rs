@@ -15,6 +15,7 @@ use super::Log;
 use crate::broker::config::BrokerConfig;
 use crate::ids::{LoadId, LogPos, QueueOffset};
 use crate::store::consume_queue::{ConsumeQueues, CqUnit, PAGE, TopicKey, UNIT};
+use crate::store::kept::Part;
 use crate::store::{CacheMiss, Store, StoreError, StoreRequest};
 use crate::time::Instant;
 
@@ -31,6 +32,8 @@ const SCAN_INTERVAL_MS: u64 = 20;
 /// At the limit, two adjacent spans are merged. When retention deletes part of a span, its counts shrink
 /// proportionally.
 const MAX_SPANS: usize = 32;
+/// A broker with few topics has more spans, up to this many counts in all, so that the sizes stay exact.
+const MAX_COUNTS: usize = if cfg!(test) { 64 } else { 1 << 20 };
 
 #[derive(Debug, Default)]
 struct Span {
@@ -66,9 +69,13 @@ pub struct TopicSizes {
     segment: u64,
     /// The byte counts per range of log segments. The ranges are in log order and do not overlap.
     spans: VecDeque<Span>,
+    /// The sum of the spans.
+    total: Span,
     /// Offset ranges of the messages that were stored before startup and are not yet included in the topic sizes.
     unscanned: Vec<QueueRange>,
     enabled: bool,
+    /// Whether something waits for the scan.
+    is_urgent: bool,
     /// Whether the size scan is waiting for a read of ConsumeQueue entries. That scan counts the messages that were
     /// stored before startup.
     loading: bool,
@@ -86,14 +93,16 @@ impl TopicSizes {
     pub fn new(segment: u64, queues: &ConsumeQueues) -> Self {
         let topics = queues.topics().filter_map(|(name, count)| Some((queues.topic_key(name)?, count)));
         let unscanned = topics.flat_map(|(topic, count)| {
-            (0..count).map(move |queue_id| QueueRange { topic, queue_id, range: queues.range(topic, queue_id) })
+            (0..count).map(move |queue_id| QueueRange { topic, queue_id, range: queues.logged_range(topic, queue_id) })
         });
         let unscanned = unscanned.filter(|queue| !queue.range.is_empty()).collect();
         Self {
             segment,
             spans: VecDeque::new(),
+            total: Span::default(),
             unscanned,
             enabled: false,
+            is_urgent: false,
             loading: false,
             counting: None,
             due: Instant(0),
@@ -109,13 +118,19 @@ impl TopicSizes {
             _ => self.span(at),
         };
         span.add(topic.0 as usize, unit.size.into());
+        self.total.add(topic.0 as usize, unit.size.into());
     }
 
     /// Returns the span (a range of whole segments, with a byte count per topic) that contains log position `at`.
     /// Creates the span if necessary.
     #[cold]
     fn span(&mut self, at: u64) -> &mut Span {
-        if self.spans.len() >= MAX_SPANS {
+        if self.spans.len() >= MAX_SPANS.max(MAX_COUNTS / self.total.bytes.len().max(1))
+            && !self
+                .spans
+                .get(self.spans.partition_point(|span| span.log.end <= at))
+                .is_some_and(|span| span.log.contains(&at))
+        {
             self.merge_shortest();
         }
         let next = self.spans.partition_point(|span| span.log.end <= at);
@@ -142,6 +157,7 @@ impl TopicSizes {
     pub fn retain(&mut self, log: Range<LogPos>) {
         let log = log.start.0..log.end.0;
         self.spans.retain(|span| span.log.start < log.end && log.start < span.log.end);
+        self.total = Span::default();
         for span in &mut self.spans {
             let retained = span.log.start.max(log.start)..span.log.end.min(log.end.next_multiple_of(self.segment));
             let (part, total) = (u128::from(retained.end - retained.start), u128::from(span.log.end - span.log.start));
@@ -149,6 +165,7 @@ impl TopicSizes {
                 span.bytes.iter_mut().for_each(|bytes| *bytes = (u128::from(*bytes) * part / total) as u64);
                 span.log = retained;
             }
+            span.bytes.iter().enumerate().for_each(|(topic, bytes)| self.total.add(topic, *bytes));
         }
     }
 
@@ -160,7 +177,11 @@ impl TopicSizes {
 
     /// Removes the counts of a deleted topic.
     pub fn remove_topic(&mut self, topic: TopicKey) {
-        self.spans.iter_mut().filter_map(|span| span.bytes.get_mut(topic.0 as usize)).for_each(|bytes| *bytes = 0);
+        self.spans
+            .iter_mut()
+            .chain([&mut self.total])
+            .filter_map(|span| span.bytes.get_mut(topic.0 as usize))
+            .for_each(|bytes| *bytes = 0);
         self.unscanned.retain(|queue| queue.topic != topic);
         self.counting.take_if(|counting| *counting == topic);
     }
@@ -175,7 +196,30 @@ impl<S: Store, A> Log<S, A> {
     /// Returns the bytes that a topic's messages occupy, or `None` until the messages from before startup are counted.
     pub fn topic_size(&self, topic: TopicKey) -> Option<u64> {
         let counted = self.sizes.unscanned.is_empty() && !self.sizes.loading;
-        counted.then(|| self.sizes.spans.iter().map(|span| span.bytes_of(topic)).sum())
+        counted.then(|| self.sizes.total.bytes_of(topic))
+    }
+
+    /// Like [`Self::topic_size`], but includes the kept records.
+    pub fn stored_bytes(&self, topic: TopicKey) -> Option<u64> {
+        let parts = self.kept().parts_of(self.queues.topic_name(topic)).filter(|part| part.id.from < self.start());
+        Some(self.topic_size(topic)? + parts.map(Part::record_bytes).sum::<u64>())
+    }
+
+    /// Returns whether the sizes are still unknown, and makes their scan continue without its pause.
+    pub fn is_counting_sizes(&mut self) -> bool {
+        (self.sizes.enabled, self.sizes.is_urgent, self.sizes.due) = (true, true, Instant(0));
+        self.topic_size(TopicKey(0)).is_none()
+    }
+
+    /// Estimates a topic's bytes in a range of the log, as if they were spread evenly over each span.
+    pub fn topic_bytes_in(&self, topic: TopicKey, range: Range<LogPos>) -> u64 {
+        let part = |span: &Span| {
+            let end = span.log.end.min(self.end().0);
+            let overlap = end.min(range.end.0).saturating_sub(span.log.start.max(range.start.0));
+            (u128::from(span.bytes_of(topic)) * u128::from(overlap))
+                .div_ceil(end.saturating_sub(span.log.start).max(1).into()) as u64
+        };
+        self.sizes.spans.iter().filter(|span| span.bytes_of(topic) > 0).map(part).sum()
     }
 
     /// Resets the size of a deleted topic to zero.
@@ -190,11 +234,11 @@ impl<S: Store, A> Log<S, A> {
         }
         let mut units = Vec::new();
         while let Some(QueueRange { topic, queue_id, range }) = self.sizes.unscanned.last().cloned() {
-            let from = range.start.max(self.queues.bounds(topic, queue_id).min);
+            let from = range.start.max(self.queues.logged_range(topic, queue_id).start);
             let in_memory_from = self.queues.first_recent(topic, queue_id).min(range.end);
             if from < in_memory_from {
                 (self.sizes.loading, self.sizes.counting) = (true, Some(topic));
-                self.sizes.due = now.plus_ms(SCAN_INTERVAL_MS);
+                self.sizes.due = now.plus_ms(if self.sizes.is_urgent { 0 } else { SCAN_INTERVAL_MS });
                 let (name, count) = (self.queues.topic_name(topic).into(), (in_memory_from - from).min(BATCH));
                 if let Some(QueueRange { range, .. }) = self.sizes.unscanned.last_mut() {
                     range.start = from + count;

@@ -365,7 +365,7 @@ impl<S: Store> Broker<S> {
                     metrics.add(DEAD_LETTERS, &format!("{labels},is_system=\"{is_system}\""), count);
                 }
             }
-            if let Some(size) = self.log.topic_size(topic.key) {
+            if let Some(size) = self.log.stored_bytes(topic.key) {
                 metrics.add(TOPIC_SIZE, &label("topic", name), size);
             }
             // Retried and dead-lettered messages were already counted under their original topic.

@@ -71,6 +71,13 @@ impl<S: Store> Broker<S> {
                 self.log.on_units_loaded(topic, *queue_id, *from, bytes);
             }
             (CacheMiss::Light(LightLoad::Seek(seek)), Ok(bytes)) => self.log.on_light_loaded(seek, bytes),
+            #[cfg(feature = "raft")]
+            (CacheMiss::Kept(load), Ok(bytes))
+                if matches!(load.purpose, crate::store::kept::Purpose::Transfer(Some(_))) =>
+            {
+                self.send_chunk_to_peer(*load, bytes)
+            }
+            (CacheMiss::Kept(load), Ok(bytes)) => self.log.on_part_loaded(*load, bytes),
             _ => {}
         }
         for LoadWaiter { call, resume, .. } in parked {

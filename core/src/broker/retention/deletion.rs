@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 use core::mem;
+use core::ops::Range;
 
 use super::bridges::BridgeSend;
 use super::scan::{Budget, Pause};
@@ -39,6 +40,11 @@ enum Next {
 }
 
 impl Run {
+    /// Ends a run that has deleted no segment.
+    fn end(&self) -> Next {
+        if self.has_drops { Next::Continue(Stage::Counting(Tally::default())) } else { Next::End }
+    }
+
     fn loss(&self, group: &str, topic: &str) -> Loss {
         let cause = match self.reason() {
             Reason::Time | Reason::Disk => LossCause::Age,
@@ -56,7 +62,7 @@ impl Run {
         for (at, group, topic) in heads.chain(self.lost_deferred.keys().map(|(at, topic, _)| (*at, "", topic))) {
             oldest.entry((group, topic)).and_modify(|oldest| *oldest = at.min(*oldest)).or_insert(at);
         }
-        let losses = oldest.into_iter().filter(|(_, at)| *at < self.limit).take(MAX_LOSSES);
+        let losses = oldest.into_iter().filter(|(_, at)| *at < self.limit.max(self.old_start)).take(MAX_LOSSES);
         losses
             .map(|((group, topic), at)| Loss {
                 messages: 1,
@@ -87,7 +93,12 @@ impl<S: Store> Broker<S> {
         let role = (self.is_slave(), self.raft_term());
         if mem::replace(&mut self.retention.role, role) != role {
             (self.retention.timer_end, self.retention.due_copies_end) = (0, 0);
-            self.retention.run.take_if(|run| !matches!(run.stage, Stage::Deleting { .. } | Stage::Counting(_)));
+            self.retention
+                .run
+                .take_if(|run| !matches!(run.stage, Stage::Copying(_) | Stage::Deleting { .. } | Stage::Counting(_)));
+            if let Some(run) = self.retention.run.as_mut().filter(|run| matches!(run.stage, Stage::Copying(_))) {
+                run.stage = Stage::Counting(Tally::default());
+            }
         }
         loop {
             let mut run = if let Some(run) = self.retention.run.take() {
@@ -119,6 +130,13 @@ impl<S: Store> Broker<S> {
     fn run_stage(&mut self, now: Now, run: &mut Run) -> Next {
         let is_due = self.retention.deadline.is_none_or(|at| at <= now.mono);
         match mem::replace(&mut run.stage, Stage::Starting) {
+            Stage::Planning(mut probes) => {
+                match self.continue_plan(run, &mut probes).map_err(|pause| self.pause(now, pause)) {
+                    Ok(()) => Next::Continue(Stage::Starting),
+                    Err(true) => Next::Wait(Stage::Planning(probes)),
+                    Err(false) => self.approve_deletion(now, run, LogPos(0)),
+                }
+            }
             Stage::Starting => match self.list_claims(run).map_err(|pause| self.pause(now, pause)) {
                 Ok(()) => Next::Continue(Stage::Scanning),
                 Err(true) => Next::Wait(Stage::Starting),
@@ -142,22 +160,27 @@ impl<S: Store> Broker<S> {
                     return Next::Wait(Stage::Saving { log_end, tables });
                 }
                 let kept = self.undurable_copy(run).filter(|_| !is_durable);
-                self.approve_deletion(now, run, kept.map_or(run.limit, |source| self.segment_start(source)))
+                run.limit = kept.map_or(run.limit, |source| self.segment_start(source));
+                if run.shares.is_empty() && self.log.kept().garbage.is_empty() {
+                    return self.approve_deletion(now, run, run.limit);
+                }
+                self.record_progress(run, LogPos(0)..run.old_start);
+                Next::Continue(Stage::Copying(self.start_copy(run).into()))
+            }
+            Stage::Copying(mut copier) => {
+                match self.continue_copy(now, run, &mut copier).map_err(|pause| self.pause(now, pause)) {
+                    Ok(true) => self.approve_deletion(now, run, run.limit),
+                    Err(true) => Next::Wait(Stage::Copying(copier)),
+                    Ok(false) | Err(false) => self.approve_deletion(now, run, LogPos(0)),
+                }
             }
             Stage::Deleting { .. } if self.log.start() > run.old_start => {
                 Next::Continue(Stage::Counting(Tally::default()))
             }
             // The deletion has failed or was postponed, and a new run replaces it.
-            Stage::Deleting { .. } if self.log.planned_deletion().is_some() => Next::End,
+            Stage::Deleting { .. } if self.log.planned_deletion().is_some() => run.end(),
             Stage::Deleting { has_started: false } if !self.log.is_deletion_postponed() => {
-                // Pulls and pops skip deleted records even before the store reports completion, so later progress does
-                // not show that the group has received them.
-                for (_, head) in &mut run.lost_heads {
-                    let (group, topic) = (&run.claims[head.claim].group, head.source.topic_name(self.log.queues()));
-                    let popped = self.tables.offsets.in_flight_stats(group, topic, head.source.queue_id());
-                    head.popped_end = popped.map_or(0, |(_, next)| next as u64);
-                    head.offset = head.offset.max(self.committed_in(group, &head.source));
-                }
+                self.record_progress(run, run.old_start..LogPos(u64::MAX));
                 Next::Wait(Stage::Deleting { has_started: true })
             }
             stage @ Stage::Deleting { .. } => Next::Wait(stage),
@@ -168,6 +191,17 @@ impl<S: Store> Broker<S> {
                 self.report_losses(now, run, tally);
                 Next::End
             }
+        }
+    }
+
+    /// Records how far the groups have read before the deletion of `range` starts. Pulls and pops skip deleted records even
+    /// before the store reports completion, so later progress does not show that a group has received them.
+    fn record_progress(&self, run: &mut Run, range: Range<LogPos>) {
+        for (_, head) in run.lost_heads.iter_mut().filter(|(at, _)| range.contains(at)) {
+            let (group, topic) = (&run.claims[head.claim].group, head.source.topic_name(self.log.queues()));
+            let popped = self.tables.offsets.in_flight_stats(group, topic, head.source.queue_id());
+            head.popped_end = popped.map_or(0, |(_, next)| next as u64);
+            head.offset = head.offset.max(self.committed_in(group, &head.source));
         }
     }
 
@@ -210,7 +244,8 @@ impl<S: Store> Broker<S> {
         } else {
             run.limit = run.limit.min(self.segment_start(run.old_end));
         }
-        if run.limit <= run.old_start || run.plan.disk_reason == Reason::Leader {
+        run.has_drops &= self.dropped_parts(run).count() > 0;
+        if run.limit <= run.old_start && !run.has_drops || run.plan.disk_reason == Reason::Leader {
             return self.approve_deletion(now, run, run.limit);
         }
         self.retention.deadline = Some(now.mono.plus_ms(RENEW_TIMEOUT_MS));
@@ -251,8 +286,11 @@ impl<S: Store> Broker<S> {
         let is_held = self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
         let is_for_bridge = run.reason() == Reason::Cap && self.config.max_log_bytes == 0;
         self.log.delete_planned(now, new_start, if is_for_bridge { Reason::Forced } else { run.reason() }, is_held);
+        if run.is_partial && new_start > run.old_start {
+            self.log.rerun_retention();
+        }
         if new_start <= run.old_start || run.lost_heads.is_empty() && run.lost_deferred.is_empty() {
-            return Next::End;
+            return run.end();
         }
         Next::Continue(Stage::Deleting { has_started: false })
     }
@@ -260,7 +298,11 @@ impl<S: Store> Broker<S> {
     /// Returns whether retention is deleting the record at `at`, and has yet to count its loss.
     pub(crate) fn is_loss_uncounted(&self, at: LogPos) -> bool {
         let run = self.retention.run.as_ref().filter(|run| at < run.limit);
-        run.is_some_and(|run| matches!(run.stage, Stage::Deleting { has_started: true } | Stage::Counting(_)))
+        run.is_some_and(|run| match run.stage {
+            Stage::Copying(_) | Stage::Deleting { has_started: false } => run.has_drops && at < run.old_start,
+            Stage::Deleting { .. } | Stage::Counting(_) => true,
+            _ => false,
+        })
     }
 
     fn count_losses(&self, run: &mut Run, tally: &mut Tally) -> Result<(), Pause> {

@@ -5,7 +5,8 @@
 //! |---|---|
 //! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`raft::log_start`) |
 //! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
-//! | A hold | Limits the deletion to the messages that its group has committed (`holds`) |
+//! | A topic's retention | Its records are copied out of the segments, unless space is short and it is among the largest (`plan`, `keep`) |
+//! | A hold | Its uncommitted messages are copied too, or else limit the deletion (`holds`) |
 //! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk (in a browser, only to its reported usage), to producers and to the bridges of other topics (`bridges`) |
 //! | Bridged messages that no one has read | The same, in a topic without a group |
 //! | A durable lane | It is renewed first |
@@ -26,8 +27,11 @@ mod deletion;
 #[cfg(not(target_family = "wasm"))]
 mod export;
 mod holds;
+mod keep;
 mod pending;
+mod plan;
 mod scan;
+mod shares;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -115,6 +119,14 @@ struct Run {
     limit: LogPos,
     /// Every claim below this position yields.
     droppable: LogPos,
+    /// Whether this replica has the parts of its master or leader, and makes none itself.
+    is_mirrored: bool,
+    /// What survives of each topic that may keep records.
+    shares: BTreeMap<String, shares::Share>,
+    /// Whether the run deletes parts.
+    has_drops: bool,
+    /// Whether the run leaves segments that are due to the next one.
+    is_partial: bool,
     claims: Vec<Claim>,
     /// The heads whose log position is still unknown.
     heads: Vec<Head>,
@@ -139,13 +151,19 @@ struct Run {
 
 impl Run {
     fn reason(&self) -> Reason {
-        self.plan.reason(self.limit)
+        if self.limit > self.old_start || !self.has_drops {
+            self.plan.reason(self.limit)
+        } else {
+            self.plan.reason(self.plan.target().min(self.old_start.plus(1)))
+        }
     }
 }
 
 /// The step that a retention run has reached.
 #[derive(Debug)]
 enum Stage {
+    /// Deciding which records survive. Holds the queues that remain to be read.
+    Planning(Vec<plan::Probe>),
     /// Listing the claims.
     Starting,
     Scanning,
@@ -156,6 +174,8 @@ enum Stage {
         log_end: LogPos,
         tables: TableVersions,
     },
+    /// Deleting and writing parts.
+    Copying(Box<keep::Copier>),
     /// The log has been told to delete claimed messages. It may have to wait for a checkpoint before it starts.
     Deleting {
         has_started: bool,
@@ -203,6 +223,8 @@ pub struct RetentionState {
     pub is_refusing: bool,
     /// The size of the log at startup, which exceeds `maxLogBytes` if that limit was lowered.
     initial_size: u64,
+    /// The space that was missing for the latest copy. It doubles with each further failure.
+    missing_bytes: u64,
     /// The earliest time at which dropped messages are added to the history again.
     next_drop_event: Instant,
     /// The highest offset at which each queue was pulled, from the first send of a bridge on.
@@ -220,6 +242,11 @@ impl RetentionState {
     /// usage threshold.
     pub fn is_waiting_for_deferred(&self) -> bool {
         self.is_blocked_by_deferred() || self.run.as_ref().is_some_and(|run| run.waiting_since.is_some())
+    }
+
+    #[cfg(feature = "replication")]
+    pub fn is_changing_parts(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| !run.is_mirrored)
     }
 
     fn is_blocked_by_deferred(&self) -> bool {

@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::bridges::Obstacle;
+use super::shares::{NOTHING, Share};
 use super::{Blocker, Claim, Head, Run, Stage};
 use crate::broker::Broker;
 use crate::broker::config::WhenLogFull;
@@ -83,7 +84,9 @@ impl<S: Store> Broker<S> {
         LogPos(at.0 - at.0 % self.log.segment_size())
     }
 
-    pub(super) fn new_run(&self, plan: PlannedDeletion) -> Run {
+    pub(super) fn new_run(&mut self, plan: PlannedDeletion) -> Run {
+        let mut limit = self.segment_start(plan.target().min(self.log.claims_end()));
+        let is_mirrored = self.limit_to_mirror(&plan, &mut limit);
         let droppable = match self.config.when_log_full {
             _ if plan.disk_reason == Reason::Leader => plan.target(),
             WhenLogFull::DropOldest => plan.needed().min(self.segment_start(self.log.end())),
@@ -91,12 +94,16 @@ impl<S: Store> Broker<S> {
             WhenLogFull::Refuse if self.is_slave() && !self.is_raft_node() => plan.needed_to_append,
             WhenLogFull::Refuse => LogPos(0),
         };
-        Run {
+        let mut run = Run {
+            is_mirrored,
+            shares: BTreeMap::new(),
+            has_drops: false,
+            is_partial: false,
             stage: Stage::Starting,
             plan,
             old_start: self.log.start(),
             old_end: self.log.end(),
-            limit: self.segment_start(plan.target().min(self.log.claims_end())),
+            limit,
             droppable,
             claims: Vec::new(),
             heads: Vec::new(),
@@ -108,7 +115,11 @@ impl<S: Store> Broker<S> {
             obstacles: Vec::new(),
             lost_heads: Vec::new(),
             lost_deferred: BTreeMap::new(),
+        };
+        if !is_mirrored {
+            run.stage = Stage::Planning(self.list_shares(&mut run));
         }
+        run
     }
 
     /// Returns whether the messages that a run deletes are gone for consumers, as opposed to only for this replica.
@@ -119,14 +130,19 @@ impl<S: Store> Broker<S> {
     /// Lists the queues that the scan must read. A run that deletes nothing still measures the holds.
     pub(super) fn list_claims(&self, run: &mut Run) -> Result<(), Pause> {
         let (offsets, queues) = (&self.tables.offsets, self.log.queues());
-        let is_deciding = run.limit > run.old_start && run.plan.disk_reason != Reason::Leader;
+        let is_deciding = (run.limit > run.old_start || run.has_drops) && run.plan.disk_reason != Reason::Leader;
         let has_groups = is_deciding && self.can_lose(run);
         // A group can lag in millions of lite topics, so select them by the time of their oldest unconsumed message.
-        let first_kept = if has_groups && offsets.light.count() > 0 { self.log.record_at(run.limit)? } else { None };
+        let first_kept = if has_groups && run.limit > run.old_start && offsets.light.count() > 0 {
+            self.log.record_at(run.limit)?
+        } else {
+            None
+        };
         let stored_at = first_kept.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at));
         // Moved lite messages keep their store times, so the log of their new home is not ordered by time.
         let cutoff = stored_at.filter(|_| !self.tables.topics.has_drain_topic()).unwrap_or(Unix(i64::MAX));
         let is_forced = has_groups && run.reason() == Reason::Forced;
+        let may_lose = |topic: &str| run.shares.get(topic).is_none_or(|share| share.floor > LogPos(0));
         let mut add = |group: &str, topic: &str, is_hold, sources: Vec<(Source, QueueOffset)>| {
             let (claim, count) = (run.claims.len(), run.heads.len());
             for (source, end) in sources {
@@ -145,12 +161,14 @@ impl<S: Store> Broker<S> {
         // A full disk or a bridge's backlog can also overtake a group that the broker has not seen yet.
         let is_early = is_forced || has_groups && run.plan.for_cap > run.old_start;
         for topic in self.tables.topics.iter().take_while(|_| is_early).map(|topic| &*topic.name) {
-            if !self.has_consumers(topic) && !self.is_system_topic(topic) {
+            if may_lose(topic) && !self.has_consumers(topic) && !self.is_system_topic(topic) {
                 add("", topic, false, self.held_queues(topic));
             }
         }
         for group in offsets.groups().filter(|group| has_groups && !is_system_group(group)) {
-            for topic in offsets.topics(group).into_iter().filter(|topic| !self.has_hold(group, topic)) {
+            for topic in
+                offsets.topics(group).into_iter().filter(|topic| may_lose(topic) && !self.has_hold(group, topic))
+            {
                 let mut sources =
                     offsets.queue_offsets(group, topic).map_or_else(Vec::new, |_| self.held_queues(topic));
                 let lagging = offsets.light.backlog(group, topic).into_iter().flat_map(Backlog::lagging);
@@ -225,15 +243,22 @@ impl<S: Store> Broker<S> {
                 head.offset = offset + 1;
                 continue;
             }
-            let is_optional = run.claims[head.claim].group.is_empty() && run.plan.reason(run.limit) != Reason::Forced;
+            let claim = run.claims[head.claim].clone();
+            let share = run.share(&claim.topic).cloned().unwrap_or(Share { floor: NOTHING, ..Share::default() });
+            // History that a topic has asked for is a loss even without a reader.
+            let is_history =
+                share.has_retention && unit.is_some_and(|unit| (share.expired..run.old_start).contains(&unit.at));
+            let is_optional = claim.group.is_empty() && run.reason() != Reason::Forced && !is_history;
             let end = run.limit.max(run.plan.for_cap);
             let unit = match unit {
                 Some(unit) if is_optional && (unit.at >= end || !self.awaits_reader(unit.at)?) => None,
                 unit => unit,
             };
-            let claim = run.claims[head.claim].clone();
-            let droppable = if claim.is_hold { run.droppable } else { unheld };
-            let bridge = match unit.filter(|unit| unit.at.max(droppable) < run.plan.for_cap) {
+            let droppable = if claim.is_hold { run.droppable } else { unheld }.max(run.old_start);
+            let survives = run.is_mirrored || unit.is_some_and(|unit| unit.at >= share.floor);
+            let is_blocking = claim.is_hold && run.shares.get(&claim.topic).is_some_and(|share| share.is_blocking);
+            let is_obstacle = is_blocking || !survives && share.floor > run.old_start;
+            let bridge = match unit.filter(|unit| is_obstacle && unit.at.max(droppable) < run.plan.for_cap) {
                 Some(_) if claim.is_hold => Some(String::new()),
                 Some(unit) => Some(self.bridge_of(unit.at)?),
                 None => None,
@@ -246,8 +271,15 @@ impl<S: Store> Broker<S> {
             if let Some(bridge) = bridge {
                 run.add_obstacle(segment, claim.clone(), queue.clone(), bridge);
             }
-            run.block(segment, claim, Some(queue));
-            if at < run.limit && run.plan.disk_reason != Reason::Leader {
+            // A kept record yields only if the oldest segment would.
+            let keeps_part = !survives && (share.expired..run.old_start).contains(&at) && droppable == run.old_start;
+            if let Some(share) = run.shares.get_mut(&claim.topic).filter(|_| keeps_part) {
+                share.floor = share.floor.min(at);
+            }
+            if is_obstacle || keeps_part {
+                run.block(segment, claim, Some(queue));
+            }
+            if at < run.limit.max(run.old_start) && !survives && !keeps_part {
                 run.lost_heads.push((at, Head { offset, ..head }));
             }
         }
@@ -259,7 +291,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the first retained offset of a queue at or after `from`, with its entry unless it is the queue's end.
-    fn first_retained_from(
+    pub(super) fn first_retained_from(
         &self,
         source: &Source,
         from: QueueOffset,

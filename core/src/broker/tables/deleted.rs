@@ -66,7 +66,9 @@ impl DeletedTopics {
                 }
             }
             for (id, min) in queue_minimums(&min_offsets) {
-                key.map(|key| queues.trim(key, id, min));
+                if let Some(key) = key {
+                    queues.hide(key, id, min);
+                }
             }
             topics.insert(entry.topic, min_offsets);
         }

@@ -16,6 +16,7 @@ use crate::wire::reply::Refusal;
 
 const MESSAGE_TYPE: &str = "message.type";
 const RESERVE_TIME: &str = "reserve.time";
+const RESERVE_BYTES: &str = "reserve.bytes";
 const LITE_EXPIRATION: &str = "lite.topic.expiration";
 const DEDUP: &str = "message.dedup";
 const MINUTE_MS: i64 = 60_000;
@@ -25,7 +26,7 @@ const MINUTE_MS: i64 = 60_000;
 enum Values {
     OneOf(&'static [&'static str]),
     /// A whole number of `unit` up to `max`. As in Apache RocketMQ, both -1 and 0 turn the attribute off.
-    Duration {
+    Count {
         unit: &'static str,
         max: i64,
     },
@@ -34,15 +35,16 @@ enum Values {
 }
 
 /// The supported attributes. Java: `TopicAttributes`.
-const ATTRIBUTES: [(&str, Values); 8] = [
+const ATTRIBUTES: [(&str, Values); 9] = [
     (
         MESSAGE_TYPE,
         Values::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY", "MIXED"]),
     ),
     ("queue.type", Values::OneOf(&["SimpleCQ"])),
     ("cleanup.policy", Values::OneOf(&["DELETE"])),
-    (RESERVE_TIME, Values::Duration { unit: "hours", max: i64::MAX }),
-    (LITE_EXPIRATION, Values::Duration { unit: "minutes", max: 30 * 24 * 60 }),
+    (RESERVE_TIME, Values::Count { unit: "hours", max: i64::MAX }),
+    (LITE_EXPIRATION, Values::Count { unit: "minutes", max: 30 * 24 * 60 }),
+    (RESERVE_BYTES, Values::Count { unit: "bytes", max: i64::MAX }),
     (DEDUP, Values::OneOf(&["true", "false"])),
     (REPLACED_BROKERS, Values::ReplacedBrokers),
     (KEYS_MOVING, Values::KeyQueues),
@@ -98,6 +100,8 @@ pub struct TopicPolicy {
     pub lite_expiration_ms: Option<i64>,
     /// The age at which a message is no longer served.
     pub reserve_ms: Option<i64>,
+    /// The size of the newest messages that retention keeps.
+    pub reserve_bytes: Option<u64>,
     /// Whether the broker has recorded when it accepted the first lite topic.
     pub has_lite_since: bool,
     /// Whether every send with a message ID is idempotent.
@@ -117,6 +121,7 @@ impl TopicPolicy {
             message_type: get(MESSAGE_TYPE).and_then(TopicType::parse),
             lite_expiration_ms: duration(LITE_EXPIRATION, MINUTE_MS),
             reserve_ms: duration(RESERVE_TIME, 60 * MINUTE_MS),
+            reserve_bytes: duration(RESERVE_BYTES, 1).map(i64::unsigned_abs),
             has_lite_since: get(LITE_SINCE).is_some(),
             dedup: get(DEDUP) == Some("true"),
             keys_moving_until: match get(KEYS_MOVING) {
@@ -124,6 +129,16 @@ impl TopicPolicy {
                 value => value.and_then(|value| value.split_once('@')?.1.parse().ok()).unwrap_or(0),
             },
         }
+    }
+
+    /// Returns whether the topic has a retention of its own.
+    pub fn has_retention(&self) -> bool {
+        self.reserve_ms.is_some() || self.reserve_bytes.is_some()
+    }
+
+    /// Returns the age up to which retention keeps the topic's messages. A size limit alone sets no such age.
+    pub fn max_age_ms(&self, default_ms: i64) -> i64 {
+        self.reserve_ms.unwrap_or(if self.has_retention() { i64::MAX } else { default_ms })
     }
 
     /// Returns whether the topic has type LITE, so that every message must name a lite topic.
@@ -180,14 +195,14 @@ fn check_attribute(name: &str, value: &str) -> Result<(), String> {
     let supported = match *values {
         _ if value.is_empty() => return Ok(()),
         Values::OneOf(values) if values.contains(&value) => return Ok(()),
-        Values::Duration { max, .. } if value.parse().is_ok_and(|count| (-1..=max).contains(&count)) => return Ok(()),
+        Values::Count { max, .. } if value.parse().is_ok_and(|count| (-1..=max).contains(&count)) => return Ok(()),
         Values::ReplacedBrokers if value.split(';').all(|entry| parse_replaced(entry).is_some()) => return Ok(()),
         Values::ReplacedBrokers => "NAME@UNIX_MS entries, separated by semicolons".into(),
         Values::KeyQueues if value == PAUSED || value.contains(':') => return Ok(()),
         Values::KeyQueues => PAUSED.into(),
         Values::OneOf(values) => values.join(", "),
-        Values::Duration { unit, max: i64::MAX } => format!("a whole number of {unit}, or -1 for no limit"),
-        Values::Duration { unit, max } => format!("1 to {max} {unit}, or -1 for no limit"),
+        Values::Count { unit, max: i64::MAX } => format!("a whole number of {unit}, or -1 for no limit"),
+        Values::Count { unit, max } => format!("1 to {max} {unit}, or -1 for no limit"),
     };
     Err(format!("unsupported topic attribute {name}={}; supported values: {supported}", value.escape_debug()))
 }
@@ -209,6 +224,7 @@ mod tests {
             message_type: Some(TopicType::Lite),
             lite_expiration_ms: Some(2_592_000_000),
             reserve_ms: Some(7_200_000),
+            reserve_bytes: None,
             has_lite_since: false,
             dedup: false,
         };

@@ -104,6 +104,8 @@ pub struct Topics {
     by_change: BTreeMap<i64, String>,
     /// The `reserve.time` of each topic that has one, in ms.
     reserve_times: BTreeMap<TopicKey, i64>,
+    /// The number of topics with a `reserve.bytes`.
+    size_limits: usize,
     /// The key of a one-entry cache for [`Topics::for_send`]: the topic name that was last found. `cached` holds the
     /// result until the topic table changes.
     cached_name: String,
@@ -148,6 +150,11 @@ impl Topics {
     #[inline]
     pub fn has_drain_topic(&self) -> bool {
         cfg!(not(target_family = "wasm")) && self.has_drain_topic
+    }
+
+    /// Returns whether any topic has a retention of its own.
+    pub fn has_retentions(&self) -> bool {
+        self.has_reserve_times() || self.size_limits > 0
     }
 
     pub fn has_reserve_times(&self) -> bool {
@@ -224,10 +231,12 @@ impl Topics {
             Some(ms) => self.reserve_times.insert(key, ms),
             None => self.reserve_times.remove(&key),
         };
+        self.size_limits += usize::from(policy.reserve_bytes.is_some());
         self.has_drain_topic |= config.name == DRAIN_TOPIC;
         self.by_change.insert(changed_version, config.name.clone());
         if let Some(old) = self.table.insert(config.name.clone(), Topic { config, key, policy, changed_version }) {
             self.by_change.remove(&old.changed_version);
+            self.size_limits -= usize::from(old.policy.reserve_bytes.is_some());
         }
     }
 
@@ -237,6 +246,7 @@ impl Topics {
         self.cached = None;
         self.by_change.remove(&topic.changed_version);
         self.reserve_times.remove(&topic.key);
+        self.size_limits -= usize::from(topic.policy.reserve_bytes.is_some());
         self.version.counter += 1;
         self.version.timestamp = wall.0;
         Some(topic.key)

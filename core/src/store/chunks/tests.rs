@@ -162,6 +162,7 @@ fn copy_range_fills_gaps_with_zeros() {
 fn header_round_trips_and_detects_corruption() {
     // This test covers guarantees STO-2 and STO-7.
     let header = StoreHeader {
+        kept: false,
         incarnation: 1 << 60,
         epoch: 7,
         segment: 1 << 24,

@@ -16,6 +16,7 @@
 //!   [`digest`](ConsumeQueues::digest).
 
 pub mod checksums;
+mod kept;
 pub mod rebuild;
 
 use alloc::boxed::Box;
@@ -24,6 +25,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::index::keys;
+use super::kept::{Kept, queue_name};
 use super::retention::QueueToTrim;
 use super::{CacheMiss, UnitRun};
 use crate::ids::{LogPos, QueueOffset};
@@ -110,6 +112,10 @@ pub struct OffsetRange {
 
 #[derive(Debug, Default)]
 struct Queue {
+    /// The first offset among the kept records, which precede `min`.
+    kept_min: Option<QueueOffset>,
+    /// The offset at which the topic was last deleted.
+    deleted_end: QueueOffset,
     min: QueueOffset,
     next: QueueOffset,
     saved: QueueOffset,
@@ -139,6 +145,11 @@ impl Queue {
         self.recent_from = to;
     }
 
+    /// Returns the first readable offset.
+    fn first(&self) -> QueueOffset {
+        self.kept_min.map_or(self.min, |kept| kept.max(self.deleted_end).min(self.min))
+    }
+
     fn max(&self) -> QueueOffset {
         self.recent_from + self.recent.len() as u64
     }
@@ -159,6 +170,7 @@ type PageKey = (TopicKey, u32, u64);
 /// All ConsumeQueues of a broker.
 #[derive(Debug)]
 pub struct ConsumeQueues {
+    pub kept: Kept,
     names: BTreeMap<Box<str>, TopicKey>,
     topics: Vec<Topic>,
     count: usize,
@@ -183,6 +195,7 @@ impl ConsumeQueues {
     /// memory. Otherwise all entries stay in memory.
     pub fn new(on_disk: bool) -> Self {
         Self {
+            kept: Kept::default(),
             names: BTreeMap::new(),
             topics: Vec::new(),
             count: 0,
@@ -311,9 +324,17 @@ impl ConsumeQueues {
     pub fn advance_empty(&mut self, key: TopicKey, queue_id: u32, offset: QueueOffset) {
         let queue = self.queue(key, queue_id);
         if queue.next < offset && queue.min == queue.max() {
-            let is_dirty = queue.is_dirty;
-            let new =
-                Queue { min: offset, next: offset, saved: offset, recent_from: offset, is_dirty, ..Queue::default() };
+            let Queue { is_dirty, kept_min, deleted_end, .. } = *queue;
+            let new = Queue {
+                kept_min,
+                deleted_end,
+                min: offset,
+                next: offset,
+                saved: offset,
+                recent_from: offset,
+                is_dirty,
+                ..Queue::default()
+            };
             let before = core::mem::replace(queue, new);
             self.digest = self.digest.wrapping_sub(before.digest_term);
         }
@@ -414,7 +435,7 @@ impl ConsumeQueues {
 
     /// Returns the readable offsets of a queue, or zeros if it was never used.
     pub fn bounds(&self, key: TopicKey, queue_id: u32) -> OffsetRange {
-        self.get(key, queue_id).map_or_else(OffsetRange::default, |q| OffsetRange { min: q.min, max: q.max() })
+        self.get(key, queue_id).map_or_else(OffsetRange::default, |q| OffsetRange { min: q.first(), max: q.max() })
     }
 
     /// Reads up to `count` entries into `out`, starting at the queue offset `from`, which must be within the queue's
@@ -434,6 +455,20 @@ impl ConsumeQueues {
         #[cfg(feature = "replication")]
         let before = out.len();
         let page = from / PAGE;
+        // The kept records come first, because retention deletes the queue's files before it raises `min`.
+        if queue.kept_min.is_some() && from < queue.recent_from.max(queue.min) {
+            match self.kept.entries(&queue_name(self.topic_name(key), queue_id), from)? {
+                Some(entries) => {
+                    out.extend(entries.take(count.min((queue.max() - from) as usize)).map(|entry| entry.unit));
+                    return Ok(());
+                }
+                None if from < queue.min => {
+                    out.push(CqUnit::GAP);
+                    return Ok(());
+                }
+                None => {}
+            }
+        }
         if from >= queue.recent_from {
             let skip = (from - queue.recent_from) as usize;
             let end = queue.recent.len().min(skip.saturating_add(count));
@@ -528,6 +563,17 @@ impl ConsumeQueues {
         (names, plans)
     }
 
+    /// Hides the messages of a deleted topic below `end`, in the log and among the kept records.
+    pub fn hide(&mut self, key: TopicKey, queue_id: u32, end: QueueOffset) {
+        self.trim(key, queue_id, end);
+        self.queue(key, queue_id).deleted_end = end;
+    }
+
+    /// Returns the offsets of a queue whose records are in the log's segments.
+    pub fn logged_range(&self, key: TopicKey, queue_id: u32) -> Range<QueueOffset> {
+        self.get(key, queue_id).map_or(0..0, |queue| queue.min..queue.max())
+    }
+
     /// Raises a queue's minimum offset to `min` and returns the number of offsets removed. A removed entry that is not
     /// yet on disk stays in memory until it is written.
     pub fn trim(&mut self, key: TopicKey, queue_id: u32, min: QueueOffset) -> u64 {
@@ -535,13 +581,13 @@ impl ConsumeQueues {
         self.repaired.retain(|(topic, id, offset), _| (*topic, *id) != (key, queue_id) || *offset >= min);
         let on_disk = self.on_disk;
         let queue = self.queue(key, queue_id);
-        let deleted = min.min(queue.max()).saturating_sub(queue.min);
-        queue.min += deleted;
+        let first = queue.first();
+        queue.min = queue.min.max(min.min(queue.max()));
         let evict_end = if on_disk { queue.min.min(queue.saved) } else { queue.min };
         let drop = evict_end.saturating_sub(queue.recent_from);
         queue.evict(drop);
         queue.recent.shrink_to(2 * queue.recent.len().max(CACHED_PER_QUEUE.0));
-        deleted
+        queue.first() - first
     }
 
     /// Returns [`ConsumeQueues::bounds`] as a range.

@@ -141,7 +141,7 @@ fn put_name(out: &mut Vec<u8>, name: &str) {
     out.extend_from_slice(name.as_bytes());
 }
 
-pub(super) fn put_all(out: &mut Vec<u8>, numbers: &[u64]) {
+pub(in crate::store) fn put_all(out: &mut Vec<u8>, numbers: &[u64]) {
     for mut number in numbers.iter().copied() {
         while number >= 0x80 {
             out.push(number as u8 | 0x80);
@@ -152,7 +152,7 @@ pub(super) fn put_all(out: &mut Vec<u8>, numbers: &[u64]) {
 }
 
 /// Appends the number of entries and the entries. The first one is encoded relative to `previous`.
-pub(super) fn put_entries(out: &mut Vec<u8>, mut previous: (LogPos, Unix), entries: &[LightEntry]) {
+pub(in crate::store) fn put_entries(out: &mut Vec<u8>, mut previous: (LogPos, Unix), entries: &[LightEntry]) {
     put_all(out, &[entries.len() as u64]);
     for LightEntry { unit, stored } in entries {
         let (at, time) = (unit.at.0.wrapping_sub(previous.0.0), stored.0.wrapping_sub(previous.1.0));
@@ -162,7 +162,7 @@ pub(super) fn put_entries(out: &mut Vec<u8>, mut previous: (LogPos, Unix), entri
 }
 
 /// Reads the fields of a payload.
-pub(super) struct Fields<'a>(pub &'a [u8]);
+pub(in crate::store) struct Fields<'a>(pub &'a [u8]);
 
 impl<'a> Fields<'a> {
     pub fn number(&mut self) -> Option<u64> {

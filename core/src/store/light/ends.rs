@@ -9,6 +9,7 @@ use super::table::{floor_name, is_floor_name, parent_name};
 use super::{LightQueues, LightWrite, lanes};
 use crate::ids::{LogPos, QueueOffset};
 use crate::store::archive::SECTION_SIZE;
+use crate::store::kept::part::Run;
 use crate::store::recovery::MAX_OFFSET;
 use crate::wire::light::MAX_NAME;
 
@@ -66,6 +67,25 @@ impl LightQueues {
             self.table.set_head(key, Head { base, min: end, max: end, last_at, last_stored, ..Head::default() });
             self.index.tail.queue(name, &self.table[key].head, &[]);
         }
+    }
+
+    /// Makes a lite topic end after a run of kept records, unless this store knows of those offsets.
+    pub fn restore_run(&mut self, run: &Run) {
+        let known = self.table.find(&run.queue).map(|key| self.table[key].head.clone()).filter(|head| head.max > 0);
+        let end = run.offsets.end;
+        if end <= known.as_ref().map_or_else(|| self.table.floor(&run.queue), |head| head.max)
+            || run.queue.len() > MAX_NAME
+        {
+            return;
+        }
+        let base = if run.is_first { run.offsets.start } else { known.map_or(0, |head| head.base) };
+        let key = self.table.intern(&run.queue);
+        self.is_used = true;
+        self.table.set_head(
+            key,
+            Head { base, min: end, max: end, last_at: run.last_at, last_stored: run.last_stored, ..Head::default() },
+        );
+        self.index.tail.queue(&run.queue, &self.table[key].head, &[]);
     }
 
     /// Encodes the floors and the state of every queue as a new index without entries, in parts. A store that is given

@@ -40,6 +40,9 @@ pub struct RaftMeta {
     pub tables_in_log: bool,
     /// Whether a table file was corrupt, and the node has not yet replaced its tables with a snapshot.
     pub tables_outdated: bool,
+    /// Whether every node has announced that it copies kept records. In the response that resets a node's log, whether
+    /// that node must copy the sender's first.
+    pub keeps_records: bool,
     /// The keys that encrypt the users in the log.
     pub keys: Vec<LogKey>,
     /// A copy of `settings.json` for earlier releases, which keep the runtime settings only here.
@@ -105,6 +108,7 @@ members!(RaftMeta, Self::default(), {
     empty_queues = "emptied",
     tables_in_log = "tablesInLog",
     tables_outdated = "tablesOutdated",
+    keeps_records = "keepsRecords",
     keys = "keys" [read = read_keys] [write = write_keys],
     settings = "settings",
 });
@@ -162,6 +166,7 @@ mod tests {
             lacks_tables: true,
             members,
             empty_queues,
+            keeps_records: true,
             tables_in_log: true,
             tables_outdated: true,
             keys: vec![LogKey([0xFB; 32])],

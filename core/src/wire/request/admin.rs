@@ -220,6 +220,8 @@ family! {
         },
         /// Adds the entries of a [`LossTable`](crate::wire::body::losses::LossTable) to the broker's list (code 190039).
         ReportLosses = REPORT_LOSSES { losses: Body<'a> = "" },
+        /// Lists or reads a master's kept records for a slave (Skylark's own code 190040).
+        KeptParts = GET_KEPT_PARTS { request: Body<'a> = "" },
         /// Sets the master flush offset on a slave (code 908).
         ResetFlushed = RESET_MASTER_FLUSH_OFFSET {
             /// The log position up to which the master has flushed.

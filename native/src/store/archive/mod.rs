@@ -8,6 +8,7 @@ mod checkpointed;
 mod online;
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -24,6 +25,7 @@ use skylark_core::store::archive::{
 };
 use skylark_core::store::checkpoint::Checkpoint;
 use skylark_core::store::consume_queue::{ConsumeQueues, CqUnit, UNIT};
+use skylark_core::store::kept::PartId;
 use skylark_core::store::light::{LightCheckpoint, LightQueues};
 use skylark_core::store::recovery::{RecoveredStore, RecoveryProgress};
 use skylark_core::store::{StoreError, Table, UnitRun};
@@ -37,6 +39,7 @@ pub use self::online::export_online;
 use super::dir::{OpenError, StoreDir};
 use super::disk_limit::{DiskGuard, LimitExceeded};
 use super::fs::FileSystem;
+use super::kept::KeptFiles;
 use super::light::LightFiles;
 use super::{
     OpenedStore, Options, OsFileSystem, SEGMENT_RANGE, Shared, consume_queue, open, recovery_warnings, segments, tables,
@@ -201,11 +204,12 @@ pub fn export<F: FileSystem>(
         first: recovered.first,
         end: recovered.end,
         light: recovered.light.is_used(),
+        kept: !recovered.queues.kept.is_empty(),
     };
     let saved = read_tables(|table, accept| Ok(backend.table(table, accept)?))?;
     let mut units = units.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let ends = queue_ends(&recovered.queues, &mut units, saved.raft.as_ref())?;
-    write_archive(header, saved, log, (ends, &recovered.light), out, guard, |done, total| {
+    write_archive(header, saved, (log, &backend.0.kept()), (ends, &recovered.light), out, guard, |done, total| {
         progress(done, total);
         Ok(())
     })
@@ -277,7 +281,9 @@ fn queue_ends<F: FileSystem>(
     for (topic, count) in queues.topics() {
         for queue_id in 0..count {
             let Some(from) = max(topic, queue_id).checked_sub(1) else { continue };
-            runs.push(run(topic, queue_id, from, units.read(topic, queue_id, from, 1).map_err(TransferError::Store)?));
+            let entry = units.read(topic, queue_id, from, 1).map_err(TransferError::Store)?;
+            // A replica has no entry for a queue that it knows only from kept records.
+            runs.extend((entry != [0; UNIT]).then(|| run(topic, queue_id, from, entry)));
         }
     }
     // A Raft node has no entry for a queue that retention had emptied before the node copied the log. Any entry that
@@ -294,14 +300,15 @@ fn queue_ends<F: FileSystem>(
 fn write_archive<F: FileSystem>(
     header: Header,
     SourceTables { archived, mut warnings, .. }: SourceTables,
-    log: &segments::Segments<F>,
+    (log, kept): (&segments::Segments<F>, &KeptFiles<'_, F>),
     (ends, light): (Vec<UnitRun>, &LightQueues),
     out: &mut impl Write,
     mut guard: DiskGuard,
     mut progress: impl FnMut(u64, u64) -> Result<(), TransferError>,
 ) -> Result<Exported, TransferError> {
     let total = header.end.0 - header.first.0;
-    guard.check(total).map_err(TransferError::DiskLimit)?;
+    let parts = kept.list().map_err(TransferError::Store)?;
+    guard.check(total + parts.iter().map(|id| u64::from(id.len)).sum::<u64>()).map_err(TransferError::DiskLimit)?;
     let (mut writer, encoded_header) = Writer::new(&header, &archived);
     out.write_all(&encoded_header).map_err(TransferError::File)?;
     let mut put = |section: Section| {
@@ -311,6 +318,9 @@ fn write_archive<F: FileSystem>(
         out.write_all(&bytes).map_err(TransferError::File)
     };
     archived.into_iter().try_for_each(|(table, content)| put(Section::Table(table, content)))?;
+    if header.kept {
+        export_parts(kept, header, parts, |id, bytes| progress(0, total).and_then(|()| put(Section::Kept(id, bytes))))?;
+    }
     let corrupt = scan_log(log, header, |at, records| {
         progress(at.0 - header.first.0, total)?;
         put(Section::Log(at, records.to_vec()))
@@ -324,6 +334,32 @@ fn write_archive<F: FileSystem>(
     };
     warnings.extend(corrupt.into_iter().map(describe));
     Ok(Exported { log: total, warnings })
+}
+
+/// Exports the parts that precede the log. A running broker may merge or delete them meanwhile, so the newest ones go first:
+/// a deletion then cannot leave a gap.
+fn export_parts<F: FileSystem>(
+    kept: &KeptFiles<'_, F>,
+    header: Header,
+    mut parts: BTreeSet<PartId>,
+    mut put: impl FnMut(PartId, Vec<u8>) -> Result<(), TransferError>,
+) -> Result<(), TransferError> {
+    let mut done = BTreeSet::new();
+    // A listing can miss a part that is merged at that moment, so repeat it until it has nothing new.
+    loop {
+        for id in parts.into_iter().rev().filter(|id| id.from < header.first) {
+            let Some(bytes) = super::fs::ignore_not_found(kept.read(id)).map_err(TransferError::Store)? else {
+                continue;
+            };
+            done.insert((id.topic_hash, id.from, id.to.min(header.first)));
+            id.before(header.first, bytes).map_or(Ok(()), |(id, bytes)| put(id, bytes))?;
+        }
+        parts = kept.list().map_err(TransferError::Store)?;
+        parts.retain(|id| id.from < header.first && !done.contains(&(id.topic_hash, id.from, id.to.min(header.first))));
+        if parts.is_empty() {
+            return Ok(());
+        }
+    }
 }
 
 /// The result of [`import`].
@@ -547,6 +583,10 @@ impl Importer {
                 Ok(())
             }
             Section::Light(part) => self.light.write(&part),
+            Section::Kept(id, bytes) => {
+                let kept = KeptFiles(&self.store_dir.files, &self.store_dir.path);
+                kept.mark_used().and_then(|()| kept.put(&[(id, bytes)]))
+            }
             Section::End => Ok(()),
         }
     }

@@ -21,6 +21,7 @@ use super::checkpointed::{recover_queues, scan_tail};
 use super::{Exported, TransferError, queue_ends, read_tables, write_archive};
 use crate::store::consume_queue::ConsumeQueueFiles;
 use crate::store::disk_limit::{self, DiskGuard};
+use crate::store::kept::KeptFiles;
 use crate::store::light::LightFiles;
 use crate::store::segments::{Segments, segment_name};
 use crate::store::{OsFileSystem, SEGMENT, dir, tables};
@@ -72,7 +73,9 @@ pub fn export_online(
     {
         return Err(TransferError::Lagging);
     }
-    let header = Header { segment, first: recovered.first, end: records.end, light: recovered.light.is_used() };
+    let parts = KeptFiles(&files, path);
+    let kept = parts.is_used().map_err(TransferError::Store)?;
+    let header = Header { segment, first: recovered.first, end: records.end, light: recovered.light.is_used(), kept };
     // A deleted segment frees no space while it is open, so a broker on a nearly full disk would delete ever more.
     let on_progress = |done, total| {
         progress(done, total);
@@ -82,7 +85,7 @@ pub fn export_online(
             done < total && !path.join("commitlog").join(segment_name(oldest.0 / segment * segment)).exists();
         if is_deleted && disk_limit::is_exceeded(path) { Err(TransferError::Overtaken) } else { Ok(()) }
     };
-    let exported = write_archive(header, saved, &log, (ends, &recovered.light), out, guard, on_progress)?;
+    let exported = write_archive(header, saved, (&log, &parts), (ends, &recovered.light), out, guard, on_progress)?;
     if scan_tail(&log, recovered.end, records.end).map_err(TransferError::Store)?.all != records {
         return Err(TransferError::Changed);
     }

@@ -232,6 +232,12 @@ impl SimFile {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SimSlice(Arc<[u8]>);
 
+impl From<Vec<u8>> for SimSlice {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(bytes.into())
+    }
+}
+
 impl AsRef<[u8]> for SimSlice {
     fn as_ref(&self) -> &[u8] {
         &self.0

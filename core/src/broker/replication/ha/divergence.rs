@@ -180,6 +180,16 @@ impl<S: Store> Broker<S> {
                 return self.pause_fetch(now, WRITE_POLL_MS);
             }
         }
+        #[cfg(feature = "replication")]
+        if let (Resync::ResetTo(at), Some(master)) = (resync, &mut self.replication.master)
+            && master.serves_parts != Some(false)
+        {
+            let mirror = &mut self.replication.mirror;
+            if mirror.start < at && self.log.released() <= at {
+                (master.awaits_parts, mirror.is_stale) = (true, true);
+                return self.pause_fetch(now, super::master_link::RETRY_MS);
+            }
+        }
         self.out.push_back(Output::Reopen(resync));
         self.pause_fetch(now, u64::from(u32::MAX));
     }

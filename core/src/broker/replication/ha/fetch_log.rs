@@ -114,7 +114,14 @@ impl<S: Store> Broker<S> {
         #[cfg(feature = "replication")]
         let corrupt = self.next_repair_target(now);
         let Some(master) = &mut self.replication.master else { return };
+        #[cfg(feature = "replication")]
+        let mut body = alloc::vec::Vec::new();
         let query = match master.fetch {
+            #[cfg(feature = "replication")]
+            _ if master.serves_parts.is_none() => {
+                body = crate::store::kept::transfer::Transfer::List { digest: self.log.kept().digest() }.encode();
+                MasterQuery::Parts
+            }
             // Wait for pending log writes to finish. Until then, the slave cannot compare its records with the
             // master's.
             FetchState::Down(at) if at <= now.mono && self.log.visible() < self.log.end() => {
@@ -132,18 +139,30 @@ impl<S: Store> Broker<S> {
                 }
                 _ => MasterQuery::Record(at),
             },
-            FetchState::Up(_) if master.tables_valid_at.is_some() => {
+            FetchState::Up(_) if master.tables_valid_at.is_some_and(|at| at <= self.log.visible()) => {
                 return self.apply_master_tables(now);
             }
             #[cfg(feature = "replication")]
             FetchState::Up(_) if corrupt.is_some() => MasterQuery::Repair(corrupt.unwrap_or_default()),
-            FetchState::Up(_) if master.next_sync_at <= now.mono => match master.tables.len() {
-                fetched if fetched < SYNCED_TABLES.len() => MasterQuery::Table(fetched),
-                _ => MasterQuery::LogEnd,
-            },
+            FetchState::Up(_) if master.next_sync_at <= now.mono && master.tables_valid_at.is_none() => {
+                match master.tables.len() {
+                    fetched if fetched < SYNCED_TABLES.len() => MasterQuery::Table(fetched),
+                    _ => MasterQuery::LogEnd,
+                }
+            }
+            #[cfg(feature = "replication")]
+            _ if master.serves_parts == Some(true)
+                && (master.awaits_parts || matches!(master.fetch, FetchState::Up(_))) =>
+            {
+                let Some(request) = self.poll_mirror() else { return };
+                body = request;
+                MasterQuery::Parts
+            }
             _ => return,
         };
         let request = match query {
+            #[cfg(feature = "replication")]
+            MasterQuery::Parts => Request::Admin(Admin::KeptParts { request: crate::wire::request::Body(&body) }),
             MasterQuery::SegmentSize => Request::Admin(Admin::Config),
             MasterQuery::Record(at) => Request::ViewMessage { position: at.0 as i64 },
             #[cfg(feature = "replication")]
@@ -201,6 +220,8 @@ impl<S: Store> Broker<S> {
             return true;
         }
         match query {
+            #[cfg(feature = "replication")]
+            MasterQuery::Parts => self.on_master_parts(response),
             MasterQuery::SegmentSize => self.compare_segment_size(now, response),
             MasterQuery::Record(at) => self.compare_records(now, at, response),
             #[cfg(feature = "replication")]
@@ -220,6 +241,10 @@ impl<S: Store> Broker<S> {
                 }
             }
             MasterQuery::LogEnd => {
+                #[cfg(feature = "replication")]
+                {
+                    self.replication.mirror.is_stale |= master.serves_parts == Some(true);
+                }
                 let log = log_range(response);
                 master.log_start = log.as_ref().map_or(master.log_start, |log| log.start);
                 master.tables_valid_at = log.map(|log| log.end);

@@ -68,6 +68,9 @@ pub enum MasterQuery {
     /// The end position of the master's log, requested after the slave has fetched all metadata tables. The slave
     /// applies the tables once its own log reaches that position.
     LogEnd,
+    /// The list or the bytes of the master's kept records.
+    #[cfg(feature = "replication")]
+    Parts,
 }
 
 /// State of log replication from the master.
@@ -201,6 +204,11 @@ pub struct MasterLink {
     /// master.
     pub needs_topic_scan: bool,
     pub offsets: SyncedOffsets,
+    /// Whether the master answers requests for kept records, once this connection has shown that.
+    pub serves_parts: Option<bool>,
+    /// Whether the slave resets its log once it has the master's kept records.
+    #[cfg(feature = "replication")]
+    pub awaits_parts: bool,
 }
 
 impl MasterLink {
@@ -227,6 +235,9 @@ impl MasterLink {
             next_sync_at: now,
             needs_topic_scan: false,
             offsets: SyncedOffsets::default(),
+            serves_parts: None,
+            #[cfg(feature = "replication")]
+            awaits_parts: false,
         }
     }
 
@@ -251,6 +262,7 @@ impl MasterLink {
     pub fn disconnect(&mut self, now: Instant) -> Option<ConnId> {
         (self.pending, self.tables_valid_at, self.needs_topic_scan) = (None, None, true);
         self.tables.clear();
+        self.serves_parts = None;
         match core::mem::replace(&mut self.state, LinkState::Down(now.plus_ms(RETRY_MS))) {
             LinkState::Up(conn) => Some(conn),
             _ => None,

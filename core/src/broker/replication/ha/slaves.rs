@@ -37,6 +37,8 @@ pub struct Slave {
     /// The position of the log data that the master is reading from storage and verifying, in order to send it to this
     /// slave.
     pub loading: Option<LogPos>,
+    /// Whether the slave can copy kept records.
+    pub copies_parts: bool,
     pub last_received_at: Instant,
     connected_at: Instant,
     last_sent_at: Instant,
@@ -51,6 +53,7 @@ impl Slave {
             acked_offset: at,
             next: at,
             loading: None,
+            copies_parts: false,
             last_received_at: now,
             connected_at: now,
             last_sent_at: now,
@@ -94,6 +97,8 @@ impl Slave {
 #[derive(Debug, Default)]
 pub struct Slaves {
     by_conn: BTreeMap<ConnId, Slave>,
+    /// The request connections on which a slave has asked for kept records.
+    parts_conns: Vec<ConnId>,
     /// The slaves that have disconnected, oldest first. A slave reconnects from another port, so it is recognized by its IP
     /// address.
     departed: Vec<Slave>,
@@ -118,16 +123,35 @@ impl Slaves {
         self.by_conn.get_mut(&conn)
     }
 
-    pub fn insert(&mut self, conn: ConnId, slave: Slave) {
+    #[cfg(feature = "replication")]
+    pub fn on_parts_requested(&mut self, conn: ConnId) {
+        if !self.parts_conns.contains(&conn) {
+            self.parts_conns.push(conn);
+        }
+        self.identify_slaves();
+    }
+
+    /// A slave's two connections can have different addresses, so only their numbers show that all slaves copy parts.
+    fn identify_slaves(&mut self) {
+        if self.parts_conns.len() >= self.by_conn.len() {
+            self.by_conn.values_mut().for_each(|slave| slave.copies_parts = true);
+        }
+    }
+
+    pub fn insert(&mut self, conn: ConnId, mut slave: Slave) {
+        // The slave's previous connection may not have timed out yet.
+        slave.copies_parts = self.by_conn.values().any(|old| old.copies_parts && old.peer.ip() == slave.peer.ip());
         if let Some(at) = self.departed.iter().rposition(|old| old.peer.ip() == slave.peer.ip()) {
             self.departed.remove(at);
         }
         self.by_conn.insert(conn, slave);
+        self.identify_slaves();
     }
 
     /// Removes the slave on `conn` and returns its address. Returns `None` if there is no such slave, or if it has given up
     /// this connection and opened another.
     pub fn remove(&mut self, now: Instant, conn: ConnId) -> Option<SocketAddr> {
+        self.parts_conns.retain(|other| *other != conn);
         let slave = self.by_conn.remove(&conn)?;
         let is_successor = |new: &Slave| new.peer.ip() == slave.peer.ip() && new.connected_at > slave.last_received_at;
         if now.ms_since(slave.last_received_at) > 2 * HEARTBEAT_MS && self.by_conn.values().any(is_successor) {

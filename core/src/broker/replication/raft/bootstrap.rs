@@ -432,6 +432,10 @@ impl<S: Store> RaftContext<'_, S> {
             let Some(meta) = RaftMeta::decode(log).ok().filter(|_| at.0.is_multiple_of(segment)) else {
                 return Admission::Accepted;
             };
+            if meta.keeps_records && self.mirror.start < at {
+                self.mirror.is_stale = true;
+                return Admission::Accepted;
+            }
             if node.meta.empty_queues != meta.empty_queues {
                 node.meta.empty_queues = meta.empty_queues;
                 self.writer.mark_changed(Table::Replica);

@@ -73,6 +73,7 @@ impl<S: Store> RaftContext<'_, S> {
                 node.peers.enqueue_control(id, node.encode_frame(ping));
             }
         }
+        node.meta.keeps_records = node.can_keep();
         self.send_retention_notice();
         self.update_exclusion(now);
         true
@@ -249,7 +250,7 @@ fn encode_empty_queues<S: Store, A>(log: &Log<S, A>) -> Vec<u8> {
     let ordinary = log.queues().emptied().map(|(topic, queue, next)| EmptyQueue { topic: topic.into(), queue, next });
     let light = log.light_ends().into_iter().map(|(name, end)| EmptyQueue::light(&name, end));
     let empty_queues = ordinary.chain(light).collect();
-    RaftMeta { empty_queues, ..RaftMeta::default() }.to_file()
+    RaftMeta { empty_queues, keeps_records: true, ..RaftMeta::default() }.to_file()
 }
 
 /// Restores the next offset of each queue that has no messages left in the local log. The log cannot supply these

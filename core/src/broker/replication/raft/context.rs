@@ -9,6 +9,7 @@ use super::node::{NodeState, RaftNode};
 use crate::broker::clients::locks::QueueLocks;
 use crate::broker::log::Log;
 use crate::broker::machine::PendingAck;
+use crate::broker::replication::mirror::Mirror;
 use crate::broker::{Broker, BrokerConfig};
 use crate::output::{Output, ServerEvent};
 use crate::store::Store;
@@ -24,6 +25,7 @@ pub struct RaftContext<'a, S: Store> {
     /// The queue locks, which become unreliable when the node skips entries.
     pub(super) locks: &'a mut QueueLocks,
     pub(super) out: &'a mut VecDeque<Output<S::LogSlice>>,
+    pub(super) mirror: &'a mut Mirror,
     pub(super) config: &'a BrokerConfig,
     pub(super) now: Now,
 }
@@ -38,6 +40,7 @@ impl<S: Store> Broker<S> {
             writer: &mut self.writer,
             locks: &mut self.clients.locks,
             out: &mut self.out,
+            mirror: &mut self.replication.mirror,
             config: &self.config,
             now: self.now,
         })

@@ -31,6 +31,7 @@ impl<S: Store> Broker<S> {
             return Admission::Accepted;
         }
         if let Some(peer) = node.peers.0.get_mut(&origin.id) {
+            peer.version = frame.get(1).copied();
             if peer.client_address != origin.address {
                 peer.client_address = origin.address.into();
             }
@@ -124,6 +125,7 @@ impl<S: Store> Broker<S> {
             }
             RaftPayload::NotMember { as_of } => node.on_not_member(as_of),
             RaftPayload::Tables(message) => self.on_table_message(from, message),
+            RaftPayload::Parts(message) => self.on_peer_parts(from, message),
             RaftPayload::Retention(notice) => raft.on_retention_notice(from, notice),
             // Fragments do not nest.
             RaftPayload::Fragment { .. } | RaftPayload::Unknown => {}

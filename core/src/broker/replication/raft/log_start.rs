@@ -31,6 +31,8 @@ impl<S: Store> Broker<S> {
         }
         let (for_disk, disk_reason) = match raft.leader_start() {
             Some(start) => (start, Reason::Leader),
+            // Without its tables, a node cannot tell which records to keep.
+            None if raft.node.needs_snapshot() && !raft.log.kept().is_empty() => (LogPos(0), own.disk_reason),
             None => (majority.min(own.needed_to_append), own.disk_reason),
         };
         PlannedDeletion { for_age: LogPos(0), for_cap: LogPos(0), for_disk, disk_reason, ..own }
@@ -45,7 +47,11 @@ impl<S: Store> RaftContext<'_, S> {
         if start.max(wanted).0 == 0 && self.notices().all(|(_, notice)| notice.wanted.0 == 0) {
             return;
         }
-        let notice = RetentionNotice { wanted, leader_start: self.node.is_serving().then_some(start) };
+        let notice = RetentionNotice {
+            wanted,
+            leader_start: self.node.is_serving().then_some(start),
+            kept: self.log.kept().digest(),
+        };
         let frame = self.node.encode_frame(RaftPayload::Retention(notice));
         for id in self.node.peers.0.keys().copied().collect::<Vec<_>>() {
             self.node.peers.enqueue_control(id, frame.clone());
@@ -58,6 +64,7 @@ impl<S: Store> RaftContext<'_, S> {
         if let Some(peer) = self.node.peers.0.get_mut(&from) {
             peer.retention = Some((notice, self.now.mono));
         }
+        self.mirror.is_stale |= notice.leader_start.is_some() && !self.has_parts_of(notice);
         if allowed(self) > before {
             self.log.rerun_retention();
         }
@@ -69,8 +76,16 @@ impl<S: Store> RaftContext<'_, S> {
         })
     }
 
+    fn has_parts_of(&self, notice: RetentionNotice) -> bool {
+        notice.kept == self.log.kept().digest() && self.log.are_parts_synced() && !self.mirror.is_copying()
+    }
+
+    /// Returns the start of the leader's log, as far as this node has the leader's kept records.
     fn leader_start(&self) -> Option<LogPos> {
-        self.notices().filter_map(|(_, notice)| notice.leader_start).max()
+        let start = |notice: RetentionNotice| {
+            notice.leader_start.map(|start| if self.has_parts_of(notice) { start } else { self.mirror.start })
+        };
+        self.notices().filter_map(|(_, notice)| start(notice)).max()
     }
 
     /// Returns the highest log start that the disks of a majority of the voters ask for.

@@ -25,6 +25,7 @@ pub mod lost_log;
 pub mod membership;
 pub mod metadata;
 pub mod node;
+mod parts;
 pub mod peers;
 pub mod pending;
 pub mod settings;

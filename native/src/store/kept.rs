@@ -1,0 +1,131 @@
+//! The files of the [kept records](skylark_core::store::kept), in `kept/`. Each holds one part, and is named after its ID.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use skylark_core::store::kept::{Header, KeptLoad, PartId};
+use skylark_core::store::recovery::RecoveredStore;
+
+use super::fs::{self, File, FileSystem, ignore_not_found};
+
+pub const DIR: &str = "kept";
+/// An empty file that makes every checkpoint have the format of a store with parts.
+const MARKER: &str = "kept/used";
+const TEMPORARY: &str = "tmp";
+/// A write of more parts flushes the file system instead of each file.
+const MAX_FILE_FLUSHES: usize = 32;
+/// The size of the first read of a header.
+const HEADER_BYTES: usize = 4096;
+
+/// The parts of the store in a directory.
+#[derive(Debug)]
+pub struct KeptFiles<'a, F>(pub &'a F, pub &'a Path);
+
+impl<F: FileSystem> KeptFiles<'_, F> {
+    fn dir(&self) -> PathBuf {
+        self.1.join(DIR)
+    }
+
+    fn path(&self, id: PartId) -> PathBuf {
+        self.dir().join(id.to_string())
+    }
+
+    /// Returns whether the store has ever had a part.
+    pub fn is_used(&self) -> io::Result<bool> {
+        Ok(ignore_not_found(self.0.open(&self.1.join(MARKER), false))?.is_some())
+    }
+
+    pub fn mark_used(&self) -> io::Result<()> {
+        self.0.create_dir(&self.dir())?;
+        self.0.open(&self.1.join(MARKER), true)?;
+        self.0.sync_dir(&self.dir())?;
+        self.0.sync_dir(self.1)
+    }
+
+    pub fn list(&self) -> io::Result<BTreeSet<PartId>> {
+        Ok(fs::list(self.0, &self.dir())?.iter().filter_map(|entry| PartId::parse(&entry.name)).collect())
+    }
+
+    /// Adds the stored parts to `recovered`, and removes incomplete ones.
+    pub fn restore(&self, recovered: &mut RecoveredStore) -> io::Result<()> {
+        if !self.is_used()? && self.list()?.is_empty() {
+            return Ok(());
+        }
+        for entry in fs::list(self.0, &self.dir())?.iter().filter(|entry| entry.name.ends_with(TEMPORARY)) {
+            self.0.remove(&self.dir().join(&entry.name))?;
+        }
+        // The previous process may have died before it flushed the directory.
+        self.0.sync_dir(&self.dir())?;
+        for id in self.list()? {
+            let mut start = self.read_range(id, 0, HEADER_BYTES)?;
+            if Header::encoded_len(&start) > start.len() {
+                start = self.read_range(id, 0, Header::encoded_len(&start))?;
+            }
+            let header = Header::decode(&start).map_or_else(|| {
+                tracing::error!(file = %self.path(id).display(), "a file of kept messages is corrupt; serving its valid records");
+                self.read(id).map(|bytes| Header::recover(id, &bytes))
+            }, Ok)?;
+            recovered.restore_part(id, &header);
+        }
+        Ok(())
+    }
+
+    fn read_range(&self, id: PartId, offset: usize, len: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; len.min(id.len as usize)];
+        fs::read_or_zeros(&self.0.open(&self.path(id), false)?, &mut bytes, offset as u64)?;
+        Ok(bytes)
+    }
+
+    pub fn read(&self, id: PartId) -> io::Result<Vec<u8>> {
+        self.read_range(id, 0, usize::MAX)
+    }
+
+    pub fn load(&self, load: KeptLoad) -> io::Result<Vec<u8>> {
+        Ok(ignore_not_found(self.read_range(load.part, load.offset, load.len))?.unwrap_or_else(|| vec![0; load.len]))
+    }
+
+    pub fn put(&self, parts: &[(PartId, Vec<u8>)]) -> io::Result<()> {
+        let temporary = |id: &PartId| self.path(*id).with_extension(TEMPORARY);
+        let write = || {
+            let flushes_each = parts.len() <= MAX_FILE_FLUSHES || !cfg!(target_os = "linux");
+            for (id, bytes) in parts {
+                let file = fs::write(self.0, &temporary(id), bytes)?;
+                if flushes_each {
+                    file.sync_data()?;
+                }
+            }
+            if !flushes_each {
+                self.0.sync_all(&self.dir())?;
+            }
+            parts.iter().try_for_each(|(id, _)| self.0.rename(&temporary(id), &self.path(*id)))?;
+            self.0.sync_dir(&self.dir())
+        };
+        write().inspect_err(|_| {
+            for (id, _) in parts {
+                _ = self.0.remove(&temporary(id));
+            }
+        })
+    }
+
+    /// Moves parts to the store in `dir`.
+    pub fn move_to(&self, ids: &[PartId], dir: &Path) -> io::Result<()> {
+        let target = KeptFiles(self.0, dir);
+        target.mark_used()?;
+        ids.iter().try_for_each(|id| self.0.rename(&self.path(*id), &target.path(*id)))?;
+        self.0.sync_dir(&target.dir())
+    }
+
+    /// Deletes parts. A crash leaves no gap among those of a topic.
+    pub fn delete(&self, ids: &[PartId]) -> io::Result<()> {
+        let mut rest = ids.to_vec();
+        while !rest.is_empty() {
+            let mut topics = BTreeSet::new();
+            for id in rest.extract_if(.., |id| topics.insert(id.topic_hash)) {
+                ignore_not_found(self.0.remove(&self.path(id)))?;
+            }
+            ignore_not_found(self.0.sync_dir(&self.dir()))?;
+        }
+        Ok(())
+    }
+}
