@@ -570,7 +570,7 @@ mod tests {
     fn newer_format_version_is_reported() {
         // This test covers guarantee STO-7.
         let mut file = file(&sections());
-        file[11] = 7;
-        assert_eq!(read(&file, 4096), Err(ArchiveError::UnsupportedVersion(7)));
+        file[11] = 9;
+        assert_eq!(read(&file, 4096), Err(ArchiveError::UnsupportedVersion(9)));
     }
 }

@@ -285,7 +285,7 @@ mod tests {
             "a corrupt version field is not a newer format"
         );
         update_checksum(&mut newer);
-        assert_eq!(Checkpoint::decode(&newer), CheckpointFile::UnsupportedVersion(7));
+        assert_eq!(Checkpoint::decode(&newer), CheckpointFile::UnsupportedVersion(11));
         let raft_node = Checkpoint { raft: true, ..sample() };
         assert_eq!(raft_node.encode(&[])[EXT + 8..EXT + 12], [0, 0, 0, 4], "earlier releases must reject this version");
         assert_eq!(Checkpoint::decode(&raft_node.encode(&[])), CheckpointFile::Valid(raft_node, Vec::new()));

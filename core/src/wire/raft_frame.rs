@@ -555,11 +555,12 @@ mod tests {
             let log = match &envelope.payload {
                 RaftPayload::Raft { log, .. } | RaftPayload::LogData { log, .. } => log.len(),
                 RaftPayload::Fragment { bytes, .. }
+                | RaftPayload::Parts(bytes)
                 | RaftPayload::Tables(TableMessage::Keys(bytes) | TableMessage::Forward { frame: bytes, .. }) => {
                     bytes.len()
                 }
                 RaftPayload::Tables(TableMessage::Forwarded { remark, .. }) => remark.len(),
-                RaftPayload::Pong { .. } => size_of::<LogPos>(),
+                RaftPayload::Pong { .. } | RaftPayload::Retention(_) => size_of::<u64>(),
                 _ => 0,
             };
             for len in 0..content.len() - log {

@@ -55,6 +55,9 @@ struct Args {
     /// Add an operator to one in N seeds, except in storms and drills: 1 for all seeds, and 0 for none.
     #[arg(long, value_name = "N", default_value_t = 5)]
     operator: u64,
+    /// Give the topics different retentions in one of N seeds: 1 for all seeds, and 0 for none.
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    retentions: u64,
     /// Simulate a cluster with a catalog in one of N seeds, except in storms and drills: 1 for all seeds, and 0 for none.
     #[arg(long, value_name = "N", default_value_t = 7)]
     catalog: u64,
@@ -106,6 +109,11 @@ impl Args {
             _ => Plan::new,
         };
         let plan = generate(seed, self.minutes * 60);
+        let plan = if seed.checked_rem(self.retentions) == Some(0) && !self.storms && !self.drills {
+            plan.with_retentions()
+        } else {
+            plan
+        };
         if seed.checked_rem(self.light) == Some(0) { plan.with_light_queues() } else { plan }
     }
 }
@@ -147,13 +155,13 @@ fn run_lab() -> Result<(), String> {
 /// Returns a run's violation with the command that replays it.
 fn report(args: &Args, seed: u64, outcome: &Outcome) -> Result<(), String> {
     let Some(violation) = &outcome.violation else { return Ok(()) };
-    let Args { minutes, light, operator, catalog, .. } = args;
+    let Args { minutes, light, operator, retentions, catalog, .. } = args;
     let families = [(args.edge, " --edge"), (args.storms, " --storms"), (args.drills, " --drills")];
     let family = families.into_iter().find_map(|(is_set, flag)| is_set.then_some(flag)).unwrap_or_default();
     let flags = match &args.plan {
         Some(path) => format!("--plan {}", path.display()),
         None => format!(
-            "--replay {seed} --minutes {minutes} --light {light} --operator {operator} --catalog {catalog}{family}"
+            "--replay {seed} --minutes {minutes} --light {light} --operator {operator} --retentions {retentions} --catalog {catalog}{family}"
         ),
     };
     Err(format!("{} at {} ms: {}\n  cargo xtask sim {flags}", violation.id, violation.at, violation.description))
@@ -289,7 +297,16 @@ fn detect_planted_bugs(args: &Args, name: &str) -> Result<(), String> {
         let found =
             kinds.iter().take(if edge || catalog == 1 { 1 } else { kinds.len() }).find_map(|(storms, drills)| {
                 find_detecting_seed(
-                    &Args { storms: *storms, drills: *drills, edge, light, catalog, operator: 0, ..args.clone() },
+                    &Args {
+                        storms: *storms,
+                        drills: *drills,
+                        edge,
+                        light,
+                        catalog,
+                        operator: 0,
+                        retentions: 0,
+                        ..args.clone()
+                    },
                     bug,
                 )
             });

@@ -2,6 +2,7 @@
 //! timeouts and I/O results to them as a real server does.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
@@ -17,6 +18,7 @@ use skylark_core::output::Resync;
 use skylark_core::record::{self, ScanResult};
 use skylark_core::store::{StoreCompletion, Table};
 use skylark_core::time::{Instant, Now, Unix};
+use skylark_core::wire::body::TopicConfigTable;
 use skylark_core::wire::body::tables::GroupOffsets;
 use skylark_core::wire::body::{OffsetTable, RaftMeta};
 use skylark_core::wire::ha::ReplicationFrame;
@@ -308,6 +310,16 @@ pub fn topics(disk: &SimFs, topics: u64) -> Vec<String> {
 pub fn offset_table(disk: &SimFs) -> OffsetTable {
     let table = fs::read(disk, &Path::new(STORE).join(Table::ConsumerOffsets.name())).unwrap_or_default();
     OffsetTable::decode(&table).unwrap_or_default()
+}
+
+/// The `reserve.time` of a topic that keeps its messages forever.
+pub const FOREVER: &str = "2147483647";
+
+/// Returns the topics whose saved retention is [`FOREVER`].
+pub fn unlimited_topics(disk: &SimFs) -> BTreeSet<String> {
+    let table = disk.content(&format!("{STORE}/{}", Table::Topics.name())).unwrap_or_default();
+    let topics = TopicConfigTable::decode(&table).unwrap_or_default().topics.into_iter();
+    topics.filter(|topic| topic.attributes.iter().any(|(_, value)| value == FOREVER)).map(|topic| topic.name).collect()
 }
 
 /// Returns the stored offsets of the consumer groups in `0..groups`, by group, topic and queue.

@@ -10,6 +10,7 @@
 
 mod deferred;
 mod final_check;
+mod history;
 mod leaders;
 mod ledger;
 mod light;
@@ -166,6 +167,7 @@ struct BrokerModel {
     log_start: u64,
     /// The position at which the log will start once the segment deletion in progress has finished.
     pending_log_start: u64,
+    history: history::History,
     /// The topics and groups that the operator has deleted, each with the end of the log at that time.
     deletions: BTreeMap<String, u64>,
     /// The latest known consumer offsets since the broker last started. Each comes from a consumer's commit or from the

@@ -209,7 +209,9 @@ impl<S: Store> Broker<S> {
             due += bytes(run.old_start, run.limit);
             freed += bytes(run.old_start, floor) + self.kept_bytes(name, LogPos(0)) - self.kept_bytes(name, floor);
             if let Some(at) = share.held {
-                held.push(self.kept_bytes(name, at) + key.map_or(share.due, |_| bytes(at, NOTHING)));
+                held.push(
+                    self.kept_bytes(name, at) + key.map_or(share.due, |_| bytes(self.segment_start(at), NOTHING)),
+                );
             }
         }
         self.limit_holds(run, &mut shares, &held);

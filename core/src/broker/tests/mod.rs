@@ -14,6 +14,7 @@ mod failures;
 mod history;
 mod holds;
 mod initial_offsets;
+mod kept;
 mod lanes;
 mod light;
 mod lite_groups;

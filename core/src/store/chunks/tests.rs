@@ -179,8 +179,8 @@ fn header_round_trips_and_detects_corruption() {
         bad[at] ^= 4;
         assert_eq!(StoreHeader::decode(&bad), Err(None), "byte {at}");
     }
-    let newer = append_checksum([&3_u32.to_be_bytes()[..], &[0; 50]].concat());
-    assert_eq!(StoreHeader::decode(&newer), Err(Some(3)));
+    let newer = append_checksum([&5_u32.to_be_bytes()[..], &[0; 50]].concat());
+    assert_eq!(StoreHeader::decode(&newer), Err(Some(5)));
     assert_eq!(StoreHeader::decode(&[]), Err(None));
 }
 

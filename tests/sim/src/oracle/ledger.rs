@@ -184,6 +184,7 @@ impl Oracle {
             copies.find_map(|copy| {
                 let owners: &[&str] = match copy.trimmed_for.as_ref()? {
                     _ if copy.is_deferred => &[""],
+                    _ if self.keeps_forever(copy.broker, &copy.topic) => return None,
                     groups if groups.contains(group) => &[group],
                     // A deletion for disk usage reports a topic without offsets under no group.
                     _ if copy.topic.strip_prefix("%RETRY%") == Some(group) => &[group, ""],

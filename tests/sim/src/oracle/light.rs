@@ -350,7 +350,8 @@ impl Oracle {
             Some(Cause::Corruption)
         } else {
             let cause = if parent.is_some() { Cause::Retention } else { Cause::Emptying };
-            (position < self.light_log_start(broker)).then_some(cause)
+            let is_kept = parent.is_some_and(|parent| self.keeps_forever(broker, parent));
+            (position < self.light_log_start(broker) && !is_kept).then_some(cause)
         }
     }
 

@@ -57,6 +57,43 @@ impl Plan {
         self
     }
 
+    /// Gives the topics different retentions, and makes their segments due, often just before a power failure.
+    #[must_use]
+    pub fn with_retentions(mut self) -> Self {
+        let r = &mut Random::salted(self.seed, "retentions", 0);
+        self.cluster.body = self.cluster.body.max(1000);
+        let cluster = self.cluster.clone();
+        for broker in cluster.namesrvs..cluster.namesrvs + cluster.brokers {
+            let rotation = r.below(2) * r.below(4);
+            self.push(r.between(2_000, 10_000), StepKind::SetRetentions, broker, rotation, 0);
+            for _ in 0..r.between(2, 6) {
+                let at = self.random_time(r);
+                self.push(at - 3_000, StepKind::SetRetentions, broker, rotation, 0);
+                self.push(at - r.below(3_000), StepKind::Send, 0, r.between(50, 200), r.below(cluster.topics) * 16);
+                self.push(at, StepKind::Retention, broker, 0, 0);
+                let node = node::member(&cluster, broker as usize, r.below(cluster.extra_replicas() + 1)) as u64;
+                match r.below(8) {
+                    0..3 => self.push(
+                        at + r.below(cluster.disk / 20 + 2),
+                        StepKind::Power,
+                        1 << node,
+                        r.between(1, 5_000),
+                        0,
+                    ),
+                    3 => {
+                        self.push(at - r.below(1_000), StepKind::Full, node, r.between(100, 25_000), r.below(2) * 1_500)
+                    }
+                    _ => {}
+                }
+                if r.once_in(2) {
+                    self.push(at + r.between(100, 25_000), StepKind::Retention, broker, 72, 0);
+                }
+            }
+        }
+        self.steps.sort_by_key(|step| step.at);
+        self
+    }
+
     /// Sends timer, delayed, transactional and plain messages shortly before `at`, while a consumer is down or paused.
     fn add_pending_messages(&mut self, r: &mut Random, at: u64, topic: u64) {
         let cluster = &self.cluster;

@@ -19,6 +19,7 @@ fn seeds_cover_all_step_kinds() {
     let mut plans: Vec<Plan> = (0..200).map(|seed| Plan::new(seed, 600)).collect();
     plans.extend((0..20).map(|seed| Plan::new(seed, 600).with_light_queues()));
     plans.extend((0..200).map(|seed| Plan::new(seed, 600).with_operator()));
+    plans.extend((0..20).map(|seed| Plan::new(seed, 600).with_retentions()));
     plans.extend((0..100).map(|seed| Plan::edge(seed, 600)));
     plans.extend((0..20).map(|seed| Plan::catalog(seed, 600)));
     assert!(plans.iter().filter(|plan| plan.is_fault_free()).count() > 20);

@@ -1,9 +1,12 @@
 //! Executes the store requests of brokers, with simulated latency and crashes in the middle of an operation.
 
+use skylark_core::store::CacheMiss;
+use skylark_core::store::kept::{KeptWrite, Purpose};
 use skylark_core::store::{StoreCompletion, StoreError, StoreRequest, StoreRequestKind};
 
 use super::{Event, World};
 use crate::node::Machine;
+use crate::workload::topic_name;
 
 impl World {
     /// Submits a store request to the node's simulated disk, where it completes after a random latency. The simulator
@@ -17,6 +20,14 @@ impl World {
         match (&request, self.logical_broker(node).filter(|_| !self.has_edges())) {
             (StoreRequest::Write { bytes, .. }, Some(broker)) => self.oracle.on_log_write(broker, bytes),
             (StoreRequest::DeleteSegments { new_start, .. }, Some(_)) => self.observe_log_start(node, new_start.0),
+            (StoreRequest::Kept(KeptWrite::Put(_)), _) => self.cover("records kept beyond their segment"),
+            (StoreRequest::Load { miss: CacheMiss::Kept(load), .. }, broker) => match load.purpose {
+                Purpose::Transfer(_) => self.cover("kept records copied to a replica"),
+                _ if broker.is_some_and(|broker| self.oracle.keeps_forever(broker, &topic_name(0))) => {
+                    self.cover("unlimited retention checked")
+                }
+                _ => {}
+            },
             _ => {}
         }
         if let StoreRequest::Load { .. } = request {
@@ -59,6 +70,7 @@ impl World {
         if let StoreCompletion::Stored { result: Err(StoreError::Full), .. } = completion {
             self.cover("disk full");
         }
+        self.oracle.on_space(self.logical_broker(node).unwrap_or(node), &completion);
         let result = self.oracle.on_disk_completion(self.time, node, &completion);
         self.record_check(result);
         self.with(node, |machine, now| machine.store_completion(now, completion));

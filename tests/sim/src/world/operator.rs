@@ -11,6 +11,7 @@ use skylark_core::wire::types::TopicConfig;
 use super::{OPERATOR, World};
 use crate::catalog::Action;
 use crate::disk::SimFs;
+use crate::light::CONSUMED;
 use crate::node::{self, Machine};
 use crate::plan::{Step, StepKind};
 use crate::workload::{group_name, topic_name};
@@ -49,6 +50,7 @@ impl World {
                 self.replace_disk(broker, backup, b * 1000);
                 self.oracle.on_disk_replaced(broker, &node::offset_table(&self.nodes[broker].disk));
                 self.oracle.on_lock_file_lost(broker);
+                self.oracle.on_retentions(broker, &node::unlimited_topics(&self.nodes[broker].disk));
                 self.oracle.on_log_replaced(broker, &node::log_segments(&self.nodes[broker].disk));
             }
             (StepKind::Retire, _) => {
@@ -68,6 +70,22 @@ impl World {
                 let text = format!("fileReservedTime={b}");
                 self.operate(master, 0, Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) }));
                 self.operate(master, 0, Request::DeleteExpired);
+            }
+            (StepKind::SetRetentions, Some(_)) => {
+                let retentions = [
+                    ("reserve.time", node::FOREVER),
+                    ("reserve.bytes", "100000"),
+                    ("reserve.time", "720"),
+                    ("reserve.time", "-1"),
+                ];
+                let topics = (0..cluster.topics)
+                    .map(|topic| (topic_name(topic), retentions[(topic + b) as usize % retentions.len()]));
+                for (topic, (name, value)) in topics.chain(CONSUMED.map(|parent| (parent.into(), retentions[0]))) {
+                    let Some(Machine::Broker(broker, _)) = &self.nodes[master].machine else { return };
+                    let Some(config) = broker.topic_config(&topic) else { continue };
+                    let config = TopicConfig { attributes: vec![(name.into(), value.into())], ..config.clone() };
+                    self.operate(master, 0, Request::UpdateTopic { config });
+                }
             }
             (StepKind::SetTopic, Some(_)) => {
                 let config = TopicConfig {
@@ -117,6 +135,9 @@ impl World {
             let segments = fs::list(&host.disk, &Path::new(node::STORE).join("commitlog")).unwrap_or_default();
             deleted.start = segments.iter().find_map(|segment| segment.name.parse().ok()).unwrap_or(0);
             subscriptions.extend(self.oracle.committing_groups(self.time, node));
+        }
+        if !matches!(host.role, node::Role::Slave { .. }) && !deleted.is_empty() {
+            self.oracle.on_retentions(self.logical_broker(node).unwrap_or(node), &node::unlimited_topics(&host.disk));
         }
         self.oracle.on_log_start(self.logical_broker(node).unwrap_or(node), node, deleted, &subscriptions);
     }

@@ -57,6 +57,7 @@ impl Image {
             out
         };
         match miss {
+            CacheMiss::Records(_) | CacheMiss::Kept(_) => panic!("recovery reads no single records"),
             CacheMiss::Timer(_) | CacheMiss::Light(_) => unreachable!("this store has no timer files or light index"),
             CacheMiss::Log { at, len } => {
                 let range = at.0..at.0 + *len as u64;
@@ -521,10 +522,10 @@ fn recovery_of_random_corruption_terminates_and_is_idempotent() {
 fn newer_format_is_rejected() {
     // This test covers guarantee STO-7.
     let mut bytes = Checkpoint::default().encode(&[]);
-    bytes[4096 - 64 + 11] = 9;
+    bytes[4096 - 64 + 11] = 11;
     checkpoint::update_checksum(&mut bytes);
     let inventory = StoreInventory { segment: 4096, checkpoint: Some(bytes), ..StoreInventory::default() };
-    assert_eq!(Recovery::new(inventory).err(), Some(UnsupportedVersion(9)));
+    assert_eq!(Recovery::new(inventory).err(), Some(UnsupportedVersion(11)));
 }
 
 #[test]
