@@ -272,8 +272,9 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
         if let Some(file) = self.cached_file(path) {
             return Ok(Some(file));
         }
-        let file = ignore_not_found(self.fs.open(path, false))?;
-        Ok(file.map(|file| self.cache(path, file)))
+        let Some(file) = ignore_not_found(self.fs.open(path, false))? else { return Ok(None) };
+        // A crash can leave an empty file, and a write gives a file its length only if it is not cached.
+        Ok((file.size()? > 0).then(|| self.cache(path, file)))
     }
 
     /// Opens a file, creating it if necessary.

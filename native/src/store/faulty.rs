@@ -237,7 +237,7 @@ impl TempDir {
         Self::within(if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() }.as_path())
     }
 
-    fn within(parent: &Path) -> Self {
+    pub fn within(parent: &Path) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         // Parallel tests exceed the default limit of 256 open files on macOS.
         _ = rlimit::increase_nofile_limit(u64::MAX);

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use skylark_core::store::checkpoint::with_kept_format;
 use skylark_core::store::kept::{Header, KeptLoad, PartId};
 use skylark_core::store::recovery::RecoveredStore;
 
+use super::OpenError;
 use super::fs::{self, File, FileSystem, ignore_not_found};
 
 pub const DIR: &str = "kept";
@@ -34,6 +36,15 @@ impl<F: FileSystem> KeptFiles<'_, F> {
     /// Returns whether the store has ever had a part.
     pub fn is_used(&self) -> io::Result<bool> {
         Ok(ignore_not_found(self.0.open(&self.1.join(MARKER), false))?.is_some())
+    }
+
+    /// Fails if the store has lost the directory. Its replicas would otherwise delete their parts too.
+    pub fn check_present(&self, checkpoint: Option<&[u8]>) -> Result<(), OpenError> {
+        if checkpoint.is_none_or(|bytes| with_kept_format(bytes) != bytes) || self.is_used().unwrap_or(true) {
+            return Ok(());
+        }
+        let reason = "the directory of kept messages is missing or incomplete; restore it, or start a replica with an empty store directory. To continue without those messages, create this file";
+        Err(OpenError::Unsupported { path: self.1.join(MARKER), reason: reason.into() })
     }
 
     pub fn mark_used(&self) -> io::Result<()> {

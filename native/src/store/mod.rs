@@ -168,6 +168,7 @@ pub fn open<F: FileSystem>(
         StoreDir::open_locked(files, dir, (options.segment_size, SEGMENT), standalone)?;
     let files = &store_dir.files;
     let checkpoint = tables::read_checkpoint(files, dir).map_err(io_error("read the checkpoint in", dir))?;
+    KeptFiles(files, dir).check_present(checkpoint.as_deref())?;
     let log_dir = dir.join("commitlog");
     let mut log = segments::Segments::open(files.clone(), log_dir.clone(), segment, &segment_starts, options.zero_fill)
         .map_err(io_error("open the log in", &log_dir))?;
@@ -393,6 +394,9 @@ pub fn recovery_warnings(recovered: &RecoveredStore) -> Vec<String> {
             segments::segment_name(corrupt.at.0 - offset),
             corrupt.len
         ));
+    }
+    for (queue, gap) in recovered.queues.kept.gaps(recovered.first).take(10) {
+        warnings.push(format!("corruption: kept/ lacks the offsets {}-{} of queue {queue}; readers skip them, unless you restore the files from a replica or a backup", gap.start, gap.end - 1));
     }
     if recovered.queues.unsaved() > 0 {
         warnings.push(format!(

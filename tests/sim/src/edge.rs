@@ -26,6 +26,7 @@ use skylark_core::ids::Call;
 use skylark_core::machine::Machine as _;
 use skylark_core::output::Output;
 use skylark_core::store::StoreRequest;
+use skylark_core::store::kept::{KeptWrite, PartId};
 use skylark_core::time::Now;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
 use skylark_core::wire::codes::Code;
@@ -329,18 +330,23 @@ impl World {
 
     /// Records the contents of the segments that a store request deletes.
     pub fn observe_store_request(&mut self, node: usize, request: &StoreRequest) {
-        if let StoreRequest::DeleteSegments { new_start, .. } = request {
-            self.observe_expiry(node, new_start.0);
+        match request {
+            StoreRequest::DeleteSegments { new_start, .. } => self.observe_expiry(node, new_start.0, &[]),
+            StoreRequest::Kept(KeptWrite::Delete(parts)) => {
+                let start = history::segment_starts(&self.nodes[node].disk).next().unwrap_or(0);
+                self.observe_expiry(node, start, parts);
+            }
+            _ => {}
         }
     }
 
     /// Records that retention deletes the log of `node` below `start`, or has done so on the slave that replaces it.
-    pub fn observe_expiry(&mut self, node: usize, start: u64) {
+    pub fn observe_expiry(&mut self, node: usize, start: u64, deleted_parts: &[PartId]) {
         let Some(broker) = self.history_owner(node) else { return };
         let (is_held, disk) = (self.has_hold(node), self.nodes[node].disk.clone());
         let history = self.history(broker);
         history.follow(&disk, start);
-        history.expire(start, is_held);
+        history.expire(start, is_held, &history::kept_positions(&disk, deleted_parts));
     }
 
     /// Returns whether the broker on `node` has a hold. A standalone bridge's hold counts once it is on disk.

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::store_times::StoreTimes;
 use crate::broker::clients::groups::ConsumerGroup;
 use crate::broker::metrics::counters::rate;
 use crate::broker::tables::group_attributes::bound_topic;
@@ -39,13 +40,15 @@ impl<S: Store> Broker<S> {
         }
         let (group, selected) = (String::from(group), names.clone());
         self.with_current_bounds(call, &|topic| selected.iter().any(|name| name == topic), move |broker| {
-            let mut all = ConsumeStats::default();
-            for name in &names {
-                let part = broker.topic_consume_stats(&group, name);
-                all.queues.extend(part.queues);
-                all.consume_tps += part.consume_tps;
-            }
-            Ok(Some(Reply::Body(all.encode())))
+            broker.with_store_times(call, StoreTimes::default(), move |broker, times| {
+                let mut all = ConsumeStats::default();
+                for name in &names {
+                    let part = broker.topic_consume_stats(times, &group, name);
+                    all.queues.extend(part.queues);
+                    all.consume_tps += part.consume_tps;
+                }
+                Ok(Some(Reply::Body(all.encode())))
+            })
         })
     }
 
@@ -61,7 +64,7 @@ impl<S: Store> Broker<S> {
         topics.filter(|topic| is_subscribed(topic) && Some(*topic) != bound).chain(bound).map(String::from).collect()
     }
 
-    fn topic_consume_stats(&mut self, group: &str, topic: &str) -> ConsumeStats {
+    fn topic_consume_stats(&mut self, times: &mut StoreTimes, group: &str, topic: &str) -> ConsumeStats {
         let Some((key, queues)) = self.read_queues(topic) else { return ConsumeStats::default() };
         let consume_tps = rate(self.statistics.group_get_window(key, group, self.now.wall));
         if let Some(lite) = self.lite_progress(group, topic) {
@@ -92,7 +95,7 @@ impl<S: Store> Broker<S> {
                 broker: self.log.queues().bounds(key, id).max as i64,
                 consumer,
                 pull,
-                last_timestamp: self.cached_store_time(key, id, (consumer as u64).checked_sub(1)),
+                last_timestamp: self.store_time(times, key, id, (consumer as u64).checked_sub(1)),
             };
             rows.push((self.message_queue(topic, id), offsets));
         }
@@ -104,14 +107,15 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the offsets and lag of all consumer groups, by topic.
-    pub(crate) fn all_consume_stats(&mut self, order: bool) -> HandlerResult<S::LogSlice> {
+    pub(crate) fn all_consume_stats(&mut self, times: &mut StoreTimes, order: bool) -> HandlerResult<S::LogSlice> {
         let groups: Vec<String> = self.tables.offsets.groups().map(String::from).collect();
         let (mut list, mut lag, mut in_flight) = (Vec::new(), 0, 0);
         for group in groups {
             let ordered =
                 |name: &String| !order || self.tables.topics.get(name).is_some_and(|topic| topic.config.order);
             let names: Vec<String> = self.topics_of_group(&group).into_iter().filter(ordered).collect();
-            let stats: Vec<ConsumeStats> = names.iter().map(|name| self.topic_consume_stats(&group, name)).collect();
+            let stats: Vec<ConsumeStats> =
+                names.iter().map(|name| self.topic_consume_stats(times, &group, name)).collect();
             for (_, offsets) in stats.iter().flat_map(|topic_stats| &topic_stats.queues) {
                 lag += offsets.broker - offsets.consumer;
                 in_flight += offsets.pull - offsets.consumer;
@@ -123,7 +127,12 @@ impl<S: Store> Broker<S> {
 
     /// Returns four values for each queue: the store times of the oldest message, the newest message and the last
     /// message that `group` consumed, and the age of the oldest unconsumed message.
-    pub(crate) fn consume_time_span(&mut self, topic: &str, group: &str) -> HandlerResult<S::LogSlice> {
+    pub(crate) fn consume_time_span(
+        &mut self,
+        times: &mut StoreTimes,
+        topic: &str,
+        group: &str,
+    ) -> HandlerResult<S::LogSlice> {
         let topic_entry = self.existing_topic(topic)?;
         let (key, queues) = (topic_entry.key, topic_entry.config.write_queues as u32);
         let now = self.now.wall.0;
@@ -136,10 +145,10 @@ impl<S: Store> Broker<S> {
         for id in 0..queues {
             let OffsetRange { min, max } = self.known_bounds(key, id);
             let next = (self.tables.offsets.get(group, topic, id).unwrap_or(0) as u64).max(self.expired_end(key, id));
-            let first = self.cached_store_time(key, id, Some(min));
-            let last = self.cached_store_time(key, id, max.checked_sub(1));
-            let consumed = next.checked_sub(1).map_or(first, |at| self.cached_store_time(key, id, Some(at)));
-            let next_stored_at = self.cached_store_time(key, id, Some(next));
+            let first = self.store_time(times, key, id, Some(min));
+            let last = self.store_time(times, key, id, max.checked_sub(1));
+            let consumed = next.checked_sub(1).map_or(first, |at| self.store_time(times, key, id, Some(at)));
+            let next_stored_at = self.store_time(times, key, id, Some(next));
             let delay = if next_stored_at > 0 { now - next_stored_at } else { 0 };
             rows.push(TimeSpan { queue: self.message_queue(topic, id), first, last, consumed, delay });
         }

@@ -10,7 +10,8 @@ pub mod query;
 pub mod reset_offset;
 pub mod runtime_info;
 pub mod runtime_settings;
-pub mod subscription_groups;
+pub mod store_times;
+mod subscription_groups;
 pub mod tag_scan;
 pub mod topics;
 
@@ -19,6 +20,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use self::store_times::StoreTimes;
 use super::deferred::transaction::requests::ResumeCheck;
 use super::log::Watermark;
 use super::metrics::counters::{Window, ratio};
@@ -113,7 +115,9 @@ impl<S: Store> Broker<S> {
             Admin::TimeSpan { topic, group } => {
                 let (name, group) = (String::from(topic), String::from(group));
                 self.with_current_bounds(call, &|other| other == topic, move |broker| {
-                    broker.consume_time_span(&name, &group)
+                    broker.with_store_times(call, StoreTimes::default(), move |broker, times| {
+                        broker.consume_time_span(times, &name, &group)
+                    })
                 })
             }
             Admin::CorrectionOffset { filter, group, topic } => {
@@ -123,9 +127,11 @@ impl<S: Store> Broker<S> {
                 self.clone_offsets(now, call, (from, to), topic.filter(|topic| !topic.is_empty()), offline)
             }
             Admin::Statistics { name, key } => self.view_stats_item(name, key),
-            Admin::AllConsumeStats { order } => {
-                self.with_current_bounds(call, &|_| true, move |broker| broker.all_consume_stats(order))
-            }
+            Admin::AllConsumeStats { order } => self.with_current_bounds(call, &|_| true, move |broker| {
+                broker.with_store_times(call, StoreTimes::default(), move |broker, times| {
+                    broker.all_consume_stats(times, order)
+                })
+            }),
             Admin::Queue { topic, queue_id, index, count, group } => {
                 let key = self.existing_topic(topic)?.key;
                 let queue_id = u32::try_from(queue_id).unwrap_or(u32::MAX);

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::store_times::StoreTimes;
 use crate::auth::Actions;
 use crate::broker::history::events::EventKind;
 use crate::broker::metrics::counters::rate;
@@ -17,7 +18,7 @@ use crate::output::{Output, ServerEvent};
 use crate::record::Record;
 use crate::record::raft_marker::RAFT_TOPIC;
 use crate::store::Store;
-use crate::store::consume_queue::{OffsetRange, TopicKey};
+use crate::store::consume_queue::OffsetRange;
 use crate::time::Now;
 use crate::wire::body::{MessageQueue, QueueStats, TopicStats};
 use crate::wire::codes::{Code, request};
@@ -173,7 +174,9 @@ impl<S: Store> Broker<S> {
         if self.is_light_queue(name) {
             return self.light_queue_stats(call, owned);
         }
-        self.with_current_bounds(call, &|topic| topic == name, move |broker| broker.queue_stats(&owned))
+        self.with_current_bounds(call, &|topic| topic == name, move |broker| {
+            broker.with_store_times(call, StoreTimes::default(), move |broker, times| broker.queue_stats(times, &owned))
+        })
     }
 
     fn light_queue_stats(&mut self, call: Call, name: String) -> HandlerResult<S::LogSlice> {
@@ -190,33 +193,18 @@ impl<S: Store> Broker<S> {
         Ok(Some(Reply::Body(TopicStats { queues: alloc::vec![queue], put_tps: 0.0 }.encode())))
     }
 
-    fn queue_stats(&mut self, name: &str) -> HandlerResult<S::LogSlice> {
+    fn queue_stats(&mut self, times: &mut StoreTimes, name: &str) -> HandlerResult<S::LogSlice> {
         let topic = self.existing_topic(name)?;
         let (key, queues) = (topic.key, topic.config.read_queues.max(topic.config.write_queues) as u32);
         let mut stats = Vec::with_capacity(queues as usize);
         for id in 0..queues {
             let OffsetRange { min, max } = self.known_bounds(key, id);
-            let last_update = self.cached_store_time(key, id, max.checked_sub(1));
+            let last_update = self.store_time(times, key, id, max.checked_sub(1));
             stats.push((self.message_queue(name, id), QueueStats { min: min as i64, max: max as i64, last_update }));
         }
         Ok(Some(Reply::Body(
             TopicStats { queues: stats, put_tps: rate(self.statistics.topic_put_window(key, self.now.wall)) }.encode(),
         )))
-    }
-
-    /// Returns the store time of the message at `offset` in milliseconds, or 0 if there is no such message. A cache
-    /// miss also returns 0 and starts a prefetch, because a response that covers many queues cannot wait for each of
-    /// them.
-    pub(crate) fn cached_store_time(&mut self, topic: TopicKey, queue_id: u32, offset: Option<u64>) -> i64 {
-        let OffsetRange { min, max } = self.known_bounds(topic, queue_id);
-        let Some(offset) = offset.filter(|offset| (min..max).contains(offset)) else { return 0 };
-        match self.log.stored_at(topic, queue_id, offset) {
-            Ok(time) => time.map_or(0, |time| time.0),
-            Err(missing) => {
-                self.load_ahead(missing);
-                0
-            }
-        }
     }
 
     pub(crate) fn message_queue(&self, topic: &str, id: u32) -> MessageQueue {

@@ -8,8 +8,8 @@ use core::mem;
 use crate::broker::log::Log;
 use crate::ids::LogPos;
 use crate::store::Store;
-use crate::store::kept::PartId;
 use crate::store::kept::transfer::{MAX_CHUNK, Transfer};
+use crate::store::kept::{MAX_NESTED, PartId};
 use crate::time::Instant;
 
 const RETRY_MS: u64 = 3000;
@@ -120,9 +120,18 @@ impl Mirror {
         let missing: Vec<PartId> = parts.iter().copied().filter(|id| !log.kept().contains(*id)).collect();
         let extra = log.kept().parts().map(|part| part.id).filter(|id| parts.binary_search(id).is_err());
         // The parts before the source's first one go at once, because the new ones may need their space.
-        let (replaced, deleted): (Vec<PartId>, Vec<PartId>) = extra.partition(|id| {
+        let (mut replaced, deleted): (Vec<PartId>, Vec<PartId>) = extra.partition(|id| {
             let same_topic = parts[parts.partition_point(|part| part.topic_hash < id.topic_hash)..].iter();
-            same_topic.take_while(|part| part.topic_hash == id.topic_hash).take(64).any(|part| part.from < id.to)
+            same_topic
+                .take_while(|part| part.topic_hash == id.topic_hash)
+                .take(MAX_NESTED)
+                .any(|part| part.from < id.to)
+        });
+        // Retention leaves no gap, so a source with one has lost a file, and this replica may have the only copy.
+        replaced.retain(|id| {
+            let later =
+                parts[parts.partition_point(|part| (part.topic_hash, part.to) <= (id.topic_hash, id.from))..].iter();
+            id.from >= start || later.take(MAX_NESTED).any(|part| part.topic_hash == id.topic_hash && part.from < id.to)
         });
         for id in deleted {
             log.remove_part(id);

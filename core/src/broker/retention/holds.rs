@@ -45,7 +45,16 @@ impl<S: Store> Broker<S> {
 
     /// Returns the distance from a group's oldest held message to the end of the log, as of the last retention run.
     pub(crate) fn held_bytes(&self, group: &str) -> u64 {
-        self.retention.floor(group).map_or(0, |floor| self.log.end().0.saturating_sub(floor.max(self.log.start()).0))
+        let Some(floor) = self.retention.floor(group) else { return 0 };
+        if floor >= self.log.start() || self.log.kept().is_empty() || self.retention.is_refusing {
+            return self.log.end().0.saturating_sub(floor.max(self.log.start()).0);
+        }
+        // The hold keeps no segment, so only its own topics count.
+        let bytes = |topic: &String| {
+            let logged = self.log.queues().topic_key(topic).map_or(Some(0), |key| self.log.topic_size(key));
+            logged.unwrap_or(self.log.size()) + self.kept_bytes(topic, floor)
+        };
+        self.active_holds().filter(|hold| hold.group == group).flat_map(|hold| &hold.topics).map(bytes).sum()
     }
 
     /// Returns the offset from which an ordinary queue is held, or `None` if no hold covers it.

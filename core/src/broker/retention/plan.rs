@@ -186,7 +186,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the space that a topic's records from `floor` on take in parts.
-    fn kept_bytes(&self, topic: &str, floor: LogPos) -> u64 {
+    pub(super) fn kept_bytes(&self, topic: &str, floor: LogPos) -> u64 {
         self.surviving_parts(topic, floor).map(|part| part.id.disk_bytes()).sum()
     }
 

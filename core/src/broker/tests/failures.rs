@@ -446,7 +446,7 @@ fn broker_named_like_its_cluster_registers_multiple_topics() {
 }
 
 #[test]
-fn topic_stats_include_last_update_time_after_prefetch() {
+fn topic_stats_wait_for_the_last_update_time() {
     let now = testing::START;
     let recovered = RecoveredStore::empty(1 << 20, true);
     let mut world = World::with_recovered(BrokerConfig::default(), MemoryStore::new(1 << 30), recovered);
@@ -461,5 +461,5 @@ fn topic_stats_include_last_update_time_after_prefetch() {
         }
         other => panic!("{other:?}"),
     };
-    assert_eq!((stats(), stats()), (0, now.wall.0));
+    assert_eq!((stats(), stats()), (now.wall.0, now.wall.0));
 }

@@ -115,7 +115,7 @@ fn age_and_disk_usage_delete_no_uncommitted_message() {
     assert_eq!((world.first_segment(), world.min_max("T")), (1, (0, 50)), "T has no committed offset yet");
     world.commit("T", 39);
     world.run_retention(0, 89);
-    assert_eq!(world.min_max("T"), (20, 50));
+    assert_eq!(world.min_max("T"), (39, 50));
     world.send_large("later", 1);
     world.send_large("other", 40);
     world.commit("T", 50);

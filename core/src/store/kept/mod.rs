@@ -203,6 +203,14 @@ impl Kept {
         self.span_from(queue, offset).map(|span| span.first.max(offset))
     }
 
+    /// Returns the offsets of ordinary queues that are missing between two parts before the position `start`.
+    pub fn gaps(&self, start: LogPos) -> impl Iterator<Item = (&str, Range<QueueOffset>)> {
+        self.queues.iter().filter(|(name, _)| name.contains(':')).flat_map(move |(name, spans)| {
+            let pairs = spans.iter().zip(spans.iter().skip(1)).filter(move |(_, next)| next.part.id.from < start);
+            pairs.map(|(span, next)| (&**name, span.end()..next.first)).filter(|(_, gap)| !gap.is_empty())
+        })
+    }
+
     /// Returns an offset of a queue below which all records are before the position `at`.
     pub fn offset_before(&self, queue: &str, at: LogPos) -> QueueOffset {
         self.queues.get(queue).and_then(|spans| spans.iter().rfind(|span| span.part.id.to <= at)).map_or(0, Span::end)
@@ -210,7 +218,7 @@ impl Kept {
 }
 
 /// Maximum number of parts that one part can contain. Small parts merge as they double, so there are far fewer.
-const MAX_NESTED: usize = 64;
+pub const MAX_NESTED: usize = 64;
 
 fn digest_term(id: PartId) -> u64 {
     id.numbers()

@@ -2,6 +2,7 @@
 //! Preallocation and retention are tested in a submodule.
 
 mod case;
+mod kept;
 mod lanes;
 mod light;
 mod preallocation;
@@ -254,7 +255,7 @@ fn unsupported_directories_are_rejected_unmodified() {
         ("batchconsumequeue/T/0/x", "BatchCQ"),
         ("consumequeue/CURRENT", "RocksDB"),
         ("dledger-n0/data/x", "DLedger"),
-        ("checkpoint", "format 9"),
+        ("checkpoint", "format 11"),
         ("commitlog/notes.txt", "only log segments"),
     ];
     for (path, expected) in cases {
@@ -262,7 +263,7 @@ fn unsupported_directories_are_rejected_unmodified() {
         let file = dir.0.join(path);
         fs::create_dir_all(file.parent().expect("parent")).expect("create directory");
         let mut bytes = Checkpoint::default().encode(&[]);
-        bytes[CHECKPOINT_LEN - 64 + 11] = 9;
+        bytes[CHECKPOINT_LEN - 64 + 11] = 11;
         checkpoint::update_checksum(&mut bytes);
         fs::write(&file, bytes).expect("file");
         let before = listing(&dir.0);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skylark_core::ids::LogPos;
 use skylark_core::record::{self, Record, ScanResult, properties, sys_flag};
+use skylark_core::store::kept::{Header, PartId};
 use skylark_core::wire::names::LANE_TOPIC;
 
 use super::topology::MOVER;
@@ -103,8 +104,9 @@ impl History {
     }
 
     /// Records that retention deletes the log before `new_start`.
-    pub(super) fn expire(&mut self, new_start: u64, is_held: bool) {
-        for record in self.records.iter_mut().take_while(|record| record.position < new_start) {
+    pub(super) fn expire(&mut self, new_start: u64, is_held: bool, kept: &BTreeSet<u64>) {
+        let deleted = self.records.iter_mut().take_while(|record| record.position < new_start);
+        for record in deleted.filter(|record| !kept.contains(&record.position)) {
             record.expiry.get_or_insert(if is_held { Expiry::WithHold } else { Expiry::WithoutHold });
         }
     }
@@ -184,4 +186,19 @@ impl Stored {
             expiry: None,
         })
     }
+}
+
+/// Returns the positions of the records in the stored parts, except those in `deleted`.
+pub(super) fn kept_positions(disk: &SimFs, deleted: &[PartId]) -> BTreeSet<u64> {
+    let mut positions = BTreeSet::new();
+    for entry in skylark::store::fs::list(disk, &std::path::Path::new(STORE).join("kept")).unwrap_or_default() {
+        let id = PartId::parse(&entry.name).filter(|id| !deleted.contains(id));
+        let part = id.and_then(|id| disk.content(&format!("{STORE}/kept/{id}"))).unwrap_or_default();
+        let mut rest = Header::decode(&part).and_then(|header| part.get(header.index.end..)).unwrap_or_default();
+        while let Ok((record, next)) = Record::parse(rest) {
+            positions.insert(record.position.0);
+            rest = next;
+        }
+    }
+    positions
 }

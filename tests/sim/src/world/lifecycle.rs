@@ -119,7 +119,7 @@ impl World {
         self.kill(slave, false, down);
         let segments = node::log_segments(&self.nodes[slave].disk);
         let start = segments.keys().find_map(|name| name.parse().ok()).unwrap_or(0);
-        self.observe_expiry(node, start);
+        self.observe_expiry(node, start, &[]);
         let empty_disk = SimFs::new(self.nodes[slave].random.next());
         self.nodes[node].disk = std::mem::replace(&mut self.nodes[slave].disk, empty_disk);
         self.nodes[node].disk.crash_at(None);

@@ -94,15 +94,16 @@ impl<S: Store> Broker<S> {
         if let Some(master) = self.replication.master.as_mut().filter(|_| is_last) {
             master.lacks_last = local.as_ref().zip(remote).map_or(diverged, |(local, remote)| local.as_ref() != remote);
         }
+        // The master may have a matching record only among its kept records, so the range of its log decides what follows.
         match (local, remote) {
             (None, Some(_)) if self.log.is_filler_at(at) => self.reopen_store(now, Resync::TruncateAfter(at)),
-            (None, None) if self.log.is_filler_at(at) => self.dial_replication(self.log.end()),
+            (None, None) if self.log.is_filler_at(at) => self.set_fetch_state(FetchState::QueryingRange(None)),
             (Some(local), Some(remote)) if local.as_ref() == remote && is_last => {
                 let next = at.plus(remote.len() as u64);
                 if self.log.is_filler_at(next) {
                     self.set_fetch_state(FetchState::Comparing(next));
                 } else {
-                    self.dial_replication(self.log.end());
+                    self.set_fetch_state(FetchState::QueryingRange(None));
                 }
             }
             (Some(local), Some(remote)) if local.as_ref() == remote => {

@@ -83,7 +83,7 @@ pub enum FetchState {
     Comparing(LogPos),
     /// Requesting the start and end of the master's log. The value gives the reason:
     ///
-    /// - `None`: the slave's log is empty.
+    /// - `None`: the slave's log is empty, or matches the master's.
     /// - `Some((at, corrupt))`: the slave asked the master for the record at `at`, its own last record, and did not get
     ///   it. `corrupt` is `true` if the master's copy is corrupt.
     QueryingRange(Option<(LogPos, bool)>),

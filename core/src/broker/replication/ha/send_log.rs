@@ -101,15 +101,19 @@ impl<S: Store> Broker<S> {
         }
         let (end, segment, is_urgent) =
             (self.log.visible(), self.log.segment_size(), self.log.is_awaited(Watermark::Replicated));
-        let (mut missing, mut corrupt) = (Vec::new(), Vec::new());
+        let (mut missing, mut corrupt, mut overtaken) = (Vec::new(), Vec::new(), Vec::new());
         for (conn, slave) in self.replication.slaves.iter_mut() {
             while let Some(len) = slave.next_chunk_len(now.mono, end, segment, is_urgent) {
                 let len = self.log.verified_len(slave.next, len);
-                let slice = match (len > 0).then(|| self.log.read(slave.next, len)) {
+                let slice = match (len > 0).then(|| self.log.store().read(slave.next, len)) {
                     Some(ReadResult::Ready(slice)) => slice,
                     None | Some(ReadResult::Missing(_)) if self.log.verified_len(slave.next, len) < len.max(1) => {
                         slave.loading = Some(slave.next);
                         missing.push(slave.next);
+                        break;
+                    }
+                    Some(ReadResult::Trimmed) => {
+                        overtaken.push(conn);
                         break;
                     }
                     _ => {
@@ -123,6 +127,12 @@ impl<S: Store> Broker<S> {
         }
         for at in missing {
             self.load(CacheMiss::Log { at, len: 0 });
+        }
+        for conn in overtaken {
+            self.refuse_slave(
+                conn,
+                "retention has deleted the data that the slave needs next, so the slave copies the log again",
+            );
         }
         for conn in corrupt {
             self.refuse_slave(conn, CORRUPT_RANGE_ERROR);

@@ -124,7 +124,7 @@ impl<S: Store> Broker<S> {
         let Some(node) = &mut self.replication.raft else { return };
         let is_missing = self.log.verified_len(at, 1) == 0;
         // A range that retention is deleting is not corrupt, so it needs no repair. The peer will repeat its request.
-        let is_corrupt = is_missing && !matches!(self.log.read(at, 1), ReadResult::Trimmed);
+        let is_corrupt = is_missing && !matches!(self.log.store().read(at, 1), ReadResult::Trimmed);
         let mut is_needed = false;
         for peer in node.peers.0.values_mut().filter(|peer| peer.loading == Some(at)) {
             peer.loading = None;
@@ -237,7 +237,7 @@ fn read_range<S: Store, A>(log: &Log<S, A>, at: LogPos, end: LogPos) -> Result<V
     let (mut bytes, mut next) = (Vec::with_capacity((end.0 - at.0) as usize), at);
     while next < end {
         let len = log.verified_len(next, (end.0 - next.0) as usize);
-        let Some(ReadResult::Ready(slice)) = (len > 0).then(|| log.read(next, len)) else { return Err(next) };
+        let Some(ReadResult::Ready(slice)) = (len > 0).then(|| log.read_local(next, len)) else { return Err(next) };
         bytes.extend_from_slice(slice.as_ref());
         next = next.plus(len as u64);
     }
