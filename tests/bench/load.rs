@@ -173,7 +173,7 @@ pub(crate) const PULL: PullMessage<'_> = PullMessage {
     lite: None,
 };
 
-fn pull_frame(offset: i64) -> Vec<u8> {
+pub(crate) fn pull_frame(offset: i64) -> Vec<u8> {
     let mut out = Vec::new();
     encode::request(&Request::Pull(PullMessage { offset, ..PULL }), RequestId(1), false, &mut out);
     out
@@ -200,7 +200,7 @@ pub(crate) fn pull(address: &str, pid: u32, end: i64, seconds: f64) -> Sample {
 }
 
 /// Extracts `nextBeginOffset` from a pull response, which may hold fewer messages than requested.
-fn next_offset(frame: &[u8]) -> i64 {
+pub(crate) fn next_offset(frame: &[u8]) -> i64 {
     const NAME: &[u8] = b"\"nextBeginOffset\":\"";
     let header = &frame[8..frame.len().min(400)];
     let at = header.windows(NAME.len()).position(|w| w == NAME).expect("a next offset") + NAME.len();

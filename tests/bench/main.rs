@@ -12,6 +12,7 @@ mod browser;
 mod bystander;
 mod catalog;
 mod catch_up;
+mod cold;
 mod connections;
 mod dedup;
 mod delivery;
@@ -23,6 +24,7 @@ mod grpc;
 mod http;
 mod inboxes;
 mod jobs;
+mod kept;
 mod latency;
 mod lite;
 mod load;
@@ -38,6 +40,7 @@ mod restart;
 mod subscribers;
 mod table;
 mod throughput;
+mod topics;
 mod work;
 
 use std::collections::BTreeMap;
@@ -82,11 +85,15 @@ struct Args {
     /// Number of timers in the bystander benchmark. Its other kinds of work are in proportion.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     timers: u32,
+    /// Number of messages in the cold benchmark. The kept benchmark sends half as many, and kept-start keeps half and five
+    /// times as many.
+    #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u32).range(1000..=100_000_000))]
+    messages: u32,
     /// Duration of the steady benchmark, which runs only once.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     steady: u32,
-    /// A second `skylark` binary to compare with in the send, connections, sync, routes, grpc, http and fan-out
-    /// benchmarks.
+    /// A second `skylark` binary to compare with in the send, connections, sync, routes, grpc, http, fan-out, cold
+    /// and kept benchmarks.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// Also measure Redis, NATS, Centrifugo and Apache RocketMQ, if they are installed.
@@ -97,7 +104,7 @@ struct Args {
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
     /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, jobs, http,
-    /// and copies, which measures the cost of replication (default: all).
+    /// cold, kept, kept-start, and copies, which measures the cost of replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
@@ -172,13 +179,16 @@ const TARGETS: &[Target] = &[
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
-const COMPARISONS: [(&str, Contenders); 7] = [
+const COMPARISONS: [(&str, Contenders); 10] = [
     ("http", http::contenders),
     ("jobs", jobs::contenders),
     ("delivery", delivery::delivery),
     ("fan-out", fan_out::contenders),
     ("fleet", fleet::contenders),
     ("bystander", bystander::contenders),
+    ("cold", cold::contenders),
+    ("kept", kept::sends),
+    ("kept-start", kept::startup),
     ("steady", delivery::steady),
 ];
 
@@ -269,7 +279,12 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     for (name, contenders) in COMPARISONS.into_iter().filter(|(name, _)| is_selected(name)) {
-        table::compare(name, contenders(&args), &only, if name == "steady" { 1 } else { args.rounds });
+        table::compare(
+            name,
+            contenders(&args),
+            &only,
+            if matches!(name, "steady" | "kept-start") { 1 } else { args.rounds },
+        );
     }
     let comparisons = throughput::Comparisons { baseline: args.baseline, peers: args.peers };
     if !rows.is_empty() {

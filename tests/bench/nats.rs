@@ -2,9 +2,12 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use skylark_tests::{TempDir, wait_for};
 
@@ -21,8 +24,8 @@ pub(crate) struct Nats {
     pub(crate) address: String,
     /// The process id of the stream's leader.
     pub(crate) pid: u32,
-    _servers: Vec<ChildGuard>,
-    _dir: TempDir,
+    servers: Vec<ChildGuard>,
+    pub(crate) dir: TempDir,
 }
 
 impl Nats {
@@ -47,12 +50,20 @@ impl Nats {
             );
             std::fs::write(&file, text).expect("write the NATS config file");
             Command::new(PROGRAM).args(["-t", "-c"]).arg(&file).output().ok().filter(|test| test.status.success())?;
-            let mut command = Command::new(PROGRAM);
-            command.arg("-c").arg(&file).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            servers.push(ChildGuard(command.spawn().expect("start NATS")));
+            servers.push(spawn(&file));
         }
         let leader = create_stream(&clients[0], replicas);
-        Some(Self { address: clients[leader].clone(), pid: servers[leader].0.id(), _servers: servers, _dir: dir })
+        Some(Self { address: clients[leader].clone(), pid: servers[leader].0.id(), servers, dir })
+    }
+
+    /// Stops a single server cleanly, calls `while_stopped` with its directory, and starts it again.
+    pub(crate) fn restart(&mut self, while_stopped: impl FnOnce(&TempDir)) {
+        kill(Pid::from_raw(self.pid as i32), Signal::SIGINT).expect("signal NATS");
+        self.servers[0].0.wait().expect("wait for NATS");
+        while_stopped(&self.dir);
+        self.servers[0] = spawn(&self.dir.join("n0.conf"));
+        self.pid = self.servers[0].0.id();
+        wait_for("NATS to restart", START_TIMEOUT, || call_api(&self.address, "STREAM.INFO", ""));
     }
 
     /// Returns the installed version, such as `2.15.0`, or `None` if NATS is not installed.
@@ -60,6 +71,12 @@ impl Nats {
         let output = Command::new(PROGRAM).arg("-v").output().ok()?;
         Some(String::from_utf8_lossy(&output.stdout).trim().rsplit_once(" v")?.1.to_owned())
     }
+}
+
+pub(crate) fn spawn(config: &Path) -> ChildGuard {
+    let mut command = Command::new(PROGRAM);
+    command.arg("-c").arg(config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    ChildGuard(command.spawn().expect("start NATS"))
 }
 
 /// Creates the stream, waits until all its replicas are current, and returns the index of its leader.

@@ -1,7 +1,6 @@
 //! A NATS server with a WebSocket listener, and a file-backed JetStream stream with one subject per user.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -10,7 +9,7 @@ use serde_json::json;
 use skylark_core::wire::id::from_base64;
 use skylark_tests::{TempDir, wait_for};
 
-use crate::nats::{PROGRAM, call_api};
+use crate::nats::{call_api, spawn};
 use crate::peers::{START_TIMEOUT, free_addresses};
 use crate::subscribers::Protocol;
 use crate::work::{USER, Workload, nats_frame_len, user_body, user_name};
@@ -69,12 +68,6 @@ impl NatsUsers {
     pub(crate) fn publishes(body: usize) -> Workload {
         Workload::nats_requests(vec![publish(USER, &user_body(USER, body))])
     }
-}
-
-fn spawn(config: &Path) -> ChildGuard {
-    let mut command = Command::new(PROGRAM);
-    command.arg("-c").arg(config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    ChildGuard(command.spawn().expect("start NATS"))
 }
 
 /// Encodes a message to the subject of the user called `name`.

@@ -128,6 +128,17 @@ impl Workload {
         Self::requests(vec![out])
     }
 
+    /// Returns a workload of 1 KiB sends to queue 0 of each of `topics` in turn.
+    pub(crate) fn topic_sends(topics: &[&str]) -> Self {
+        let frame = |topic: &&str| {
+            let (properties, mut out) = (&format!("UNIQ_KEY\u{1}{KEY}\u{2}"), Vec::new());
+            let send = Request::Send(SendMessage { topic, properties, body: &[b'x'; BODY], ..SEND });
+            encode::binary_request(&send, RequestId(0), false, &mut out);
+            out
+        };
+        Self::requests(topics.iter().map(frame).collect())
+    }
+
     /// Returns a workload of encoded remoting requests.
     pub(crate) fn requests(frames: Vec<Vec<u8>>) -> Self {
         Self::new(frames, 1, (remoting_frame_len, assert_success))

@@ -40,6 +40,10 @@ pub(crate) struct Args {
     /// Number of timers in the bystander benchmark.
     #[arg(long)]
     timers: Option<u32>,
+    /// Number of messages in the cold benchmark. The kept benchmark sends half as many, and kept-start keeps half and five
+    /// times as many.
+    #[arg(long)]
+    messages: Option<u32>,
     /// Duration of the steady benchmark.
     #[arg(long, value_name = "SECONDS")]
     steady: Option<u32>,
@@ -74,6 +78,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         ("--lite-topics", args.lite_topics),
         ("--subscribers", args.subscribers),
         ("--timers", args.timers),
+        ("--messages", args.messages),
         ("--steady", args.steady),
     ] {
         if let Some(value) = value {

@@ -1,0 +1,132 @@
+//! Measures the cost of messages that a topic keeps beyond their segments: send rate, disk space, startup time and memory.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use skylark_tests::{Options, Server, TempDir, wait_for};
+
+use crate::table::{Contender, Figures, contender};
+use crate::topics::{self, Product, TopicServer};
+use crate::work::{BODY, QUEUES, SendSpec, TOPIC, Workload};
+use crate::{Args, load, nats};
+
+const TIMEOUT: Duration = Duration::from_mins(10);
+const RETENTION: &str = "+reserve.time=720";
+const BUSY: &str = "Busy";
+const DELETE_EXPIRED_COMMITLOG: i32 = 329;
+/// The segment size of the startup benchmark.
+const SEGMENT_BYTES: usize = 64 << 20;
+
+pub(crate) fn sends(args: &Args) -> Vec<Contender<'_>> {
+    topics::contenders(args, |product, args| {
+        let count = args.messages as usize / 2;
+        let plain = send_at_limit(product, count, false).1;
+        let mut figures = vec![("none kept, sends/s".into(), plain)];
+        // An earlier release may not keep messages.
+        if !matches!(product, Product::Baseline(_)) {
+            let (server, rate) = send_at_limit(product, count, true);
+            figures.extend([
+                ("1% kept, sends/s".into(), rate),
+                ("1% kept, % of none".into(), 100.0 * rate / plain),
+                ("disk, % of the kept records".into(), 100.0 * disk_ratio(server)),
+            ]);
+        }
+        figures
+    })
+}
+
+/// Fills a server to its size limit, and returns the rate of `count` further sends. Every hundredth goes to [`TOPIC`].
+fn send_at_limit(product: Product<'_>, count: usize, is_kept: bool) -> (TopicServer, f64) {
+    nix::unistd::sync();
+    let limit = (count * 200).max(20_000_000);
+    let server = TopicServer::start(product, &["--max-log-bytes", &limit.to_string()]);
+    server.create_topic(BUSY, "", Some(limit));
+    server.create_topic(TOPIC, if is_kept { RETENTION } else { "" }, (!is_kept).then_some(limit / 100));
+    let topics = [&[TOPIC][..], &[BUSY; 99]].concat();
+    server.fill(&topics, limit / BODY);
+    let started = Instant::now();
+    server.fill(&topics, count);
+    (server, count as f64 / started.elapsed().as_secs_f64())
+}
+
+/// Returns the disk space of the kept messages, relative to the size of their records.
+fn disk_ratio(server: TopicServer) -> f64 {
+    match server {
+        TopicServer::Skylark(server, _, dir) => {
+            let mut conn = server.connect();
+            let records = conn.pull_all(TOPIC, 0, 0);
+            conn.write(&load::pull_frame(records.len() as i64 - 1)).expect("pull the last record");
+            let record_bytes = conn.read_response().expect("a response").body.len();
+            assert!(server.stop().success(), "the server did not stop cleanly");
+            let start = log_start(&dir);
+            let kept = records.iter().filter(|record| record.position < start).count();
+            allocated_bytes(&dir.join("store/kept")) / (kept * record_bytes) as f64
+        }
+        TopicServer::Nats(server) => {
+            let request = || nats::request(&server.address, &format!("$JS.API.STREAM.INFO.{TOPIC}"), "");
+            let bytes = wait_for("the stream's size", TIMEOUT, request)["state"]["bytes"].as_f64().expect("a size");
+            allocated_bytes(&server.dir.join(&format!("n0/jetstream/$G/streams/{TOPIC}/msgs"))) / bytes
+        }
+    }
+}
+
+pub(crate) fn startup(args: &Args) -> Vec<Contender<'_>> {
+    let row = |count| contender(format!("{count} kept messages"), move || measure_startup(count, args.rounds));
+    [0, args.messages as usize / 2, args.messages as usize * 5].map(row).into()
+}
+
+/// Builds one store with `count` kept messages, and starts a broker on it `rounds` times.
+fn measure_startup(count: usize, rounds: u32) -> Figures {
+    let options = Options::default().with(&["--segment-size", &SEGMENT_BYTES.to_string()]);
+    let dir = store_with_kept_messages(count, &options);
+    let mut figures = Figures::new();
+    for _ in 0..rounds {
+        let started = Instant::now();
+        let server = Server::start(&dir, &options);
+        let mut conn = server.connect();
+        conn.send(BUSY, 0, "", b"x").expect("a response").expect("the broker accepts the send");
+        figures.push(("first send, ms".into(), started.elapsed().as_secs_f64() * 1e3));
+        figures.push(("memory, MiB".into(), load::anonymous_mib(server.pid())));
+        let end = conn.max_offset(TOPIC, 0);
+        for offset in (0..1000).map(|sample| end * sample / 1000).filter(|offset| *offset < end) {
+            let pulled = conn.pull(TOPIC, 0, offset, 1, "*").expect("a response");
+            assert_eq!(pulled.records.first().map(|record| record.offset), Some(offset));
+        }
+        figures.push(("memory after reads, MiB".into(), load::anonymous_mib(server.pid())));
+        assert!(server.stop().success(), "the server did not stop cleanly");
+    }
+    figures.push(("parts, MB".into(), allocated_bytes(&dir.join("store/kept")) / 1e6));
+    figures
+}
+
+fn store_with_kept_messages(count: usize, options: &Options) -> TempDir {
+    let (dir, server) =
+        crate::start(&options.clone().with(&["--file-reserved-time=0", "--clean-resource-interval=100"]));
+    let mut conn = server.connect();
+    conn.create_topic_with(TOPIC, QUEUES as u32, RETENTION);
+    conn.create_topic(BUSY, 1);
+    let batch = 50;
+    load::send_count(&server.broker, &mut Workload::sends(SendSpec { body: 16, json: false, batch }), 8, count / batch);
+    // Retention never deletes the last segment, so other messages must fill it.
+    load::send_count(&server.broker, &mut Workload::topic_sends(&[BUSY]), 64, SEGMENT_BYTES / BODY);
+    wait_for("the deletion of the segments", TIMEOUT, || {
+        conn.call_ok(DELETE_EXPIRED_COMMITLOG, &[]);
+        (conn.min_offset(BUSY, 0) > 0).then_some(())
+    });
+    assert!(server.stop().success(), "the server did not stop cleanly");
+    dir
+}
+
+/// Returns the position of the first segment.
+fn log_start(dir: &TempDir) -> i64 {
+    let segments = fs::read_dir(dir.join("store/commitlog")).expect("list the segments").flatten();
+    segments.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).min().expect("a segment")
+}
+
+/// Returns the disk space of the files directly in `dir`.
+fn allocated_bytes(dir: &Path) -> f64 {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten();
+    files.filter_map(|entry| entry.metadata().ok()).map(|file| file.blocks() * 512).sum::<u64>() as f64
+}
