@@ -81,6 +81,35 @@ for (const persist of ["relaxed", "strict"]) {
   });
 }
 
+test("a topic with a retention outlives other traffic and a reload", async () => {
+  const [context, options] = [await browser.newContext(), { maxLogBytes: 10 << 20 }];
+  const page = await tab(context, options);
+  await page.evaluate(async () => {
+    const { operator } = await (await import("/commands.js")).openCommands(cluster.port());
+    const audit = { queues: 1, attributes: { "reserve.time": "720" } };
+    await operator.apply({ topics: { audit, clicks: { queues: 1 } } });
+  });
+  for (const first of [0, 30]) {
+    await page.evaluate(async (first) => {
+      const sender = client.producer({ timeout: 30_000 });
+      for (let number = first; number < first + 30; number++) {
+        await sender.send({ topic: "audit", body: `entry ${number}`, keys: `k${number}` });
+        await sender.send({ topic: "clicks", body: new Uint8Array(512 << 10) });
+      }
+    }, first);
+    await page.reload();
+    await start(page, options);
+    const oldest = (topic) => page.evaluate(async (topic) => Number((await client.admin.topicStats(topic))[0].min), topic);
+    assert.ok((await oldest("clicks")) > first);
+    assert.equal(await oldest("audit"), 0);
+    for (const [offset, { body, at }] of (await take(page, "audit", `g${first}`, first + 30)).entries()) {
+      assert.deepEqual([body, Number(at.split(" ").at(-1))], [`entry ${offset}`, offset]);
+    }
+    assert.equal(await page.evaluate(async () => (await client.admin.queryMessages("audit", "k0"))[0]?.text()), "entry 0");
+  }
+  await context.close();
+});
+
 test("without a word to anyone a reload loses nothing that was acknowledged", async () => {
   const context = await browser.newContext();
   const page = await tab(context);

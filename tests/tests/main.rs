@@ -64,6 +64,7 @@ mod registration;
 mod relay;
 mod replicated_state;
 mod replication;
+mod retention;
 mod rolling_restart;
 mod rust_client;
 mod scale;

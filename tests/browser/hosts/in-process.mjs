@@ -198,6 +198,33 @@ test("maxLogBytes bounds the file, and a cache smaller than a message serves eve
   assert.ok([74n, 75n].includes(value.offset));
 });
 
+test("a topic with a retention outlives other traffic, a reopening and an import", async (t) => {
+  const options = { storage: newPath(), maxLogBytes: 10 * MIB, residentBytes: 0 };
+  const audit = { queues: 1, attributes: { "reserve.time": "720" } };
+  const [file, body, sent] = [`${randomUUID()}.skylark`, randomBytes(MIB / 2), []];
+  const identify = ({ offset, messageId }) => [offset, messageId];
+  const imported = { ...options, storage: newPath(), initialArchive: () => createReadStream(file) };
+  for (const store of [options, options, imported]) {
+    const broker = await closing(t, openBroker(store));
+    if (sent.length === 0) await (await broker.operator()).apply({ topics: { audit, clicks: { queues: 1 } } });
+    const client = await broker.connect({ timeout: 30_000 });
+    const producer = client.producer({ compress: false });
+    for (let round = 0; round < 30; round++) {
+      const message = { topic: "audit", lite: "ann", body: "signed in", keys: `k${sent.length}` };
+      sent.push(identify(await producer.send(message)));
+      await producer.send({ topic: "clicks", body });
+    }
+    assert.ok((await client.admin.topicStats("clicks"))[0].min > sent.length - 30);
+    assert.deepEqual(await read(client, "audit", identify), sent);
+    assert.deepEqual((await client.admin.queryMessages("audit", "k0")).map(identify), [sent[0]]);
+    const { value } = await client.consumer("audit", { lite: "ann", broadcast: true, from: "first" }).next();
+    assert.deepEqual(identify(value), sent[0]);
+    await writeFile(file, broker.export());
+    await broker.close();
+    assert.ok(statSync(store.storage).size < 16 * MIB);
+  }
+});
+
 test("the native broker imports an export, and closing the broker cancels one", async (t) => {
   const broker = await closing(t, openBroker({ storage: newPath() }));
   const client = await broker.connect();

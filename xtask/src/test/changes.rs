@@ -28,12 +28,12 @@ const RULES: &[(&str, &str)] = &[
     ("core/src/broker/tests/", "unit:skylark-core"),
     (
         "core/src/broker/",
-        "unit sim:seeds mod:admin mod:grpc mod:http_topics mod:kill9 mod:lite mod:log_cap mod:rust_client mod:java mod:pop",
+        "unit sim:seeds mod:admin mod:grpc mod:http_topics mod:kill9 mod:lite mod:log_cap mod:retention mod:rust_client mod:java mod:pop",
     ),
     ("core/src/client/", "unit sim:seeds wasm mod:rust_client"),
     (
         "core/src/store/",
-        "unit sim mod:backup mod:full_disk mod:kill9 mod:log_cap mod:power mod:stores mod:store_interop",
+        "unit sim mod:backup mod:full_disk mod:kill9 mod:log_cap mod:power mod:retention mod:stores mod:store_interop",
     ),
     (
         "core/src/",
@@ -49,7 +49,7 @@ const RULES: &[(&str, &str)] = &[
     ("native/src/cli/", "unit:cli:: server:cli_ mod:tutorial"),
     ("native/src/bridge_driver/", "unit:bridge mod:bridge"),
     ("native/src/server/grpc/", "unit:server:: mod:grpc grpc"),
-    ("native/src/store/", "unit:store:: sim mod:backup mod:full_disk mod:kill9 mod:power mod:stores"),
+    ("native/src/store/", "unit:store:: sim mod:backup mod:full_disk mod:kill9 mod:power mod:retention mod:stores"),
     ("native/", "unit mod:drain mod:grpc mod:http_topics mod:malformed mod:one_port mod:relay mod:tls mod:tokens"),
     (
         "admin/",

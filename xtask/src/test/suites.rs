@@ -158,6 +158,7 @@ const NPM_TESTS: &[&str] = &[
     "openapi",
     "outbox-sqlite",
     "packaging",
+    "retention",
     "runtimes",
     "up",
 ];
@@ -391,5 +392,6 @@ fn bench_smoke(project: &Project, run: &Run<'_>) -> Result<()> {
     bench.args(
         "--seconds 0.2 --rounds 1 --log 0.1 --lite-topics 1000 --subscribers 50 --timers 1000 --steady 1".split(' '),
     );
+    bench.args(["--messages", "20000"]);
     project.run(run.configure(&mut bench))
 }

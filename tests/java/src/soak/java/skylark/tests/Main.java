@@ -5,6 +5,7 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 
 /**
@@ -18,7 +19,8 @@ import java.util.Map;
  *   <li>{@code read HOST:PORT}: reports every message in that broker's topics as {@code stored}, then reports {@code read}.
  * </ul>
  *
- * <p>{@code Main grow NAMESRV USER SECRET CA_FILE} runs {@link GrowLoad} instead.
+ * <p>{@code Main grow NAMESRV USER SECRET CA_FILE} runs {@link GrowLoad} instead, and
+ * {@code Main history NAMESRV TOPIC...} runs {@link HistoryReader}.
  */
 public final class Main {
     private Main() {
@@ -38,7 +40,11 @@ public final class Main {
                 GrowLoad.start(args[1], args[2], args[3], args[4]);
                 return;
             }
-            run(new Clients(args[0], args[1], args[2]), Long.parseLong(args[3]));
+            if (args[0].equals("history")) {
+                HistoryReader.read(args[1], List.of(args).subList(2, args.length));
+            } else {
+                run(new Clients(args[0], args[1], args[2]), Long.parseLong(args[3]));
+            }
         } catch (Exception error) {
             throw new IllegalStateException(error);
         }
