@@ -4,11 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use skylark_tests::{Cluster, Connection, Record, Server, wait_for};
+use skylark_tests::{Cluster, Connection, Record, Server, code, parse_records, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const SMALL_LOG: &str = "maxLogBytes=4M\nmappedFileSizeCommitLog=1M\nmaxMessageSize=65536\n";
 const RETENTION: &str = "+reserve.time=2147483647";
+const VIEW_MESSAGE_BY_ID: i32 = 33;
+const CONSUMER_SEND_MSG_BACK: i32 = 36;
 
 #[test]
 fn slave_that_joins_late_serves_kept_messages_after_its_promotion() {
@@ -52,6 +54,23 @@ fn format_version_rises_only_with_the_first_part() {
     assert_eq!(format_and_parts(&cluster.store(0)), (7, true));
     cluster.start(0);
     assert_eq!(cluster.node(0).connect().pull_all("audit", 0, 0), expected);
+}
+
+#[test]
+fn kept_message_is_found_by_position_with_an_empty_cache() {
+    let mut cluster = Cluster::builder().masters(1).settings(SMALL_LOG).start();
+    let mut conn = cluster.node(0).connect();
+    conn.create_topic_with("audit", 1, RETENTION);
+    let expected = send_audit(&mut conn);
+    replace_log(&mut conn);
+    let position = expected[0].position.to_string();
+    let mut call_after_restart = |code| {
+        cluster.kill(0);
+        cluster.start(0);
+        cluster.node(0).connect().call_ok(code, &[("offset", &position), ("group", "G"), ("delayLevel", "-1")])
+    };
+    assert_eq!(parse_records(&call_after_restart(VIEW_MESSAGE_BY_ID).body, false), expected[..1]);
+    call_after_restart(CONSUMER_SEND_MSG_BACK);
 }
 
 #[test]
@@ -102,7 +121,7 @@ fn wait_for_slave(master: &Server, slave: &Server) {
         let mut conn = Connection::connect(&server.broker).ok()?;
         let fields = [("topic", "clicks"), ("queueId", "0")];
         conn.pull("audit", 0, 0, 1, "*").ok()?;
-        conn.call(skylark_tests::code::GET_MAX_OFFSET, &fields, b"").ok()?.fields.remove("offset")
+        conn.call(code::GET_MAX_OFFSET, &fields, b"").ok()?.fields.remove("offset")
     };
     wait_for("the slave to catch up", TIMEOUT, || (end(slave)? == end(master)?).then_some(()));
 }

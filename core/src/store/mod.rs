@@ -142,6 +142,13 @@ pub enum CacheMiss {
     Kept(kept::KeptLoad),
 }
 
+impl CacheMiss {
+    /// Returns whether the data is in a part. Finding a record there takes several loads, each of which makes progress.
+    pub fn is_kept(&self) -> bool {
+        matches!(self, Self::Kept(_))
+    }
+}
+
 /// Whether the log has space to grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Capacity {

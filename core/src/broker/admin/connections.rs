@@ -213,7 +213,7 @@ impl<S: Store> Broker<S> {
             {
                 slice
             }
-            Err(missing) if !direct.loaded => {
+            Err(missing) if !direct.loaded || missing.is_kept() => {
                 let (call, direct) = (direct.call, DirectConsume { loaded: true, ..direct });
                 self.park_load(missing, call, move |broker, now, _| broker.run_direct_consume(now, direct));
                 return Ok(None);

@@ -155,9 +155,9 @@ impl<S: Store> Broker<S> {
                 }
                 Ok(Some(Reply::Messages(alloc::vec![slice])))
             }
-            // On a cache miss, load the data from storage and retry once. A second miss means that no record starts at
-            // this offset.
-            Err(cache_miss) if !loaded => {
+            // On a cache miss, load the data from storage and retry. A second miss in a segment means that no record
+            // starts at this offset.
+            Err(cache_miss) if !loaded || cache_miss.is_kept() => {
                 self.park_load(cache_miss, call, move |broker, _, _| broker.run_view(call, at, true));
                 Ok(None)
             }

@@ -73,7 +73,7 @@ impl<S: Store> Broker<S> {
         let at = LogPos(u64::try_from(request.at).map_err(|_| not_found())?);
         let slice = match self.log.record_at(at) {
             Ok(slice) => slice,
-            Err(missing) if !is_loaded => {
+            Err(missing) if !is_loaded || missing.is_kept() => {
                 self.park_load(missing, request.call, move |broker, now, _| {
                     Self::finish_resumed_put(broker.send_back(now, request, true))
                 });
