@@ -278,7 +278,7 @@ mod tests {
         java[0..8].copy_from_slice(&1_800_000_000_000_i64.to_be_bytes());
         assert_eq!(Checkpoint::decode(&java), CheckpointFile::Unknown);
         let mut newer = sample().encode(&corrupt_ranges());
-        newer[EXT + 8..EXT + 12].copy_from_slice(&7_u32.to_be_bytes());
+        newer[EXT + 8..EXT + 12].copy_from_slice(&11_u32.to_be_bytes());
         assert_eq!(
             Checkpoint::decode(&newer),
             CheckpointFile::Unknown,

@@ -26,7 +26,10 @@ fn store_with_parts() -> TempDir {
 fn the_format_of_a_part_is_stable() {
     let (id, bytes) = part(7);
     let records = skylark_core::store::kept::Header::decode(&bytes).expect("a header").index.end;
-    assert_eq!(format!("{id} {}", bytes[..records].escape_ascii()), r#"330c7795-0000000000001b58-0000000000001bdc-c2-f9a882d1 \x00\x00\x00\"\x01K\xd8\x86\x96\xff\xbc1\xd8\x86\x96\xff\xbc1\x18\x03K:0\x07\x01\x00\xd86\xd8\x86\x96\xff\xbc1\xf2\x95y\x84\x01\xd86\x84\x01\xe8\x01\xd8\x86\x96\xff\xbc1\x01\x00\xa7\xd4\xc9!\x00wnV<"#);
+    assert_eq!(
+        format!("{id} {}", bytes[..records].escape_ascii()),
+        r#"330c7795-0000000000001b58-0000000000001bdc-c2-f9a882d1 \x00\x00\x00\"\x01K\xd8\x86\x96\xff\xbc1\xd8\x86\x96\xff\xbc1\x18\x03K:0\x07\x01\x00\xd86\xd8\x86\x96\xff\xbc1\xf2\x95y\x84\x01\xd86\x84\x01\xe8\x01\xd8\x86\x96\xff\xbc1\x01\x00\xa7\xd4\xc9!\x00wnV<"#
+    );
 }
 
 #[test]
