@@ -2,7 +2,7 @@
 //!
 //! Brokers cannot delete single messages, so a dead letter stays in its queue until retention removes it. Each broker
 //! therefore has a resend log: a topic whose messages list the offsets that were resent. An entry is later in the commit
-//! log than the dead letters that it lists, so it is replicated and retained at least as long as they are.
+//! log than the dead letters that it lists, and the broker retains it at least as long as them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -13,10 +13,12 @@ use super::shares::{NOTHING, Share, level};
 use crate::broker::Broker;
 use crate::broker::consume::source::Source;
 use crate::broker::tables::Tables;
+use crate::broker::tables::topics::DLQ;
 use crate::ids::{LogPos, QueueOffset};
 use crate::store::Store;
 use crate::store::kept::Part;
 use crate::store::retention::Reason;
+use crate::wire::names::RESEND_LOG;
 
 /// Held records are copied while they take at most this share of the stored bytes, in percent.
 const MAX_HELD_PERCENT: u64 = 75;
@@ -224,7 +226,21 @@ impl<S: Store> Broker<S> {
         if self.config.retention.clean_forcibly && run.limit > run.old_start {
             self.shrink_largest(&mut shares, self.retention.missing_bytes, false);
         }
+        self.keep_resend_log(run, &mut shares);
         shares
+    }
+
+    /// Keeps the resend log from the oldest surviving dead letter on. A resent dead letter that outlived its entry would be
+    /// pending again.
+    fn keep_resend_log(&self, run: &Run, shares: &mut BTreeMap<String, Share>) {
+        let starts = shares.iter().filter(|(name, _)| name.starts_with(DLQ)).map(|(name, share)| {
+            self.surviving_parts(name, share.floor).next().map_or(share.floor.max(run.old_start), |part| part.id.from)
+        });
+        if let Some((start, key)) = starts.min().zip(self.log.queues().topic_key(RESEND_LOG)) {
+            let share = shares.entry(RESEND_LOG.into()).or_insert(Share { floor: NOTHING, ..Share::default() });
+            share.floor = share.floor.min(start);
+            share.due = self.log.topic_bytes_in(key, share.floor..run.limit);
+        }
     }
 
     /// Raises a topic's floor as far as it then still has its `reserve.bytes`.
