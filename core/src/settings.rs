@@ -216,6 +216,18 @@ pub fn bytes<N: TryFrom<i64>>(text: &str, range: RangeInclusive<i64>) -> Result<
     })
 }
 
+/// Formats a byte count with a binary unit, such as `1.5 MiB`.
+pub fn format_size(bytes: u64) -> String {
+    let power = bytes.max(1).ilog2() / 10;
+    match ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power as usize] {
+        "B" => format!("{bytes} B"),
+        unit => {
+            let tenths = (u128::from(bytes) * 10) >> (10 * power);
+            format!("{}.{} {unit}", tenths / 10, tenths % 10)
+        }
+    }
+}
+
 /// Parses a number followed by `ms`, `s`, `m`, `h` or `d`, and returns the duration in ms.
 pub fn parse_duration(text: &str) -> Option<i64> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());

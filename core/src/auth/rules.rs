@@ -277,7 +277,9 @@ fn check_admin(request: &Admin<'_>, cluster: &str, require: &mut dyn FnMut(Resou
             configs.iter().try_for_each(|config| require(Resource::topic(&config.name), CREATE))
         }
         Admin::DeleteTopic { topic } => require(Resource::topic(topic), DELETE),
-        Admin::TopicConfig { topic } | Admin::TopicGroups { topic } => require(Resource::topic(topic), GET),
+        Admin::TopicConfig { topic } | Admin::TopicGroups { topic } | Admin::TopicStorage { topic } => {
+            require(Resource::topic(topic), GET)
+        }
         Admin::ConsumerConnections { group: name }
         | Admin::GroupTopics { group: name }
         | Admin::RunningInfo { group: name, .. } => require(group(name), GET),

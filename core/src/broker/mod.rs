@@ -72,3 +72,4 @@ pub use replication::raft::change::count_table_changes;
 pub use replication::raft::status::RaftStatus;
 pub use retention::{HoldCounts, TopicCounts};
 pub use tables::SavedTables;
+pub use tables::topic_attributes::TopicPolicy;

@@ -88,6 +88,7 @@ impl<S: Store> Broker<S> {
             }
             Admin::TopicConfig { topic } => Ok(Some(Reply::Body(self.existing_topic(topic)?.config.encode()))),
             Admin::TopicGroups { topic } => self.topic_groups(topic),
+            Admin::TopicStorage { topic } => self.topic_storage(call, topic),
             Admin::SystemTopics => {
                 let system =
                     self.tables.topics.iter().map(|topic| &topic.name).filter(|name| self.is_system_topic(name));

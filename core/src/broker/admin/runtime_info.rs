@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use crate::broker::metrics::counters::{Amount, BrokerCounter, Window};
 use crate::broker::{Broker, FlushMode, HandlerResult, Status};
 use crate::record::{Record, SCHEDULE_TOPIC};
+use crate::settings::format_size;
 use crate::store::Store;
 use crate::store::retention::DiskSpace;
 use crate::time::Now;
@@ -176,16 +177,4 @@ impl<S: Store> Broker<S> {
 /// Formats a count of thousandths as a decimal number.
 fn format_thousandths(number: u64) -> String {
     format!("{}.{:03}", number / 1000, number % 1000)
-}
-
-/// Formats a byte count with a binary unit, such as `1.5 MiB`.
-fn format_size(bytes: u64) -> String {
-    let power = bytes.max(1).ilog2() / 10;
-    match ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power as usize] {
-        "B" => format!("{bytes} B"),
-        unit => {
-            let tenths = (u128::from(bytes) * 10) >> (10 * power);
-            format!("{}.{} {unit}", tenths / 10, tenths % 10)
-        }
-    }
 }

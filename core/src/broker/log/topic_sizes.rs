@@ -201,8 +201,13 @@ impl<S: Store, A> Log<S, A> {
 
     /// Like [`Self::topic_size`], but includes the kept records.
     pub fn stored_bytes(&self, topic: TopicKey) -> Option<u64> {
+        Some(self.topic_size(topic)? + self.kept_record_bytes(topic))
+    }
+
+    /// Returns the size of a topic's records that have outlived their segments.
+    pub fn kept_record_bytes(&self, topic: TopicKey) -> u64 {
         let parts = self.kept().parts_of(self.queues.topic_name(topic)).filter(|part| part.id.from < self.start());
-        Some(self.topic_size(topic)? + parts.map(Part::record_bytes).sum::<u64>())
+        parts.map(Part::record_bytes).sum()
     }
 
     /// Returns whether the sizes are still unknown, and makes their scan continue without its pause.

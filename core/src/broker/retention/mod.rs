@@ -30,6 +30,7 @@ mod holds;
 mod keep;
 mod pending;
 mod plan;
+mod report;
 mod scan;
 mod shares;
 

@@ -34,6 +34,7 @@ pub mod register;
 pub mod retry_policy;
 pub mod route;
 pub mod settings;
+pub mod storage;
 pub mod tables;
 pub mod topics;
 

@@ -222,6 +222,8 @@ family! {
         ReportLosses = REPORT_LOSSES { losses: Body<'a> = "" },
         /// Lists or reads a master's kept records for a slave (Skylark's own code 190040).
         KeptParts = GET_KEPT_PARTS { request: Body<'a> = "" },
+        /// Gets a [`TopicStorage`](crate::wire::body::storage::TopicStorage) (code 190041).
+        TopicStorage = GET_TOPIC_STORAGE { topic: &'a str = "topic" },
         /// Sets the master flush offset on a slave (code 908).
         ResetFlushed = RESET_MASTER_FLUSH_OFFSET {
             /// The log position up to which the master has flushed.
