@@ -6,6 +6,7 @@ mod drain;
 mod grpc;
 mod keys;
 mod lite;
+mod retention;
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};

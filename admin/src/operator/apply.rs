@@ -9,7 +9,10 @@ use skylark_core::wire::request::{Auth, Request};
 use skylark_core::wire::sign::Credentials;
 
 use super::definitions::{Definitions, GroupDefinition, Policy, TopicDefinition, UserDefinition};
-use super::{Cluster, Failure, PermissionChange, Result, TopicChange, User, changed_attributes, merge_attributes};
+use super::{
+    Cluster, Failure, PermissionChange, Result, TopicChange, User, changed_attributes, merge_attributes,
+    retains_dead_letters,
+};
 use crate::transport::Isolated;
 use crate::{CommandError, Transport, send_request};
 
@@ -47,8 +50,8 @@ impl<L: Transport> Cluster<L> {
         TopicDefinition { name, queues, attributes }: &TopicDefinition,
     ) -> Result<Option<String>> {
         let mut change = TopicChange { attributes: attributes.clone(), ..TopicChange::default() };
-        let mut plan = self.plan_topic_change(name, &change, false).await;
-        if plan.is_empty() {
+        let mut plan = self.plan_topic_change(name, &change, retains_dead_letters(name, attributes)).await;
+        if plan.iter().all(|update| update.before.is_none()) {
             (change.read_queues, change.write_queues) = (*queues, *queues);
             plan = self.plan_topic_change(name, &change, true).await;
         } else if let Some(queues) = queues.filter(|queues| plan.iter().any(|it| it.after.write_queues != *queues)) {
@@ -57,11 +60,13 @@ impl<L: Transport> Cluster<L> {
             ));
         }
         self.check_failures()?;
-        plan.retain(|it| {
+        let mut changed = plan.clone();
+        changed.retain(|it| {
             it.before.as_ref().is_none_or(|old| !changed_attributes(&old.attributes, &it.after.attributes).is_empty())
         });
-        let updates = self.update_topic(plan).await;
+        let updates = self.update_topic(changed).await;
         self.check_failures()?;
+        self.check_retention(&plan).await;
         let brokers: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
         let line = describe("topic", name, updates.iter().all(|update| update.before.is_none()), &brokers);
         let Some(old) = updates.iter().find_map(|update| update.before.as_ref()) else { return Ok(line) };

@@ -10,7 +10,7 @@ use skylark_core::wire::names::is_name_char;
 use super::normalize_resource;
 use super::user::ACTIONS;
 use crate::CommandError;
-use crate::topic_attributes::{MESSAGE_TYPES, named_attributes, parse_hours, parse_minutes};
+use crate::topic_attributes::{MESSAGE_TYPES, named_attributes, parse_minutes, parse_retention, parse_retention_size};
 
 type Result<T> = std::result::Result<T, String>;
 /// Returns the value of an environment variable.
@@ -66,16 +66,17 @@ impl Definitions {
 }
 
 fn parse_topic(topic: &Field<'_>) -> Result<TopicDefinition> {
-    let [kind, queues, retention, expiration, attributes] =
-        topic.fields(["type", "queues", "retention", "liteExpiration", "attributes"])?;
+    let [kind, queues, retention, size, expiration, attributes] =
+        topic.fields(["type", "queues", "retention", "retentionSize", "liteExpiration", "attributes"])?;
     if kind.text()?.is_some_and(|kind| !MESSAGE_TYPES.iter().any(|known| known.eq_ignore_ascii_case(kind))) {
         return Err(kind.error(&format!("expected one of {}", MESSAGE_TYPES.join(", "))));
     }
     let mut attributes = attributes.attributes()?;
     attributes.extend(named_attributes(
         kind.text()?,
-        retention.duration(parse_hours)?,
-        expiration.duration(parse_minutes)?,
+        retention.quantity(parse_retention)?,
+        size.quantity(parse_retention_size)?,
+        expiration.quantity(parse_minutes)?,
     ));
     Ok(TopicDefinition { name: topic.resource_name()?, queues: queues.count(1)?, attributes })
 }
@@ -169,7 +170,7 @@ impl<'a> Field<'a> {
         self.entries()?.iter().map(attribute).collect()
     }
 
-    fn duration(&self, parse: fn(&str) -> Result<i64>) -> Result<Option<i64>> {
+    fn quantity(&self, parse: fn(&str) -> Result<i64>) -> Result<Option<i64>> {
         self.text()?.map(parse).transpose().map_err(|reason| self.error(&reason))
     }
 

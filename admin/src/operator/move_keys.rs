@@ -14,6 +14,7 @@ use skylark_core::wire::body::{ClusterInfo, QueueData, TopicRoute};
 use skylark_core::wire::request::Request;
 use skylark_core::wire::types::TopicConfig;
 
+use super::retention::retains_dead_letters;
 use super::topic::{is_lite, is_system_topic};
 use super::{Cluster, Result, TopicChange, TopicUpdate, is_system_group, join_all, merge_attributes, merged_route};
 use crate::{CommandError, Transport};
@@ -72,7 +73,7 @@ impl<L: Transport> Cluster<L> {
         let Some(changed) = plan.iter().find(|it| it.before.as_ref().and_then(share) != share(&it.after)) else {
             return false;
         };
-        if is_lite(&changed.after) {
+        if is_lite(&changed.after) || retains_dead_letters(&changed.after.name, &changed.after.attributes) {
             return false;
         }
         let mut route = merged_route(&self.cmd, &self.cmd.namesrvs, &changed.after.name).await;
@@ -84,12 +85,15 @@ impl<L: Transport> Cluster<L> {
         !route.queues.is_empty() && !after.is_empty() && after != planned_queues(&route, &[])
     }
 
-    /// Returns the application topics that can be on several brokers, which excludes those of type LITE.
+    /// Returns the application topics that can be on several brokers, which excludes those of type LITE, and the
+    /// dead-letter topics that have a retention.
     pub async fn extensible_topics(&self) -> Result<BTreeSet<String>> {
         let registered = ClusterInfo::decode(&self.cmd.request_namesrv(&Request::ClusterInfo).await?.body)?.brokers;
         let configs = self.on_each(async |broker| self.all_topic_configs(broker).await).await;
         let configs = configs.into_iter().flat_map(|(_, configs)| configs).filter(|config| !is_lite(config));
-        Ok(configs.map(|config| config.name).filter(|name| !is_system_topic(name, &registered)).collect())
+        let configs = configs
+            .filter(|it| !is_system_topic(&it.name, &registered) || retains_dead_letters(&it.name, &it.attributes));
+        Ok(configs.map(|config| config.name).collect())
     }
 
     /// Applies one plan from [`Self::plan_topic_change`] per topic, and keeps the order of each sharding key. A plan that

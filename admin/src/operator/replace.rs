@@ -15,7 +15,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use super::{Broker, Cluster, DrainHost, Result, is_system_topic};
+use super::{Broker, Cluster, DrainHost, Result, TopicHistory, is_system_topic};
 use crate::{CommandError, Transport};
 
 /// The planned retirement of a broker.
@@ -34,6 +34,8 @@ pub struct Retirement {
     pub sole_topics: Vec<String>,
     /// The broker's obligations, or `None` if it cannot be asked.
     pub abandoned: Option<Vec<Obligation>>,
+    /// The histories on the broker, or `None` if it cannot be asked.
+    pub history: Option<Vec<TopicHistory>>,
     /// The losses to report.
     pub losses: Vec<Loss>,
 }
@@ -94,9 +96,12 @@ impl<L: Transport> Cluster<L> {
         plan.is_known |= !plan.lite_parents.is_empty();
         let mut own_topics = BTreeSet::new();
         for (host, configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
-            let topics = configs.into_iter().map(|config| config.name);
+            let topics = configs.iter().filter(|config| !is_system_topic(&config.name, &registered));
+            if host.name == broker {
+                plan.history = Some(self.histories(host, topics.clone()).await?);
+            }
             let list = if host.name == broker { &mut own_topics } else { &mut plan.topics };
-            list.extend(topics.filter(|topic| !is_system_topic(topic, &registered)));
+            list.extend(topics.map(|config| config.name.clone()));
         }
         plan.is_registered = registered.iter().any(|other| other.name == broker);
         plan.is_known |= plan.is_registered;

@@ -33,12 +33,12 @@ impl Running {
     }
 }
 
-fn wait_for_brokers(cli: Cli<'_>, names: &str) {
+pub(super) fn wait_for_brokers(cli: Cli<'_>, names: &str) {
     let is_healthy = || cli.run(&format!("status --expect {names}"), b"").status.success();
     wait_for("a healthy cluster", TIMEOUT, || is_healthy().then_some(()));
 }
 
-fn consume(cli: Cli<'_>, flags: &str) -> Vec<Value> {
+pub(super) fn consume(cli: Cli<'_>, flags: &str) -> Vec<Value> {
     let lines = cli.text(&format!("consume {flags} --idle 20s --json"));
     column(&lines.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")).collect(), "body")
 }

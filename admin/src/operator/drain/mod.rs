@@ -20,8 +20,9 @@ use skylark_core::wire::types::TopicConfig;
 
 use self::survey::{Survey, is_writable, lite_since};
 use super::topic::is_lite;
-use super::{Broker, Cluster, KeyMove, Result, TopicChange, is_system_group};
+use super::{Broker, Cluster, KeyMove, Result, TopicChange, TopicHistory, is_system_group};
 use crate::catalog::CatalogView;
+use crate::topic_attributes::RETENTION_ATTRIBUTES;
 use crate::{AdminResponse, CommandError, Transport};
 
 const KEY_POLL_MS: u64 = 200;
@@ -44,6 +45,8 @@ pub struct DrainReport {
     pub obligations: Vec<Obligation>,
     /// Each topic that no other active broker has, with the broker that gets it.
     pub new_placements: Vec<(String, String)>,
+    /// The histories that stay on the broker.
+    pub history: Vec<TopicHistory>,
 }
 
 /// The drain of one broker.
@@ -64,10 +67,19 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
         let survey = self.survey().await?;
         let sole = survey.sole_topics().map(|it| Ok((it.name.clone(), survey.target(&it.name)?.broker.name.clone())));
         survey.target("")?;
+        let obligations = self.cluster.obligations(&survey.source.broker).await?;
+        let mut history = self.cluster.histories(&survey.source.broker, survey.topics()).await?;
+        history.retain_mut(|TopicHistory { topic, messages }| {
+            let unread = obligations.iter().find(|it| it.kind == ObligationKind::Unread && it.topic == *topic);
+            *messages =
+                messages.saturating_sub(unread.filter(|_| self.moves_unread).and_then(|it| it.count).unwrap_or(0));
+            *messages > 0
+        });
         Ok(DrainReport {
             state: survey.source.status.state,
-            obligations: self.cluster.obligations(&survey.source.broker).await?,
+            obligations,
             new_placements: sole.collect::<Result<_>>()?,
+            history,
         })
     }
 
@@ -195,6 +207,22 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
         }
         for topic in survey.sole_topics() {
             self.copy_topic(topic, &survey.target(&topic.name)?.broker).await?;
+        }
+        self.copy_dead_letter_retentions(survey).await
+    }
+
+    /// Gives the retention of each dead-letter topic to the brokers that have none for it.
+    async fn copy_dead_letter_retentions(&self, survey: &Survey) -> Result<()> {
+        for topic in &survey.source.dead_letter_topics {
+            for target in survey.targets() {
+                if target.dead_letter_topics.iter().all(|other| other.name != topic.name) {
+                    let before = self.cluster.topic_config(&target.broker, &topic.name).await?;
+                    let mut attributes = topic.attributes.clone();
+                    attributes.retain(|(name, _)| RETENTION_ATTRIBUTES.contains(&&**name));
+                    let config = TopicConfig { attributes, ..before.unwrap_or_else(|| topic.clone()) };
+                    self.cluster.change(&target.broker, &Request::UpdateTopic { config }).await?;
+                }
+            }
         }
         Ok(())
     }

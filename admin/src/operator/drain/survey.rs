@@ -17,7 +17,9 @@ use skylark_core::wire::types::TopicConfig;
 use super::{Drain, DrainHost};
 use crate::fan_out::FanOut;
 use crate::operator::topic::is_lite;
-use crate::operator::{Broker, Cluster, DeadLetterQueue, Result, has_paused_keys, is_system_group, is_system_topic};
+use crate::operator::{
+    Broker, Cluster, DeadLetterQueue, Result, has_paused_keys, is_system_group, is_system_topic, retains_dead_letters,
+};
 use crate::{CommandError, Transport};
 
 /// The number of polls, and their interval in ms, within which the replicas of a retired broker leave the routes.
@@ -30,6 +32,8 @@ pub(super) struct Master {
     pub status: DrainStatus,
     /// The applications' topics.
     pub topics: BTreeMap<String, TopicConfig>,
+    /// The dead-letter topics that have a retention.
+    pub dead_letter_topics: Vec<TopicConfig>,
 }
 
 pub(super) struct Survey {
@@ -118,9 +122,11 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
             let own =
                 [BrokerData { name: broker.name.clone(), cluster: status.cluster.clone(), ..BrokerData::default() }];
             let topics = cluster.all_topic_configs(broker).await?.into_iter();
-            let topics = topics.filter(|it| it.name == "BenchmarkTest" || !is_system_topic(&it.name, &own));
+            let (dead_letter_topics, topics): (Vec<_>, _) =
+                topics.partition(|it| retains_dead_letters(&it.name, &it.attributes));
+            let topics = topics.into_iter().filter(|it| it.name == "BenchmarkTest" || !is_system_topic(&it.name, &own));
             let topics = topics.map(|it| (it.name.clone(), it)).collect();
-            others.push(Master { broker: broker.clone(), status, topics });
+            others.push(Master { broker: broker.clone(), status, topics, dead_letter_topics });
         }
         let index = others.iter().position(|master| master.broker == *source);
         let index = index.ok_or_else(|| fail("it does not support draining; upgrade all its replicas"))?;

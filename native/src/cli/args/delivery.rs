@@ -79,7 +79,7 @@ pub(crate) fn format_retry_policy(json: &str) -> String {
 }
 
 /// Formats a duration in the largest unit that represents it exactly.
-fn format_duration(ms: u64) -> String {
+pub(crate) fn format_duration(ms: u64) -> String {
     let mut units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")].into_iter();
     let (size, unit) = units.find(|(size, _)| ms > 0 && ms.is_multiple_of(*size)).unwrap_or((1, "ms"));
     format!("{}{unit}", ms / size)

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::CommandError::{Refused, Usage};
-use skylark_admin::operator::{self, DrainHost, DrainReport};
+use skylark_admin::operator::{self, DrainHost, DrainReport, TopicHistory};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::{DrainState, Obligation, ObligationKind as Kind};
 use skylark_core::wire::codes::Code;
@@ -14,10 +14,10 @@ use skylark_core::wire::codes::Code;
 use super::admin::transport::KeepAlive;
 use super::retire::parse_name;
 use super::scope::{Cluster, Scope, print_notes, print_sentence};
-use crate::cli::CommandError;
 use crate::cli::args::time::{now_ms, parse_duration};
 use crate::cli::confirm::Confirmation;
 use crate::cli::table::{Cell, Table};
+use crate::cli::{CommandError, pluralize};
 use crate::startup::shutdown::ShutdownSignal;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,6 +66,7 @@ impl Drain {
             if !self.scope.json {
                 self.print_plan(&report);
             }
+            warn_history(broker, &report.history);
             if report.state == DrainState::Active {
                 self.confirmation.ask(&format!("This empties {broker} and retires it permanently."), broker)?;
             }
@@ -82,6 +83,7 @@ impl Drain {
             "state": report.state.name(),
             "newPlacements": placements.collect::<Value>(),
             "remaining": obligations_json(&report.obligations),
+            "history": history_json(&report.history),
         });
         self.scope.report(&self.scope.discover(&[], None).await?, json, || {
             print_sentence(&match report.state {
@@ -89,6 +91,9 @@ impl Drain {
                 DrainState::Retired => format!("Drained and retired {broker}. Stop its processes."),
                 _ => format!("{broker} is active."),
             });
+            if !self.confirmation.dry_run {
+                print_lost_history(broker, &report.history);
+            }
         })
     }
 
@@ -192,6 +197,34 @@ pub(super) fn obligations_json(obligations: &[Obligation]) -> Value {
     let row =
         |it: &Obligation| json!({ "kind": it.kind.name(), "topic": it.topic, "consumer": it.group, "count": it.count });
     obligations.iter().map(row).collect()
+}
+
+/// Names the histories that the removal of a broker takes out of the cluster, while they can still be saved.
+pub(super) fn warn_history(broker: &str, history: &[TopicHistory]) {
+    if history.is_empty() {
+        return;
+    }
+    let topics: Vec<_> =
+        history.iter().map(|it| format!("{} ({})", it.topic, pluralize(it.messages, "message"))).collect();
+    print_notes(vec![format!(
+        "warning: consumed messages do not move, so these topics lose their history on {broker} despite their retention: {}. \
+         Save it first with `skylark consume TOPIC --from earliest --idle 10s --json`, or keep {broker} until the history \
+         expires, after `skylark topic update TOPIC --perm r --broker {broker}`",
+        topics.join(", ")
+    )]);
+}
+
+pub(super) fn print_lost_history(broker: &str, history: &[TopicHistory]) {
+    if !history.is_empty() {
+        let topics = history.iter().map(|it| &*it.topic).collect::<Vec<_>>().join(", ");
+        print_sentence(&format!(
+            "The history of {topics} did not move, and clients can no longer read it. If you need it, keep the store of {broker} and its earlier backups."
+        ));
+    }
+}
+
+pub(super) fn history_json(history: &[TopicHistory]) -> Value {
+    history.iter().map(|it| json!({ "topic": it.topic, "messages": it.messages })).collect()
 }
 
 /// Prints progress on stderr, at a limited rate.

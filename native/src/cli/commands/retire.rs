@@ -6,7 +6,7 @@ use skylark_admin::operator::Retirement;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::placement::{MAX_REPLACED_NAME, parse_replaced};
 
-use super::drain::{Progress, obligations_json, obligations_table};
+use super::drain::{Progress, history_json, obligations_json, obligations_table, print_lost_history, warn_history};
 use super::scope::{Scope, check_plan, print_sentence};
 use crate::cli::args::time::now_ms;
 use crate::cli::confirm::Confirmation;
@@ -51,6 +51,7 @@ impl Retire {
         if let Some(abandoned) = plan.abandoned.as_ref().filter(|list| !list.is_empty() && !self.scope.json) {
             obligations_table(abandoned, |_| "abandon").print();
         }
+        warn_history(broker, plan.history.as_deref().unwrap_or_default());
         // A separate connection keeps a refusal to list the edges from failing the command.
         let edges = self.scope.discover(&[], None).await?.edges(None).await;
         let offline: Vec<_> =
@@ -76,6 +77,7 @@ impl Retire {
             "topics": plan.topics,
             "offlineEdges": offline,
             "abandoned": plan.abandoned.as_deref().map(obligations_json),
+            "history": plan.history.as_deref().map(history_json),
             "liteParents": plan.lite_parents,
         });
         self.scope.report(&cluster, json, || {
@@ -85,6 +87,9 @@ impl Retire {
                     if dry_run { "Would retire" } else { "Retired" },
                     describe(&plan, &offline)
                 ));
+                if !dry_run {
+                    print_lost_history(broker, plan.history.as_deref().unwrap_or_default());
+                }
             } else {
                 print_sentence(&format!("{broker} is not fully retired. Resolve the error, then repeat the command."));
             }
@@ -104,6 +109,7 @@ fn describe(plan: &Retirement, offline: &[&str]) -> String {
     }
     if plan.abandoned.is_none() {
         sentences.push("The number of abandoned messages, including delayed ones and dead letters, is unknown.".into());
+        sentences.push("Topics with a retention lose their history on it, so keep its store if you need that.".into());
     }
     if !plan.sole_topics.is_empty() {
         sentences.push(format!("No other broker has these topics: {}.", plan.sole_topics.join(", ")));

@@ -2,8 +2,10 @@
 
 use clap::Args;
 use serde_json::{Value, json};
-use skylark_admin::operator::{TopicChange, TopicUpdate};
-use skylark_admin::topic_attributes::{MESSAGE_TYPES, named_attributes, parse_hours, parse_minutes};
+use skylark_admin::operator::{TopicChange, TopicUpdate, retains_dead_letters};
+use skylark_admin::topic_attributes::{
+    MESSAGE_TYPES, named_attributes, parse_minutes, parse_retention, parse_retention_size,
+};
 use skylark_admin::unreadable_queues_warning;
 use skylark_core::wire::types::TopicConfig;
 
@@ -39,9 +41,12 @@ pub(super) struct Change {
     /// Message type (attribute message.type). A LITE topic stays on one broker, and each message names a lite topic. A PRIORITY topic has one priority level per queue.
     #[arg(long = "type", value_name = "TYPE", value_parser = MESSAGE_TYPES, ignore_case = true)]
     message_type: Option<String>,
-    /// Stop serving messages that are older than this, in whole hours, such as 12h or 2d (attribute reserve.time); `never` turns it off.
-    #[arg(long, value_name = "DURATION", value_parser = parse_hours)]
+    /// Keep messages for this long, in whole hours such as 12h or 30d, or `forever` (attribute reserve.time). `never` unsets it: the broker's fileReservedTime then applies, unless the topic has a retention size.
+    #[arg(long, value_name = "DURATION", value_parser = parse_retention)]
     retention: Option<i64>,
+    /// Keep about this much of the newest messages on each broker, such as 500M or 10G (attribute reserve.bytes). Without --retention, they have no age limit. `never` unsets it.
+    #[arg(long, value_name = "SIZE", value_parser = parse_retention_size)]
+    retention_size: Option<i64>,
     /// Delete a lite topic after this time without a new message, such as 30m or 7d (attribute lite.topic.expiration); `never` turns it off.
     #[arg(long, value_name = "DURATION", value_parser = parse_minutes)]
     lite_expiration: Option<i64>,
@@ -112,12 +117,19 @@ impl Change {
         let (topic, change) = (self.topic.get(), self.change());
         if change == TopicChange::default() {
             return Err(CommandError::Usage(
-                "no setting given; pass --queues, --read-queues, --write-queues, --perm, --order, --type, --retention, --lite-expiration or --attribute".into(),
+                "no setting given; pass --queues, --read-queues, --write-queues, --perm, --order, --type, --retention, --retention-size, --lite-expiration or --attribute".into(),
             ));
         }
-        let cluster = self.scope.discover(&self.brokers.names, Some(topic)).await?;
-        let plan = cluster.plan_topic_change(topic, &change, false).await;
+        let spreads = retains_dead_letters(topic, &change.attributes);
+        let cluster = self.scope.discover(&self.brokers.names, (!spreads).then_some(topic)).await?;
+        let plan = cluster.plan_topic_change(topic, &change, spreads).await;
         check_plan(&cluster, true)?;
+        if spreads && plan.iter().all(|update| update.before.is_none()) {
+            return Err(CommandError::Failed(format!(
+                "topic {} not found; before a group's first dead letter, set the retention with `skylark topic create`",
+                topic.escape_debug()
+            )));
+        }
         if plan.is_empty() {
             return Err(not_found(&cluster, "topic", topic));
         }
@@ -126,7 +138,8 @@ impl Change {
     }
 
     fn change(&self) -> TopicChange {
-        let named = named_attributes(self.message_type.as_deref(), self.retention, self.lite_expiration);
+        let named =
+            named_attributes(self.message_type.as_deref(), self.retention, self.retention_size, self.lite_expiration);
         TopicChange {
             read_queues: self.read_queues.or(self.queues),
             write_queues: self.write_queues.or(self.queues),
@@ -162,7 +175,8 @@ impl Change {
         if confirmation.dry_run {
             return Ok(plan);
         }
-        let updates = self.keys.apply(&self.scope, cluster, vec![plan]).await?;
+        let updates = self.keys.apply(&self.scope, cluster, vec![plan.clone()]).await?;
+        cluster.check_retention(&plan).await;
         let removed = updates.iter().flat_map(|update| update.removed_queues.iter().copied());
         print_notes(unreadable_queues_warning(topic, removed).into_iter().collect());
         Ok(updates)

@@ -19,7 +19,7 @@ pub(super) struct Extend {
     /// Names of the topics.
     #[arg(value_name = "TOPIC", required_unless_present = "all", conflicts_with = "all")]
     topics: Vec<String>,
-    /// Extend all topics, except system topics and those of type LITE.
+    /// Extend all topics, except system topics and those of type LITE. Dead-letter topics with a retention are included.
     #[arg(long)]
     all: bool,
     /// The broker that gets the topics.
@@ -48,6 +48,9 @@ impl Extend {
         }
         let dry_run = self.confirmation.dry_run;
         let updates = if dry_run { plans.concat() } else { self.keys.apply(&self.scope, &target, plans).await? };
+        if !dry_run {
+            target.check_retention(&updates).await;
+        }
         let topic = |it: &TopicUpdate| json!({ "topic": it.after.name, "added": it.before.is_none(), "after": config_json(&it.after) });
         let topics: Value = updates.iter().map(topic).collect();
         let json = json!({ "broker": self.broker, "dryRun": dry_run, "topics": topics });

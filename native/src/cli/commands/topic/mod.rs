@@ -5,6 +5,7 @@ mod extend;
 mod keep_order;
 mod lite;
 mod show;
+mod storage;
 
 use clap::{Args, Subcommand};
 
@@ -28,10 +29,10 @@ enum TopicCommand {
     List(show::List),
     /// Create a topic, by default with 8 queues on each broker. If it exists, change only the given settings.
     #[command(
-        after_help = "Examples:\n  skylark topic create orders --queues 8\n  skylark topic create inbox --type LITE --lite-expiration 30d"
+        after_help = "Examples:\n  skylark topic create orders --queues 8\n  skylark topic create inbox --type LITE --lite-expiration 30d\n  skylark topic create audit --retention forever --retention-size 10G\n  skylark topic create %DLQ%billing --retention 30d"
     )]
     Create(change::Change),
-    /// Show a topic's settings on each broker, its queues, and the lag of its consumer groups.
+    /// Show a topic's settings, size and retention on each broker, its queues, and the lag of its consumer groups.
     #[command(after_help = "Example:\n  skylark topic describe orders")]
     Describe(show::Show),
     /// Show the minimum offset, maximum offset and message count of each queue.

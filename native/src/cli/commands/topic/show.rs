@@ -4,11 +4,12 @@ use std::io::IsTerminal as _;
 
 use clap::Args;
 use serde_json::{Value, json};
-use skylark_admin::operator::TopicState;
+use skylark_admin::operator::{TopicState, storage_json};
 use skylark_core::wire::body::{QueueStats, TopicList};
 use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
+use super::storage;
 use crate::cli::args::name::TopicName;
 use crate::cli::commands::scope::{BrokerFilter, Scope, check_complete, not_found};
 use crate::cli::table::{Cell, Table, Tone};
@@ -83,16 +84,18 @@ impl Show {
             return Err(not_found(&cluster, "topic", topic));
         }
         let groups = cluster.topic_lag(topic).await;
-        let broker = |state: &TopicState| {
+        let stored = storage::read(&cluster, &states).await;
+        let broker = |(state, storage): (&TopicState, &Option<_>)| {
             let mut broker = config_json(&state.config);
             broker["broker"] = json!(state.broker.name);
             broker["address"] = json!(state.broker.address);
+            broker["storage"] = storage_json(storage.as_ref());
             broker
         };
         let json = json!({
             "topic": topic,
             "messages": total_messages(&states),
-            "brokers": states.iter().map(broker).collect::<Value>(),
+            "brokers": states.iter().zip(&stored).map(broker).collect::<Value>(),
             "queues": queues_json(&states),
             "groups": groups.iter().map(|(group, lag)| json!({ "group": group, "lag": lag })).collect::<Value>(),
         });
@@ -124,7 +127,7 @@ impl Show {
             for (group, lag) in &groups {
                 lags.row([group.into(), Cell::backlog(*lag)]);
             }
-            for table in [brokers, queues, lags] {
+            for table in [brokers, storage::table(&states, &stored), queues, lags] {
                 table.print_section();
             }
         })

@@ -1,0 +1,126 @@
+//! Reads what brokers store of a topic, and warns if they cannot honor its retention.
+
+use serde_json::Value;
+use skylark_core::broker::TopicPolicy;
+use skylark_core::wire::body::storage::{
+    LOG_LIMIT, REPLICA_INCOMPLETE, REPLICA_UNSUPPORTED, SYSTEM_TOPIC, TopicStorage,
+};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{Admin, Request};
+use skylark_core::wire::types::TopicConfig;
+
+use super::topic::is_lite;
+use super::{Broker, Cluster, DLQ_PREFIX, Result, TopicState, TopicUpdate, join_all};
+use crate::json::object;
+use crate::{CommandError, Transport};
+
+/// The messages that a topic's retention keeps on a broker, and that the cluster loses with that broker.
+#[derive(Clone, Debug)]
+pub struct TopicHistory {
+    pub topic: String,
+    pub messages: u64,
+}
+
+impl<L: Transport> Cluster<L> {
+    /// Returns the storage of a topic for each of `states`, or `None` where the broker does not report it.
+    pub async fn topic_storage(&self, states: &[TopicState]) -> Vec<Option<TopicStorage>> {
+        join_all(states.iter().map(|state| self.read_storage(&state.broker, &state.config))).await
+    }
+
+    /// Warns about each broker that cannot honor the retention of an applied plan.
+    pub async fn check_retention(&self, plan: &[TopicUpdate]) {
+        for TopicUpdate { broker, after, .. } in plan {
+            // An older broker refuses `reserve.bytes`, and the warning has the remedy for that too.
+            let is_down = self
+                .failures()
+                .iter()
+                .any(|it| it.server == broker.name && matches!(it.error, CommandError::Failed(_)));
+            if has_retention(after) && !broker.address.is_empty() && !is_down {
+                self.read_storage(broker, after).await;
+            }
+        }
+    }
+
+    async fn read_storage(&self, broker: &Broker, config: &TopicConfig) -> Option<TopicStorage> {
+        let (topic, name) = (&*config.name, &broker.name);
+        let response = self.request(broker, &Request::Admin(Admin::TopicStorage { topic })).await;
+        let storage = response.and_then(|response| Ok(TopicStorage::decode(&response.body)?));
+        let problem = match &storage {
+            Ok(storage) => storage.retention_problem.as_deref().map(explain_problem),
+            Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _)) => has_retention(config).then_some(
+                "it is an older or Apache broker, which deletes all topics together with its log; upgrade it, or raise its fileReservedTime",
+            ),
+            Err(error) => {
+                if !self.has_failed(broker) {
+                    self.note_once(format!("warning: cannot read the retention of topic {topic} on {name}: {error}"));
+                }
+                None
+            }
+        };
+        if let Some(problem) = problem {
+            self.note_once(format!("warning: {name} cannot honor the retention of topic {topic}: {problem}"));
+        }
+        storage.ok()
+    }
+
+    fn note_once(&self, note: String) {
+        if !self.cmd.notes.borrow().contains(&note) {
+            self.cmd.note(note);
+        }
+    }
+
+    /// Returns the nonempty histories of `topics` on a running broker. Topics of type LITE have none, because they move.
+    pub(super) async fn histories(
+        &self,
+        broker: &Broker,
+        topics: impl Iterator<Item = &TopicConfig>,
+    ) -> Result<Vec<TopicHistory>> {
+        let mut histories = Vec::new();
+        for config in topics.filter(|config| has_retention(config) && !is_lite(config)) {
+            let queues = self.topic_queues(broker, &config.name).await?;
+            let count = queues.iter().map(|(_, at)| (at.max - at.min).max(0) as u64).sum();
+            histories.extend((count > 0).then(|| TopicHistory { topic: config.name.clone(), messages: count }));
+        }
+        Ok(histories)
+    }
+}
+
+fn explain_problem(problem: &str) -> &str {
+    match problem {
+        SYSTEM_TOPIC => "a system topic is deleted together with the log; raise fileReservedTime instead",
+        REPLICA_UNSUPPORTED => {
+            "a replica is an older or Apache broker, or has not connected yet, so the topic is deleted together with the log; upgrade, start or remove that replica"
+        }
+        REPLICA_INCOMPLETE => {
+            "a replica is an older or Apache broker, and lacks the messages that are older than its log; upgrade or replace it before a failover"
+        }
+        LOG_LIMIT => "the retention size does not fit in maxLogBytes; lower the size, or raise maxLogBytes",
+        unknown => unknown,
+    }
+}
+
+fn has_retention(config: &TopicConfig) -> bool {
+    TopicPolicy::of(&config.attributes).has_retention()
+}
+
+/// Returns whether `attributes` give a dead-letter topic a retention. Such a topic belongs on every broker, because a
+/// broker that lacks it creates it without attributes.
+pub fn retains_dead_letters(topic: &str, attributes: &[(String, String)]) -> bool {
+    topic.starts_with(DLQ_PREFIX) && TopicPolicy::of(attributes).has_retention()
+}
+
+/// Returns the field `storage` of `skylark topic describe` and of the npm package's `describeTopic`.
+pub fn storage_json(storage: Option<&TopicStorage>) -> Value {
+    let Some(storage) = storage else { return Value::Null };
+    object([
+        ("bytes", storage.bytes.into()),
+        ("keptBytes", storage.kept_bytes.into()),
+        ("oldestStoredAt", storage.oldest_stored_at.into()),
+        ("retentionMs", storage.retention_ms.into()),
+        ("retentionBytes", storage.retention_bytes.into()),
+        ("retentionSource", if storage.is_own_retention { "topic" } else { "broker" }.into()),
+        ("retentionProblem", storage.retention_problem.as_deref().into()),
+        ("maxLogBytes", storage.max_log_bytes.into()),
+        ("holds", storage.holds.clone().into()),
+    ])
+}
