@@ -70,6 +70,13 @@ test("changing a topic's permission takes four clicks from the Overview and keep
   await hasText(page.locator(".view-title .badge"), "Read-only");
   assert.equal(await page.title(), "wide · Topics · Skylark");
   assert.doesNotMatch(page.url(), /action|token/);
+
+  const retention = { attributes: { "reserve.time": "720", "reserve.bytes": `${10 * 2 ** 30}` } };
+  await operator.applyTopic(await operator.planTopic("wide", retention, { brokers: ["broker-a"] }));
+  await openTopic(page, "wide", "storage");
+  const storage = page.getByTestId("topic-storage");
+  await hasText(storage, /broker-a.*Size[\d.]+ KiB.*\d\d:\d\d:\d\d.*30 days or 10 GiB/);
+  await hasText(storage, /broker-b.*3 days \(broker default\)/);
 });
 
 test("brokers with different settings keep them, except for the edited one", async () => {

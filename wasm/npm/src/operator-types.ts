@@ -188,8 +188,10 @@ export interface TopicDefinition {
   readonly type?: "NORMAL" | "FIFO" | "DELAY" | "TRANSACTION" | "LITE" | "PRIORITY" | undefined;
   /** The number of queues on each broker, if the topic is new. Default: 8. */
   readonly queues?: number | undefined;
-  /** The age at which messages expire, in whole hours, such as "24h", "7d" or "never". */
+  /** The age limit of messages, in whole hours, such as "24h", "7d" or "forever". "never" unsets it. */
   readonly retention?: string | undefined;
+  /** The size of the newest messages that each broker keeps, such as "10G". "never" unsets it. */
+  readonly retentionSize?: string | undefined;
   /** The time without a new message after which a lite topic is deleted, such as "30m" or "never". */
   readonly liteExpiration?: string | undefined;
   /** Further attributes. An empty value removes one. */
@@ -239,11 +241,39 @@ export interface TopicSettings {
 /** A topic on all brokers. */
 export interface TopicDescription extends PartialResult {
   /** The brokers that have the topic, sorted by name. */
-  readonly brokers: readonly { readonly broker: string; readonly address: string; readonly settings: TopicSettings }[];
+  readonly brokers: readonly {
+    readonly broker: string;
+    readonly address: string;
+    readonly settings: TopicSettings;
+    /** Null if the broker does not report it, like an older or Apache broker. */
+    readonly storage?: TopicStorage | null;
+  }[];
   /** The queues, sorted by broker and ID. */
   readonly queues: readonly TopicQueue[];
   /** The consumer groups that read the topic, sorted by name, each with its lag in this topic. */
   readonly groups: readonly { readonly group: string; readonly lag: number }[];
+}
+
+/** A topic's size and effective retention on one broker. */
+export interface TopicStorage {
+  /** The size of the stored messages, or null while the broker counts them after a restart. */
+  readonly bytes: number | null;
+  /** The part of `bytes` that has outlived its log segments. */
+  readonly keptBytes: number;
+  /** The store time of the oldest served message, or null if there is none. */
+  readonly oldestStoredAt: Date | null;
+  /** The age limit in effect, or null if there is none. */
+  readonly retentionMs: number | null;
+  /** The size limit in effect, or null if there is none. */
+  readonly retentionBytes: number | null;
+  /** Whether the limits are the topic's own or the broker's default. */
+  readonly retentionSource: "topic" | "broker";
+  /** The reason why the broker cannot honor the topic's retention, which the result's `warnings` explain. */
+  readonly retentionProblem: "system-topic" | "replica-unsupported" | "replica-incomplete" | "log-limit" | null;
+  /** The broker's limit for all topics together, or null if only its disk limits them. */
+  readonly maxLogBytes: number | null;
+  /** The consumer groups whose uncommitted messages are kept beyond the limits. */
+  readonly holds: readonly string[];
 }
 
 /** The range of messages in one queue. */

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skylark_admin::CommandError;
-use skylark_admin::operator::{TopicChange, TopicUpdate};
+use skylark_admin::operator::{TopicChange, TopicUpdate, storage_json};
 use skylark_core::wire::types::TopicConfig;
 
 use super::json::{Args, dictionary, object, queue_ref, settings_change};
@@ -28,13 +28,20 @@ fn read_change(change: Args<'_>) -> TopicChange {
     }
 }
 
-pub(super) async fn describe(cluster: &JsCluster, args: Args<'_>, with_groups: bool) -> Value {
+pub(super) async fn describe(cluster: &JsCluster, args: Args<'_>, is_full: bool) -> Value {
     let topic = args.text("topic");
     let (mut brokers, mut queues, mut groups) = (Vec::new(), Vec::new(), Vec::new());
-    for state in cluster.topic(topic).await {
+    let states = cluster.topic(topic).await;
+    let mut stored = cluster.topic_storage(if is_full { &states } else { &[] }).await.into_iter();
+    for state in states {
         let name = &*state.broker.name;
         let address = state.broker.address.into();
-        brokers.push(object([("broker", name.into()), ("address", address), ("settings", settings(&state.config))]));
+        brokers.push(object([
+            ("broker", name.into()),
+            ("address", address),
+            ("settings", settings(&state.config)),
+            ("storage", storage_json(stored.next().flatten().as_ref())),
+        ]));
         for (id, stats) in state.queues {
             queues.push(object([
                 ("queue", queue_ref(topic, name, id)),
@@ -44,7 +51,7 @@ pub(super) async fn describe(cluster: &JsCluster, args: Args<'_>, with_groups: b
             ]));
         }
     }
-    if with_groups && !brokers.is_empty() {
+    if is_full && !brokers.is_empty() {
         for (group, lag) in cluster.topic_lag(topic).await {
             groups.push(object([("group", group.into()), ("lag", lag.into())]));
         }
@@ -80,7 +87,7 @@ pub(super) async fn apply(cluster: &JsCluster, args: Args<'_>) -> Result<Value> 
         update.after.attributes.clear();
         update.after = read_change(after).apply(&update.after);
     }
-    cluster.update_topic(updates).await;
+    cluster.check_retention(&cluster.update_topic(updates).await).await;
     Ok(changed(cluster))
 }
 

@@ -21,7 +21,14 @@ export const s = defineStrings({
     emptyText: "Send a message to create the first topic, or load sample traffic to explore the console.",
     loadSample: "Load sample traffic",
 
-    tabs: { messages: "Messages", lite: "Lite topics", queues: "Queues", groups: "Groups", settings: "Settings" },
+    tabs: {
+      messages: "Messages",
+      lite: "Lite topics",
+      queues: "Queues",
+      groups: "Groups",
+      storage: "Storage",
+      settings: "Settings",
+    },
     notFound: (topic: string): string => `Topic ${topic} does not exist`,
     throughput: "Throughput",
     messagesIn: "Messages in",
@@ -49,6 +56,29 @@ export const s = defineStrings({
     yes: "Yes",
     no: "No",
     differ: "The brokers have different settings for this topic.",
+
+    storedSize: "Size",
+    countingSize: "Counting…",
+    keptSize: "Kept beyond the log",
+    oldestMessage: "Oldest message",
+    retention: "Retention in effect",
+    retentionAge: (hours: number): string => (hours % 24 ? plural(hours, "hour") : plural(hours / 24, "day")),
+    eitherLimit: (age: string, size: string): string => `${age} or ${size}`,
+    forever: "No age limit",
+    brokerDefault: (limits: string): string => `${limits} (broker default)`,
+    logLimit: "Limit for all topics",
+    heldBy: "Held by",
+    storageUnknown:
+      "This broker did not report the topic's storage. An older or Apache broker deletes all topics together with its log.",
+    notHonored: (broker: string, reason: string): string => `${broker} cannot honor this topic's retention. ${reason}`,
+    retentionProblems: {
+      "system-topic": "A system topic is deleted together with the log. Raise fileReservedTime instead.",
+      "replica-unsupported":
+        "A replica is an older or Apache broker, or has not connected yet. Upgrade, start or remove it.",
+      "replica-incomplete":
+        "An older or Apache replica lacks the oldest messages. Upgrade or replace it before a failover.",
+      "log-limit": "The retention size does not fit in maxLogBytes. Lower the size, or raise maxLogBytes.",
+    },
 
     liteTopic: "Lite topic",
     litePrefix: "Name starts with",
@@ -173,7 +203,14 @@ export const s = defineStrings({
     emptyText: "发送一条消息即可创建第一个 Topic，也可以加载示例流量体验控制台。",
     loadSample: "加载示例流量",
 
-    tabs: { messages: "消息", lite: "LiteTopic", queues: "队列", groups: "消费者组", settings: "配置" },
+    tabs: {
+      messages: "消息",
+      lite: "LiteTopic",
+      queues: "队列",
+      groups: "消费者组",
+      storage: "存储",
+      settings: "配置",
+    },
     notFound: (topic) => `Topic ${topic} 不存在`,
     throughput: "吞吐量",
     messagesIn: "生产速率",
@@ -201,6 +238,26 @@ export const s = defineStrings({
     yes: "是",
     no: "否",
     differ: "该 Topic 在各 Broker 上的配置不一致。",
+
+    storedSize: "大小",
+    countingSize: "统计中…",
+    keptSize: "日志之外保留",
+    oldestMessage: "最早的消息",
+    retention: "生效的保留策略",
+    retentionAge: (hours: number): string => (hours % 24 ? `${n(hours)} 小时` : `${n(hours / 24)} 天`),
+    eitherLimit: (age: string, size: string): string => `${age}或 ${size}`,
+    forever: "不限时长",
+    brokerDefault: (limits: string): string => `${limits}（Broker 默认值）`,
+    logLimit: "所有 Topic 的总上限",
+    heldBy: "要求保留的消费者组",
+    storageUnknown: "该 Broker 未报告此 Topic 的存储信息。旧版本或 Apache Broker 会随日志一起删除所有 Topic 的消息。",
+    notHonored: (broker: string, reason: string): string => `${broker} 无法满足该 Topic 的保留策略。${reason}`,
+    retentionProblems: {
+      "system-topic": "系统 Topic 的消息随日志一起删除。请改为调高 fileReservedTime。",
+      "replica-unsupported": "某个副本是旧版本或 Apache Broker，或尚未连接。请升级、启动或移除该副本。",
+      "replica-incomplete": "某个旧版本或 Apache 副本缺少最早的消息。请在故障切换前升级或替换该副本。",
+      "log-limit": "保留大小超出了 maxLogBytes 的容量。请调低保留大小，或调高 maxLogBytes。",
+    },
 
     liteTopic: "LiteTopic",
     litePrefix: "名称前缀",

@@ -26,10 +26,11 @@ import { DeleteDialog } from "./delete.tsx";
 import { EditDialog } from "./edit.tsx";
 import { countMessages, describePerm } from "./form.tsx";
 import { LiteTab } from "./lite.tsx";
+import { RetentionNotices, StorageTab } from "./storage.tsx";
 import { s } from "./strings.ts";
 import { GroupsTab, QueuesTab, SettingsTab } from "./tabs.tsx";
 
-const TABS = ["messages", "lite", "queues", "groups", "settings"] as const;
+const TABS = ["messages", "lite", "queues", "groups", "storage", "settings"] as const;
 
 export function TopicPage(props: { readonly topic: string }): JSX.Element {
   const { session, monitor } = useCluster();
@@ -107,6 +108,7 @@ export function TopicPage(props: { readonly topic: string }): JSX.Element {
       <ErrorNotice error={polled.error()} />
       <Show when={!isMissing() || summary() || (route().tail === "on" && lastKnown())} fallback={missing()}>
         <ErrorNotice error={isMissing() && !summary() ? s().notFound(escapeControls(topic)) : ""} />
+        <RetentionNotices description={description()} />
         <Figures topic={topic} summary={summary()} description={description()} />
         <Tabs
           base={topicRoute(topic)}
@@ -123,6 +125,9 @@ export function TopicPage(props: { readonly topic: string }): JSX.Element {
                 </Match>
                 <Match when={tab() === "queues"}>
                   <QueuesTab topic={topic} description={current()} />
+                </Match>
+                <Match when={tab() === "storage"}>
+                  <StorageTab description={current()} />
                 </Match>
                 <Match when={tab() === "groups"}>
                   <GroupsTab topic={topic} description={current()} />
