@@ -129,8 +129,17 @@ pub(crate) fn compare_hashes(project: &Project, quality: Quality) -> Result<()> 
     let args = ["-e", script, &module.to_string_lossy(), &count, &seconds];
     let wasm_output = Project::output(project.command("node").args(args))?;
     let native = build_checked(project, "skylark-sim")?;
-    let args =
-        ["--hashes", "--light=0", "--operator=0", "--catalog=0", "--seeds", &count, "--minutes", &minutes.to_string()];
+    let args = [
+        "--hashes",
+        "--light=0",
+        "--operator=0",
+        "--retentions=0",
+        "--catalog=0",
+        "--seeds",
+        &count,
+        "--minutes",
+        &minutes.to_string(),
+    ];
     let native_output = Project::output(project.command(&native).args(args))?;
     if wasm_output.trim() != native_output.trim() {
         bail!("SIM-1: wasm and native trace hashes differ\nwasm:\n{wasm_output}\nnative:\n{native_output}");

@@ -140,7 +140,6 @@ impl<L: Transport> Cluster<L> {
     ///
     /// A topic of type LITE is created on one broker only, and is never added to another.
     pub async fn plan_topic_change(&self, topic: &str, change: &TopicChange, create: bool) -> Vec<TopicUpdate> {
-        let default_queues = if topic.starts_with(DLQ_PREFIX) { 1 } else { DEFAULT_QUEUES };
         let updates = self.on_each(async |broker| {
             let before = match self.topic_config(broker, topic).await {
                 Err(CommandError::Refused(Code::NO_PERMISSION, _)) if create => self.routed_config(broker, topic).await,
@@ -149,7 +148,7 @@ impl<L: Transport> Cluster<L> {
             if before.is_none() && !create {
                 return Ok(None);
             }
-            let after = change.apply(&before.clone().unwrap_or_else(|| new_topic(topic, default_queues)));
+            let after = change.apply(&before.clone().unwrap_or_else(|| new_topic(topic, DEFAULT_QUEUES)));
             let removed = after.read_queues..before.as_ref().map_or(0, |before| before.read_queues);
             let mut removed_queues = Vec::new();
             if !removed.is_empty() {

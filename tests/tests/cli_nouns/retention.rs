@@ -126,7 +126,7 @@ fn dead_letters_get_a_retention_on_every_broker() {
     cli.fails("topic update %DLQ%created --retention 30d", 1, "skylark topic create");
     assert_eq!(
         cli.text("topic create %DLQ%created --retention 30d"),
-        "topic %DLQ%created has 1 queue on each broker\n"
+        "topic %DLQ%created has 8 queues on each broker\n"
     );
     let groups = ["created", "updated", "applied"];
     for group in groups {

@@ -75,7 +75,7 @@ impl<S: Store> Broker<S> {
             (CacheMiss::Kept(load), Ok(bytes))
                 if matches!(load.purpose, crate::store::kept::Purpose::Transfer(Some(_))) =>
             {
-                self.send_chunk_to_peer(*load, bytes)
+                self.send_chunk_to_peer(*load, bytes);
             }
             (CacheMiss::Kept(load), Ok(bytes)) => self.log.on_part_loaded(*load, bytes),
             _ => {}

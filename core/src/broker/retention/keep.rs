@@ -145,7 +145,7 @@ impl<S: Store> Broker<S> {
             budget.spend(1)?;
             match self.first_retained_from(source, *next)? {
                 (offset, Some(unit)) if unit.size == 0 => {
-                    *next = self.log.repair_blocking_gap().map_or(Ok(offset + 1), Err)?
+                    *next = self.log.repair_blocking_gap().map_or(Ok(offset + 1), Err)?;
                 }
                 (offset, Some(unit)) if unit.at < copier.current.1 => *next = offset + 1,
                 (offset, unit) => {
@@ -169,7 +169,7 @@ impl<S: Store> Broker<S> {
         };
         match slice.as_ref().map(|slice| Record::parse(slice.as_ref())) {
             Some(Ok((record, _))) if record.position == unit.at && record.verify().is_ok() => {
-                copier.builder.add(&copier.current.0, &record)
+                copier.builder.add(&copier.current.0, &record);
             }
             _ => self.log.record_corruption([CorruptRange { at: unit.at, len: unit.size.into() }].into()),
         }

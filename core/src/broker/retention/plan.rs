@@ -48,9 +48,13 @@ impl<S: Store> Broker<S> {
         self.replication.committed_tables().unwrap_or(&self.tables)
     }
 
-    /// Returns the default age limit in ms.
+    /// Returns the default age limit in ms. The segments of a JavaScript broker do not expire.
     pub(super) fn default_retention_ms(&self) -> i64 {
-        i64::from(self.config.retention.reserved_hours) * 3_600_000
+        if cfg!(target_family = "wasm") {
+            i64::MAX
+        } else {
+            i64::from(self.config.retention.reserved_hours) * 3_600_000
+        }
     }
 
     /// Lists the topics that may keep records, and returns the queues to read for them.
@@ -233,8 +237,9 @@ impl<S: Store> Broker<S> {
     /// Keeps the resend log from the oldest surviving dead letter on. A resent dead letter that outlived its entry would be
     /// pending again.
     fn keep_resend_log(&self, run: &Run, shares: &mut BTreeMap<String, Share>) {
-        let starts = shares.iter().filter(|(name, _)| name.starts_with(DLQ)).map(|(name, share)| {
-            self.surviving_parts(name, share.floor).next().map_or(share.floor.max(run.old_start), |part| part.id.from)
+        let starts = shares.iter().filter(|(name, _)| name.starts_with(DLQ)).filter_map(|(name, share)| {
+            let kept = self.surviving_parts(name, share.floor).next().map(|part| part.id.from);
+            kept.or((share.due > 0).then_some(share.floor.max(run.old_start)))
         });
         if let Some((start, key)) = starts.min().zip(self.log.queues().topic_key(RESEND_LOG)) {
             let share = shares.entry(RESEND_LOG.into()).or_insert(Share { floor: NOTHING, ..Share::default() });

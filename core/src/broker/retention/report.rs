@@ -66,8 +66,7 @@ impl<S: Store> Broker<S> {
             max_log_bytes.filter(|limit| policy.reserve_bytes >= Some(*limit)).map(|_| LOG_LIMIT)
         };
         let can_keep = !matches!(problem, Some(SYSTEM_TOPIC | REPLICA_UNSUPPORTED));
-        // IndexedDB and SQLite record no modification times, so their segments never expire.
-        let default_ms = if cfg!(target_family = "wasm") { i64::MAX } else { self.default_retention_ms() };
+        let default_ms = self.default_retention_ms();
         let age_ms = policy.max_age_ms(default_ms).min(if can_keep { i64::MAX } else { default_ms });
         let covers_topic = |held: &String| held.split('/').next() == Some(name);
         let holds = self.active_holds().filter(|hold| hold.topics.iter().any(covers_topic));

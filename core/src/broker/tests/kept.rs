@@ -73,7 +73,7 @@ fn quiet_topics_outlive_a_flood_at_their_offsets_positions_and_keys() {
         world.send_with("plain", body, &[]);
         world.flood();
     }
-    for mut world in [world.with_parts_only(|_| ()), world] {
+    for world in [&mut world.with_parts_only(|_| ()), &mut world] {
         assert!(matches!(world.request(Request::ViewMessage { position: 1 }), Some(Reply::Refused(_))));
         assert!(!matches!(world.request(Request::ViewMessage { position: 0 }), Some(Reply::Refused(_)) | None));
         assert_eq!((world.count_keyed("order-1"), world.count_keyed("order-2")), (3, 0));
@@ -98,7 +98,7 @@ fn lite_topics_keep_their_history_and_continue_it() {
         world.send_lite(name, body);
     }
     world.flood();
-    for mut world in [world.with_parts_only(|_| ()), world] {
+    for world in [&mut world.with_parts_only(|_| ()), &mut world] {
         world.send_lite("ann", "c");
         assert_eq!([world.read(ANN, 0), world.read(BOB, 0)], ["0:a 1:b 2:c", "0:x"]);
         assert_eq!(world.min_max(ANN), (0, 3));

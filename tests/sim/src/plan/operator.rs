@@ -81,7 +81,13 @@ impl Plan {
                         0,
                     ),
                     3 => {
-                        self.push(at - r.below(1_000), StepKind::Full, node, r.between(100, 25_000), r.below(2) * 1_500)
+                        self.push(
+                            at - r.below(1_000),
+                            StepKind::Full,
+                            node,
+                            r.between(100, 25_000),
+                            r.below(2) * 1_500,
+                        );
                     }
                     _ => {}
                 }

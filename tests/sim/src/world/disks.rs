@@ -24,7 +24,7 @@ impl World {
             (StoreRequest::Load { miss: CacheMiss::Kept(load), .. }, broker) => match load.purpose {
                 Purpose::Transfer(_) => self.cover("kept records copied to a replica"),
                 _ if broker.is_some_and(|broker| self.oracle.keeps_forever(broker, &topic_name(0))) => {
-                    self.cover("unlimited retention checked")
+                    self.cover("unlimited retention checked");
                 }
                 _ => {}
             },

@@ -44,7 +44,7 @@ impl<S: Store> Broker<S> {
             Some(Ok(response)) => self.send_parts_to_peer(from, &response),
             Some(Err(load)) => self.load(CacheMiss::Kept(load)),
             None if self.parts_source() == Some(from) => {
-                self.replication.mirror.on_response(self.now.mono, &mut self.log, &message)
+                self.replication.mirror.on_response(self.now.mono, &mut self.log, &message);
             }
             None => {}
         }
