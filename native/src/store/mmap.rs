@@ -38,11 +38,12 @@ impl MappedFile {
         self.0.len()
     }
 
-    /// Returns the pages among `len` bytes at the page boundary `at` that are not in memory, or none if that is unknown.
-    pub fn missing_pages(&self, at: usize, len: usize) -> impl Iterator<Item = Range<usize>> + use<> {
-        let bytes = &self.0[at..self.size().min(at + len)];
+    /// Returns the pages of `range` that are not in memory, or none if that is unknown.
+    pub fn missing_pages(&self, range: Range<usize>) -> impl Iterator<Item = Range<usize>> + use<> {
         // SAFETY: `sysconf` has no preconditions.
         let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let at = range.start - range.start % page;
+        let bytes = self.0.get(at..range.end.min(self.size())).unwrap_or_default();
         let mut flags = vec![1_u8; bytes.len().div_ceil(page)];
         // SAFETY: the range is mapped, `mincore` does not access it, and `flags` has one byte for each of its pages.
         unsafe { libc::mincore(bytes.as_ptr().cast_mut().cast(), bytes.len(), flags.as_mut_ptr().cast()) };
