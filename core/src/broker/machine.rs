@@ -463,6 +463,9 @@ impl<S: Store> Broker<S> {
                 self.mark_deleted_queues(new_start, &mut queues);
                 Some(StoreRequest::DeleteSegments { new_start, queues })
             }
+            Some(StoreRequest::Preallocate { end, .. }) => {
+                Some(StoreRequest::Preallocate { end, spare: self.space_for_copy() })
+            }
             None if self.has_timer_wheel() => {
                 let end = if self.is_slave() { self.derived_end() } else { self.log.end() };
                 self.deferred.timer.poll(self.now, self.stopping, (self.durable_offset(), end))

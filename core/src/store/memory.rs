@@ -80,7 +80,7 @@ impl MemoryStore {
                 );
                 stored(StoreRequestKind::Index, Ok(None))
             }
-            StoreRequest::Preallocate { end: target } => stored(
+            StoreRequest::Preallocate { end: target, .. } => stored(
                 StoreRequestKind::Preallocate,
                 if self.capacity(target) == Capacity::Ready { Ok(None) } else { Err(StoreError::Full) },
             ),
@@ -252,7 +252,7 @@ mod tests {
         let ReadResult::Ready(slice) = store.read(LogPos(10), 20) else { panic!("written bytes must be readable") };
         assert_eq!(store.capacity(LogPos(101)), Capacity::Full);
         let refused = StoreCompletion::Stored { kind: StoreRequestKind::Preallocate, result: Err(StoreError::Full) };
-        assert_eq!(store.execute(StoreRequest::Preallocate { end: LogPos(101) }), refused);
+        assert_eq!(store.execute(StoreRequest::Preallocate { end: LogPos(101), spare: 0 }), refused);
         let delete = StoreRequest::DeleteSegments { new_start: LogPos(60), queues: vec![] };
         assert_eq!(store.execute(delete), StoreCompletion::SegmentsDeleted { result: Ok(vec![]) });
         assert_eq!(store.capacity(LogPos(101)), Capacity::Ready);

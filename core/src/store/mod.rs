@@ -348,6 +348,8 @@ pub enum StoreRequest {
     /// Preallocates log space up to `end`. The backend may round the position up.
     Preallocate {
         end: LogPos,
+        /// The bytes of the disk that must stay free for a copy of kept records.
+        spare: u64,
     },
     /// Writes entries to the ConsumeQueue files and to the light index.
     WriteUnits {

@@ -178,6 +178,13 @@ impl<F: FileSystem> KeyIndex<F> {
         self.root.join("index")
     }
 
+    /// Returns whether background work must leave the files alone. A rollback fills the holes of the newest file, which would
+    /// take the space that retention frees.
+    fn defers_rollback(&self) -> bool {
+        (self.torn || self.recovery.as_ref().is_some_and(|recovery| !recovery.clean))
+            && self.fs.space(&self.root).is_ok_and(|space| space.free < MIN_FREE)
+    }
+
     /// Makes the index files consistent. Runs their recovery on the first call, and rolls back the newest file if a
     /// write to it was incomplete.
     fn ensure_valid(&mut self) -> io::Result<()> {
@@ -303,6 +310,9 @@ impl<F: FileSystem> KeyIndex<F> {
     /// `pending` holds keys that the broker collected in memory. If they start where the index ends, this method uses
     /// them instead of reading the log.
     pub fn update(&mut self, log: &Segments<F>, end: LogPos, pending: Option<&PendingKeys>) -> io::Result<LogPos> {
+        if self.defers_rollback() {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.ensure_valid()?;
         self.indexed_end = self.indexed_end.max(log.first());
         if let Some(PendingKeys { keys, .. }) = pending.filter(|pending| pending.from == self.indexed_end)
@@ -463,6 +473,9 @@ impl<F: FileSystem> KeyIndex<F> {
 
     /// Deletes the files that index only messages below `first`. The newest file is always kept.
     pub fn delete_below(&mut self, first: LogPos) -> io::Result<()> {
+        if self.defers_rollback() {
+            return Ok(());
+        }
         self.ensure_valid()?;
         while self.files.len() > 1 && self.files[0].file.header().last < first {
             ignore_not_found(self.fs.remove(&self.dir().join(&self.files[0].name)))?;
@@ -504,6 +517,7 @@ pub(super) fn scan_keys<F: FileSystem>(
             copy.resize(len as usize, 0);
             match log.load(at, &mut copy) {
                 Ok(()) => collect_keys(&copy),
+                Err(_) if at < log.first() => return Ok(log.first().min(log_end)),
                 Err(_) if unreadable => return Ok(LogPos(at.0 + len)),
                 Err(error) => {
                     tracing::warn!(position = at.0, %error, "failed to read the log for indexing");

@@ -68,6 +68,11 @@ impl<F: FileSystem> KeptFiles<'_, F> {
         }
         // The previous process may have died before it flushed the directory.
         self.0.sync_dir(&self.dir())?;
+        self.read_headers(recovered)
+    }
+
+    /// Adds the stored parts to `recovered`.
+    pub fn read_headers(&self, recovered: &mut RecoveredStore) -> io::Result<()> {
         for id in self.list()? {
             let mut start = self.read_range(id, 0, HEADER_BYTES)?;
             if Header::encoded_len(&start) > start.len() {
@@ -80,6 +85,14 @@ impl<F: FileSystem> KeptFiles<'_, F> {
             recovered.restore_part(id, &header);
         }
         Ok(())
+    }
+
+    /// Adds the stored parts to `recovered`, and returns a message for each corrupt or missing one.
+    pub fn check(&self, recovered: &mut RecoveredStore) -> io::Result<Vec<String>> {
+        self.read_headers(recovered)?;
+        let corrupt = self.list()?.into_iter().filter(|id| !self.read(*id).is_ok_and(|bytes| id.is_intact(&bytes)));
+        let remedy = "the broker serves its valid records, and a replica has a copy with the same name";
+        Ok(corrupt.map(|id| format!("kept/{id} is corrupt; {remedy}")).chain(describe_gaps(recovered)).collect())
     }
 
     fn read_range(&self, id: PartId, offset: usize, len: usize) -> io::Result<Vec<u8>> {
@@ -139,4 +152,12 @@ impl<F: FileSystem> KeptFiles<'_, F> {
         }
         Ok(())
     }
+}
+
+/// Returns a message for each of the first gaps among the kept messages.
+pub fn describe_gaps(recovered: &RecoveredStore) -> impl Iterator<Item = String> {
+    recovered.queues.kept.gaps(recovered.first).take(10).map(|(queue, gap)| {
+        let (first, last, remedy) = (gap.start, gap.end - 1, "restore the files from a replica or a backup");
+        format!("corruption: kept/ lacks the offsets {first}-{last} of queue {queue}, which readers skip; {remedy}")
+    })
 }

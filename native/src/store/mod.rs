@@ -395,9 +395,7 @@ pub fn recovery_warnings(recovered: &RecoveredStore) -> Vec<String> {
             corrupt.len
         ));
     }
-    for (queue, gap) in recovered.queues.kept.gaps(recovered.first).take(10) {
-        warnings.push(format!("corruption: kept/ lacks the offsets {}-{} of queue {queue}; readers skip them, unless you restore the files from a replica or a backup", gap.start, gap.end - 1));
-    }
+    warnings.extend(kept::describe_gaps(recovered));
     if recovered.queues.unsaved() > 0 {
         warnings.push(format!(
             "the disk is full: {} consume queue entries could not be saved; they remain readable in memory and will be saved once disk space is freed",
@@ -470,9 +468,9 @@ impl<F: FileSystem> FileStore<F> {
                 let result = shared.unless_failed(|s| s.log.repair(at, &bytes)).map(|done| (!done).then_some(bytes));
                 StoreCompletion::Stored { kind: StoreRequestKind::Repair, result: shared.fail_on_error(result) }
             }
-            StoreRequest::Preallocate { end: upto } => StoreCompletion::Stored {
+            StoreRequest::Preallocate { end: upto, spare } => StoreCompletion::Stored {
                 kind: StoreRequestKind::Preallocate,
-                result: shared.preallocate(upto).map(|()| None),
+                result: shared.preallocate(upto, spare).map(|()| None),
             },
             StoreRequest::WriteUnits { runs, light, flush } => {
                 let mut units = shared.units.lock().unwrap_or_else(PoisonError::into_inner);
@@ -608,9 +606,9 @@ impl<F: FileSystem> Shared<F> {
         self.log.truncate(from, to)
     }
 
-    fn preallocate(&self, end: LogPos) -> Result<(), StoreError> {
+    fn preallocate(&self, end: LogPos, spare: u64) -> Result<(), StoreError> {
         let known_shortage = self.log.shortage();
-        let result = self.unless_failed(|s| s.log.preallocate(end));
+        let result = self.unless_failed(|s| s.log.preallocate(end, spare));
         let Err(StoreError::Failed(reason)) = &result else { return result };
         let shortage = self.log.shortage();
         if shortage.is_none() || shortage != known_shortage {

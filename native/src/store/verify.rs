@@ -107,8 +107,9 @@ pub fn verify<F: FileSystem>(
         }
         progress(recovery.progress());
     }
-    let recovered = recovery.finish();
-    result.messages = recovered.report.messages;
+    let (mut recovered, kept) = (recovery.finish(), super::kept::KeptFiles(files, dir));
+    result.problems.extend(kept.check(&mut recovered).map_err(io_error("read the kept messages in", dir))?);
+    result.messages = recovered.report.messages + recovered.queues.kept.count_messages(recovered.first);
     result.log = recovered.end.0 - recovered.first.0;
     result.queues = recovered.queues.topics().map(|(_, count)| count as usize).sum();
     if !store_dir.clean {
@@ -136,14 +137,7 @@ pub fn verify<F: FileSystem>(
         let accept = |bytes: &[u8]| SavedTables::default().read(*table, bytes).is_ok();
         result.problems.extend(tables::read(files, dir, *table, accept).map_err(io_error("read the tables in", dir))?);
     }
-    let kept = super::kept::KeptFiles(files, dir);
-    for id in kept.list().map_err(io_error("list the kept messages in", dir))? {
-        if !kept.read(id).is_ok_and(|bytes| id.is_intact(&bytes)) {
-            result.problems.push(format!(
-                "kept/{id} is corrupt; the broker serves its valid records, and a replica has a copy with the same name"
-            ));
-        }
-    }
+
     // After a crash, the index files are repaired on first use, so skip them.
     if store_dir.clean {
         // The layout depends on `maxLogBytes`.

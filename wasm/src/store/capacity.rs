@@ -62,9 +62,10 @@ impl PersistentStore {
     }
 
     /// Handles a request to preallocate log space. A failure makes retention delete the oldest segments at once.
-    pub(super) async fn preallocate(self, target: LogPos) {
+    pub(super) async fn preallocate(self, target: LogPos, spare: u64) {
         self.recover_from_quota().await;
-        let limit = self.limit(self.0.location.disk_space().await);
+        let space = self.0.location.disk_space().await;
+        let limit = self.limit(space.map(|space| DiskSpace { free: space.free.saturating_sub(spare), ..space }));
         self.update_quota_state(|state| {
             state.capacity_end = limit.min(target.plus(PREALLOCATE_BYTES)).max(state.header.end);
             state.quota_low = limit < target;

@@ -220,8 +220,8 @@ impl PersistentStore {
                 spawn_local(self.clone().measure(load_id));
                 return None;
             }
-            StoreRequest::Preallocate { end: target } if state.failed.is_none() => {
-                spawn_local(self.clone().preallocate(target));
+            StoreRequest::Preallocate { end: target, spare } if state.failed.is_none() => {
+                spawn_local(self.clone().preallocate(target, spare));
                 return None;
             }
             StoreRequest::DeleteSegments { new_start: target, queues } if state.failed.is_none() => {

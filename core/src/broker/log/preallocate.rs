@@ -122,7 +122,7 @@ impl<S: Store, A> Log<S, A> {
             Capacity::Preallocating | Capacity::Full => {}
         }
         self.preallocator.in_flight = Some(target);
-        Some(StoreRequest::Preallocate { end: target })
+        Some(StoreRequest::Preallocate { end: target, spare: 0 })
     }
 
     pub(super) fn on_preallocated<T>(&mut self, now: Now, config: &BrokerConfig, result: &Result<T, StoreError>) {

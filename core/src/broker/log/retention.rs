@@ -480,13 +480,6 @@ impl<S: Store, A> Log<S, A> {
         start
     }
 
-    /// Returns whether a write of `bytes` besides the log would probably fail.
-    pub fn lacks_space_for(&self, bytes: u64) -> bool {
-        self.is_storage_full()
-            || self.store.is_over_quota()
-            || self.retention.space[0].is_some_and(|disk| disk.free / 2 < bytes)
-    }
-
     /// Deletes the log segments that lie before both `target` and the checkpoint position. If the checkpoint is too old
     /// to allow any deletion, requests a new checkpoint and retries once it is written.
     fn delete_segments(&mut self, now: Now, target: LogPos, reason: Reason) {

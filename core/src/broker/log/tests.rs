@@ -100,7 +100,7 @@ fn preallocation_grows_with_log_size_and_less_with_sync_flush() {
         let recovered = RecoveredStore { end: LogPos(log_size << 20), ..RecoveredStore::empty(segment, true) };
         let mut log = Log::<_, u32>::new(&config, MemoryStore::new(0), recovered, now);
         let target = core::iter::from_fn(|| log.poll(now, &config)).find_map(|request| match request {
-            StoreRequest::Preallocate { end } => Some(end.0 >> 20),
+            StoreRequest::Preallocate { end, .. } => Some(end.0 >> 20),
             _ => None,
         });
         assert_eq!(target, Some(log_size + ahead));

@@ -47,6 +47,9 @@ impl Run {
 
     fn loss(&self, group: &str, topic: &str) -> Loss {
         let cause = match self.reason() {
+            _ if self.shares.get(topic).is_some_and(|share| share.is_oversized && share.floor <= share.expired) => {
+                LossCause::Expiry
+            }
             Reason::Time | Reason::Disk => LossCause::Age,
             Reason::Forced | Reason::Leader => LossCause::Disk,
             Reason::Cap => LossCause::Cap,

@@ -119,9 +119,28 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Returns the disk space that the log must leave for a copy: a segment, or the part in which sends are refused anyway.
+    pub(crate) fn space_for_copy(&self) -> u64 {
+        let is_keeping = self.tables.topics.has_retentions() || !self.log.kept().is_empty();
+        // A deferred message releases its segment only with an append.
+        let is_needed =
+            is_keeping && self.log.size() > self.log.segment_size() && !self.retention.is_waiting_for_deferred();
+        self.log.disk_space()[0].filter(|_| is_needed).map_or(0, |disk| self.log.segment_size().min(disk.total / 10))
+    }
+
+    /// Forgets a failed copy once the disk has gained the space for it.
+    pub(super) fn check_copy_space(&mut self) {
+        let (bytes, free) = (self.retention.missing_bytes, self.log.disk_space()[0].map_or(u64::MAX, |disk| disk.free));
+        let has_space = !self.log.is_storage_full() && !self.log.store().is_over_quota() && free / 2 >= bytes;
+        if has_space || free.saturating_sub(self.retention.free_at_failure) >= bytes {
+            self.retention.missing_bytes = 0;
+        }
+    }
+
     /// Makes the next run copy less, or delete parts first.
     fn on_copy_too_large(&mut self, bytes: u64) {
         let before = self.retention.missing_bytes;
+        self.retention.free_at_failure = self.log.disk_space()[0].map_or(u64::MAX, |disk| disk.free);
         self.retention.missing_bytes = bytes.max(before.saturating_mul(2));
         if before == 0 || self.config.retention.clean_forcibly && before < u64::MAX {
             self.log.rerun_retention();

@@ -122,7 +122,7 @@ struct Run {
     droppable: LogPos,
     /// Whether this replica has the parts of its master or leader, and makes none itself.
     is_mirrored: bool,
-    /// What survives of each topic that may keep records.
+    /// The share of each topic that may keep records.
     shares: BTreeMap<String, shares::Share>,
     /// Whether the run deletes parts.
     has_drops: bool,
@@ -226,6 +226,7 @@ pub struct RetentionState {
     initial_size: u64,
     /// The space that was missing for the latest copy. It doubles with each further failure.
     missing_bytes: u64,
+    free_at_failure: u64,
     /// The earliest time at which dropped messages are added to the history again.
     next_drop_event: Instant,
     /// The highest offset at which each queue was pulled, from the first send of a bridge on.

@@ -48,13 +48,13 @@ impl<S: Store> Broker<S> {
         self.replication.committed_tables().unwrap_or(&self.tables)
     }
 
+    fn reserved_ms(&self) -> i64 {
+        i64::from(self.config.retention.reserved_hours) * 3_600_000
+    }
+
     /// Returns the default age limit in ms. The segments of a JavaScript broker do not expire.
     pub(super) fn default_retention_ms(&self) -> i64 {
-        if cfg!(target_family = "wasm") {
-            i64::MAX
-        } else {
-            i64::from(self.config.retention.reserved_hours) * 3_600_000
-        }
+        if cfg!(target_family = "wasm") { i64::MAX } else { self.reserved_ms() }
     }
 
     /// Lists the topics that may keep records, and returns the queues to read for them.
@@ -100,7 +100,13 @@ impl<S: Store> Broker<S> {
             let floor = if can_search { NOTHING } else { expired };
             run.shares.insert(
                 name.clone(),
-                Share { floor, expired, has_retention: policy.has_retention(), ..Share::default() },
+                Share {
+                    floor,
+                    expired,
+                    has_retention: policy.has_retention(),
+                    is_history: policy.has_retention() && age > self.reserved_ms(),
+                    ..Share::default()
+                },
             );
         }
         for hold in self.active_holds() {
@@ -160,9 +166,7 @@ impl<S: Store> Broker<S> {
         if self.log.is_counting_sizes() && run.plan.target() > run.old_start {
             return Err(Pause::For(10));
         }
-        if !self.log.lacks_space_for(self.retention.missing_bytes) {
-            self.retention.missing_bytes = 0;
-        }
+        self.check_copy_space();
         // A segment is deleted only after its copy, so a run copies at most about one segment.
         let (mut shares, segment) = (self.divide_space(run), self.log.segment_size());
         let copied: u64 =
@@ -227,7 +231,9 @@ impl<S: Store> Broker<S> {
             needed += due + run.plan.excess.saturating_sub(run.limit.0.saturating_sub(run.old_start.0));
         }
         self.shrink_largest(&mut shares, needed.saturating_sub(freed), true);
-        if self.config.retention.clean_forcibly && run.limit > run.old_start {
+        // Space for a copy is of no use while a hold keeps the segment.
+        let is_blocked = shares.values().any(|share| share.is_blocking && share.held < Some(run.limit));
+        if self.config.retention.clean_forcibly && run.limit > run.old_start && !is_blocked {
             self.shrink_largest(&mut shares, self.retention.missing_bytes, false);
         }
         self.keep_resend_log(run, &mut shares);
@@ -260,6 +266,7 @@ impl<S: Store> Broker<S> {
             }
             size += part.record_bytes();
         }
+        share.is_oversized = size > limit;
         if later >= limit {
             share.floor = NOTHING;
         }
@@ -268,6 +275,10 @@ impl<S: Store> Broker<S> {
     /// Finds the holds that are too large to copy. They keep their segments, or yield with `whenLogFull=dropOldest`.
     fn limit_holds(&self, run: &Run, shares: &mut BTreeMap<String, Share>, sizes: &[u64]) {
         let mut allowed = (self.log.size() + self.log.kept().disk_bytes()) * MAX_HELD_PERCENT / 100;
+        // The other topics must keep their part even after they have freed the next segment.
+        if self.tables.topics.has_retentions() {
+            allowed = allowed.saturating_sub(self.log.segment_size()).max(allowed / 4);
+        }
         if let cap @ 1.. = self.config.max_log_bytes {
             allowed = allowed.min(cap.saturating_sub(self.log.segment_size()));
         }

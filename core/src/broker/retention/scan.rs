@@ -245,13 +245,16 @@ impl<S: Store> Broker<S> {
             }
             let claim = run.claims[head.claim].clone();
             let share = run.share(&claim.topic).cloned().unwrap_or(Share { floor: NOTHING, ..Share::default() });
-            // History that a topic has asked for is a loss even without a reader.
-            let is_history =
-                share.has_retention && unit.is_some_and(|unit| (share.expired..run.old_start).contains(&unit.at));
-            let is_optional = claim.group.is_empty() && run.reason() != Reason::Forced && !is_history;
+            let is_optional = claim.group.is_empty() && run.reason() != Reason::Forced;
             let end = run.limit.max(run.plan.for_cap);
             let unit = match unit {
-                Some(unit) if is_optional && (unit.at >= end || !self.awaits_reader(unit.at)?) => None,
+                Some(unit) if is_optional && (unit.at >= end || !self.awaits_reader(unit.at)?) => {
+                    // History that a topic has asked for is a loss even without a reader, but stops no send.
+                    if share.is_history && share.floor > share.expired && unit.at < share.floor.min(run.limit) {
+                        run.lost_heads.extend(run.heads.last().map(|head| (unit.at, Head { offset, ..head.clone() })));
+                    }
+                    None
+                }
                 unit => unit,
             };
             let droppable = if claim.is_hold { run.droppable } else { unheld }.max(run.old_start);

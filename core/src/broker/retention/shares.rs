@@ -5,7 +5,7 @@ use crate::ids::LogPos;
 /// The position from which a topic that keeps nothing survives.
 pub(super) const NOTHING: LogPos = LogPos(u64::MAX);
 
-/// What one topic has stored, and which of it survives a retention run.
+/// The records of one topic, and the part of them that survives a retention run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Share {
     /// The records from this position on survive.
@@ -18,6 +18,10 @@ pub(super) struct Share {
     pub is_blocking: bool,
     /// Whether the topic has a retention of its own.
     pub has_retention: bool,
+    /// Whether that retention asks for more than `fileReservedTime`.
+    pub is_history: bool,
+    /// Whether the topic exceeds its `reserve.bytes`.
+    pub is_oversized: bool,
     /// The topic's bytes in the segments that the run deletes, and in later ones.
     pub due: u64,
     pub later: u64,

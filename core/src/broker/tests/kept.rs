@@ -236,3 +236,23 @@ fn a_flipped_bit_in_a_part_costs_one_message_at_most() {
         );
     }
 }
+
+#[test]
+fn history_without_a_group_is_reported_when_it_fills_the_log_itself() {
+    let mut world = capped(&[MONTH]);
+    world.send_large("T", 200);
+    let reported: i64 = world.broker.losses.table.losses.iter().map(|loss| loss.messages).sum();
+    assert_eq!((reported, world.min_max("T").0), (80, 80));
+}
+
+#[test]
+fn a_growing_hold_refuses_sends_before_it_displaces_a_quiet_topic() {
+    let mut world = World::with_topic(BrokerConfig { max_log_bytes: 4 << 20, ..BrokerConfig::default() }, &[MONTH]);
+    let config = GroupConfig { attributes: vec![("+retention.hold".into(), "held".into())], ..GroupConfig::new("G") };
+    world.request(Request::Group(Group::Update { config: Body(&config.encode()) }));
+    world.send_large("T", 2);
+    let refusal =
+        ["held", "clicks", "clicks"].iter().cycle().take(1000).find_map(|topic| world.offer_message(topic, &[]).err());
+    assert!(refusal.is_some_and(|refusal| refusal.remark.contains("topic [held]")));
+    assert_eq!((world.min_max("T"), world.min_max("held").0), ((0, 2), 0));
+}

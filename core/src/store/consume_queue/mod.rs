@@ -324,19 +324,22 @@ impl ConsumeQueues {
     pub fn advance_empty(&mut self, key: TopicKey, queue_id: u32, offset: QueueOffset) {
         let queue = self.queue(key, queue_id);
         if queue.next < offset && queue.min == queue.max() {
-            let Queue { is_dirty, kept_min, deleted_end, .. } = *queue;
-            let new = Queue {
+            // The files keep their entries, so the digest and the checksum of their last page stay the same.
+            let Queue { is_dirty, kept_min, deleted_end, digest_term, .. } = *queue;
+            let crc = if offset / PAGE == queue.max() / PAGE { queue.open_crc } else { 0 };
+            *queue = Queue {
                 kept_min,
                 deleted_end,
                 min: offset,
                 next: offset,
                 saved: offset,
+                recent: VecDeque::new(),
                 recent_from: offset,
+                open_crc: crc,
+                cold_crc: crc,
+                digest_term,
                 is_dirty,
-                ..Queue::default()
             };
-            let before = core::mem::replace(queue, new);
-            self.digest = self.digest.wrapping_sub(before.digest_term);
         }
     }
 

@@ -68,9 +68,9 @@ fn empty_queue_advances_to_offset_of_another_broker() {
     assert!(queues.push(topic, 0, 7, unit(8)));
     let mut new = ConsumeQueues::new(true);
     let topic = new.intern("T");
-    new.advance_empty(topic, 0, 7);
-    new.push(topic, 0, 7, unit(8));
-    assert_eq!(queues.digest(), new.digest(), "the old entries no longer affect the digest");
+    let page = [0, 1, 2, 8].map(|n| unit(n).encode());
+    new.restore(topic, 0, 7, 8, checksums::extend(0, page.as_flattened()));
+    assert_eq!(queues.digest(), new.digest(), "recovery finds the old entries in the same page");
 }
 
 #[test]

@@ -203,6 +203,12 @@ impl Kept {
         self.span_from(queue, offset).map(|span| span.first.max(offset))
     }
 
+    /// Returns the number of messages of ordinary queues in the parts before the position `start`.
+    pub fn count_messages(&self, start: LogPos) -> u64 {
+        let spans = self.queues.iter().filter(|(name, _)| name.contains(':')).flat_map(|(_, spans)| spans);
+        spans.filter(|span| span.part.id.to <= start).map(|span| u64::from(span.count)).sum()
+    }
+
     /// Returns the offsets of ordinary queues that are missing between two parts before the position `start`.
     pub fn gaps(&self, start: LogPos) -> impl Iterator<Item = (&str, Range<QueueOffset>)> {
         self.queues.iter().filter(|(name, _)| name.contains(':')).flat_map(move |(name, spans)| {

@@ -112,7 +112,7 @@ pub struct Run {
     pub last_stored: Unix,
 }
 
-/// What a broker knows about a part without a load.
+/// The summary of a part, which a broker reads at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
     /// A topic, or `parent/name` for a lite topic that is kept on its own.

@@ -1,3 +1,5 @@
+//! Tests of the set of parts, and of the decoders.
+
 use alloc::string::ToString;
 use alloc::vec::Vec;
 

@@ -480,7 +480,12 @@ fn build(
             ));
         }
     }
-    Ok(Imported { messages: recovered.report.messages, log, warnings, broker_name })
+    Ok(Imported {
+        messages: recovered.report.messages + recovered.queues.kept.count_messages(recovered.first),
+        log,
+        warnings,
+        broker_name,
+    })
 }
 
 /// Removes and returns the name that a JavaScript broker exports as the first member of its topic table.
@@ -568,7 +573,7 @@ impl Importer {
                         self.entries_end = at.plus(next as u64);
                     }
                 }
-                self.log.preallocate(self.written_end)?;
+                self.log.preallocate(self.written_end, 0)?;
                 self.log.write(at, &mut bytes, LogPos(0))
             }
             Section::Units(run) => {
@@ -596,7 +601,7 @@ impl Importer {
     /// If Raft entries follow the checkpoint of the source store, builds the queues up to that position and returns the
     /// result. Otherwise returns `None`, and the checkpoint makes the next startup build the queues.
     fn finish(mut self, levels: &DelayLevels, progress: impl FnMut(u64)) -> io::Result<Option<RecoveredStore>> {
-        self.log.preallocate(self.header.end)?;
+        self.log.preallocate(self.header.end, 0)?;
         self.log.flush()?;
         self.units.flush()?;
         let light = self.header.light.then(LightCheckpoint::default);
@@ -621,6 +626,7 @@ impl Importer {
             checkpoint =
                 Checkpoint { flushed: self.header.end, ..recovered.checkpoint }.encode(&recovered.report.corrupt);
             recovered.report.messages += tail.all.messages;
+            KeptFiles(&self.store_dir.files, &self.store_dir.path).read_headers(&mut recovered)?;
             result = Some(recovered);
         }
         self.light.flush()?;

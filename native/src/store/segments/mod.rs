@@ -323,19 +323,19 @@ impl<F: FileSystem> Segments<F> {
         *unpoison(self.shortage.lock())
     }
 
-    /// Preallocates disk blocks at least up to log position `end`.
-    pub fn preallocate(&self, end: LogPos) -> io::Result<()> {
-        self.allocate(end, self.zero_fill)
+    /// Preallocates disk blocks at least up to log position `end`, and leaves `keep_free` bytes of the disk.
+    pub fn preallocate(&self, end: LogPos, keep_free: u64) -> io::Result<()> {
+        self.allocate(end, self.zero_fill, keep_free)
     }
 
     /// Like [`Segments::preallocate`], but skips zero-filling to keep startup fast.
     pub fn preallocate_first(&self, end: LogPos) -> io::Result<()> {
-        self.allocate(end, false)
+        self.allocate(end, false, 0)
     }
 
-    fn allocate(&self, end: LogPos, zero_fill: bool) -> io::Result<()> {
+    fn allocate(&self, end: LogPos, zero_fill: bool, keep_free: u64) -> io::Result<()> {
         let _growing = unpoison(self.growing.lock());
-        let result = self.grow(end.0, zero_fill);
+        let result = self.grow(end.0, zero_fill, keep_free);
         *unpoison(self.shortage.lock()) = result.as_ref().err().and_then(Shortage::of);
         self.full.store(result.is_err(), Ordering::Release);
         result
@@ -344,7 +344,7 @@ impl<F: FileSystem> Segments<F> {
     /// Allocates blocks up to log position `end`, creating segment files as needed.
     ///
     /// Do not move zero-filling to the thread that handles sends: that reduced send throughput by 28% in benchmarks.
-    fn grow(&self, end: u64, zero_fill: bool) -> io::Result<()> {
+    fn grow(&self, end: u64, zero_fill: bool, keep_free: u64) -> io::Result<()> {
         loop {
             let from = self.allocated.load(Ordering::Acquire);
             if from >= end {
@@ -366,9 +366,15 @@ impl<F: FileSystem> Segments<F> {
             // waits for it, sends use the remaining preallocated space. While the allocation holds it, a flush waits
             // only briefly.
             let flush_guard = (start > 0 && !self.zero_fill).then(|| unpoison(self.flushing.lock()));
-            let len = match segment.file.allocate(start, long) {
+            let allocate = |len: u64| {
+                if keep_free > 0 && self.fs.space(&self.dir).is_ok_and(|space| space.free < keep_free + len) {
+                    return Err(io::ErrorKind::StorageFull.into());
+                }
+                segment.file.allocate(start, len)
+            };
+            let len = match allocate(long) {
                 Err(error) if is_disk_full(&error) && short < long => {
-                    segment.file.allocate(start, short)?;
+                    allocate(short)?;
                     short
                 }
                 other => other.map(|()| long)?,
@@ -594,7 +600,7 @@ mod tests {
         let dir = TempDir::new();
         let log = Segments::open(Faulty::default(), dir.0.clone(), 64 << 20, &[], true).expect("open");
         for end in (1..20).map(|n| LogPos(n * 100_000)) {
-            log.preallocate(end).expect("preallocate");
+            log.preallocate(end, 0).expect("preallocate");
             assert_eq!(
                 [end, end.plus(SMALL_STEP)].map(|at| log.capacity(at)),
                 [Capacity::Ready, Capacity::Preallocating]

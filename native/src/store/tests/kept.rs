@@ -42,7 +42,7 @@ fn lost_and_corrupt_parts_are_reported() {
 
     fs::write(path(2), &part(2).1[1..]).expect("written");
     let problems = verify::verify(OsFileSystem { read_only: true }, &dir.0, |_| ()).expect("verified").problems;
-    assert!(problems.len() == 1 && problems[0].starts_with(&format!("kept/{}", part(2).0)), "{problems:?}");
+    assert!(problems.len() == 2 && problems[0].starts_with(&format!("kept/{}", part(2).0)), "{problems:?}");
 
     fs::remove_dir_all(dir.0.join("kept")).expect("removed");
     assert!(open_error(&dir.0).contains("the directory of kept messages is missing"));
@@ -79,4 +79,12 @@ fn an_evicted_record_is_a_cache_miss_whose_load_skips_other_records() {
         .backend
         .execute(StoreRequest::Load { id: LoadId(1), miss: CacheMiss::Records(vec![(at[100], len), (at[200], len)]) });
     assert_eq!(ready(), [true, false, true]);
+}
+
+#[test]
+fn preallocation_leaves_the_space_for_a_copy() {
+    let dir = TempDir::new();
+    let store = open_with(&dir.0, SIZE);
+    let preallocate = |spare| stored(store.backend.execute(StoreRequest::Preallocate { end: LogPos(3 * SIZE), spare }));
+    assert_eq!([preallocate(1 << 60), preallocate(1)], [Err(StoreError::Full), Ok(None)]);
 }
