@@ -16,6 +16,7 @@ const OFFSET_INTERVAL_MS: u64 = 1000;
 /// The same in a browser, where a reload must not repeat acknowledged messages.
 const BROWSER_OFFSET_INTERVAL_MS: u64 = 10;
 
+#[allow(clippy::large_enum_variant, reason = "a broker has one store, which never moves")]
 pub(crate) enum Backend {
     Memory(MemoryStore),
     Persistent(PersistentStore),
