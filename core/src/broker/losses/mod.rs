@@ -38,6 +38,7 @@ impl<S: Store> Broker<S> {
             self.tables.offsets.put_subscription(row);
         }
         let is_unused = self.is_unused(group, topic).then_some(true);
+        let is_from_deletion = loss.position.is_some();
         let loss = Loss { at: self.now.wall.0, position: None, is_unused, ..loss };
         let is_new = self.losses.add(loss.clone());
         if is_new {
@@ -45,7 +46,7 @@ impl<S: Store> Broker<S> {
         }
         self.writer.mark_changed(Table::Losses);
         // Messages expire one at a time, which would flood the log.
-        if is_new || loss.cause != LossCause::Expiry.name() {
+        if is_new || is_from_deletion || loss.cause != LossCause::Expiry.name() {
             self.out.push_back(Output::Event(ServerEvent::MessagesLost(loss.into())));
         }
     }

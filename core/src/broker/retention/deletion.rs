@@ -355,7 +355,7 @@ impl<S: Store> Broker<S> {
         losses.extend(run.expected_losses());
         if self.can_lose(run) {
             for loss in losses {
-                self.report_loss(loss);
+                self.report_loss(Loss { position: Some(run.old_start.0 as i64), ..loss });
             }
         }
         let is_event_due = self.retention.next_drop_event <= now.mono;
