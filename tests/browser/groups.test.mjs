@@ -123,11 +123,17 @@ test("consumers are listed with their versions, subscriptions and queues", async
   assert.match(await runCommands(await shownCommands(page)), /reports/);
 });
 
-test("conflicting subscriptions and broadcasting are explained", async () => {
+test("conflicting subscriptions and broadcasting are explained", async (t) => {
   const other = await connectHere(server);
+  t.after(() => other.close());
   other.consumer("reports", { group: "screens", broadcast: true });
   other.consumer("parcels", { group: "mixed" });
+  // A client sends a heartbeat for each consumer, and a second one after the conflict would clear it.
+  for (const group of ["screens", "mixed"]) {
+    await waitFor(group, async () => (await operator.describeGroup(group).catch(() => undefined))?.members.length);
+  }
   const second = client.consumer("reports", { group: "mixed" });
+  t.after(() => second.close());
   await openGroup("mixed", "consumers");
   await expectText(byId("conflict"), /different subscriptions/);
   await openGroup("screens");
@@ -135,7 +141,6 @@ test("conflicting subscriptions and broadcasting are explained", async () => {
   await byId("reset").click();
   await expectText(dialog, /cannot report or reset/);
   assert.equal(await byId("submit").getAttribute("aria-disabled"), "true");
-  await Promise.all([second.close(), other.close()]);
 });
 
 test("a reset previews its effect, applies that preview, and is marked on the charts", async () => {

@@ -37,10 +37,10 @@ process.on("exit", killChildren);
 
 /** Asks `ready` every 20 ms until it gives something true. */
 export async function waitFor(what, ready, ms = 20_000) {
-  for (const end = Date.now() + ms; ; await pause(20)) {
+  for (const end = performance.now() + ms; ; await pause(20)) {
     const value = await ready();
     if (value) return value;
-    assert.ok(Date.now() < end, `waited ${ms} ms in vain for ${what}`);
+    assert.ok(performance.now() < end, `waited ${ms} ms in vain for ${what}`);
   }
 }
 
