@@ -5,6 +5,7 @@
 //! Invariant: the store has the light format before it receives a record that is in a light queue, so that an older
 //! release refuses the store instead of dropping its light queues (STO-7).
 
+#[cfg(feature = "raft")]
 use alloc::vec::Vec;
 
 use super::Log;
