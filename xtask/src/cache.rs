@@ -77,9 +77,10 @@ impl Fingerprint {
 }
 
 /// Hashes everything that determines whether compiled dependencies are reusable: the manifests, the compiler version
-/// and `CARGO_HOME`. Restoring a cache with a different hash would only accumulate stale files.
+/// and `CARGO_HOME`. Restoring a cache with a different hash would only accumulate stale files. The hash also covers
+/// this file, because a cache keeps the defects of the code that saved it.
 fn environment_hash(project: &Project) -> Result<u64> {
-    let is_manifest = |path: &PathBuf| path.ends_with("Cargo.toml") || path.ends_with("Cargo.lock");
+    let is_manifest = |path: &PathBuf| ["Cargo.toml", "Cargo.lock", file!()].iter().any(|name| path.ends_with(name));
     let manifests: Vec<PathBuf> = sources(&project.root)?.into_iter().filter(is_manifest).collect();
     let manifests: Vec<&Path> = manifests.iter().map(PathBuf::as_path).collect();
     let home = std::env::var("CARGO_HOME").unwrap_or_default();

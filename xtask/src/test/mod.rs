@@ -279,7 +279,10 @@ fn log_tail(log: &str, path: &Path) -> String {
 /// Returns the start of the first failure in a log. The summary repeats it, because CI may show only the last lines.
 fn first_failure(log: &str) -> String {
     let report = log.lines().skip_while(|line| !line.contains("failing tests:") && !line.contains("panicked at"));
-    let lines = report.filter(|line| !line.trim().is_empty()).take(12).map(|line| format!("  {line:.200}"));
+    // Without the stack frames, the following failures fit too.
+    let is_frame = |line: &str| line.trim_start().starts_with("at ");
+    let lines =
+        report.filter(|line| !line.trim().is_empty() && !is_frame(line)).take(30).map(|line| format!("  {line:.200}"));
     lines.collect::<Vec<_>>().join("\n")
 }
 
