@@ -1,6 +1,7 @@
 // The Raft group of retention.test.mjs: three broker processes, each with a fixed address.
 
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync, rmSync, writeFileSync } from "node:fs";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { folder, reserveAddress, serve, waitFor } from "./support.mjs";
 
@@ -74,12 +75,13 @@ export class RaftGroup {
 
   /** Waits until every node knows that all nodes are voters. */
   async waitForVoters() {
-    const isReady = (id) => {
-      const file = join(this.store(id), "config/replica.json");
-      const state = existsSync(file) && JSON.parse(readFileSync(file, "utf8"));
+    const isReady = async (id) => {
+      // The file is missing for a moment during each update.
+      const state = await readFile(join(this.store(id), "config/replica.json"), "utf8").then(JSON.parse, () => null);
       return state && !state.lacksTables && state.members.filter(({ learns }) => !learns).length === NODES.length;
     };
-    await waitFor("all nodes to be voters", () => NODES.every(isReady), TIMEOUT_MS);
+    const areReady = async () => (await Promise.all(NODES.map(isReady))).every(Boolean);
+    await waitFor("all nodes to be voters", areReady, TIMEOUT_MS);
   }
 
   /** Returns the position of a node's first segment. */
