@@ -12,8 +12,10 @@ use super::OpenError;
 use super::fs::{self, File, FileSystem, ignore_not_found};
 
 pub const DIR: &str = "kept";
-/// An empty file that makes every checkpoint have the format of a store with parts.
+/// A file that makes every checkpoint have the format of a store with parts. Its length is a lower bound on their number,
+/// because a length changes atomically, and also on a full disk.
 const MARKER: &str = "kept/used";
+const REMEDY: &str = "restore the files from a replica or a backup, or start a replica with an empty store directory. To continue without those messages, make kept/used an empty file";
 const TEMPORARY: &str = "tmp";
 /// A write of more parts flushes the file system instead of each file.
 const MAX_FILE_FLUSHES: usize = 32;
@@ -35,16 +37,36 @@ impl<F: FileSystem> KeptFiles<'_, F> {
 
     /// Returns whether the store has ever had a part.
     pub fn is_used(&self) -> io::Result<bool> {
-        Ok(ignore_not_found(self.0.open(&self.1.join(MARKER), false))?.is_some())
+        Ok(self.marker()?.is_some())
     }
 
-    /// Fails if the store has lost the directory. Its replicas would otherwise delete their parts too.
+    /// Fails if the store has lost parts. Its replicas would otherwise take that for retention, and delete them too.
     pub fn check_present(&self, checkpoint: Option<&[u8]>) -> Result<(), OpenError> {
-        if checkpoint.is_none_or(|bytes| with_kept_format(bytes) != bytes) || self.is_used().unwrap_or(true) {
-            return Ok(());
-        }
-        let reason = "the directory of kept messages is missing or incomplete; restore it, or start a replica with an empty store directory. To continue without those messages, create this file";
-        Err(OpenError::Unsupported { path: self.1.join(MARKER), reason: reason.into() })
+        let reason =
+            if checkpoint.is_some_and(|bytes| with_kept_format(bytes) == bytes) && !self.is_used().unwrap_or(true) {
+                Some(format!("the directory of kept messages is missing or incomplete; {REMEDY}"))
+            } else {
+                self.describe_missing().map_err(super::io_error("list the kept messages in", self.1))?
+            };
+        reason.map_or(Ok(()), |reason| Err(OpenError::Unsupported { path: self.dir(), reason }))
+    }
+
+    fn describe_missing(&self) -> io::Result<Option<String>> {
+        let Some(marker) = self.marker()? else { return Ok(None) };
+        let (expected, found) = (marker.size()?, self.list()?.len() as u64);
+        Ok((found < expected)
+            .then(|| format!("the store has only {found} of its {expected} files of kept messages; {REMEDY}")))
+    }
+
+    fn marker(&self) -> io::Result<Option<F::File>> {
+        ignore_not_found(self.0.open(&self.1.join(MARKER), false))
+    }
+
+    /// Changes the number of parts that the next start requires.
+    fn update_count(&self, update: impl FnOnce(u64) -> u64) -> io::Result<()> {
+        let Some(marker) = self.marker()? else { return Ok(()) };
+        marker.set_len(update(marker.size()?))?;
+        marker.sync_data()
     }
 
     pub fn mark_used(&self) -> io::Result<()> {
@@ -68,6 +90,8 @@ impl<F: FileSystem> KeptFiles<'_, F> {
         }
         // The previous process may have died before it flushed the directory.
         self.0.sync_dir(&self.dir())?;
+        let count = self.list()?.len() as u64;
+        self.update_count(|_| count)?;
         self.read_headers(recovered)
     }
 
@@ -92,7 +116,8 @@ impl<F: FileSystem> KeptFiles<'_, F> {
         self.read_headers(recovered)?;
         let corrupt = self.list()?.into_iter().filter(|id| !self.read(*id).is_ok_and(|bytes| id.is_intact(&bytes)));
         let remedy = "the broker serves its valid records, and a replica has a copy with the same name";
-        Ok(corrupt.map(|id| format!("kept/{id} is corrupt; {remedy}")).chain(describe_gaps(recovered)).collect())
+        let corrupt = corrupt.map(|id| format!("kept/{id} is corrupt; {remedy}"));
+        Ok(corrupt.chain(self.describe_missing()?).chain(describe_gaps(recovered)).collect())
     }
 
     fn read_range(&self, id: PartId, offset: usize, len: usize) -> io::Result<Vec<u8>> {
@@ -122,8 +147,13 @@ impl<F: FileSystem> KeptFiles<'_, F> {
             if !flushes_each {
                 self.0.sync_all(&self.dir())?;
             }
-            parts.iter().try_for_each(|(id, _)| self.0.rename(&temporary(id), &self.path(*id)))?;
-            self.0.sync_dir(&self.dir())
+            let mut added = 0;
+            for (id, _) in parts {
+                added += u64::from(ignore_not_found(self.0.open(&self.path(*id), false))?.is_none());
+                self.0.rename(&temporary(id), &self.path(*id))?;
+            }
+            self.0.sync_dir(&self.dir())?;
+            self.update_count(|count| count + added)
         };
         write().inspect_err(|_| {
             for (id, _) in parts {
@@ -136,12 +166,14 @@ impl<F: FileSystem> KeptFiles<'_, F> {
     pub fn move_to(&self, ids: &[PartId], dir: &Path) -> io::Result<()> {
         let target = KeptFiles(self.0, dir);
         target.mark_used()?;
+        self.update_count(|count| count.saturating_sub(ids.len() as u64))?;
         ids.iter().try_for_each(|id| self.0.rename(&self.path(*id), &target.path(*id)))?;
         self.0.sync_dir(&target.dir())
     }
 
     /// Deletes parts. A crash leaves no gap among those of a topic.
     pub fn delete(&self, ids: &[PartId]) -> io::Result<()> {
+        self.update_count(|count| count.saturating_sub(ids.len() as u64))?;
         let mut rest = ids.to_vec();
         while !rest.is_empty() {
             let mut topics = BTreeSet::new();

@@ -33,10 +33,28 @@ fn the_format_of_a_part_is_stable() {
 }
 
 #[test]
+fn a_store_opens_after_retention_has_deleted_a_part_but_not_after_a_loss() {
+    for lost in [1, 2] {
+        let dir = store_with_parts();
+        let deletion = StoreRequest::Kept(KeptWrite::Delete(vec![part(0).0]));
+        stored(open_with(&dir.0, SIZE).backend.execute(deletion)).expect("deleted");
+        let path = dir.0.join("kept").join(part(lost).0.to_string());
+        fs::remove_file(&path).expect("removed");
+        assert!(open_error(&dir.0).contains("only 1 of its 2 files of kept messages"));
+        let problems = verify::verify(OsFileSystem { read_only: true }, &dir.0, |_| ()).expect("verified").problems;
+        assert_eq!(problems.len(), 1, "{problems:?}");
+
+        fs::write(path, part(lost).1).expect("restored");
+        assert_eq!(open_with(&dir.0, SIZE).recovered.queues.kept.parts().len(), 2);
+    }
+}
+
+#[test]
 fn lost_and_corrupt_parts_are_reported() {
     let dir = store_with_parts();
     let path = |offset| dir.0.join("kept").join(part(offset).0.to_string());
     fs::remove_file(path(1)).expect("removed");
+    fs::write(dir.0.join("kept/used"), []).expect("the operator accepts the loss");
     let warnings = recovery_warnings(&open_with(&dir.0, SIZE).recovered).join("\n");
     assert!(warnings.contains("lacks the offsets 1-1 of queue K:0"), "{warnings}");
 
