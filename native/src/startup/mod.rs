@@ -197,6 +197,11 @@ impl RunningBroker {
                 config.raft.group
             )));
         }
+        let (dir, is_replica) =
+            (Path::new(&config.store_dir), config.raft.enabled || config.role == skylark_core::broker::Role::Slave);
+        store::resync::record_role(&OsFileSystem::default(), dir, is_replica, recovered.end).map_err(|error| {
+            CommandError::Failed(format!("cannot record the broker's role in {}: {error}", dir.display()))
+        })?;
         let seed = u64::from_ne_bytes(random()?);
         config.raft.key_material.0 = random()?;
         config.follows_catalog = true;

@@ -3,6 +3,8 @@
 //! The removed segments are kept as a separate store in a new subdirectory: `parted-1` for the first resync, `parted-2`
 //! for the second, and so on. An interrupted resync leaves a store that can be opened. The broker then detects the
 //! divergence again and repeats the resync.
+//!
+//! A replica that has only fallen behind its source's retention deletes its segments instead, or they would fill its disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,8 +22,30 @@ use super::{flush_mark, io_error};
 const DERIVED_FILES: [&str; 4] = ["checkpoint", "checkpoint.bak", "skylark/index", "timerwheel"];
 /// Directories whose content is derived from the log.
 const DERIVED_DIRS: [&str; 2] = ["index", "timerlog"];
+/// The file with the log position from which all records were written while the broker was a slave or a Raft node.
+const REPLICATED_FROM: &str = "skylark/replicated";
 /// Size of the copy buffer, in bytes.
 const COPY_BUFFER: usize = 1 << 20;
+
+/// Records whether the records after `end` will come from replication. Call this before a broker uses the store.
+pub fn record_role<F: FileSystem>(files: &F, dir: &Path, is_replica: bool, end: LogPos) -> io::Result<()> {
+    let path = dir.join(REPLICATED_FROM);
+    match replicated_from(files, dir) {
+        Some(_) if !is_replica => files.remove(&path).and_then(|()| files.sync_dir(&dir.join("skylark"))),
+        from if is_replica && from.is_none_or(|from| end.0 < from) => {
+            // A full disk must not prevent the start. Without the file, a resync keeps the segments.
+            _ = files
+                .create_dir(&dir.join("skylark"))
+                .and_then(|()| fs::write(files, &path, format!("{}\n", end.0).as_bytes()));
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn replicated_from<F: FileSystem>(files: &F, dir: &Path) -> Option<u64> {
+    String::from_utf8(fs::read(files, &dir.join(REPLICATED_FROM)).ok()?).ok()?.strip_suffix('\n')?.parse().ok()
+}
 
 /// Truncates or resets the log of the store in `dir`, which must not be open. Returns the `parted-N` directory that
 /// holds the removed data, if there was any.
@@ -40,7 +64,9 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
     let new_end = if let Resync::TruncateAfter(end) = resync { end.0 } else { 0 };
     let removed = segments.split_off(segments.partition_point(|(base, size)| base + size <= new_end));
     let mut quarantine = None;
-    for (base, size) in &removed {
+    let is_copy = removed.first().zip(replicated_from(files, dir)).is_some_and(|((start, _), from)| from <= *start);
+    let has_expired = is_copy && matches!(resync, Resync::ResetTo(at) if at.0 > 0);
+    for (base, size) in removed.iter().filter(|_| !has_expired) {
         let data = files.open(&log.join(segment_name(*base)), false)?.data_range(*size);
         if quarantine.is_none() && data.is_some_and(|(_, end)| base + end > new_end) {
             quarantine = Some(create_quarantine_dir(files, dir)?);
@@ -196,6 +222,24 @@ mod tests {
             saved[..1000] == [2; 1000]
                 && names(&quarantine.join("commitlog")) == [segment_name(SIZE), segment_name(2 * SIZE)]
         );
+    }
+
+    #[test]
+    fn only_a_log_that_was_copied_and_has_expired_is_deleted() {
+        for (case, starts, reset_to, is_deleted) in [
+            ("a replica fell behind", &[(true, 0), (true, SIZE)][..], 7 * SIZE, true),
+            ("a replica diverged", &[(true, 0)], 0, false),
+            ("a promoted slave returns as a slave", &[(true, 0), (false, SIZE), (true, 2 * SIZE)], 7 * SIZE, false),
+            ("a former master has copied the log again", &[(true, SIZE), (true, 0)], 7 * SIZE, true),
+        ] {
+            let (dir, files) = (store(), OsFileSystem::default());
+            for (is_replica, end) in starts {
+                record_role(&files, &dir.0, *is_replica, LogPos(*end)).expect("record the role");
+            }
+            apply(&files, &dir.0, Resync::ResetTo(LogPos(reset_to))).expect("reset log");
+            assert_eq!(dir.0.join("parted-1").exists(), !is_deleted, "{case}");
+            assert!(!names(&dir.0.join("commitlog")).contains(&segment_name(SIZE)), "{case}");
+        }
     }
 
     #[test]
