@@ -12,7 +12,7 @@ use std::path::Path;
 
 /// Fuzz targets. `store_dir` is defined by the simulator, `token` in tests/tests/tokens, `grpc` and `http` in
 /// the tests/decoders of their crates, and the others in core/tests/decoders.
-const TARGETS: [&str; 13] = [
+const TARGETS: [&str; 14] = [
     "frames",
     "headers",
     "bodies",
@@ -21,6 +21,7 @@ const TARGETS: [&str; 13] = [
     "store",
     "index",
     "light",
+    "kept",
     "sql",
     "store_dir",
     "token",
@@ -35,7 +36,7 @@ const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-l
 /// Fuzz one target, or all targets one after another.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Targets: frames, headers, bodies, records, properties, store, index, light, sql, store_dir, token, grpc, http\n\nExamples:\n  cargo xtask fuzz\n  cargo xtask fuzz store_dir --minutes 30\n  cargo xtask fuzz store_dir --input target/fuzz/store_dir-crash-..."
+    after_help = "Targets: frames, headers, bodies, records, properties, store, index, light, kept, sql, store_dir, token, grpc, http\n\nExamples:\n  cargo xtask fuzz\n  cargo xtask fuzz store_dir --minutes 30\n  cargo xtask fuzz store_dir --input target/fuzz/store_dir-crash-..."
 )]
 pub(crate) struct Args {
     /// Target to fuzz (default: all).

@@ -15,6 +15,7 @@ use skylark_core::store::archive::{self, scan_range};
 use skylark_core::store::checkpoint::{CHECKPOINT_LEN, Checkpoint};
 use skylark_core::store::consume_queue::{CqUnit, UNIT};
 use skylark_core::store::index::{IndexFile, IndexLayout, IndexQuery, IndexResult, RandomAccess, keys};
+use skylark_core::store::kept::{self, PartId, transfer::Transfer};
 use skylark_core::store::trailer::{self, TailScan};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{
@@ -31,7 +32,7 @@ use skylark_core::wire::sign::Credentials;
 type Target = (&'static str, fn(&[u8]));
 
 /// All decoders of untrusted input, by fuzz target name.
-pub(crate) const TARGETS: [Target; 9] = [
+pub(crate) const TARGETS: [Target; 10] = [
     ("frames", |bytes| read_frames(bytes.to_vec())),
     ("headers", read_headers),
     ("bodies", read_bodies),
@@ -40,6 +41,7 @@ pub(crate) const TARGETS: [Target; 9] = [
     ("store", read_store),
     ("index", read_index),
     ("light", light::read_light_index),
+    ("kept", read_kept),
     ("sql", read_sql),
 ];
 
@@ -317,4 +319,16 @@ pub(crate) fn mutated(seed: &[u8], seeds: &[Vec<u8>], round: u64) -> Vec<u8> {
         }
     }
     out
+}
+
+/// Reads a part of kept records, and a message that transfers one.
+fn read_kept(bytes: &[u8]) {
+    if let Some(message) = Transfer::decode(bytes) {
+        assert_eq!(Transfer::decode(&message.encode()), Some(message));
+    }
+    let id = PartId { to: LogPos(u64::MAX), len: bytes.len() as u32, ..PartId::default() };
+    sink((id.is_intact(bytes), kept::Header::recover(id, bytes)));
+    let checked: Vec<u8> = skylark_core::store::chunks::append_checksum(bytes.to_vec());
+    sink(kept::part::Index::decode(&checked, 0));
+    sink(kept::Header::decode(&[&(checked.len() as u32).to_be_bytes()[..], &checked].concat()));
 }

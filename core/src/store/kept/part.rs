@@ -92,7 +92,7 @@ fn checksum(part: &[u8]) -> Option<u32> {
     part.get(Header::decode(part)?.index.end..).map(crc32fast::hash)
 }
 
-pub(super) fn hash_topic(topic: &str) -> u32 {
+pub fn hash_topic(topic: &str) -> u32 {
     crc32fast::hash(topic.as_bytes())
 }
 
@@ -166,7 +166,7 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 
 /// The decoded index of a part.
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub struct Index {
     pub entries: Vec<LightEntry>,
     /// The offset of each record in the part.
     pub starts: Vec<u32>,
