@@ -103,6 +103,13 @@ impl<S: Store> Broker<S> {
         zero_if_none: bool,
     ) -> HandlerResult<S::LogSlice> {
         let source = self.resolve_source(queue)?;
+        if let Err(missing) = self.follow_commit(group, &source) {
+            let (group, topic, queue_id) = (String::from(group), String::from(queue.topic), queue.queue_id);
+            self.park_load(missing, call, move |broker, _, _| {
+                broker.query_offset(call, &group, QueueRef { topic: &topic, queue_id }, zero_if_none)
+            });
+            return Ok(None);
+        }
         let committed = match &source {
             Source::Queue(_, id) => self.tables.offsets.get(group, queue.topic, *id),
             Source::Light(name) => self.tables.offsets.light.get(group, name).map(|position| position.offset as i64),
@@ -198,7 +205,7 @@ impl<S: Store> Broker<S> {
         source: Source,
         mut check: PositionCheck,
     ) -> HandlerResult<S::LogSlice> {
-        match self.first_reused(&source, &mut check) {
+        match self.follow_commit(group, &source).and_then(|()| self.first_reused(&source, &mut check)) {
             Ok(None) => {
                 let topic = String::from(source.topic_name(self.log.queues()));
                 self.commit_offset(group, &topic, &source, check.offset)?;
@@ -206,6 +213,7 @@ impl<S: Store> Broker<S> {
             // The consumer's next pull moves it back.
             Ok(Some(_)) => {}
             Err(missing) => {
+                self.on_commit_parked(group, &source, &missing);
                 let group = String::from(group);
                 self.park_load(missing, call, move |broker, _, _| {
                     if broker.is_raft_follower() {

@@ -83,7 +83,8 @@ impl<S: Store> Broker<S> {
         commit: Option<i64>,
         mut check: PositionCheck,
     ) -> HandlerResult<S::LogSlice> {
-        let reused = self.first_reused(&pull.source, &mut check).and_then(|reused| {
+        let order = commit.map_or(Ok(()), |_| self.follow_commit(&pull.group, &pull.source));
+        let reused = order.and_then(|()| self.first_reused(&pull.source, &mut check)).and_then(|reused| {
             if check.needs_previous && reused.is_none() {
                 // Load the record, so that the response has its store time.
                 self.stored_before(&pull.source, pull.offset)?;
@@ -94,6 +95,9 @@ impl<S: Store> Broker<S> {
             Ok(None) => self.mark_verified(&pull.group, &pull.source),
             Ok(Some(next)) => return Ok(Some(self.offset_reused(&pull.source, next.min(commit.unwrap_or(next))))),
             Err(missing) => {
+                if commit.is_some() {
+                    self.on_commit_parked(&pull.group, &pull.source, &missing);
+                }
                 let topic = String::from(topic);
                 self.park_load(missing, pull.call, move |broker, now, _| {
                     broker.pull_if_valid(now, pull, &topic, commit, check)

@@ -92,6 +92,22 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Makes a request wait for the load of a group's earlier commit, so that it does not overtake that commit (DEL-4).
+    pub(super) fn follow_commit(&self, group: &str, source: &Source) -> Result<(), CacheMiss> {
+        let mut commits = self.parked.commits.iter().filter(|(name, queue, _)| name == group && queue == source);
+        commits
+            .find(|(.., missing)| self.parked.loads.is_loading(missing))
+            .map_or(Ok(()), |(.., missing)| Err(missing.clone()))
+    }
+
+    pub(super) fn on_commit_parked(&mut self, group: &str, source: &Source, missing: &CacheMiss) {
+        let parked = &mut self.parked;
+        parked
+            .commits
+            .retain(|(name, queue, missing)| parked.loads.is_loading(missing) && (name != group || queue != source));
+        parked.commits.push((group.into(), source.clone(), missing.clone()));
+    }
+
     /// Returns the first offset below a position that new messages have reused, or will.
     pub(super) fn first_reused(&self, source: &Source, check: &mut PositionCheck) -> Result<Option<i64>, CacheMiss> {
         self.search_restart(source, &mut check.unverified)?;

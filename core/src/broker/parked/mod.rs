@@ -6,11 +6,15 @@ pub mod pops;
 pub mod pulls;
 pub mod reads;
 
+use alloc::string::String;
+use alloc::vec::Vec;
+
 use loads::Loads;
 use pops::HeldPop;
 use pulls::HeldPull;
 use reads::ParkedReads;
 
+use super::consume::source::Source;
 use crate::sorted::Set;
 use crate::store::CacheMiss;
 
@@ -25,6 +29,8 @@ pub struct ParkedRequests<F> {
     pub loads: Loads<F>,
     /// The loads that repeated sends have started since the last periodic scan.
     pub dedup_loads: Set<CacheMiss>,
+    /// The group and the queue of each commit that waits for a load. Entries outlive their loads.
+    pub commits: Vec<(String, Source, CacheMiss)>,
 }
 
 impl<F> Default for ParkedRequests<F> {
@@ -34,6 +40,7 @@ impl<F> Default for ParkedRequests<F> {
             pops: ParkedReads::default(),
             loads: Loads::default(),
             dedup_loads: Set::new(),
+            commits: Vec::new(),
         }
     }
 }
