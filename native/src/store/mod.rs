@@ -359,6 +359,11 @@ fn persist_recovery<F: FileSystem>(
             CheckpointFile::Valid(old, corrupt) if old.flushed < flushed => {
                 Checkpoint { flushed, ..old }.encode(&corrupt)
             }
+            // Without any checkpoint, a torn tail would count as corruption. The wrong digest repeats the rebuild.
+            CheckpointFile::Unknown if recovered.light.unsaved() == 0 => {
+                Checkpoint { digest: !recovered.checkpoint.digest, ..recovered.checkpoint }
+                    .encode(&recovered.report.corrupt)
+            }
             _ => return Ok(()),
         };
         set_index_time(&mut bytes, index_time(&stored));
