@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC, properties};
+use skylark_core::store::kept::PartId;
+use skylark_core::store::kept::part::hash_topic;
 use skylark_core::wire::body::losses::Loss;
 
 use super::{Oracle, ReportedPosition};
@@ -52,6 +54,8 @@ pub(super) struct Ledger {
     reported: Reports,
     /// The part of the log that each node deleted last.
     last_deletions: BTreeMap<usize, Range<u64>>,
+    /// The parts of kept records that each node has deleted since it last reported an exact loss in their topic.
+    deleted_parts: BTreeMap<usize, Vec<PartId>>,
     /// The deletions whose losses a broker reported without counting them, by broker, topic and group.
     uncounted: BTreeMap<(usize, String, String), Vec<Range<u64>>>,
 }
@@ -143,6 +147,10 @@ impl Oracle {
         }
     }
 
+    pub fn on_parts_deleted(&mut self, node: usize, parts: &[PartId]) {
+        self.ledger.deleted_parts.entry(node).or_default().extend(parts);
+    }
+
     pub fn on_loss_reported(&mut self, broker: usize, node: usize, loss: &Loss) {
         if let Some(at) = loss.ranges.strip_prefix("physical offset ").and_then(|at| at.parse::<u64>().ok()) {
             for copy in self.ledger.copies_on(broker).filter(|copy| copy.range.start == at) {
@@ -150,9 +158,16 @@ impl Oracle {
             }
         }
         let key = (broker, loss.topic.clone(), loss.group.clone());
+        let (parts, topic) = (self.ledger.deleted_parts.entry(node).or_default(), hash_topic(&loss.topic));
         if loss.is_minimum.is_some() {
-            self.ledger.uncounted.entry(key).or_default().extend(self.ledger.last_deletions.get(&node).cloned());
+            let parts = parts.iter().filter(|id| id.topic_hash == topic).map(|id| id.from.0..id.to.0);
+            self.ledger
+                .uncounted
+                .entry(key)
+                .or_default()
+                .extend(parts.chain(self.ledger.last_deletions.get(&node).cloned()));
         } else {
+            parts.retain(|id| id.topic_hash != topic);
             *self.ledger.reported.entry(key).or_default() += loss.messages;
         }
     }
