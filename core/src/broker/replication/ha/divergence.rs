@@ -156,7 +156,7 @@ impl<S: Store> Broker<S> {
                 self.dial_replication(end);
             }
             // Retention on the master has deleted everything that the local log contains.
-            _ if remote.start > end => self.reopen_store(now, Resync::ResetTo(remote.start)),
+            _ if remote.start > last.map_or(end, |(at, _)| at) => self.reopen_store(now, Resync::ResetTo(remote.start)),
             Some((at, _)) => self.compare_earlier_segment(now, at),
             None if end > LogPos(0) => self.dial_replication(end),
             None => self.dial_replication(if remote.is_empty() { remote.end } else { EMPTY_LOG_REPORT }),
