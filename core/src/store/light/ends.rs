@@ -50,7 +50,8 @@ impl LightQueues {
     pub fn restore_end(&mut self, name: &str, end: QueueOffset) {
         let exists = self.table.find(name).is_some_and(|key| self.table[key].head.max >= end);
         let floor = self.table.parent(parent_name(name)).map_or(0, |parent| parent.floor);
-        if exists || end <= floor || end > MAX_OFFSET || name.len() > MAX_NAME {
+        // A log that starts at 0 has had no deletion, so `end` describes a log that this store has lost.
+        if self.log_start == LogPos(0) || exists || end <= floor || end > MAX_OFFSET || name.len() > MAX_NAME {
             return;
         }
         self.is_used = true;
