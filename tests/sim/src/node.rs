@@ -127,7 +127,7 @@ pub struct Node {
     /// check.
     pub is_retired: bool,
     pub backup: Option<SimFs>,
-    /// The offsets that were on disk when each topic was last deleted.
+    /// The offsets that were on disk when each topic or group was last deleted.
     pub offsets_at_deletion: BTreeMap<String, OffsetTable>,
     /// Highest commit log offset that any earlier incarnation of this node flushed.
     pub flushed: u64,

@@ -33,6 +33,13 @@ impl Oracle {
         }
     }
 
+    /// Counts the shortages of a slave's disk once that disk is the master's.
+    pub fn on_promotion(&mut self, broker: usize, slave: usize) {
+        if let Some(topics) = self.broker(slave).history.topics.take() {
+            self.on_retentions(broker, &topics);
+        }
+    }
+
     /// Returns whether retention is no excuse for a missing message of `topic`.
     pub fn keeps_forever(&self, broker: usize, topic: &str) -> bool {
         self.brokers

@@ -125,6 +125,7 @@ impl World {
         self.nodes[node].disk.crash_at(None);
         self.heal_disk(node);
         self.oracle.on_disk_replaced(node, &node::offset_table(&self.nodes[node].disk));
+        self.oracle.on_promotion(node, slave);
         self.oracle.on_log_replaced(node, &segments);
         self.oracle.on_trimmed(node, start);
         self.observe_log_start(node, start);

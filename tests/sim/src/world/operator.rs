@@ -105,6 +105,10 @@ impl World {
             }
             (StepKind::DeleteGroup, Some(status)) => {
                 let group = &group_name(b as usize);
+                for node in nodes {
+                    let host = &mut self.nodes[node];
+                    host.offsets_at_deletion.insert(group.clone(), node::offset_table(&host.disk));
+                }
                 self.operate(master, 0, Request::Group(Group::Delete { group, clean_offset: true }));
                 self.oracle.on_deletion(broker, group, status.log.end.0);
             }
@@ -126,8 +130,10 @@ impl World {
     pub(super) fn observe_log_start(&mut self, node: usize, start: u64) {
         let host = &self.nodes[node];
         let saved = node::offset_table(&host.disk);
-        // Deleting a topic removes its offsets, but the file keeps them until the next save.
-        let entries = saved.entries.iter().filter(|entry| host.offsets_at_deletion.get(&entry.topic) != Some(&saved));
+        // Deleting a topic or a group removes its offsets, but the file keeps them until the next save.
+        let entries = saved.entries.iter().filter(|entry| {
+            [&entry.topic, &entry.group].into_iter().all(|name| host.offsets_at_deletion.get(name) != Some(&saved))
+        });
         let mut subscriptions: Vec<_> = entries.map(|entry| (entry.group.clone(), entry.topic.clone())).collect();
         // A promoted slave is down, and knows only what it has saved.
         let mut deleted = 0..start;
