@@ -17,6 +17,8 @@ pub const TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 /// The width of a timer wheel slot in milliseconds. Java: `timerPrecisionMs`.
 pub const PRECISION_MS: i64 = 1000;
 
+/// The lowest `timerPrecisionMs` that a Java broker uses.
+const MIN_PRECISION_MS: i64 = 100;
 /// Maximum number of delay levels.
 const MAX_LEVELS: usize = 64;
 const MAX_DELAY_MS: i64 = 366 * 86_400_000;
@@ -103,21 +105,39 @@ impl TimerDeadline {
         Self { out_ms: at - 1, at }
     }
 
+    /// Like [`Self::new`], for a record without `TIMER_DELIVER_MS`. Adds 1 ms if the value would look rounded.
+    pub const fn relative(at: i64) -> Self {
+        Self::new(if at % MIN_PRECISION_MS == 1 { at + 1 } else { at })
+    }
+
     /// Reads the delivery time from a record's properties. Returns `None` if the record is not a pending timer message.
     ///
-    /// Skylark sets `TIMER_OUT_MS` to the delivery time minus 1 ms, whereas the Java broker also rounds it down to a
-    /// whole second. If the value is a whole second, it may therefore have been rounded. In that case the delivery time
-    /// is `TIMER_DELIVER_MS` if that is at most one second later, and otherwise `TIMER_OUT_MS` plus one second.
+    /// Skylark sets `TIMER_OUT_MS` to the delivery time minus 1 ms, whereas the Java broker rounds it down to a
+    /// multiple of its `timerPrecisionMs`. If the value may have been rounded, the delivery time is `TIMER_DELIVER_MS` if that
+    /// is within the precision, and otherwise the latest time that rounds to the value.
     pub fn from_properties(text: &str) -> Option<Self> {
         let number = |name| properties::get(text, name).and_then(|value| value.parse::<i64>().ok());
         let out_ms =
             number(properties::TIMER_OUT_MS).filter(|out_ms| (0..i64::MAX - 2 * PRECISION_MS).contains(out_ms))?;
-        if out_ms % PRECISION_MS != 0 {
+        let Some(precision) = [PRECISION_MS, 500, 200, MIN_PRECISION_MS].into_iter().find(|ms| out_ms % ms == 0) else {
             return Some(Self::new(out_ms + 1));
-        }
-        let exact = number(properties::TIMER_DELIVER_MS).filter(|at| (out_ms + 1..=out_ms + PRECISION_MS).contains(at));
-        Some(Self { out_ms, at: exact.unwrap_or(out_ms + PRECISION_MS) })
+        };
+        let exact = number(properties::TIMER_DELIVER_MS).filter(|at| (out_ms + 1..=out_ms + precision).contains(at));
+        Some(Self { out_ms, at: exact.unwrap_or(out_ms + precision) })
     }
+}
+
+/// Returns the name `TOPIC+KEY` under which a timer message with these properties is recalled.
+pub fn recall_key(text: &str) -> Option<String> {
+    Some(format!("{}+{}", properties::get(text, properties::REAL_TOPIC)?, properties::get(text, properties::UNIQ_KEY)?))
+}
+
+/// Returns the [`recall_key`] that a recall request names. Apache's broker omits the topic by default
+/// (`appendTopicForTimerDeleteKey`).
+pub fn recall_target(text: &str) -> Option<String> {
+    let target = properties::get(text, properties::TIMER_DEL_UNIQKEY)?;
+    let topic = properties::get(text, properties::REAL_TOPIC).filter(|_| !target.contains('+'));
+    Some(topic.map_or_else(|| target.into(), |topic| format!("{topic}+{target}")))
 }
 
 /// Returns the start of the timer wheel slot that contains `ms`, in Unix milliseconds.
@@ -128,6 +148,26 @@ pub const fn slot_of(ms: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_precision_of_a_java_broker_makes_a_message_early() {
+        for at in 5001..=6000 {
+            let read =
+                |out_ms| TimerDeadline::from_properties(&format!("TIMER_OUT_MS\u{1}{out_ms}")).expect("a deadline").at;
+            for precision in [100, 200, 500, 1000] {
+                assert!((at..=6000).contains(&read((at - 1) / precision * precision)), "{at} at {precision}");
+            }
+            assert!((at..=at + 1).contains(&read(TimerDeadline::relative(at).out_ms)), "{at}");
+        }
+    }
+
+    #[test]
+    fn a_recall_names_its_message_with_or_without_the_topic() {
+        for target in ["K", "T+K"] {
+            let text = properties::encode([("REAL_TOPIC", "T"), ("UNIQ_KEY", "K"), ("TIMER_DEL_UNIQKEY", target)]);
+            assert_eq!([recall_target(&text), recall_key(&text)], [Some("T+K".into()), Some("T+K".into())]);
+        }
+    }
 
     #[test]
     fn delay_levels_default_to_java_and_parse() {

@@ -267,6 +267,8 @@ impl TimerCheckpoint {
             digest: None,
         };
         let java = read(bytes.get(..JAVA_LEN)?);
+        // With a lower `timerPrecisionMs`, a part of the last second is still pending.
+        let java = Self { read_time_ms: slot_of(java.read_time_ms), ..java };
         let ext = bytes
             .get(EXT..EXT + 24 + JAVA_LEN)
             .filter(|ext| ext[..8] == EXT_MAGIC && int(ext, 8) as u32 == crc32fast::hash(&ext[16..]));

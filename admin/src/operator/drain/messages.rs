@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skylark_core::record::delay::{TimerDeadline, slot_of};
-use skylark_core::record::properties::{self, LITE_TOPIC, REAL_TOPIC, RETRY_TOPIC, TIMER_DEL_UNIQKEY, UNIQ_KEY};
+use skylark_core::record::delay::{TimerDeadline, recall_key, recall_target, slot_of};
+use skylark_core::record::properties::{self, LITE_TOPIC, REAL_TOPIC, RETRY_TOPIC};
 use skylark_core::record::{Record, TIMER_TOPIC};
 use skylark_core::wire::body::drain::{
     DRAIN_GROUP, DrainAction, DrainStep, GroupPosition, LITE_MOVED, Obligation, ObligationKind, ReadCursor,
@@ -56,7 +56,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
             for (record, bytes) in &records {
                 let get = |name| properties::get(record.properties, name);
                 let topic = get(REAL_TOPIC).unwrap_or_default();
-                let id = (format!("{topic}+{}", get(UNIQ_KEY).unwrap_or_default()), due_slot(record));
+                let id = (recall_key(record.properties).unwrap_or_default(), due_slot(record));
                 let is_retry = topic.starts_with(RETRY_PREFIX);
                 let is_deleted = !is_retry
                     && !source.topics.contains_key(topic)
@@ -84,8 +84,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
         {
             for record in parse_records(&page)? {
                 advance(&mut cursor, &record);
-                let target = properties::get(record.properties, TIMER_DEL_UNIQKEY);
-                recalls.extend(target.map(|target| (target.into(), due_slot(&record))));
+                recalls.extend(recall_target(record.properties).map(|target| (target, due_slot(&record))));
             }
         }
         Ok(recalls)

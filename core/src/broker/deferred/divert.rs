@@ -121,8 +121,5 @@ fn timer_deliver_time(text: &str, now: i64) -> Result<i64, Refusal> {
             value.escape_debug()
         ))
     })?;
-    // Avoid delivery times such as 12.001 s by adding 1 ms. The record stores the delivery time minus 1 ms, here 12.000
-    // s. `TimerDeadline::from_properties` would mistake that whole second for a time that a Java broker rounded down.
-    // Only a relative delay needs this adjustment, because the record keeps the exact value of an absolute time.
-    Ok(if *from > 0 && at % 1000 == 1 { at + 1 } else { at })
+    Ok(if *from > 0 { TimerDeadline::relative(at).at } else { at })
 }

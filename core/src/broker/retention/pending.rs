@@ -195,7 +195,7 @@ impl<S: Store> Broker<S> {
             let due = due.min(now.wall.0 + self.config.delay_levels.delay(record.queue_id as usize + 1));
             // In the timer topic, this property would make the message a recall request.
             let text = properties::without(record.properties, &[TIMER_DEL_UNIQKEY]);
-            let plan = plan(TIMER_OUT_MS, TimerDeadline::new(due.max(now.wall.0)).out_ms.to_string());
+            let plan = plan(TIMER_OUT_MS, TimerDeadline::relative(due.max(now.wall.0)).out_ms.to_string());
             self.forward_record(now, &Record { properties: &text, ..*record }, &plan)?;
             self.deferred.levels.advance(record.queue_id as usize, offset);
             return Ok(());

@@ -39,7 +39,7 @@ use recovery::JavaProgress;
 use super::DeliveryPlan;
 use super::progress::{DeliveryProgress, TimerMark};
 use crate::ids::{LogPos, QueueOffset};
-use crate::record::delay::{PRECISION_MS, TimerDeadline, slot_of};
+use crate::record::delay::{PRECISION_MS, TimerDeadline, recall_target, slot_of};
 use crate::record::{Record, TIMER_TOPIC, java_hash, properties};
 use crate::store::consume_queue::{ConsumeQueues, OffsetRange, TopicKey};
 use crate::store::timer::{
@@ -555,8 +555,8 @@ impl TimerWheel {
             let added = [(properties::TIMER_ROLL_TIMES, times)].into();
             return Ok(Some(DeliveryPlan { topic: Some(TIMER_TOPIC.into()), added, ..DeliveryPlan::default() }));
         }
-        if let Some(target) = get(properties::TIMER_DEL_UNIQKEY) {
-            self.recalled.insert(target.into(), Recall { slot: timer::slot_for(unit), unit: Some(*unit) });
+        if let Some(target) = recall_target(record.properties) {
+            self.recalled.insert(target, Recall { slot: timer::slot_for(unit), unit: Some(*unit) });
             return Ok(None);
         }
         if self.is_recalled(record, timer::slot_for(unit)) {

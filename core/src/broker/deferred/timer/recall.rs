@@ -8,12 +8,10 @@
 //! A recall request that is not yet flushed or committed is not visible in the timer topic. The broker therefore also
 //! remembers a request when it appends it.
 
-use alloc::format;
-
 use super::TimerWheel;
 use crate::ids::QueueOffset;
 use crate::planted::{Bug, planted};
-use crate::record::delay::{TimerDeadline, slot_of};
+use crate::record::delay::{TimerDeadline, recall_key, recall_target, slot_of};
 use crate::record::{Record, properties};
 use crate::store::timer::{CANCEL, TimerLogUnit};
 
@@ -53,9 +51,8 @@ impl TimerWheel {
 
     /// Returns whether a known request recalls `record`, which is due in `slot`.
     pub(super) fn is_recalled(&self, record: &Record<'_>, slot: i64) -> bool {
-        let get = |name| properties::get(record.properties, name);
-        let target = || Some(format!("{}+{}", get(properties::REAL_TOPIC)?, get(properties::UNIQ_KEY)?));
-        !self.recalled.is_empty() && target().and_then(|key| self.recalled.get(&key)).is_some_and(|it| it.slot == slot)
+        !self.recalled.is_empty()
+            && recall_key(record.properties).and_then(|key| self.recalled.get(&key)).is_some_and(|it| it.slot == slot)
     }
 
     /// Returns whether a due record is a recall request or may have one, which a copy of the record could miss. The caller
@@ -96,10 +93,10 @@ impl TimerWheel {
 
     /// Remembers `record` if it is a recall request that is due within the lookahead's horizon.
     pub fn collect_recall(&mut self, record: &Record<'_>) {
-        let Some(target) = properties::get(record.properties, properties::TIMER_DEL_UNIQKEY) else { return };
+        let Some(target) = recall_target(record.properties) else { return };
         let slot = TimerDeadline::from_properties(record.properties).map(|due| slot_of(due.out_ms));
         if let Some(slot) = slot.filter(|slot| *slot <= self.lookahead.horizon) {
-            self.recalled.insert(target.into(), Recall { slot, unit: None });
+            self.recalled.insert(target, Recall { slot, unit: None });
         }
     }
 

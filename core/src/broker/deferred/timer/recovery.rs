@@ -22,20 +22,24 @@ const JAVA_BATCH: usize = 11;
 /// entry and delivers the message on another thread. That delivery is guaranteed only once the batch has finished.
 /// Recovery therefore treats a message without an entry as delivered only if the message precedes the last batch.
 #[derive(Debug, Default)]
-pub(super) struct JavaProgress(VecDeque<LogPos>);
+pub(super) struct JavaProgress {
+    last: VecDeque<LogPos>,
+    /// The entries that are not in the list of their second, because the broker had a lower `timerPrecisionMs`.
+    unlinked: Vec<TimerLogUnit>,
+}
 
 impl JavaProgress {
     fn push(&mut self, record: LogPos) {
-        if self.0.len() == JAVA_BATCH {
-            self.0.pop_front();
+        if self.last.len() == JAVA_BATCH {
+            self.last.pop_front();
         }
-        self.0.push_back(record);
+        self.last.push_back(record);
     }
 
     /// Returns whether the timer message at log position `record` was already handled by a Java broker that used this
     /// store earlier. Handled means added to the timer log or delivered.
     pub(super) fn covers(&self, record: LogPos) -> bool {
-        self.0.contains(&record) || (self.0.len() == JAVA_BATCH && self.0.iter().all(|last| record < *last))
+        self.last.contains(&record) || (self.last.len() == JAVA_BATCH && self.last.iter().all(|last| record < *last))
     }
 }
 
@@ -124,10 +128,14 @@ impl TimerWheel {
             }
             match TimerLogUnit::decode(remaining) {
                 Some(unit) => {
-                    if timer::slot_for(&unit) >= read {
+                    let (time, is_java) =
+                        (timer::slot_for(&unit), self.checkpoint.is_some_and(|it| it.digest.is_none()));
+                    if is_java && self.wheel.get(&time).is_some_and(|slot| unit.prev != Some(slot.last)) {
+                        self.java.unlinked.push(unit);
+                    } else if time >= read {
                         self.link(at, &unit);
                     }
-                    if self.checkpoint.is_some_and(|checkpoint| checkpoint.digest.is_none()) {
+                    if is_java {
                         self.java.push(unit.at);
                     }
                     at += UNIT as u64;
@@ -152,6 +160,9 @@ impl TimerWheel {
         }
         (self.state, self.tail_at) = (TimerState::Running, at);
         (self.truncate, self.clear) = (true, true);
+        for unit in core::mem::take(&mut self.java.unlinked) {
+            self.append(&unit);
+        }
     }
 
     /// Marks the timer log as corrupt, which triggers a rebuild. Delivery resumes at the earliest slot that is still in
