@@ -18,6 +18,9 @@ const MAX_ENTRIES: usize = 1 << 20;
 /// Maximum number of log bytes before the checkpoint that recovery reads to restore the window.
 pub const MAX_RESTORED_BYTES: u64 = 1 << 30;
 
+/// The low bits of a fingerprint that can stand for the content of a message.
+const CONTENT_BITS: u32 = 26;
+
 /// A 63-bit hash of a send, stored in the record header's `preparedTransactionOffset`. It is negative, unlike the other
 /// values of that field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +29,16 @@ pub struct Fingerprint(pub i64);
 impl Fingerprint {
     pub fn new(hash: i64) -> Self {
         Self(hash | i64::MIN)
+    }
+
+    /// Returns the fingerprint of a message with this ID and the given content. It replaces those with other content.
+    #[must_use]
+    pub fn with_content(self, content: Self) -> Self {
+        Self(self.id() << CONTENT_BITS | content.0 & ((1 << CONTENT_BITS) - 1))
+    }
+
+    fn id(self) -> i64 {
+        self.0 >> CONTENT_BITS
     }
 }
 
@@ -84,20 +97,30 @@ impl DedupWindow {
     /// Returns the position of the newest linked entry that has `fingerprint`.
     #[inline]
     pub fn find(&self, fingerprint: Fingerprint) -> Option<LogPos> {
+        self.find_by(fingerprint, |other| other == fingerprint).map(|entry| entry.at)
+    }
+
+    /// Returns the newest linked fingerprint that differs from this one only in its [content](Fingerprint::with_content).
+    pub fn latest(&self, fingerprint: Fingerprint) -> Option<Fingerprint> {
+        self.find_by(fingerprint, |other| other.id() == fingerprint.id()).map(|entry| entry.fingerprint)
+    }
+
+    #[inline]
+    fn find_by(&self, fingerprint: Fingerprint, is_match: impl Fn(Fingerprint) -> bool) -> Option<&Entry> {
         let mut end = Some(self.linked).filter(|linked| *linked > 0)?;
         let mut number = self.slots[self.slot(fingerprint)];
         loop {
             end = Some(number.wrapping_sub(self.first) as usize).filter(|index| *index < end)?;
             let entry = &self.entries[end];
-            if entry.fingerprint == fingerprint {
-                return Some(entry.at);
+            if is_match(entry.fingerprint) {
+                return Some(entry);
             }
             number = entry.previous;
         }
     }
 
     fn slot(&self, fingerprint: Fingerprint) -> usize {
-        ((fingerprint.0 as u64).wrapping_mul(self.seed | 1) >> 40) as usize & (self.slots.len() - 1)
+        ((fingerprint.id() as u64).wrapping_mul(self.seed | 1) >> 40) as usize & (self.slots.len() - 1)
     }
 
     /// Removes the entries that were stored before `time`, and frees the memory that a burst has left.

@@ -96,6 +96,10 @@ impl<S: Store> Broker<S> {
         if send.attempt != Some(Attempt::First) {
             self.log.dedup.link();
         }
+        // A producer that reuses a message ID may return to earlier content on purpose.
+        if send.attempt.is_none() && self.log.dedup.latest(fingerprint) != Some(fingerprint) {
+            return Ok(false);
+        }
         let Some(at) = self.log.dedup.find(fingerprint) else { return Ok(false) };
         self.check_accepts_writes()?;
         if at >= self.log.watermark(Watermark::Written) || self.log.is_truncating() {
@@ -210,7 +214,8 @@ pub(super) fn first_outcome(send: &SendMessage<'_>, header: &SystemProperties<'_
     (header.fingerprint != 0 && (send.after.is_some() || header.dedup_key.is_some())).then_some(Dedup::New)
 }
 
-/// Hashes a send's owner, topic, lite topic and key. Records store the result, so it must not change between releases.
+/// Hashes a send's owner, topic, lite topic and key. Records store the result, so a change lets
+/// the retries that span an upgrade be stored twice.
 ///
 /// An unmodified client can reuse a message ID, so the content of its messages counts as well.
 #[inline(never)]
@@ -230,6 +235,7 @@ fn fingerprint(
         hasher.update([0xFF]);
     }
     if send.attempt.is_none() {
+        let id = finish(hasher.clone());
         for message in messages(send) {
             let hash = |seed, text: &str| XxHash64::oneshot(seed, text.as_bytes());
             // Apache's Go client encodes the properties in a random order.
@@ -238,6 +244,7 @@ fn fingerprint(
                 .fold(message.flag as u64, |sum, (name, value)| sum.wrapping_add(hash(hash(0, name), value)));
             hasher.update(XxHash64::oneshot(properties, message.body).to_be_bytes());
         }
+        return Some(id.with_content(finish(hasher)));
     }
     Some(finish(hasher))
 }

@@ -81,6 +81,8 @@ fn topic_attribute_covers_a_message_id_with_the_same_content() {
         ("T", "UNIQ_KEY=A;a=1;b=2", "y", true),
         ("T", "UNIQ_KEY=A;a=2;b=1", "x", true),
         ("T", "UNIQ_KEY=B;a=1;b=2", "x", true),
+        ("T", "UNIQ_KEY=A;a=2;b=1", "x", false),
+        ("T", "UNIQ_KEY=A;a=1;b=2", "x", true),
         ("T", "UNIQ_KEY=A;a=1;b=2", "x", false),
         ("T", "UNIQ_KEY=C;__DEDUP_KEY=forwarded", "x", true),
         ("T", "UNIQ_KEY=D;__DEDUP_KEY=forwarded", "x", true),
