@@ -123,7 +123,6 @@ pub(super) fn group_and_topic<'a>(
 
 /// Parses a handle that this broker issued.
 fn parse<'a>(host: &impl Host, text: &'a str) -> Result<Handle<'a>, Status> {
-    let invalid = |message| Status::new(Code::InvalidReceiptHandle, message);
     let handle = Handle::parse(text)
         .filter(|handle| handle.lite.is_none_or(is_valid_lite_name))
         .ok_or_else(|| invalid("the receipt handle is malformed; use the handle of the received message unchanged"))?;
@@ -143,7 +142,7 @@ async fn submit(host: &impl Host, request: Request<'_>) -> Result<bool, Status> 
         | Remoting::SUBSCRIPTION_GROUP_NOT_EXIST
         | Remoting::INVALID_PARAMETER
         | Remoting::MESSAGE_ILLEGAL
-        | Remoting::ILLEGAL_OPERATION => Err(Status::new(Code::InvalidReceiptHandle, refusal.remark)),
+        | Remoting::ILLEGAL_OPERATION => Err(invalid(&refusal.remark)),
         _ => Err(refusal.into()),
     }
 }
@@ -151,5 +150,10 @@ async fn submit(host: &impl Host, request: Request<'_>) -> Result<bool, Status> 
 fn expired() -> Status {
     let message = "the receipt handle has expired: the message was acknowledged, or its invisible time ended; \
                    use a longer invisible duration if processing takes longer";
-    Status::new(Code::InvalidReceiptHandle, message)
+    invalid(message)
+}
+
+/// Applications recognize this error by the name in its text, which Apache's proxy includes.
+fn invalid(reason: &str) -> Status {
+    Status::new(Code::InvalidReceiptHandle, ["INVALID_RECEIPT_HANDLE: ", reason].concat())
 }
