@@ -91,6 +91,39 @@ fn requests_reach_the_broker_that_they_name_and_ambiguous_ones_are_refused() {
 }
 
 #[test]
+fn an_old_java_client_gets_its_retries_or_is_named() {
+    let mut cluster = Cluster::builder().masters(2).start_namesrv();
+    let door = &start_with_doors(&mut cluster)[0];
+    let mut client = connect(door);
+    client.create_topic("both", 1);
+    client.create_topic("%RETRY%billing", 1);
+    let mut broker = cluster.node(1).connect();
+    broker.create_topic("one", 1);
+    broker.send("%RETRY%billing", 0, "", b"retry").expect("a response").expect("stored");
+    let mut call = |code: i32, topic: &str, body: &str| {
+        let fields = serde_json::json!({
+         "consumerGroup": "billing", "topic": topic, "queueId": "0", "queueOffset": "0", "maxMsgNums": "1", "sysFlag": "4",
+         "subscription": "*", "commitOffset": "0", "suspendTimeoutMillis": "0", "subVersion": "0",
+        });
+        let header = serde_json::json!({ "code": code, "language": "JAVA", "version": 401, "opaque": code, "flag": 0, "extFields": fields });
+        client.write(&Connection::frame_with_header(header.to_string().as_bytes(), body.as_bytes())).expect("write");
+        client.read_response().expect("a response")
+    };
+    let heartbeat = r#"{"clientID":"app","consumerDataSet":[{"groupName":"billing","subscriptionDataSet":[{"topic":"one","subString":"*"}]}]}"#;
+    assert_eq!(call(34, "", heartbeat).code, 0);
+    let route: serde_json::Value = serde_json::from_slice(&call(105, "%RETRY%billing", "").body).expect("JSON");
+    assert_eq!(route["queueDatas"].as_array().map(Vec::len), Some(1));
+    assert!(String::from_utf8_lossy(&call(11, "%RETRY%billing", "").body).contains("retry"));
+
+    assert!(call(11, "both", "").remark.contains("4.9.8 or later"));
+    let (status, named) =
+        (run(door, "admin", "status"), "cannot serve Java client 4.9.4 at 127.0.0.1 in group billing");
+    let text = String::from_utf8_lossy(&status.stdout);
+    assert!(!status.status.success() && text.contains(named) && text.contains("4.9.8 or later"), "{text}");
+    wait_for("the warning", TIMEOUT, || cluster.node(0).stderr().contains(named).then_some(()));
+}
+
+#[test]
 fn only_brokers_of_the_own_cluster_are_reached() {
     let mut cluster = Cluster::builder().masters(1).start_namesrv();
     let door = &start_with_doors(&mut cluster)[0];

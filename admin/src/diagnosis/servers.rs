@@ -158,6 +158,10 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
         let fault = format!("has {} in its commit log", pluralize(ranges, "corrupt range"));
         report("corrupt-log", &fault, "check the disk; the broker's log names the affected records");
     }
+    for client in details.statistic::<String>("unservedClients").unwrap_or_default().lines() {
+        let (fault, remedy) = client.split_once("; ").unwrap_or((client, ""));
+        report("client-unserved", &format!("cannot serve {fault}"), remedy);
+    }
     if broker.is_master() && details.statistic::<String>("drainState").is_some() {
         let remedy =
             format!("if its command was interrupted, repeat it: skylark drain {name}, with --undo to keep the broker");

@@ -71,7 +71,10 @@ pub(super) fn start(
     let own = broker.advertised.clone().map(|advertised| (advertised, connect_address(broker.bound).to_string()));
     let front_door =
         Some(FrontDoor { address, cluster: config.cluster, broker: config.name, credentials: config.auth.inner, own });
-    let door = Arc::new(Forwarder { front_door, ..Forwarder::new(&running.directory) });
+    let engine = Arc::clone(&broker.engine);
+    let report = move |client: &str| engine.with_machine(|broker, now| broker.report_unserved_client(now.mono, client));
+    let door =
+        Arc::new(Forwarder { front_door, on_unserved: Some(Box::new(report)), ..Forwarder::new(&running.directory) });
     let listener = listener
         .with_topics(Topics::FrontDoor(Arc::clone(&door)))
         .with_grpc(Grpc::FrontDoor(Arc::clone(&door), Arc::clone(&acl)));

@@ -58,6 +58,10 @@ impl<S: Store> Broker<S> {
         if self.drain_state() != DrainState::Active {
             add("drainState", self.drain_state().name().into());
         }
+        let unserved = self.clients.unserved.describe(now.mono);
+        if !unserved.is_empty() {
+            add("unservedClients", unserved);
+        }
         if let Some(reason) = self.unhealthy_reason() {
             add("unreadyReason", reason.into());
         }

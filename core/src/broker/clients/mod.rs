@@ -13,6 +13,7 @@ pub mod quotas;
 pub mod subject_requests;
 pub mod subjects;
 pub mod throttle;
+pub mod unserved;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -43,6 +44,7 @@ pub struct Clients {
     pub pending_grants: Vec<PendingGrant>,
     pub quotas: Quotas,
     pub subjects: Subjects,
+    pub unserved: unserved::Unserved,
     /// Forwarded requests that are waiting for a response.
     pub forwarded: Vec<ForwardedRequest>,
 }

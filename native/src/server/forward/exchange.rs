@@ -9,7 +9,7 @@ use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
 
 use super::Forwarder;
 use super::handshake::{Parsed, encode_reply};
-use super::routing::{Quorum, can_tunnel, go_retry_group, unavailable};
+use super::routing::{Quorum, can_tunnel, inferred_retry_group, unavailable};
 
 /// A request that waits for its servers.
 pub(super) struct Exchange {
@@ -17,7 +17,7 @@ pub(super) struct Exchange {
     quorum: Quorum,
     remaining: usize,
     can_tunnel: bool,
-    is_go_retry: bool,
+    is_inferred_retry: bool,
     /// The response so far, and whether it is a success.
     response: Option<(Vec<u8>, bool)>,
 }
@@ -31,8 +31,15 @@ pub(super) fn refuse(call: &Call, refusal: Refusal) -> Vec<u8> {
 
 impl Exchange {
     pub(super) fn new(request: &Frame<'_>, servers: usize, quorum: Quorum) -> Self {
-        let (can_tunnel, is_go_retry) = (can_tunnel(request), go_retry_group(request).is_some());
-        Self { call: request.call(ConnId(0)), quorum, remaining: servers, can_tunnel, is_go_retry, response: None }
+        let (can_tunnel, is_inferred_retry) = (can_tunnel(request), inferred_retry_group(request).is_some());
+        Self {
+            call: request.call(ConnId(0)),
+            quorum,
+            remaining: servers,
+            can_tunnel,
+            is_inferred_retry,
+            response: None,
+        }
     }
 
     pub(super) fn heap_size(&self) -> usize {
@@ -90,7 +97,7 @@ impl Exchange {
             rc::GET_ROUTEINFO_BY_TOPIC => {
                 let mut route = TopicRoute::decode(response.body()).ok()?;
                 route.brokers.iter_mut().for_each(relocate);
-                if self.is_go_retry {
+                if self.is_inferred_retry {
                     route.queues.truncate(1);
                 }
                 Reply::Body(route.encode(true))

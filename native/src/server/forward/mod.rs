@@ -11,6 +11,7 @@ pub(crate) mod handshake;
 pub(crate) mod health;
 pub(crate) mod leader;
 pub(crate) mod namesrv;
+mod old_clients;
 mod pipe;
 pub(crate) mod remoting;
 mod routing;
@@ -79,11 +80,12 @@ pub(crate) struct Forwarder {
     pub(crate) directory: Arc<Directory>,
     pub(crate) relay: Option<Relay>,
     pub(crate) front_door: Option<FrontDoor>,
+    pub(crate) on_unserved: Option<old_clients::Reporter>,
 }
 
 impl Forwarder {
     pub(crate) fn new(directory: &Arc<Directory>) -> Self {
-        Self { directory: Arc::clone(directory), relay: None, front_door: None }
+        Self { directory: Arc::clone(directory), relay: None, front_door: None, on_unserved: None }
     }
 
     /// Returns a forwarder that introduces the clients of a broker's own port to other brokers, as a front door does.
@@ -100,6 +102,15 @@ impl Forwarder {
 
     pub(crate) fn tls(&self) -> Option<&Connector> {
         self.relay.as_ref().map_or(&self.directory.tls, |relay| &relay.tls).as_ref()
+    }
+
+    /// Logs a client that cannot be served, and lists it in the broker's status.
+    fn report_unserved(&self, client: Option<String>) {
+        if let Some((client, report)) = client.zip(self.on_unserved.as_ref())
+            && report(&client)
+        {
+            warn!("cannot serve {client}");
+        }
     }
 
     fn name(&self) -> &'static str {

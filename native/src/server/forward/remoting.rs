@@ -18,7 +18,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
-use skylark_core::wire::codes::request as rc;
+use skylark_core::wire::codes::{Code, request as rc};
 use skylark_core::wire::frame::Frame;
 use skylark_core::wire::front_door;
 use skylark_core::wire::reply::{Refusal, Reply};
@@ -26,6 +26,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout_at};
 
 use super::exchange::{Exchange, refuse};
 use super::handshake::{Parsed, encode_reply, frame_len, text};
+use super::old_clients::{VipWatch, describe_ambiguous};
 use super::pipe::{MAX_UNSENT_BYTES, Pipe, tunnel};
 use super::routing::{Server, route, unavailable};
 use super::{Client, Forwarder};
@@ -61,6 +62,7 @@ pub(crate) async fn serve(door: Arc<Forwarder>, acl: Arc<SharedAcl>, accepted: A
         upstreams,
         exchanges,
         partial_bytes: 0,
+        vip: VipWatch::default(),
         heartbeat,
         token,
     };
@@ -91,6 +93,7 @@ struct Session {
     /// The client's latest heartbeat and token frames. They start each new connection to a broker or a NameServer.
     heartbeat: Vec<u8>,
     token: Vec<u8>,
+    vip: VipWatch,
 }
 
 impl Session {
@@ -212,7 +215,11 @@ impl Session {
             };
             Box::pin(self.authenticate(frame)).await.map_err(locate)?;
         }
-        let (servers, quorum) = route(&self.door, frame, &self.heartbeat).await?;
+        let (door, ip) = (&self.door, self.client.address.ip());
+        door.report_unserved(self.vip.on_request(frame, ip));
+        let (servers, quorum) = route(door, frame, &self.heartbeat).await.inspect_err(|refusal| {
+            door.report_unserved(describe_ambiguous(frame, ip).filter(|_| refusal.code == Code::NO_PERMISSION));
+        })?;
         let servers = self.namesrv.clone().map_or(servers, |address| vec![Server::Namesrv(address)]);
         if servers.is_empty() {
             return Err(unavailable("no broker of the front door's cluster is registered; retry later"));

@@ -16,6 +16,7 @@ use skylark_core::wire::request::Request;
 use super::Forwarder;
 use super::directory::DEFAULT_TOPIC;
 use super::handshake::{Parsed, text};
+use super::old_clients::{REMEDY, omits_brokers};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Server {
@@ -37,10 +38,11 @@ pub(super) fn can_tunnel(frame: &Frame<'_>) -> bool {
     frame.language() == Language::RUST && frame.version() == VERSION
 }
 
-/// Returns the group of a retry topic that a Go client uses. The topic is on every broker that gets the group's heartbeats,
+/// Returns the group of a retry topic that an old client uses. The topic is on every broker that gets the group's heartbeats,
 /// but has messages only where the group's own topics are.
-pub(super) fn go_retry_group<'a>(frame: &Frame<'a>) -> Option<&'a str> {
-    (frame.language().name() == "GO").then(|| text(frame, "topic")?.strip_prefix(RETRY_PREFIX))?
+pub(super) fn inferred_retry_group<'a>(frame: &Frame<'a>) -> Option<&'a str> {
+    let field = if frame.code() == rc::SEND_MESSAGE_V2 { "b" } else { "topic" };
+    omits_brokers(frame).then(|| text(frame, field)?.strip_prefix(RETRY_PREFIX))?
 }
 
 pub(super) fn unavailable(reason: impl Into<String>) -> Refusal {
@@ -93,7 +95,7 @@ pub(super) async fn route(
         _ => {
             let is_send = matches!(frame.code(), rc::SEND_MESSAGE | rc::SEND_MESSAGE_V2 | rc::SEND_BATCH_MESSAGE);
             let name = match named_broker(frame) {
-                _ if go_retry_group(frame).is_some() => None,
+                _ if inferred_retry_group(frame).is_some() => None,
                 None if is_send => place_send(door, frame).await?,
                 name => name,
             };
@@ -127,7 +129,7 @@ async fn infer_brokers(
     heartbeat: &[u8],
 ) -> Result<(Vec<String>, Quorum), Refusal> {
     let all = door.broker_names().await.map_err(unavailable)?;
-    let topics = match (frame.code(), go_retry_group(frame)) {
+    let topics = match (frame.code(), inferred_retry_group(frame)) {
         (
             rc::HEART_BEAT
             | rc::UNREGISTER_CLIENT
@@ -178,8 +180,8 @@ async fn infer_brokers(
         code => Err(Refusal::new(
             Code::NO_PERMISSION,
             format!(
-                "the front door cannot tell whether request {code} is for {}, because the client names no broker; keep the \
-                 group's topics on one broker, use a Java, gRPC or Skylark client, or connect from inside the cluster's network",
+                "the front door cannot tell whether request {code} is for {}, because the client names no broker; \
+                 {REMEDY}, or connect from inside the cluster's network",
                 names.join(" or ")
             ),
         )),
