@@ -318,6 +318,8 @@ fn check_admin(request: &Admin<'_>, cluster: &str, require: &mut dyn FnMut(Resou
         | Admin::HaStatus => require(Resource(ResourceKind::Cluster, cluster), GET),
         Admin::ReadRecords { topic, .. } => require(Resource(ResourceKind::Cluster, cluster), UPDATE)
             .and_then(|()| require(Resource::topic(topic), SUB)),
+        Admin::StartQueue { topic, .. } => require(Resource(ResourceKind::Cluster, cluster), UPDATE)
+            .and_then(|()| require(Resource::topic(topic), PUB)),
         // The broker also requires `Pub` on the topic of each imported record.
         Admin::ImportRecords { .. }
         | Admin::DrainStep { .. }

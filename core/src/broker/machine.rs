@@ -805,6 +805,11 @@ impl<S: Store> Broker<S> {
                 let result = self.import_records(now, call, (source, drain), records.0);
                 return self.finish_put(call, result);
             }
+            #[cfg(not(target_family = "wasm"))]
+            Request::Admin(crate::wire::request::Admin::StartQueue { topic, queue_id, offset }) => {
+                let result = self.start_queue(now, call, crate::wire::request::QueueRef { topic, queue_id }, offset);
+                return self.finish_put(call, result);
+            }
             Request::Admin(request) => self.handle_admin_request(now, call, request),
             Request::Group(group) => self.handle_group_request(now, call, group),
             Request::Pop(pop) => self.handle_pop_request(now, call, pop),

@@ -265,6 +265,9 @@ impl<'a> Record<'a> {
     /// Returns the tag code for the record's ConsumeQueue entry. This is the due time for a pending delay-level
     /// message, the term and payload kind for a Raft entry marker, and the tag hash otherwise.
     pub fn tag_code(&self, levels: &super::DelayLevels) -> i64 {
+        if self.prepared_offset == super::delivery::START_MARKER {
+            return super::delivery::START_TAG;
+        }
         if HAS_RAFT && self.topic == RAFT_TOPIC {
             return EntryMarker::decode(self.body).map_or(0, |marker| marker.tag());
         }
@@ -286,6 +289,16 @@ impl<'a> Record<'a> {
 /// Reads the queue offset from an encoded record. Returns 0 if `bytes` is too short.
 pub fn queue_offset(bytes: &[u8]) -> i64 {
     bytes.get(20..).and_then(|rest| rest.first_chunk()).map_or(0, |offset| i64::from_be_bytes(*offset))
+}
+
+/// Returns whether the response to a pull at offset 0 starts with bytes of another message. Apache RocketMQ 4 returns the
+/// start of its oldest segment in place of the deleted record at position 0.
+pub fn is_stray(bytes: &[u8], topic: &str, queue_id: i32) -> bool {
+    let position = bytes.get(28..).and_then(|rest| rest.first_chunk()).map_or(0, |at| u64::from_be_bytes(*at));
+    position > 0
+        && position.is_multiple_of(1024)
+        && !crate::wire::light::is_light(topic)
+        && !Record::parse(bytes).is_ok_and(|(it, _)| (it.topic, it.queue_id, it.queue_offset) == (topic, queue_id, 0))
 }
 
 /// Returns whether the record header in `bytes` matches `at`, `queue_id` and `queue_offset`, and whether its size field

@@ -5,6 +5,7 @@
 //!
 //! | Bits 60 to 63 | Source | Remaining bits |
 //! |---|---|---|
+//! | 4 | None | Zero. The record is a [start marker](START_MARKER) |
 //! | 5 | A queue of the schedule topic | The queue id in bits 52 to 59, and the queue offset in bits 0 to 51 |
 //! | 6 | The timer topic | The queue offset in bits 0 to 51 |
 //! | 7 | The timer topic, for a copy that retention has carried forward | The same |
@@ -20,6 +21,11 @@ const TIMER: i64 = 6;
 const CARRIED: i64 = 7;
 const KIND_SHIFT: u32 = 60;
 const OFFSET_BITS: u32 = 52;
+
+/// The header value of the record that precedes the first offset of a migrated queue. No client can read that record.
+pub const START_MARKER: i64 = 4 << KIND_SHIFT;
+/// The tag code of a start marker, which no tag or due time has.
+pub const START_TAG: i64 = i64::MAX - 1;
 
 /// The delivery of one deferred message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -73,6 +73,27 @@ impl<'a> NewRecord<'a> {
             crc: true,
         }
     }
+
+    /// Returns an empty record that the broker at `host` writes by itself.
+    pub const fn internal(topic: &'a str, host: SocketAddr, now: Unix) -> Self {
+        Self {
+            topic,
+            queue_id: 0,
+            queue_offset: 0,
+            flag: 0,
+            sys_flag: 0,
+            born_at: now,
+            born_host: host,
+            stored_at: now,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_offset: 0,
+            body: &[],
+            properties: "",
+            extra: "",
+            crc: true,
+        }
+    }
 }
 
 impl NewRecord<'_> {

@@ -24,7 +24,7 @@ pub mod unique_key;
 
 pub use crate::wire::id::{crc, extend_java_hash, java_hash, offset_id, parse_offset_id, write_offset_id};
 pub use decode::{
-    FILLER_MAGIC, MAGIC_V1, MAGIC_V2, Record, RecordError, ScanResult, header_matches, queue_offset, scan,
+    FILLER_MAGIC, MAGIC_V1, MAGIC_V2, Record, RecordError, ScanResult, header_matches, is_stray, queue_offset, scan,
 };
 pub use delay::{DelayLevels, SCHEDULE_TOPIC, TIMER_TOPIC};
 pub use encode::NewRecord;

@@ -230,10 +230,11 @@ requests! {
     GET_DRAIN_STATUS = 190_035, "Skylark", "", Supported, "get the state of a drain, and what a broker still has to deliver";
     RUN_DRAIN_STEP = 190_036, "Skylark", "", Supported, "change the state of a drain";
     READ_RECORDS = 190_037, "Skylark", "", Supported, "read a topic's records from all its queues in log order";
-    IMPORT_RECORDS = 190_038, "Skylark", "", Supported, "store records of a draining broker";
+    IMPORT_RECORDS = 190_038, "Skylark", "", Supported, "store records of a draining or migrated broker";
     REPORT_LOSSES = 190_039, "Skylark", "", Supported, "list the abandoned messages of a retired broker as lost";
     GET_KEPT_PARTS = 190_040, "Skylark", "", Supported, "copy the records that a master keeps beyond its log";
     GET_TOPIC_STORAGE = 190_041, "Skylark", "", Supported, "get a topic's size, oldest message and effective retention";
+    START_QUEUE = 190_042, "Skylark", "", Supported, "set the first offset of a queue that has never had a message";
     GET_GROUP_ACTIVITY = 190_050, "Skylark", "", Supported, "get the lag, failures and waiting retries of consumer groups";
     INSPECT_MESSAGE = 190_051, "Skylark", "", Supported, "get the state of a message in a consumer group, or of a deferred message";
     SKIP_MESSAGE = 190_052, "Skylark", "", Supported, "move a group's next message in a queue to its dead-letter topic";

@@ -59,6 +59,9 @@ pub const RESEND_LOG: &str = "SKYLARK_DLQ_RESENT";
 /// The consumer group under which admin tools read messages. A broker does not count these reads.
 pub const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
 
+/// The consumer group in which Apache's proxies in cluster mode learn of each other's consumers.
+pub const PROXY_GROUP: &str = "CID_DefaultHeartBeatSyncerTopic";
+
 /// The consumer group of readers that keep their own position. A broker stores nothing for this group: no settings, no
 /// members and no offsets.
 pub const READER_GROUP: &str = "SKYLARK_READER";
@@ -80,8 +83,8 @@ pub const ONE_OFF_GROUP_PREFIX: &str = "skylark-consume-";
 
 /// Returns whether brokers or Skylark's tools create the consumer group for their own use.
 pub fn is_system_group(name: &str) -> bool {
-    const NAMES: [&str; 5] =
-        [TOOLS_GROUP, READER_GROUP, "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP", "CID_ONS-HTTP-PROXY"];
+    const NAMES: [&str; 6] =
+        [TOOLS_GROUP, PROXY_GROUP, READER_GROUP, "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP", "CID_ONS-HTTP-PROXY"];
     const PREFIXES: [&str; 4] = ["CID_ONSAPI_", "CID_RMQ_SYS_", "CID_SYS_RMQ_", ONE_OFF_GROUP_PREFIX];
     NAMES.contains(&name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

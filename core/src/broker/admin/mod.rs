@@ -183,9 +183,10 @@ impl<S: Store> Broker<S> {
             | Admin::DrainStep { .. }
             | Admin::ReadRecords { .. }
             | Admin::ReportLosses { .. } => Err(not_supported(request.code())),
-            Admin::ImportRecords { .. } | Admin::ResetClient { .. } | Admin::ClientOffsets { .. } => {
-                Err(not_supported(request.code()))
-            }
+            Admin::ImportRecords { .. }
+            | Admin::StartQueue { .. }
+            | Admin::ResetClient { .. }
+            | Admin::ClientOffsets { .. } => Err(not_supported(request.code())),
         }
     }
 

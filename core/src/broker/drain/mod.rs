@@ -7,6 +7,7 @@
 #[cfg(not(target_family = "wasm"))]
 mod obligations;
 #[cfg(not(target_family = "wasm"))]
+mod start_queue;
 mod steps;
 #[cfg(not(target_family = "wasm"))]
 mod transfer;

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::MOVED_QUEUE;
 use crate::auth::Actions;
+use crate::broker::deferred::transaction::HALF_TOPIC;
 use crate::broker::log::{Watermark, WatermarkSet};
 use crate::broker::machine::{PendingAck, not_master};
 use crate::broker::metrics::counters::MessageKind;
@@ -113,7 +114,7 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Stores records of the broker `source`. `drain` identifies its drain, and is `None` for lite messages.
+    /// Stores records of the broker `source`. `drain` identifies its drain or migration, and is `None` for lite messages.
     pub(crate) fn import_records(
         &mut self,
         now: Now,
@@ -138,7 +139,8 @@ impl<S: Store> Broker<S> {
             let parsed = Record::parse(bytes).ok().filter(|(it, _)| it.verify().is_ok() && it.queue_offset >= 0);
             let (record, rest) =
                 parsed.ok_or_else(|| illegal("a record is corrupt; check the source broker's disk"))?;
-            let real_topic = p::get(record.properties, p::REAL_TOPIC).filter(|_| record.topic == DRAIN_TOPIC);
+            let real_topic =
+                p::get(record.properties, p::REAL_TOPIC).filter(|_| [DRAIN_TOPIC, HALF_TOPIC].contains(&record.topic));
             let topic = real_topic.unwrap_or(record.topic);
             check_sendable(topic)?;
             self.tables.access.permit_topic(&caller, call.code, topic, Actions::PUB)?;

@@ -133,21 +133,9 @@ impl<S: Store> Broker<S> {
         let mut text = properties::encode([(BRIDGE_AT, &*marker.position), (UNIQ_KEY, &*marker.key)]);
         marker.lane.write_property(marker.index, &mut text);
         let record = NewRecord {
-            topic: LANE_TOPIC,
-            queue_id: 0,
-            queue_offset: 0,
-            flag: 0,
-            sys_flag: 0,
             born_at: now.wall + -marker.idle_ms,
-            born_host: self.config.host,
-            stored_at: now.wall,
-            store_host: self.config.host,
-            reconsume_times: 0,
-            prepared_offset: 0,
-            body: &[],
             properties: &text,
-            extra: "",
-            crc: true,
+            ..NewRecord::internal(LANE_TOPIC, self.config.host, now.wall)
         };
         let props = SystemProperties { light: true, ..SystemProperties::parse(&text) };
         let destination = Destination { topic: self.internal_target(LANE_TOPIC, 1), queue_id: 0 };

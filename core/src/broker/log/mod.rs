@@ -225,8 +225,7 @@ impl<S: Store, A> Log<S, A> {
         &self.queues
     }
 
-    /// Gives tests mutable access to the ConsumeQueues, for example to corrupt them.
-    #[cfg(test)]
+    #[cfg(any(test, not(target_family = "wasm")))]
     pub fn queues_mut(&mut self) -> &mut ConsumeQueues {
         &mut self.queues
     }

@@ -8,7 +8,7 @@ use super::{AppendError, Log, WatermarkSet};
 use crate::broker::config::BrokerConfig;
 use crate::ids::{LogPos, QueueOffset};
 use crate::planted::{Bug, planted};
-use crate::record::delivery::Delivery;
+use crate::record::delivery::{Delivery, START_TAG};
 use crate::store::commit_log::FILLER_LEN;
 use crate::store::consume_queue::{CqUnit, TopicKey};
 use crate::store::recovery::{Probe, QueueSlot, Undispatched, probe};
@@ -186,7 +186,8 @@ impl<S: Store, A> Log<S, A> {
         (self.replicated, self.committed) = (self.replicated.min(to), self.committed.min(to));
         let retained = self.entries.partition_point(|entry| entry.unit.at < to);
         for entry in self.entries.split_off(retained).into_iter().rev() {
-            self.queues.unassign_offset(entry.topic, entry.queue_id, entry.offset);
+            let offset = if entry.unit.tags == START_TAG { 0 } else { entry.offset };
+            self.queues.unassign_offset(entry.topic, entry.queue_id, offset);
         }
         self.light.truncate(to);
         self.dedup.truncate(to);

@@ -29,6 +29,7 @@ use super::kept::{Kept, queue_name};
 use super::retention::QueueToTrim;
 use super::{CacheMiss, UnitRun};
 use crate::ids::{LogPos, QueueOffset};
+use crate::record::delivery::START_TAG;
 use crate::sorted::sort;
 
 /// Size of an encoded entry, in bytes.
@@ -114,7 +115,7 @@ pub struct OffsetRange {
 struct Queue {
     /// The first offset among the kept records, which precede `min`.
     kept_min: Option<QueueOffset>,
-    /// The offset at which the topic was last deleted.
+    /// The offset at which the topic was last deleted, or that follows the queue's start marker.
     deleted_end: QueueOffset,
     min: QueueOffset,
     next: QueueOffset,
@@ -379,6 +380,10 @@ impl ConsumeQueues {
         let is_next = self.queue(key, queue_id).max() == offset || self.skip_to(key, queue_id, offset);
         if is_next {
             self.push_next(key, queue_id, offset, unit);
+            if unit.tags == START_TAG {
+                core::hint::cold_path();
+                self.hide(key, queue_id, offset + 1);
+            }
         }
         is_next
     }
@@ -570,6 +575,11 @@ impl ConsumeQueues {
     pub fn hide(&mut self, key: TopicKey, queue_id: u32, end: QueueOffset) {
         self.trim(key, queue_id, end);
         self.queue(key, queue_id).deleted_end = end;
+    }
+
+    /// Returns the offset of the first entry of a queue that recovery has rebuilt, which may be its start marker.
+    pub fn first_entry(&self, key: TopicKey, queue_id: u32) -> QueueOffset {
+        self.get(key, queue_id).map_or(0, |queue| queue.deleted_end.checked_sub(1).unwrap_or(queue.min))
     }
 
     /// Returns the offsets of a queue whose records are in the log's segments.

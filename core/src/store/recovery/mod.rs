@@ -59,7 +59,7 @@ const MAX_UNSAVED: usize = 4 << 20;
 const MAX_DELIVERIES: usize = 1 << 21;
 
 /// Exclusive upper limit for queue offsets. The file position of a larger offset could overflow.
-pub(super) const MAX_OFFSET: u64 = i64::MAX as u64 / 32;
+pub(crate) const MAX_OFFSET: u64 = i64::MAX as u64 / 32;
 
 /// The unverified contents of a store, as listed by the backend.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,8 +4,9 @@
 
 use super::{QueueInventory, Recovery, Stage, StaleUnits, StoreInventory};
 use crate::ids::{LogPos, QueueOffset};
+use crate::record::delivery::START_TAG;
 use crate::store::CacheMiss;
-use crate::store::consume_queue::{CqUnit, OffsetRange, PAGE, UNIT, checksums};
+use crate::store::consume_queue::{CqUnit, PAGE, UNIT, checksums};
 use crate::wire::light::is_light;
 
 /// The state of recovery's search through one queue's files for its minimum offset and its end offset.
@@ -24,6 +25,8 @@ enum SearchFor {
     /// Searches for the queue's last ConsumeQueue entry whose message is below the checkpoint's log position. The
     /// search goes backward from this queue offset, one page at a time.
     Last(QueueOffset),
+    /// Reads the first page of a queue that has lost nothing to retention, which may have a start marker.
+    Start(QueueEnd),
     /// A binary search for the oldest ConsumeQueue entry whose message is still in the log. If the search lands on a
     /// placeholder for a missing message, it tests the next real entry, because a placeholder has no log position.
     First { low: QueueOffset, high: QueueOffset, at: QueueOffset, end: QueueEnd },
@@ -53,6 +56,7 @@ impl EndSearch {
                 let from = page_start(to, queue.units.start);
                 (from, (to - from) as usize)
             }
+            SearchFor::Start(_) => (0, PAGE as usize),
             SearchFor::First { low, high, at, .. } if at == middle(low, high) => (at, 1),
             SearchFor::First { high, at, .. } => (at, PAGE.min(high - at) as usize),
         };
@@ -112,14 +116,16 @@ impl Recovery {
                             checksums::extend(0, units[..=index].as_flattened())
                         };
                         let untrimmed = start == 0 && self.inventory.log.start == LogPos(0);
-                        let low = if deleted_only { max } else { start };
-                        return self.bisect(
-                            queue,
-                            deleted_only,
-                            low,
-                            if untrimmed { low } else { max },
-                            QueueEnd { max, open_crc },
-                        );
+                        let end = QueueEnd { max, open_crc };
+                        if deleted_only || !untrimmed {
+                            self.bisect(queue, deleted_only, if deleted_only { max } else { start }, max, end);
+                        } else if from == 0 {
+                            self.on_first_page(queue, &units[..=index], end);
+                        } else {
+                            self.stage =
+                                Stage::QueueEnds(EndSearch { queue, deleted_only, target: SearchFor::Start(end) });
+                        }
+                        return;
                     }
                 }
                 if from == start {
@@ -128,6 +134,7 @@ impl Recovery {
                     self.stage = Stage::QueueEnds(EndSearch { queue, deleted_only, target: SearchFor::Last(from) });
                 }
             }
+            SearchFor::Start(end) => self.on_first_page(queue, units, end),
             SearchFor::First { low, high, at, end } => {
                 let is_gap = |unit: &[u8; UNIT]| CqUnit::decode(unit) == Some(CqUnit::GAP);
                 let gaps = units.iter().take_while(|unit| is_gap(unit)).count();
@@ -141,13 +148,19 @@ impl Recovery {
                     return;
                 }
                 let retained = match units.get(gaps) {
-                    Some(unit) => CqUnit::decode(unit).is_some_and(|unit| unit.at >= self.inventory.log.start),
+                    Some(unit) => CqUnit::decode(unit)
+                        .is_some_and(|unit| unit.at >= self.inventory.log.start && unit.tags != START_TAG),
                     None => at == high,
                 };
                 let (low, high) = if retained { (low, middle(low, high)) } else { (at + 1, high) };
                 self.bisect(queue, deleted_only, low, high, end);
             }
         }
+    }
+
+    fn on_first_page(&mut self, queue: usize, units: &[[u8; UNIT]], end: QueueEnd) {
+        let first = units.iter().filter_map(CqUnit::decode).find(|unit| unit.size > 0);
+        self.bisect(queue, false, 0, if first.is_none_or(|unit| unit.tags == START_TAG) { end.max } else { 0 }, end);
     }
 
     /// Handles a queue whose files are unreadable and whose messages are no longer in the log. The queue resumes after
@@ -188,8 +201,9 @@ impl Recovery {
             let written_end = self.written_ends.get(index).copied().unwrap_or_default();
             let stale_end = if self.rebuild { queue.units.end } else { written_end };
             let topic_key = self.queues.topic_key(&queue.topic);
-            let OffsetRange { min, max } =
-                topic_key.map_or_else(OffsetRange::default, |key| self.queues.bounds(key, queue.queue_id));
+            let (min, max) = topic_key.map_or((0, 0), |key| {
+                (self.queues.first_entry(key, queue.queue_id), self.queues.bounds(key, queue.queue_id).max)
+            });
             let start = if self.rebuild && !self.restored.contains(&index) { min } else { 0 };
             let stale = [queue.units.start..start, max.max(queue.units.start)..stale_end];
             let to_stale = |units| StaleUnits { topic: queue.topic.clone(), queue_id: queue.queue_id, units };

@@ -5,7 +5,7 @@ use super::{MAX_DELIVERIES, Recovery, SECTOR, Stage, Undispatched, WINDOW};
 use crate::ids::LogPos;
 use crate::planted::{Bug, planted};
 use crate::record::Record;
-use crate::record::delivery::Delivery;
+use crate::record::delivery::{Delivery, START_TAG};
 use crate::store::consume_queue::{CqUnit, MAX_GAP};
 use crate::store::corruption::{self, CorruptRange};
 use crate::store::index::keys::scan_records;
@@ -269,13 +269,17 @@ impl Recovery {
         self.light.release(self.pos);
         // If the log starts at 0, retention has deleted nothing. So if a queue's first record has an offset above 0,
         // the earlier messages are missing, not expired. Fill their offsets with gap entries.
-        if self.inventory.log.start == LogPos(0) && offset <= MAX_GAP && self.queues.bounds(topic, queue_id).max == 0 {
+        if self.inventory.log.start == LogPos(0)
+            && offset <= MAX_GAP
+            && unit.tags != START_TAG
+            && self.queues.bounds(topic, queue_id).max == 0
+        {
             for gap in 0..offset {
                 self.queues.push(topic, queue_id, gap, CqUnit::GAP);
             }
         }
         if self.queues.push(topic, queue_id, offset, unit) {
-            self.report.messages += 1;
+            self.report.messages += u64::from(unit.tags != START_TAG);
         } else if offset >= self.queues.bounds(topic, queue_id).max {
             self.report.invalid_records += 1;
         }

@@ -224,6 +224,8 @@ family! {
         KeptParts = GET_KEPT_PARTS { request: Body<'a> = "" },
         /// Gets a [`TopicStorage`](crate::wire::body::storage::TopicStorage) (code 190041).
         TopicStorage = GET_TOPIC_STORAGE { topic: &'a str = "topic" },
+        /// Sets the first offset of a queue, unless it has had a message (code 190042).
+        StartQueue = START_QUEUE { topic: &'a str = "topic", queue_id: i32 = "queueId", offset: i64 = "offset" },
         /// Sets the master flush offset on a slave (code 908).
         ResetFlushed = RESET_MASTER_FLUSH_OFFSET {
             /// The log position up to which the master has flushed.

@@ -200,21 +200,9 @@ impl<S: Store> Broker<S> {
     fn append_op_record(&mut self, now: Now, offset: QueueOffset) -> Result<AppendResult, PutError> {
         let (body, text) = (format!("{offset},"), properties::encode([(properties::TAGS, OP_TAG)]));
         let new_record = NewRecord {
-            topic: OP_TOPIC,
-            queue_id: 0,
-            queue_offset: 0,
-            flag: 0,
-            sys_flag: 0,
-            born_at: now.wall,
-            born_host: self.config.host,
-            stored_at: now.wall,
-            store_host: self.config.host,
-            reconsume_times: 0,
-            prepared_offset: 0,
             body: body.as_bytes(),
             properties: &text,
-            extra: "",
-            crc: true,
+            ..NewRecord::internal(OP_TOPIC, self.config.host, now.wall)
         };
         let destination = Destination { topic: self.internal_target(OP_TOPIC, 1), queue_id: 0 };
         let stored = self.append(
