@@ -158,13 +158,15 @@ pub struct Invocation<L> {
     pub planned: RefCell<Vec<String>>,
     /// Warnings to show the user in addition to the output.
     pub notes: RefCell<Vec<String>>,
+    /// The addresses of the servers that are known to run Apache RocketMQ 4.
+    pub version_4: RefCell<std::collections::BTreeSet<String>>,
 }
 
 impl<L: Transport> Invocation<L> {
     /// Returns an invocation without flags.
     pub fn new(transport: L, namesrvs: Vec<String>, credentials: Option<Credentials>) -> Self {
         let (flags, planned, notes) = (BTreeMap::new(), RefCell::default(), RefCell::default());
-        Self { flags, namesrvs, transport, credentials, dry_run: false, planned, notes }
+        Self { flags, namesrvs, transport, credentials, dry_run: false, planned, notes, version_4: RefCell::default() }
     }
 
     /// Runs the command with the given name from [`COMMANDS`].
@@ -300,7 +302,8 @@ impl<L: Transport> Invocation<L> {
 
     /// Sends a request and returns the response, even if it has an error code.
     async fn request_raw(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
-        let result = transport::send_request(&self.transport, address, request, self.credentials.as_ref()).await;
+        let result =
+            self.exchange(address, request).await.map_err(|reason| transport::no_response::<L>(address, &reason));
         // An address that the user did not give comes from a broker's registration.
         let is_given = self.namesrvs.iter().chain(self.flags.values()).any(|given| given == address);
         result.map_err(|error| match error {

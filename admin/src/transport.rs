@@ -4,7 +4,7 @@ use std::future::Future;
 
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::session::{Incoming, Session};
-use skylark_core::wire::codes::{Code, REQUESTS};
+use skylark_core::wire::codes::{Code, REQUESTS, VERSION_MAPPINGS};
 use skylark_core::wire::front_door::TUNNELED;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::{self, Credentials};
@@ -42,6 +42,9 @@ impl<T: Transport> Transport for Isolated<'_, T> {
     }
 }
 
+/// The codes of the requests that only Skylark has.
+const OWN_CODES: std::ops::Range<i32> = 190_000..200_000;
+
 /// A server's response to an admin request.
 pub struct AdminResponse {
     pub code: Code,
@@ -50,6 +53,8 @@ pub struct AdminResponse {
     /// fields that can hold a result.
     pub field: Option<String>,
     pub(crate) error_message: String,
+    /// Whether the server runs Apache RocketMQ 4.
+    is_version_4: bool,
 }
 
 impl AdminResponse {
@@ -83,17 +88,46 @@ pub async fn send_request<T: Transport>(
     request: &Request<'_>,
     credentials: Option<&Credentials>,
 ) -> Result<AdminResponse, CommandError> {
+    try_request(transport, address, request, credentials).await.map_err(|reason| no_response::<T>(address, &reason))
+}
+
+pub(crate) fn no_response<T: Transport>(address: &str, reason: &str) -> CommandError {
     let remedy = if T::SUGGESTS_FLAGS {
         "; check that the server is running, or pass another address with -n or -b"
     } else {
         ""
     };
-    let response = try_request(transport, address, request, credentials).await;
-    response.map_err(|reason| CommandError::Failed(format!("no response from {address}: {reason}{remedy}")))
+    CommandError::Failed(format!("no response from {address}: {reason}{remedy}"))
+}
+
+impl<L: Transport> crate::Invocation<L> {
+    /// Like [`try_request`], but refuses Skylark's own requests on behalf of Apache RocketMQ 4, whose NameServer would never
+    /// respond.
+    pub(crate) async fn exchange(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, String> {
+        let send = async |request| {
+            let response = try_request(&self.transport, address, request, self.credentials.as_ref()).await?;
+            if response.is_version_4 {
+                self.version_4.borrow_mut().insert(address.into());
+            }
+            Ok(response)
+        };
+        let is_old = || self.version_4.borrow().contains(address);
+        if OWN_CODES.contains(&request.code())
+            && !self.version_4.borrow().is_empty()
+            && (is_old() || send(&Request::ClusterInfo).await?.is_version_4)
+        {
+            let (code, error_message) = (
+                Code::REQUEST_CODE_NOT_SUPPORTED,
+                format!("{address} runs Apache RocketMQ 4, which lacks {}", request_name(request.code())),
+            );
+            return Ok(AdminResponse { code, body: Vec::new(), field: None, error_message, is_version_4: true });
+        }
+        send(request).await
+    }
 }
 
 /// Like [`send_request`], but the error has only the cause.
-pub(crate) async fn try_request(
+async fn try_request(
     transport: &impl Transport,
     address: &str,
     request: &Request<'_>,
@@ -109,6 +143,7 @@ pub(crate) async fn try_request(
     let name = request_name(request.code());
     Ok(AdminResponse {
         code: response.code,
+        is_version_4: (1..VERSION_MAPPINGS).contains(&response.version),
         body: response.body.to_vec(),
         field: FIELDS.iter().find_map(|name| response.field(name)).map(ToOwned::to_owned),
         error_message: format!("{address} refused {name}: {} ({})", response.remark, response.code.name()),

@@ -65,6 +65,7 @@ pub async fn run(
         dry_run,
         planned: Vec::new().into(),
         notes: Vec::new().into(),
+        version_4: std::cell::RefCell::default(),
     };
     let result = match invocation.run(&command).await {
         Ok(output) => {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Request;
 
-use crate::transport::try_request;
 use crate::{AdminResponse, Invocation, Transport};
 
 /// The I/O of a survey.
@@ -51,7 +50,7 @@ impl Failure {
 impl<L: Transport> Invocation<L> {
     /// Sends a request and returns its successful response.
     pub async fn probe(&self, address: &str, request: Request<'_>) -> Result<AdminResponse, Failure> {
-        let response = try_request(&self.transport, address, &request, self.credentials.as_ref()).await;
+        let response = self.exchange(address, &request).await;
         let response = response.map_err(|reason| {
             if reason.to_ascii_lowercase().contains("certificate") {
                 Failure::Denied(reason)

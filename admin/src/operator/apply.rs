@@ -66,7 +66,7 @@ impl<L: Transport> Cluster<L> {
         });
         let updates = self.update_topic(changed).await;
         self.check_failures()?;
-        self.check_retention(&plan).await;
+        self.warn_of_effects(&plan).await;
         let brokers: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
         let line = describe("topic", name, updates.iter().all(|update| update.before.is_none()), &brokers);
         let Some(old) = updates.iter().find_map(|update| update.before.as_ref()) else { return Ok(line) };

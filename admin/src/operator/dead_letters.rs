@@ -212,7 +212,8 @@ impl<L: Transport> Cluster<L> {
         for topics in topics.chunks(CONCURRENT_TOPICS) {
             let stats = join_all(topics.iter().map(|topic| self.topic_queues(broker, topic))).await;
             for (topic, stats) in topics.iter().zip(stats) {
-                let nonempty = stats?.into_iter().filter(|(_, at)| at.min < at.max);
+                // Apache RocketMQ 4 keeps the minimum of a queue whose messages have all expired, and reports the time -1.
+                let nonempty = stats?.into_iter().filter(|(_, at)| at.min < at.max && at.last_update >= 0);
                 queues.extend(nonempty.map(|(id, stats)| DeadLetterQueue {
                     broker: broker.clone(),
                     group: topic[DLQ_PREFIX.len()..].into(),

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use skylark_core::record::Record;
+use skylark_core::record::{Record, is_stray};
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::TOOLS_GROUP;
@@ -52,6 +52,9 @@ impl<L: Transport> Cluster<L> {
         let mut response = self.cmd.request_raw(&broker.address, &Request::Pull(pull)).await?;
         if ![Code::PULL_NOT_FOUND, Code::PULL_RETRY_IMMEDIATELY, Code::PULL_OFFSET_MOVED].contains(&response.code) {
             response = response.into_result()?;
+        }
+        if offsets.start == 0 && is_stray(&response.body, queue.topic, queue.queue_id) {
+            return Ok((Vec::new(), 1));
         }
         let next = response.number()?;
         Ok((response.body, next))

@@ -65,7 +65,7 @@ pub use user::{Permission, PermissionChange, User, normalize_resource};
 use crate::fan_out::FanOut;
 use crate::{AdminResponse, CommandError, Invocation, Transport, no_brokers};
 
-const DLQ_PREFIX: &str = "%DLQ%";
+pub const DLQ_PREFIX: &str = "%DLQ%";
 
 type Result<T> = std::result::Result<T, CommandError>;
 
@@ -283,7 +283,7 @@ impl<L: Transport> Cluster<L> {
         if absent.contains(&response.code) { Ok(None) } else { response.into_result().map(Some) }
     }
 
-    async fn change(&self, broker: &Broker, request: &Request<'_>) -> Result<()> {
+    pub async fn change(&self, broker: &Broker, request: &Request<'_>) -> Result<()> {
         self.cmd.send_change(&broker.address, request).await.map(drop)
     }
 

@@ -157,7 +157,17 @@ impl<L: Transport> Cluster<L> {
     /// Returns the group name whose retry topic the consumers of `topic` read, and creates that group if necessary.
     async fn prepare_target(&self, queue: &DeadLetterQueue, topic: &str, mode: Option<ConsumerMode>) -> Result<String> {
         let (broker, group) = (&queue.broker, &*queue.group);
-        let config = GroupConfig::decode(&self.request(broker, &Request::Group(Group::Config { group })).await?.body)?;
+        let (request, absent) = (Request::Group(Group::Config { group }), [Code::REQUEST_CODE_NOT_SUPPORTED]);
+        let config = if let Some(response) = self.find(broker, &request, &absent).await? {
+            GroupConfig::decode(&response.body)?
+        } else {
+            // Apache RocketMQ 4 can only list all groups.
+            self.group_configs(broker)
+                .await?
+                .into_iter()
+                .find(|it| it.name == group)
+                .unwrap_or_else(|| GroupConfig::new(group))
+        };
         // A send-back for a lite group would only create another dead letter.
         if super::lite::bound_topic(&config).is_some() {
             return Err(CommandError::Failed(format!(

@@ -28,7 +28,7 @@ impl<L: Transport> Cluster<L> {
     }
 
     /// Warns about each broker that cannot honor the retention of an applied plan.
-    pub async fn check_retention(&self, plan: &[TopicUpdate]) {
+    pub(super) async fn check_retention(&self, plan: &[TopicUpdate]) {
         for TopicUpdate { broker, after, .. } in plan {
             // An older broker refuses `reserve.bytes`, and the warning has the remedy for that too.
             let is_down = self
@@ -63,7 +63,7 @@ impl<L: Transport> Cluster<L> {
         storage.ok()
     }
 
-    fn note_once(&self, note: String) {
+    pub(super) fn note_once(&self, note: String) {
         if !self.cmd.notes.borrow().contains(&note) {
             self.cmd.note(note);
         }

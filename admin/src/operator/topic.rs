@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skylark_core::broker::TopicPolicy;
 use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::body::placement::{WRITE, is_absent, is_state_attribute, lite_broker, master_of};
 use skylark_core::wire::body::{
@@ -93,7 +94,8 @@ pub(super) fn new_topic(name: &str, queues: i32) -> TopicConfig {
 
 /// Returns whether brokers or tools, and not applications, own the topic. `brokers` are the registered brokers.
 pub fn is_system_topic(topic: &str, brokers: &[BrokerData]) -> bool {
-    const NAMES: [&str; 4] = ["TBW102", "BenchmarkTest", "RMQ_SYS_TRACE_TOPIC", RESEND_LOG];
+    const NAMES: [&str; 5] =
+        ["TBW102", "DefaultHeartBeatSyncerTopic", "BenchmarkTest", "RMQ_SYS_TRACE_TOPIC", RESEND_LOG];
     let cluster = topic.strip_suffix("_REPLY_TOPIC").unwrap_or(topic);
     NAMES.contains(&topic)
         || BROKER_ONLY.contains(&topic)
@@ -265,6 +267,18 @@ impl<L: Transport> Cluster<L> {
             }
         }
         updates
+    }
+
+    /// Warns about the settings of an applied plan that can lose messages.
+    pub async fn warn_of_effects(&self, plan: &[TopicUpdate]) {
+        let has_dedup = |config: &TopicConfig| TopicPolicy::of(&config.attributes).dedup;
+        for update in plan.iter().filter(|it| has_dedup(&it.after) && !it.before.as_ref().is_some_and(has_dedup)) {
+            self.note_once(format!(
+            "warning: with message.dedup, topic {} drops a repeat of the same message ID and content, also in another queue; a Java producer must create a new Message for each deliberate send",
+            update.after.name
+        ));
+        }
+        self.check_retention(plan).await;
     }
 
     pub(super) async fn topic_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {

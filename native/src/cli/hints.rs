@@ -18,6 +18,15 @@ pub(super) fn for_cli(message: &str) -> String {
         };
         return CONNECTION_ADVICE.iter().fold(message.to_owned(), |message, generic| message.replace(generic, advice));
     }
+    if message.contains("No default permission for") {
+        return format!("{message}; with ACL 1.0, an admin has all permissions only without topicPerms and groupPerms");
+    }
+    if message.contains("no response within") {
+        return message.replace(
+            CONNECTION_ADVICE[1],
+            "check that the server is running, and is Skylark or Apache RocketMQ 4.9.1 or later",
+        );
+    }
     if message.contains("username cannot be null") {
         let advice = "set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY, or pass --access-key and --secret-key";
         return format!("{}; {advice}", message.trim_end_matches('.'));
@@ -36,6 +45,8 @@ mod tests {
             "closed (if the server requires TLS, pass --tls)"
         );
         assert!(for_cli("username cannot be null.").starts_with("username cannot be null; set ROCKETMQ_ACCESS_KEY"));
+        assert!(for_cli(&format!("no response within 15 s; {}", CONNECTION_ADVICE[1])).ends_with("4.9.1 or later"));
+        assert!(for_cli("No default permission for topic:T").contains("topicPerms"));
         for generic in CONNECTION_ADVICE {
             let untrusted = for_cli(&format!("invalid peer certificate: UnknownIssuer; {generic}"));
             assert!(untrusted.contains("--tls-ca") && !untrusted.contains("running"), "{untrusted}");

@@ -87,7 +87,7 @@ pub(super) async fn apply(cluster: &JsCluster, args: Args<'_>) -> Result<Value> 
         update.after.attributes.clear();
         update.after = read_change(after).apply(&update.after);
     }
-    cluster.check_retention(&cluster.update_topic(updates).await).await;
+    cluster.warn_of_effects(&cluster.update_topic(updates).await).await;
     Ok(changed(cluster))
 }
 

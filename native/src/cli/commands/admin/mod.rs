@@ -138,6 +138,7 @@ impl Admin {
             dry_run: self.flag("dry-run"),
             planned: Vec::new().into(),
             notes: Vec::new().into(),
+            version_4: std::cell::RefCell::default(),
         };
         let result = invocation.run(self.name).await;
         for note in invocation.notes.take() {

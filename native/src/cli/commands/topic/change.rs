@@ -176,7 +176,7 @@ impl Change {
             return Ok(plan);
         }
         let updates = self.keys.apply(&self.scope, cluster, vec![plan.clone()]).await?;
-        cluster.check_retention(&plan).await;
+        cluster.warn_of_effects(&plan).await;
         let had_retention = |update: &TopicUpdate| {
             update
                 .before

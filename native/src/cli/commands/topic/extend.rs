@@ -49,7 +49,7 @@ impl Extend {
         let dry_run = self.confirmation.dry_run;
         let updates = if dry_run { plans.concat() } else { self.keys.apply(&self.scope, &target, plans).await? };
         if !dry_run {
-            target.check_retention(&updates).await;
+            target.warn_of_effects(&updates).await;
         }
         let topic = |it: &TopicUpdate| json!({ "topic": it.after.name, "added": it.before.is_none(), "after": config_json(&it.after) });
         let topics: Value = updates.iter().map(topic).collect();
