@@ -254,6 +254,20 @@ fn reject_unsupported<F: FileSystem>(files: &F, dir: &Path, entries: &[DirEntry]
     {
         return Err(unsupported_version(dir, version));
     }
+    // Recovery would take the log for lost, and clear the queues and the consumer offsets.
+    let has_files = |name: &str| {
+        files.list(&dir.join(name)).map_or_else(|error| error.kind() != io::ErrorKind::NotFound, |it| !it.is_empty())
+    };
+    if fs::read(files, &dir.join("config/consumerFilter.json")).is_ok()
+        && !has_files("skylark")
+        && has_files("consumequeue")
+        && !has_files("commitlog")
+    {
+        return unsupported(
+            dir.join("commitlog"),
+            "this Apache RocketMQ store has its log in another directory (storePathCommitLog); move all its files here, or make this path a link to that directory",
+        );
+    }
     let rocks = dir.join("consumequeue/CURRENT");
     if files.open(&rocks, false).is_ok() {
         return unsupported(

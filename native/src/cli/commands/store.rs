@@ -157,7 +157,7 @@ fn progress_reporter() -> impl FnMut(&str, u64, u64) {
 }
 
 fn require_store(dir: &Path) -> Result<(), CommandError> {
-    if dir.join("commitlog").is_dir() {
+    if ["commitlog", "consumequeue"].iter().any(|name| dir.join(name).is_dir()) {
         return Ok(());
     }
     Err(CommandError::Usage(format!("no store found in {}; pass a store directory to --dir", dir.display())))
