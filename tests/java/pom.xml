@@ -106,6 +106,20 @@
       </dependencies>
     </profile>
     <profile>
+      <id>aged4</id>
+      <properties>
+        <rocketmq.version>4.9.7</rocketmq.version>
+        <skylark.sources>aged</skylark.sources>
+      </properties>
+    </profile>
+    <profile>
+      <id>aged5</id>
+      <properties>
+        <rocketmq.version>5.5.0</rocketmq.version>
+        <skylark.sources>aged</skylark.sources>
+      </properties>
+    </profile>
+    <profile>
       <id>proxy</id>
       <properties>
         <rocketmq.version>5.5.0</rocketmq.version>

@@ -29,6 +29,10 @@ pub enum Java {
     Broker,
     /// Apache RocketMQ's broker 5.5.0.
     BrokerLatest,
+    /// A cluster with a past and its applications, on Apache RocketMQ 4.9.7.
+    Aged4,
+    /// The same on 5.5.0.
+    Aged5,
     /// Apache RocketMQ's gRPC proxy 5.5.0.
     Proxy,
     /// mqadmin 5.3.3.
@@ -55,6 +59,8 @@ impl Java {
             Self::CasesLatest => ("cases-5.5.0", "-Pcaseslatest", "cases"),
             Self::Broker => ("broker-5.3.3", "-Pbroker,v5", "broker"),
             Self::BrokerLatest => ("broker-5.5.0", "-Pbroker,latest", "broker"),
+            Self::Aged4 => ("aged-4.9.7", "-Pbroker,aged4", "aged"),
+            Self::Aged5 => ("aged-5.5.0", "-Pbroker,aged5", "aged"),
             Self::Proxy => ("proxy-5.5.0", "-Pproxy", "proxy"),
             Self::Tools => ("tools-5.3.3", "-Ptools", "tools"),
             Self::Lite => ("lite-5.5.0", "-Plite", "lite"),
@@ -137,6 +143,14 @@ impl JavaClient {
             self.options.push("-Dtls.client.authServer=true".to_owned());
             self.options.push(format!("-Dtls.client.trustCertPath={}", path.display()));
         }
+        self
+    }
+
+    /// Lets Apache's broker unmap the segments that it deletes.
+    #[must_use]
+    pub fn with_open_modules(mut self) -> Self {
+        let packages = ["java.nio", "sun.nio.ch", "jdk.internal.ref", "jdk.internal.misc"];
+        self.options.extend(packages.map(|name| format!("--add-opens=java.base/{name}=ALL-UNNAMED")));
         self
     }
 

@@ -8,6 +8,7 @@ use skylark_tests::{Cluster, Connection, Options, Server, TempDir, binary, wait_
 
 pub const TIMEOUT: Duration = Duration::from_mins(1);
 const CONSUMER_SEND_MSG_BACK: i32 = 36;
+const START_QUEUE: i32 = 190_042;
 
 /// The NameServer addresses of both clusters.
 pub struct Migration<'a> {
@@ -22,7 +23,7 @@ impl Migration<'_> {
     }
 
     #[track_caller]
-    fn at_destination(&self, line: &str) -> String {
+    pub fn at_destination(&self, line: &str) -> String {
         stdout(&format!("{line} -n {}", self.to))
     }
 
@@ -31,7 +32,7 @@ impl Migration<'_> {
     }
 
     #[track_caller]
-    fn run(&self, flags: &str) -> Value {
+    pub fn run(&self, flags: &str) -> Value {
         serde_json::from_str(&stdout(&self.line(flags))).expect("JSON")
     }
 
@@ -72,7 +73,7 @@ fn cutover_translates_offsets_and_a_rerun_neither_rewinds_nor_skips() {
     let report = migration.run("--cutover");
     assert_eq!((&report["copied"], &report["topics"][0]["destination"]), (&json!(3), &json!(208)));
     let lags = json!([{ "group": "billing", "topic": "orders", "sourceLag": 58, "lag": 58, "repeated": 0 }]);
-    assert_eq!((&report["offsets"], offset()), (&lags, Some(150)));
+    assert_eq!((&report["offsets"], offset()), (&lags, Some(160)));
     assert_eq!(bodies(&old[1].broker, "orders", 1), bodies(&new[1].broker, "orders", 1));
     let topic = new[0].connect().call_ok(351, &[("topic", "orders")]).body;
     let topic: Value = serde_json::from_slice(&topic).expect("JSON");
@@ -105,6 +106,11 @@ fn merged_queues_need_consent_or_an_empty_backlog() {
             old.connect().commit("billing", "orders", queue, 90);
             assert_eq!(migration.run("")["topics"][0]["sameLayout"], false);
         }
+        let place = |queue: i32, offset: i64| json!({ "broker": "broker-a", "queue": queue, "offset": offset });
+        assert_eq!(
+            migration.run("")["mapping"],
+            json!([{ "topic": "orders", "from": place(1, 0), "to": place(0, 100), "count": 100 }])
+        );
         migration.assert_refused("--cutover", &["--allow reorder"]);
         assert_eq!(migration.run("--cutover --allow reorder")["offsets"][0]["repeated"], 90);
         assert_eq!(new.connect().group_offset("billing", "orders", 0), Some(90));
@@ -135,7 +141,10 @@ fn failed_checks_and_missing_copies_fail_the_command() {
         old.connect().send("orders", 0, "", &vec![1; 100_000]).expect("a response").expect("stored");
         send(&old.broker, "orders", 0, "", 100);
         for _ in 0..2 {
-            let report = migration.assert_refused("-t orders --cutover --allow existing,size", &["lacks 1 message"]);
+            let report = migration.assert_refused(
+                "-t orders --cutover --allow existing,size",
+                &["lacks 1 message of topic orders, in queue 0 on broker-a"],
+            );
             assert_eq!(report["topics"][0]["destination"], 200);
         }
     });
@@ -156,17 +165,149 @@ fn cutover_fails_while_a_producer_runs() {
 }
 
 #[test]
-fn messages_outside_the_topics_are_reported() {
+fn a_dry_run_compares_the_settings() {
+    let clusters = [(); 2].map(|()| Cluster::builder().start());
+    let _old = start_brokers_with(&clusters[0], ["a", "b"], "messageDelayLevel=1s 5s 10m\nfileReservedTime=168\n");
+    let _new = start_brokers(&clusters[1], ["a", "b"]);
+    let migration = Migration { from: &clusters[0].namesrv.namesrv, to: &clusters[1].namesrv.namesrv };
+    migration.at_source("topic create orders");
+    migration.assert_refused("--dry-run", &["the source has 1s 5s 10m", "--allow delay-levels"]);
+    assert!(
+        migration.run("--allow delay-levels")["warnings"]
+            .to_string()
+            .contains("fileReservedTime=72, but the source has 168")
+    );
+}
+
+#[test]
+fn the_consumers_behind_a_proxy_are_unknown() {
     with_servers(|migration, old, _| {
         old.create_topic("orders", 1);
-        migration.at_source("group create billing");
-        send(&old.broker, "orders", 0, "", 1);
-        check_pending_messages(migration, &old.broker, "");
+        old.create_topic("DefaultHeartBeatSyncerTopic", 1);
+        let consumer = json!({
+         "groupName": "CID_DefaultHeartBeatSyncerTopic", "consumeType": "CONSUME_PASSIVELY", "messageModel": "BROADCASTING",
+         "subscriptionDataSet": [{ "topic": "DefaultHeartBeatSyncerTopic", "subString": "*" }],
+        });
+        let (mut proxy, heartbeat) = (old.connect(), json!({ "clientID": "proxy", "consumerDataSet": [consumer] }));
+        assert_eq!(proxy.call(34, &[], heartbeat.to_string().as_bytes()).expect("a response").code, 0);
+        let report = migration.assert_refused("--cutover", &["a proxy is connected"]);
+        assert!(!report.to_string().contains("Syncer"), "{report}");
     });
 }
 
-/// Leaves each kind of pending message on a source broker that has the group `billing` and a message in `orders`.
-pub fn check_pending_messages(migration: &Migration<'_>, broker: &str, flags: &str) {
+/// The first offset of each queue. They are on the first, second and a later page, and in a later file.
+const STARTS: [i64; 5] = [1, 20, 512, 70_000, 9_000_000_000];
+
+/// Starts the queues of the topics `idle` and `busy` at [`STARTS`], and sends 600 messages to each queue of `busy`.
+fn start_queues(server: &Server) {
+    for (topic, count) in [("idle", 0), ("busy", 600)] {
+        server.connect().create_topic(topic, 5);
+        for (queue, start) in (0..).zip(STARTS) {
+            for offset in [start, start + 7] {
+                server.connect().call_ok(
+                    START_QUEUE,
+                    &[("topic", topic), ("queueId", &queue.to_string()), ("offset", &offset.to_string())],
+                );
+            }
+            send(&server.broker, topic, queue, "", count);
+        }
+    }
+}
+
+#[track_caller]
+fn assert_starts(server: &Server) {
+    let mut conn = server.connect();
+    for (queue, start) in (0..).zip(STARTS) {
+        wait_for("the messages", TIMEOUT, || (conn.max_offset("busy", queue) == start + 600).then_some(()));
+        assert_eq!(
+            [conn.min_offset("idle", queue), conn.max_offset("idle", queue), conn.min_offset("busy", queue)],
+            [start; 3]
+        );
+        assert_eq!(bodies(&server.broker, "busy", queue).len(), 600);
+    }
+}
+
+#[test]
+fn the_start_of_a_queue_survives_a_kill_a_rebuild_and_a_restore() {
+    let dir = TempDir::new();
+    let (start, store) = (|| Server::start(&dir, &Options::default()), dir.join("store"));
+    let restart_twice = || {
+        let mut rebuilds = Vec::new();
+        for _ in 0..2 {
+            let server = start();
+            assert_starts(&server);
+            rebuilds.push(server.stderr().matches("rebuilt").count());
+            assert!(server.stop().success());
+            stdout(&format!("store verify --dir {}", store.display()));
+        }
+        assert_eq!(rebuilds[0], rebuilds[1], "the second start trusts the queue files");
+    };
+    let server = start();
+    start_queues(&server);
+    assert_starts(&server);
+    server.kill();
+    restart_twice();
+    std::fs::remove_dir_all(store.join("consumequeue/busy")).expect("remove the queues");
+    restart_twice();
+    stdout(&format!("store export --dir {0} {0}.skylark", store.display()));
+    std::fs::remove_dir_all(&store).expect("remove the store");
+    stdout(&format!("store import --dir {0} {0}.skylark", store.display()));
+    restart_twice();
+}
+
+#[test]
+fn a_raft_group_keeps_the_migrated_offsets_through_a_failover() {
+    let (dir, mut group) = (TempDir::new(), Cluster::raft(3));
+    let (old, leader) = (Server::start(&dir, &Options::default()), group.leader());
+    start_queues(&old);
+    Migration { from: &old.namesrv, to: &group.namesrv.namesrv }.run("--cutover");
+    group.kill(leader);
+    group.start(leader);
+    group.wait_for_replication();
+    (0..3).for_each(|id| assert_starts(group.node(id)));
+}
+
+#[test]
+fn pending_messages_move_once_unless_they_may_stay() {
+    with_servers(|migration, old, new| {
+        old.create_topic("orders", 1);
+        migration.at_source("group create billing");
+        migration.at_source("group create alerts");
+        send(&old.broker, "orders", 0, "", 1);
+        let pending = leave_pending_messages(&old.broker);
+        old.connect().commit("alerts", "%DLQ%billing", 0, 1);
+        assert_eq!(migration.run("--dry-run")["pending"], pending);
+        for (allow, moved) in
+            [("delayed,transactions,retries,dead-letters", 0), ("delayed", 4), ("size", 2), ("size", 0)]
+        {
+            let report = migration.run(&format!("--cutover --allow {allow}"));
+            assert_eq!((&report["pending"], &report["moved"]), (&pending, &json!(moved)), "{allow}");
+        }
+        let back = Migration { from: migration.to, to: migration.from };
+        assert_eq!(back.run("--dry-run --allow existing")["pending"], pending);
+        assert_eq!(new.connect().group_offset("alerts", "%DLQ%billing", 0), Some(1));
+    });
+}
+
+#[test]
+fn a_repeated_cutover_skips_the_deliveries_of_moved_messages() {
+    with_servers(|migration, old, new| {
+        old.create_topic("orders", 1);
+        for number in 1..=40 {
+            send(&old.broker, "orders", 0, &format!("TIMER_DELAY_MS\u{1}{}\u{2}", number * 75), 1);
+        }
+        migration.run("--cutover");
+        wait_for("the deliveries", TIMEOUT, || {
+            [old, new].iter().all(|it| it.connect().max_offset("orders", 0) >= 40).then_some(())
+        });
+        send(&old.broker, "orders", 0, "", 1);
+        let report = migration.run("--cutover");
+        assert_eq!((&report["topics"][0]["destination"], new.connect().max_offset("orders", 0)), (&json!(41), 41));
+    });
+}
+
+/// Leaves each kind of pending message on a broker that has the group `billing` and a message in `orders`.
+fn leave_pending_messages(broker: &str) -> Value {
     for properties in ["DELAY\u{1}18", "TIMER_DELAY_SEC\u{1}86400", "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}checkout"] {
         send(broker, "orders", 0, &format!("{properties}\u{2}UNIQ_KEY\u{1}{}\u{2}", properties.len()), 1);
     }
@@ -177,14 +318,10 @@ pub fn check_pending_messages(migration: &Migration<'_>, broker: &str, flags: &s
         let fields = [("offset", &*position), ("group", "billing"), ("delayLevel", level), ("originTopic", "orders")];
         conn.call_ok(CONSUMER_SEND_MSG_BACK, &fields);
     }
-    let pending = json!({
+    json!({
         "delayed": { "orders": 2 }, "transactions": { "orders": 1 },
         "retries": { "billing": 2 }, "dead-letters": { "billing": 1 },
-    });
-    wait_for("the pending messages", TIMEOUT, || (migration.run("--dry-run")["pending"] == pending).then_some(()));
-    let kinds = ["delayed", "transactions", "retries", "dead-letters"];
-    migration.assert_refused(&format!("--cutover {flags}"), &kinds);
-    assert_eq!(migration.run(&format!("--cutover {flags} --allow {}", kinds.join(",")))["pending"], pending);
+    })
 }
 
 #[test]
@@ -288,8 +425,12 @@ fn with_servers(test: impl FnOnce(&Migration<'_>, &Server, &Server)) {
 
 /// Starts two masters, and waits until they are registered.
 pub fn start_brokers(cluster: &Cluster, names: [&str; 2]) -> [Server; 2] {
+    start_brokers_with(cluster, names, "")
+}
+
+pub fn start_brokers_with(cluster: &Cluster, names: [&str; 2], settings: &str) -> [Server; 2] {
     names.map(|name| {
-        let broker = cluster.start_broker(name, "");
+        let broker = cluster.start_broker(name, settings);
         let mut namesrv = Connection::connect(&cluster.namesrv.namesrv).expect("connect");
         wait_for("the registration", TIMEOUT, || namesrv.has_route(name).then_some(()));
         broker

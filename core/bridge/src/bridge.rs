@@ -84,7 +84,7 @@ impl Bridge {
             now,
             started_at: now.wall,
             sources: topics.iter().map(label).map(Sources::new).collect(),
-            received: topics.iter().map(|_| Received::default()).collect(),
+            received: topics.iter().map(|_| Received::new(&config.excluded)).collect(),
             dead_letter_topic: ["%DLQ%", &group].concat(),
             group,
             writer: format!("{:016X}", mix(seed, 3)),

@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::RangeInclusive;
@@ -49,6 +50,8 @@ pub struct BridgeConfig {
     pub standalone: bool,
     /// Whether a mapping is `synced` only if the queues that were removed from its source have no messages.
     pub drain: bool,
+    /// The sorted [identities](crate::identity) of messages that the destination gets in another way.
+    pub excluded: Arc<[u64]>,
 }
 
 /// The addresses and credentials of one cluster.
@@ -110,6 +113,7 @@ impl BridgeConfig {
             keepalive_ms: DEFAULT_KEEPALIVE_MS,
             standalone: false,
             drain: false,
+            excluded: Arc::default(),
         }
     }
 

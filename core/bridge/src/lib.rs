@@ -48,5 +48,5 @@ pub use config::{
     KEEPALIVE_RANGE_MS, MIN_WINDOW_BYTES, Mapping, Side, Start, TopicName, group_name, validate_name,
 };
 pub use event::{BridgeEvent, SourceQueue};
-pub use lane::summary::{LaneSummary, copied_from};
+pub use lane::summary::{LaneSummary, copied_from, identity};
 pub use topic::MAX_LANES;

@@ -36,6 +36,8 @@ const RETRY_MS: u64 = 1_000;
 pub struct Received {
     /// Whether the source may have a received message at a new position.
     pub is_needed: bool,
+    /// See [`crate::BridgeConfig::excluded`].
+    excluded: Arc<[u64]>,
     /// The origins of the received messages. Sorted once they are loaded.
     origins: Vec<u64>,
     /// The first and the last entry of each run, with their source broker and queue.
@@ -65,6 +67,10 @@ struct Cursor {
 }
 
 impl Received {
+    pub fn new(excluded: &Arc<[u64]>) -> Self {
+        Self { excluded: excluded.clone(), ..Self::default() }
+    }
+
     /// Returns whether the mapping may copy.
     pub fn is_ready(&self) -> bool {
         !self.is_needed || self.remaining.as_ref().is_some_and(Vec::is_empty)
@@ -72,13 +78,22 @@ impl Received {
 
     /// Discards the entries, because the lanes may now have others that matter.
     pub fn reload(&mut self) {
-        *self =
-            Self { is_needed: self.is_needed, retry_at: self.retry_at, fault: self.fault.take(), ..Self::default() };
+        *self = Self {
+            is_needed: self.is_needed,
+            retry_at: self.retry_at,
+            fault: self.fault.take(),
+            ..Self::new(&self.excluded)
+        };
     }
 
     /// Returns whether the mapping has received the record's origin. An older bridge's entry has only the fingerprint
     /// of the record, or of the original that a migration copied.
     pub fn contains(&self, source: &SourceRecord<'_>, copier: &Copier<'_>) -> bool {
+        if !self.excluded.is_empty()
+            && self.excluded.binary_search(&crate::identity(copier.topics.0, &source.record)).is_ok()
+        {
+            return true;
+        }
         if self.origins.is_empty() {
             return false;
         }

@@ -50,6 +50,8 @@ pub struct Progress {
     pub oldest_at: Option<Unix>,
     /// The source's first offset when the lane first saw it. Earlier messages do not count as lost.
     first_start: Option<u64>,
+    /// The offsets that a source with an unreliable minimum had when the lane first saw it, without those found expired.
+    first_stored: Option<Range<u64>>,
     /// The most recent gaps that were counted.
     gaps: Vec<Range<u64>>,
     /// The offset in the last [`BridgeEvent::StartedLate`].
@@ -109,6 +111,15 @@ impl Progress {
     pub fn set_bounds(&mut self, start: u64, end: u64) {
         (self.start, self.end, self.has_bounds) = (start, end, true);
         self.first_start.get_or_insert(start);
+    }
+
+    /// Handles offsets that Apache RocketMQ 4 has skipped. It does not raise the minimum of a queue whose messages have all
+    /// expired, so those before the lane's first message are no loss.
+    pub fn on_skipped_by_version_4(&mut self, offsets: Range<u64>) {
+        let stored = self.first_stored.get_or_insert(0..self.end);
+        if offsets.start <= stored.start {
+            stored.start = offsets.end.clamp(stored.start, stored.end);
+        }
     }
 
     /// Returns whether the source had deleted nothing when the lane first saw it.
@@ -260,6 +271,7 @@ impl Lane {
             offset = self.progress.first_start.unwrap_or(0).min(end);
             self.record_late_start(cx, offset);
         }
+        offset = offset.max(self.progress.first_stored.as_ref().map_or(0, |stored| stored.start));
         let (gaps, whole) = (&mut self.progress.gaps, offset..end);
         if whole.is_empty() {
             return;

@@ -9,9 +9,10 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use skylark_core::record::is_stray;
 use skylark_core::record::properties::{self, LITE_FIRST};
 use skylark_core::time::Instant;
-use skylark_core::wire::codes::Code;
+use skylark_core::wire::codes::{Code, VERSION_MAPPINGS};
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::WITHHELD;
 use skylark_core::wire::request::{PullMessage, QueueRef, Request, pull_flag};
@@ -238,7 +239,9 @@ impl Lane {
             self.reader.truncate(index);
             return Ok(());
         }
-        let records = if response.is_success() { response.body } else { &[] };
+        let is_stray = from == 0 && is_stray(response.body, &self.names.source_queue, self.queue.id);
+        let records = if response.is_success() && !is_stray { response.body } else { &[] };
+        let next = if is_stray { 1 } else { next };
         let count = record::count(records).ok_or_else(|| self.malformed("an incomplete record"))?;
         let is_at_end = response.code == Code::PULL_NOT_FOUND && next == from && end == from && to.is_none();
         if response.code == Code::PULL_OFFSET_MOVED && next <= from {
@@ -249,6 +252,9 @@ impl Lane {
             return Ok(());
         } else if next <= from && !is_at_end || response.remark == "OFFSET_RESET" {
             return Err(self.source_refused(response));
+        }
+        if response.version < VERSION_MAPPINGS {
+            self.progress.on_skipped_by_version_4(from..next.saturating_sub(count));
         }
         self.reader.has_bounds = true;
         self.reader.was_caught_up |= is_long_poll;

@@ -2,11 +2,14 @@
 
 use alloc::string::String;
 
-use skylark_core::record::properties::{self, BRIDGE_AT};
+use skylark_core::record::Record;
+use skylark_core::record::properties::{
+    self, BRIDGE_AT, KEYS, TAGS, TIMER_DELAY_MS, TIMER_DELAY_SEC, TIMER_DELIVER_MS, UNIQ_KEY,
+};
 
 use super::Lane;
 use crate::event::SourceQueue;
-use crate::position::parse_with_lane;
+use crate::position::{mix, mix_text, parse_with_lane};
 
 /// The destination and the progress of one source queue.
 #[derive(Clone, Debug)]
@@ -34,4 +37,15 @@ impl Lane {
 /// Returns the lane ID and the source offset in the encoded properties of a copy.
 pub fn copied_from(properties: &str) -> Option<(u64, u64)> {
     parse_with_lane(properties::get(properties, BRIDGE_AT)?).map(|(lane, position)| (lane, position.offset))
+}
+
+/// Returns a hash that a message for `topic` keeps while it waits for its delivery, and after it.
+pub fn identity(topic: &str, record: &Record<'_>) -> u64 {
+    let hash = [record.born_at.0 as u64, record.body_crc.into(), record.reconsume_times as u64]
+        .into_iter()
+        .fold(mix_text(0, topic), mix);
+    let names = [UNIQ_KEY, KEYS, TAGS, TIMER_DELAY_MS, TIMER_DELAY_SEC, TIMER_DELIVER_MS];
+    // Brokers remove the timer properties from a retry.
+    let names = &names[..if record.reconsume_times == 0 { names.len() } else { 3 }];
+    names.iter().fold(hash, |hash, name| mix_text(hash, properties::get(record.properties, name).unwrap_or_default()))
 }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use skylark_bridge::{BridgeConfig, LaneSummary, MAX_LANES, Mapping};
 use skylark_core::wire::body::bridge::{BridgeState, MAX_TOPICS};
 
-use super::inventory::{Connection, count};
+use super::inventory::{Connection, PROGRESS_INTERVAL, QueueId, count};
+use super::pending::Moved;
 use super::plan::{Plan, TopicPlan};
 use super::report::Report;
 use super::{Migration, Result};
@@ -18,14 +19,14 @@ use crate::cli::commands::disk_watch;
 use crate::cli::{CommandError, pluralize};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The time without progress after which a topic that is offline or paused fails the run.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The lanes of each topic.
 pub(super) type Lanes = BTreeMap<String, Vec<LaneSummary>>;
 
-pub(super) async fn run(migration: &Migration, plan: &Plan, report: &mut Report<'_>) -> Result<Lanes> {
+pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, report: &mut Report<'_>) -> Result<Lanes> {
     let (mut rest, mut lanes) = (&plan.topics[..], Lanes::new());
     let destination = &migration.destination;
     let mut disk_limit = Box::pin(disk_watch::wait_for_limit(&destination.masters, async |master, request| {
@@ -39,13 +40,13 @@ pub(super) async fn run(migration: &Migration, plan: &Plan, report: &mut Report<
         });
         let batch;
         (batch, rest) = rest.split_at(fitting.count().max(1));
-        let bridge = start_bridge(migration, batch)?;
+        let bridge = start_bridge(migration, batch, moved)?;
         let result = tokio::select! {
             result = wait_for_copies(&bridge, batch, (total(rest), total(&plan.topics))) => result,
             cause = &mut disk_limit => Err(CommandError::Failed(format!("stopped copying: {cause}, then repeat the command"))),
         };
-        lanes.extend(lanes_of(&bridge));
         bridge.stop().await;
+        lanes.extend(lanes_of(&bridge));
         for topic in bridge.status().topics {
             report.copied += topic.copied;
             if topic.lost > 0 {
@@ -61,12 +62,14 @@ pub(super) async fn run(migration: &Migration, plan: &Plan, report: &mut Report<
 fn start_bridge(
     Migration { name, source, destination, .. }: &Migration,
     topics: &[TopicPlan],
+    moved: &Moved,
 ) -> Result<RunningBridge> {
     let (local, remote) = (&destination.connection, &source.connection);
     let config = BridgeConfig {
         inbound: topics.iter().map(|topic| Ok(Mapping::parse(&topic.name)?)).collect::<Result<_>>()?,
         standalone: true,
         drain: true,
+        excluded: moved.identities(),
         ..BridgeConfig::new(name, local.endpoint.clone(), remote.endpoint.clone())
     };
     let access = |connection: &Connection| Access { dialer: Dialer::local(connection.tls.clone(), None), tokens: None };
@@ -114,6 +117,10 @@ fn progress(topic: &TopicPlan, lanes: &[LaneSummary]) -> (u64, bool) {
         }
     }
     (behind, has_grown)
+}
+
+pub(super) fn find_lane<'a>(lanes: &'a Lanes, topic: &str, (broker, id): &QueueId) -> Option<&'a LaneSummary> {
+    lanes.get(topic)?.iter().find(|lane| lane.queue.broker == *broker && lane.queue.id == *id)
 }
 
 fn lanes_of(bridge: &RunningBridge) -> Lanes {

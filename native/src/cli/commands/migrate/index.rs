@@ -4,16 +4,17 @@
 //! count as the ends of an unbroken span, so a queue with one source takes a few reads regardless of its length. A queue
 //! with several sources is read in full.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use skylark_bridge::{copied_from, group_name};
+use skylark_bridge::{copied_from, group_name, identity};
 use skylark_core::record::Record;
 
 use super::copy::Lanes;
 use super::inventory::{Inventory, QueueId, Queues, count};
+use super::pending::Moved;
 use super::plan::{Plan, TopicPlan};
-use super::report::{Report, Risk};
+use super::report::{MappingRow, Report, Risk};
 use super::{Migration, Result};
 use crate::cli::pluralize;
 
@@ -28,6 +29,8 @@ pub(super) struct TopicIndex<'a> {
     pub queues: Queues,
     /// The copies in each destination queue, in order.
     pub spans: BTreeMap<QueueId, Vec<Span>>,
+    /// The number of planned messages that need no copy, because they moved while they were pending.
+    moved: u64,
 }
 
 /// Consecutive copies of consecutive messages.
@@ -41,9 +44,14 @@ pub(super) struct Span {
 }
 
 impl<'a> TopicIndex<'a> {
-    pub(super) async fn read(migration: &Migration, topic: &'a TopicPlan, lanes: &Lanes) -> Result<Self> {
+    pub(super) async fn read(
+        migration: &Migration,
+        topic: &'a TopicPlan,
+        lanes: &Lanes,
+        moved: &Moved,
+    ) -> Result<Self> {
         let queues = migration.destination.queues(&topic.destination).await?;
-        let mut index = Self { topic, lanes: BTreeMap::new(), queues, spans: BTreeMap::new() };
+        let mut index = Self { topic, lanes: BTreeMap::new(), queues, spans: BTreeMap::new(), moved: 0 };
         let mut ends: BTreeMap<&QueueId, BTreeMap<u64, i64>> = BTreeMap::new();
         for lane in lanes.get(&topic.name).into_iter().flatten() {
             let source = (lane.queue.broker.clone(), lane.queue.id);
@@ -62,6 +70,18 @@ impl<'a> TopicIndex<'a> {
                 let ends = index.lanes.keys().map(|lane| (*lane, i64::MAX)).collect();
                 let spans = index.read_queue(&migration.destination, queue, ends).await?;
                 index.spans.insert(queue.clone(), spans);
+            }
+        }
+        for (queue, planned) in topic.queues.iter().filter(|_| moved.len() > 0) {
+            let spans = index.spans.values().flatten().filter(|span| index.lanes[&span.lane] == *queue);
+            let copied: BTreeSet<_> = spans.map(|span| (span.source, span.len)).chain([(planned.end, 0)]).collect();
+            let mut next = planned.start;
+            for (first, len) in copied {
+                let scan = migration.source.scan(&topic.name, queue, next..first.min(planned.end), |record| {
+                    index.moved += u64::from(moved.contains(identity(&topic.name, record)));
+                });
+                scan.await?;
+                next = next.max(first + len);
             }
         }
         Ok(index)
@@ -130,13 +150,21 @@ impl<'a> TopicIndex<'a> {
     /// Reports how many of the planned messages have a copy, and whether the copies are in the planned queues.
     pub(super) fn compare(&self, migration: &Migration, plan: &Plan, report: &mut Report<'_>) {
         let (topic, name) = (self.topic, &self.topic.name);
-        let ((found, duplicates), mut has_moved, mut keeps_offsets) = (self.count_copies(), false, true);
+        let ((found, duplicates), mut has_moved) = (self.count_copies(), false);
         let paired: BTreeMap<_, _> = topic.source.keys().zip(topic.destination.keys()).collect();
         for (queue, spans) in &self.spans {
             for span in spans {
                 let source = &self.lanes[&span.lane];
                 has_moved |= source.1 != queue.1 || paired.get(&source.0) != Some(&&queue.0);
-                keeps_offsets &= source == queue && span.source == span.destination;
+                if source != queue || span.source != span.destination {
+                    report.renumbered.insert(name.clone());
+                    report.mapping.push(MappingRow {
+                        topic: name.clone(),
+                        source: source.clone(),
+                        destination: queue.clone(),
+                        span: *span,
+                    });
+                }
             }
         }
         let row = report.topics.entry(name.clone()).or_default();
@@ -144,8 +172,9 @@ impl<'a> TopicIndex<'a> {
         row.keeps_layout &= !has_moved;
         if let missing @ 1.. = row.source - found {
             let problem = format!(
-                "the destination lacks {} of topic {name}; check `skylark dlq list {}` and the retention of both clusters",
+                "the destination lacks {} of topic {name}, in {}; check `skylark dlq list {}` and the retention of both clusters",
                 pluralize(missing, "message"),
+                self.incomplete_queues().join(", "),
                 group_name(&migration.name)
             );
             report.risk(Risk::Missing, problem);
@@ -153,9 +182,14 @@ impl<'a> TopicIndex<'a> {
         if has_moved && topic.keeps_layout() {
             topic.check_order(migration, plan, report);
         }
-        if !keeps_offsets {
-            report.renumbered.push(name.clone());
-        }
+    }
+
+    fn incomplete_queues(&self) -> Vec<String> {
+        let queues = self.topic.queues.iter().filter(|(queue, planned)| {
+            let spans = self.spans.values().flatten().filter(|span| self.lanes[&span.lane] == **queue);
+            spans.map(|span| count(&span.within(planned))).sum::<u64>() != count(planned)
+        });
+        queues.map(|((broker, id), _)| format!("queue {id} on {broker}")).collect()
     }
 
     /// Returns the number of planned messages that have a copy, and the number of their further copies.
@@ -166,17 +200,22 @@ impl<'a> TopicIndex<'a> {
         for spans in spans.chunk_by(|a, b| a.lane == b.lane) {
             let (planned, mut counted_to) = (&self.topic.queues[&self.lanes[&spans[0].lane]], 0);
             for span in spans {
-                let copied = span.source.max(planned.start)..(span.source + span.len).min(planned.end);
+                let copied = span.within(planned);
                 distinct += count(&(copied.start.max(counted_to)..copied.end));
                 total += count(&copied);
                 counted_to = counted_to.max(copied.end);
             }
         }
-        (distinct, total - distinct)
+        (distinct + self.moved, total - distinct)
     }
 }
 
 impl Span {
+    /// Returns the span's source offsets that are in a range.
+    fn within(self, offsets: &Range<i64>) -> Range<i64> {
+        self.source.max(offsets.start)..(self.source + self.len).min(offsets.end)
+    }
+
     const fn end(self) -> i64 {
         self.destination + self.len
     }

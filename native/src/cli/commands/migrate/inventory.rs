@@ -1,16 +1,19 @@
 //! Reads a cluster's brokers, with their settings, topics, consumer groups and offsets.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use skylark_admin::Invocation;
 use skylark_admin::operator::{Broker, parse_records};
 use skylark_bridge::Endpoint;
-use skylark_core::record::Record;
+use skylark_core::record::{Record, queue_offset};
 use skylark_core::wire::body::pop::ModeTable;
 use skylark_core::wire::body::{GroupConfig, GroupTable, KeyValues, OffsetTable, TopicConfigTable};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::json::Reader;
+use skylark_core::wire::light::is_light;
 use skylark_core::wire::request::{Admin, Group, Pop, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
@@ -20,12 +23,22 @@ use crate::cli::commands::admin::transport::KeepAlive;
 use crate::cli::commands::scope::{Cluster, check_plan};
 use crate::tls::Connector;
 
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// The bit of a topic's permission that allows pulls.
+pub(super) const READ: i32 = 4;
+/// The limits of one read by position.
+const PAGE_ENTRIES: i64 = 64;
+const PAGE_BYTES: usize = 1 << 20;
+
 /// A broker name and a queue ID.
 pub(super) type QueueId = (String, i32);
 /// The retained offsets of each queue of a topic.
 pub(super) type Queues = BTreeMap<QueueId, Range<i64>>;
 /// One group's committed offsets in one topic.
 pub(super) type Offsets = BTreeMap<QueueId, i64>;
+
+/// The committed offsets, by topic or light queue and then by group.
+type AllOffsets = BTreeMap<String, BTreeMap<String, Offsets>>;
 
 pub(super) struct Connection {
     pub endpoint: Endpoint,
@@ -37,8 +50,9 @@ pub(super) struct Inventory {
     pub cluster: Cluster,
     /// The masters, by broker name.
     pub masters: BTreeMap<String, Master>,
-    /// The committed offsets, by topic or light queue and then by group.
-    pub offsets: BTreeMap<String, BTreeMap<String, Offsets>>,
+
+    pub offsets: AllOffsets,
+    printed_at: Cell<Instant>,
 }
 
 pub(super) struct Master {
@@ -65,20 +79,23 @@ impl Inventory {
         }
         let masters = concurrently(cluster.brokers().into_iter().map(|broker| Master::read(&cluster, broker))).await?;
         let masters = masters.into_iter().map(|master| (master.broker.name.clone(), master)).collect();
-        let mut inventory = Self { connection, cluster, masters, offsets: BTreeMap::new() };
-        inventory.read_offsets().await?;
+        let mut inventory =
+            Self { connection, cluster, masters, offsets: BTreeMap::new(), printed_at: Instant::now().into() };
+        inventory.offsets = inventory.read_offsets().await?;
         Ok(inventory)
     }
 
-    async fn read_offsets(&mut self) -> Result<()> {
+    pub(super) async fn read_offsets(&self) -> Result<AllOffsets> {
+        let mut all = AllOffsets::new();
         for (name, master) in &self.masters {
             let body = self.cluster.request(&master.broker, &Request::Admin(Admin::AllOffsets)).await?.body;
             let mut add = |topic: &str, group: &str, queue: i32, offset: i64| {
-                let groups = self.offsets.entry(topic.into()).or_default();
+                let groups = all.entry(topic.into()).or_default();
                 groups.entry(group.into()).or_default().insert((name.clone(), queue), offset);
             };
             let table = OffsetTable::decode(&body)?;
-            for entry in table.entries {
+            // Apache's broker records where broadcasting consumers are, but each of them keeps its own position.
+            for entry in table.entries.into_iter().filter(|entry| !entry.group.ends_with("@broadcast")) {
                 for (queue, offset) in entry.queues {
                     add(&entry.topic, &entry.group, queue, offset);
                 }
@@ -97,7 +114,7 @@ impl Inventory {
                 _ => reader.skip(),
             })?;
         }
-        Ok(())
+        Ok(all)
     }
 
     pub(super) fn broker(&self, name: &str) -> Result<&Broker> {
@@ -129,13 +146,30 @@ impl Inventory {
                 let queue = (name.clone(), id);
                 queues.insert(queue.clone(), self.bounds(&config.name, &queue).await?);
             }
+            // Apache RocketMQ 4 does not raise the minimum of a queue whose messages have all expired.
+            for (queue, stored) in
+                queues.iter_mut().filter(|(queue, _)| queue.0 == *name && self.masters[name].is_version_4())
+            {
+                while !Range::is_empty(stored) {
+                    let (page, next) =
+                        self.read_page(&config.name, queue, stored.start..stored.end.min(stored.start + 1)).await?;
+                    stored.start = stored.end.min(if page.is_empty() { next } else { queue_offset(&page) });
+                    if !page.is_empty() {
+                        break;
+                    }
+                }
+            }
         }
         Ok(queues)
     }
 
     pub(super) async fn bounds(&self, topic: &str, (broker, queue_id): &QueueId) -> Result<Range<i64>> {
         let (broker, queue) = (self.broker(broker)?, QueueRef { topic, queue_id: *queue_id });
-        let start = self.cluster.request(broker, &Request::MinOffset(queue)).await?.number()?;
+        // A Skylark broker creates its internal topics with their first messages.
+        let Some(start) = self.cluster.find(broker, &Request::MinOffset(queue), &[Code::TOPIC_NOT_EXIST]).await? else {
+            return Ok(0..0);
+        };
+        let start = start.number()?;
         Ok(start.max(0)..self.cluster.request(broker, &Request::MaxOffset(queue)).await?.number()?)
     }
 
@@ -143,23 +177,93 @@ impl Inventory {
     pub(super) async fn scan(
         &self,
         topic: &str,
-        (broker, queue_id): &QueueId,
+        queue: &QueueId,
         mut offsets: Range<i64>,
         mut visit: impl FnMut(&Record<'_>),
     ) -> Result<()> {
-        let queue = QueueRef { topic, queue_id: *queue_id };
         while !offsets.is_empty() {
-            let (bytes, next) = self.cluster.pull(self.broker(broker)?, queue, offsets.clone()).await?;
-            if next <= offsets.start {
-                return Err(CommandError::Failed(format!(
-                    "cannot read {topic} on {broker} from offset {}: the queue has changed; repeat the command",
-                    offsets.start
-                )));
-            }
-            parse_records(&bytes)?.iter().for_each(&mut visit);
+            let (bytes, next) = self.read_page(topic, queue, offsets.clone()).await?;
+            // A broker that skips expired messages returns later ones instead.
+            parse_records(&bytes)?
+                .iter()
+                .filter(|it| it.topic != topic || it.queue_offset < offsets.end)
+                .for_each(&mut visit);
             offsets.start = next;
+            self.print_progress(|| {
+                format!("Reading {topic}, queue {} on {}: {} left.", queue.1, queue.0, count(&offsets))
+            });
         }
         Ok(())
+    }
+
+    /// Returns valid records from the start of `offsets`, and a higher offset to continue from.
+    pub(super) async fn read_page(
+        &self,
+        topic: &str,
+        (name, id): &QueueId,
+        offsets: Range<i64>,
+    ) -> Result<(Vec<u8>, i64)> {
+        let (broker, master, queue) = (self.broker(name)?, &self.masters[name], QueueRef { topic, queue_id: *id });
+        let can_pull = master.is_skylark()
+            || is_light(topic)
+            || master.topics.get(topic).is_some_and(|it| it.perm & READ != 0 && *id < it.read_queues);
+        let read = async {
+            let (bytes, next) = if can_pull {
+                self.cluster.pull(broker, queue, offsets.clone()).await?
+            } else {
+                self.read_by_position(broker, queue, &offsets).await?
+            };
+            parse_records(&bytes)?;
+            if next <= offsets.start {
+                return Err(CommandError::Failed("the queue has changed; repeat the command".into()));
+            }
+            Ok((bytes, next))
+        };
+        read.await.map_err(|error| {
+            CommandError::Failed(format!(
+                "cannot read {topic}, queue {id} on {name}, from offset {}: {error}",
+                offsets.start
+            ))
+        })
+    }
+
+    /// Reads a queue for which Apache's broker serves no pulls: a delay level above 18, and in version 4 the topics of
+    /// transactions and older dead-letter topics.
+    async fn read_by_position(
+        &self,
+        broker: &Broker,
+        QueueRef { topic, queue_id }: QueueRef<'_>,
+        offsets: &Range<i64>,
+    ) -> Result<(Vec<u8>, i64)> {
+        let count = (offsets.end - offsets.start).min(PAGE_ENTRIES) as i32;
+        let request = Request::Admin(Admin::Queue { topic, queue_id, index: offsets.start, count, group: None });
+        let (entries, mut bytes, mut next) =
+            (self.cluster.request(broker, &request).await?.json()?, Vec::new(), offsets.start);
+        for position in
+            entries["queueData"].as_array().into_iter().flatten().map_while(|entry| entry["physicOffset"].as_i64())
+        {
+            match self.cluster.request(broker, &Request::ViewMessage { position }).await {
+                // In place of a deleted record at position 0, the broker returns its oldest one.
+                Ok(response) if Record::parse(&response.body).is_ok_and(|(it, _)| it.position.0 as i64 != position) => {
+                }
+                Ok(response) => bytes.extend(response.body),
+                Err(error) if error.to_string().contains("can not find message") => {}
+                Err(error) => return Err(error.into()),
+            }
+            next += 1;
+            if bytes.len() >= PAGE_BYTES {
+                break;
+            }
+        }
+        Ok((bytes, next))
+    }
+
+    /// Prints a line unless one was printed recently.
+    pub(super) fn print_progress(&self, line: impl FnOnce() -> String) {
+        if self.printed_at.get().elapsed() >= PROGRESS_INTERVAL {
+            eprint_line!("{}", line());
+            self.printed_at.set(Instant::now());
+        }
     }
 
     /// Returns the topics that a group's connected consumers subscribe to.
@@ -207,6 +311,10 @@ impl Master {
 
     pub(super) fn number(&self, key: &str) -> Option<u64> {
         self.property(key).parse().ok()
+    }
+
+    pub(super) fn is_version_4(&self) -> bool {
+        !self.is_skylark() && self.property("timerWheelEnable").is_empty()
     }
 
     pub(super) fn is_skylark(&self) -> bool {

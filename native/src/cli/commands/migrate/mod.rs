@@ -1,7 +1,8 @@
 //! `skylark migrate`: moves topics, consumer groups and consumer offsets from another cluster.
 //!
 //! A run reads both clusters ([`inventory`]), checks and creates what the destination needs ([`plan`]), copies with a
-//! bridge ([`copy`]) and finds the copies ([`index`]). A cutover also sets the consumer offsets ([`offsets`]).
+//! bridge ([`copy`]) and finds the copies ([`index`]). A cutover also sets the consumer offsets ([`offsets`]), and
+//! moves the [`pending`] messages.
 //!
 //! Invariants:
 //! - The command changes no topic, message or offset of the source.
@@ -15,6 +16,7 @@ mod offsets;
 mod pending;
 mod plan;
 mod report;
+mod settings;
 
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -24,6 +26,7 @@ use skylark_core::wire::sign::Credentials;
 
 use self::index::TopicIndex;
 use self::inventory::{Connection, Inventory};
+use self::pending::{Moved, Pending};
 use self::plan::Plan;
 use self::report::{Report, Risk};
 use crate::cli::args::paths;
@@ -52,10 +55,10 @@ pub(crate) struct Migrate {
     /// Check the plan without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Copy the remaining messages and the consumer offsets. Stop the applications first.
+    /// Copy the remaining messages, the consumer offsets, and the delayed messages, retries, dead letters and open transactions. Stop the applications first.
     #[arg(long)]
     cutover: bool,
-    /// Turn these failed checks into warnings.
+    /// Turn these failed checks into warnings, or leave these kinds of pending messages at the source.
     #[arg(long, value_name = "CHECK,...", value_delimiter = ',')]
     allow: Vec<Risk>,
     /// Name under which the destination stores the progress. The default depends on --from and --access-key.
@@ -138,23 +141,34 @@ impl Migrate {
             destination.map_err(|error| CommandError::Failed(format!("cannot read the destination: {error}")))?;
         let migration = Migration { name, source, destination, is_cutover: self.cutover };
 
-        let plan = Plan::new(&migration, self, report).await?;
-        pending::check(&migration, &plan, report).await?;
+        let (names, mut pending) = (Plan::select(&migration, self, report)?, Pending::default());
+        pending.read(&migration.source).await?;
+        let plan = Plan::new(&migration, self, names, report).await?;
+        pending.report(&migration.source, &plan, report).await?;
         if self.dry_run || report.has_errors() {
             return Ok(());
         }
         plan.create(&migration).await?;
         plan.replace_brokers(&migration).await?;
-        let lanes = copy::run(&migration, &plan, report).await?;
+        plan.start_queues(&migration.destination).await?;
+        let moved = Moved::read(&migration, &plan).await?;
+        let lanes = copy::run(&migration, &plan, &moved, report).await?;
         eprint_line!("Comparing the copies with the source.");
-        let indexes = concurrently(plan.topics.iter().map(|topic| TopicIndex::read(&migration, topic, &lanes))).await?;
+        let indexes =
+            concurrently(plan.topics.iter().map(|topic| TopicIndex::read(&migration, topic, &lanes, &moved))).await?;
         for index in &indexes {
             index.compare(&migration, &plan, report);
         }
         if self.cutover && !report.has_errors() {
             offsets::carry(&migration, &plan, &indexes, report).await?;
             plan.restore_write_queues(&migration).await?;
-            plan.check_source_is_unchanged(&migration, report).await?;
+            plan.check_offsets(&migration.source, report).await?;
+            pending.check_producers(&migration.source, &plan, &moved, report).await?;
+            pending.report_unknown(report);
+        }
+        // The destination delivers these messages by itself, so they move only when nothing else can fail the cutover.
+        if self.cutover && !report.has_errors() {
+            pending.transfer(&migration, &plan, &lanes, moved, report).await?;
         }
         migration.remove_bridge().await
     }

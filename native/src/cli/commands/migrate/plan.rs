@@ -4,6 +4,7 @@
 //! [`Plan::restore_write_queues`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use skylark_admin::operator::{is_system_group, is_system_topic};
 use skylark_bridge::{MAX_LANES, Mapping};
@@ -11,12 +12,14 @@ use skylark_core::record::properties::{self, BRIDGE_VIA};
 use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, is_state_attribute};
 use skylark_core::wire::body::pop::RequestMode;
 use skylark_core::wire::body::{BrokerData, GroupConfig};
+use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::{LiteTopic, is_light};
-use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, READER_GROUP};
-use skylark_core::wire::request::{Body, Group, Pop, Request};
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, PROXY_GROUP, READER_GROUP, is_name_char};
+use skylark_core::wire::request::{Admin, Body, Group, Pop, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use super::inventory::{Inventory, Master, Queues, count};
+use super::inventory::{Inventory, Master, QueueId, Queues, READ, count};
+use super::pending::MIGRATED_BY;
 use super::report::{Report, Risk, TopicRow};
 use super::{Migrate, Migration, Result, concurrently};
 use crate::cli::commands::scope::check_complete;
@@ -24,7 +27,6 @@ use crate::cli::{CommandError, pluralize};
 use crate::clock::Clock;
 
 /// Bits of a topic's permission.
-const READ: i32 = 4;
 const READ_WRITE: i32 = 6;
 
 /// A topic's configuration, by broker name.
@@ -43,15 +45,30 @@ pub(super) struct TopicPlan {
     pub destination: Layout,
     /// The source's messages at the start of the run.
     pub queues: Queues,
+    /// The destination's messages at that time.
+    existing: Queues,
     /// The `BRIDGE_VIA` of the first message in each nonempty queue.
     source_paths: Vec<String>,
     destination_paths: Vec<String>,
 }
 
 impl Plan {
-    pub(super) async fn new(migration: &Migration, options: &Migrate, report: &mut Report<'_>) -> Result<Self> {
+    /// Checks the brokers, and returns the names of the topics to migrate.
+    pub(super) fn select(
+        migration: &Migration,
+        options: &Migrate,
+        report: &mut Report<'_>,
+    ) -> Result<BTreeSet<String>> {
         check_brokers(migration, &options.expect, report)?;
-        let names = select_topics(&migration.source, &options.topics)?;
+        select_topics(&migration.source, &options.topics)
+    }
+
+    pub(super) async fn new(
+        migration: &Migration,
+        options: &Migrate,
+        names: BTreeSet<String>,
+        report: &mut Report<'_>,
+    ) -> Result<Self> {
         let topics = concurrently(names.into_iter().map(|name| TopicPlan::new(migration, name))).await?;
         let mut plan = Self { topics, groups: BTreeMap::new() };
         plan.select_groups(&migration.source, options.topics.is_empty(), report);
@@ -62,13 +79,17 @@ impl Plan {
             let row = TopicRow { queues, keeps_layout: topic.keeps_layout(), source, ..TopicRow::default() };
             report.topics.insert(topic.name.clone(), row);
         }
-        plan.check_limits(migration, report);
+        super::settings::check(migration, &plan, report);
         plan.check_groups(migration, report).await?;
         Ok(plan)
     }
 
     pub(super) fn has_topic(&self, name: &str) -> bool {
-        self.topics.binary_search_by(|topic| topic.name.as_str().cmp(name)).is_ok()
+        self.topic(name).is_some()
+    }
+
+    pub(super) fn topic(&self, name: &str) -> Option<&TopicPlan> {
+        self.topics.binary_search_by(|topic| topic.name.as_str().cmp(name)).ok().map(|index| &self.topics[index])
     }
 
     fn select_groups(&mut self, source: &Inventory, selects_all: bool, report: &mut Report<'_>) {
@@ -88,36 +109,18 @@ impl Plan {
             }
         }
         self.groups.retain(|name, _| !is_system_group(name) && !name.starts_with(BRIDGE_GROUP_PREFIX));
+        // Apache's broker creates a group under any name, but no client can consume under such a one.
+        for (name, _) in
+            self.groups.extract_if(.., |name, _| !(1..=255).contains(&name.len()) || !name.chars().all(is_name_char))
+        {
+            report.warn(format!("group {name} has an invalid name, and is not migrated"));
+        }
         report.groups = self.groups.keys().cloned().collect();
         if let Some(queue) = source.offsets.keys().find(|name| is_light(name) && LiteTopic::from_queue(name).is_none())
         {
             report.warn(format!(
                 "light queues such as {queue} are not migrated; their messages are only in their topics"
             ));
-        }
-    }
-
-    fn check_limits(&self, Migration { source, destination, .. }: &Migration, report: &mut Report<'_>) {
-        let largest = source.masters.values().filter_map(|master| master.number("maxMessageSize")).max().unwrap_or(0);
-        let has_user = destination.connection.endpoint.credentials.is_some();
-        for (name, master) in &destination.masters {
-            if let Some(limit) = master.number("maxMessageSize").filter(|limit| *limit < largest) {
-                let problem = format!(
-                    "destination broker {name} has maxMessageSize={limit}, but the source has {largest}; raise it"
-                );
-                report.risk(Risk::Size, problem);
-            }
-            // Every master stores each queue's placement and each topic's brokers, besides the lanes of its own copies.
-            let lanes = self.topics.iter().map(|topic| {
-                let copied = topic.queues.len().div_ceil(topic.destination.len());
-                1 + topic.queues.len() + if topic.destination.contains_key(name) { copied } else { 0 }
-            });
-            let lanes = 1 + lanes.sum::<usize>() as u64;
-            for key in ["maxDurableLanes"].into_iter().chain(has_user.then_some("maxUserLanes")) {
-                if let Some(limit) = master.number(key).filter(|limit| *limit < lanes) {
-                    report.error(format!("destination broker {name} has {key}={limit}; raise it to at least {lanes}"));
-                }
-            }
         }
     }
 
@@ -136,6 +139,12 @@ impl Plan {
             }
         }
         if migration.is_cutover {
+            if !migration.source.subscriptions(PROXY_GROUP).await?.is_empty() {
+                report.risk(
+                    Risk::Consumers,
+                    "a proxy is connected to the source, so its consumers are unknown; stop it".into(),
+                );
+            }
             let subscriptions =
                 concurrently(self.groups.keys().map(|name| migration.source.subscriptions(name))).await?;
             for (name, topics) in self.groups.keys().zip(subscriptions) {
@@ -221,16 +230,41 @@ impl Plan {
         Ok(())
     }
 
-    pub(super) async fn check_source_is_unchanged(&self, migration: &Migration, report: &mut Report<'_>) -> Result<()> {
-        let current = concurrently(self.topics.iter().map(|topic| migration.source.queues(&topic.source))).await?;
-        for (TopicPlan { name, queues, .. }, current) in self.topics.iter().zip(current) {
-            if queues.values().map(|offsets| offsets.end).ne(current.values().map(|offsets| offsets.end)) {
-                report.error(format!(
-                    "topic {name} received messages at the source during the cutover; stop its producers, and repeat the command"
-                ));
+    /// Fails the cutover if a consumer that the brokers do not list has committed since the run began.
+    pub(super) async fn check_offsets(&self, source: &Inventory, report: &mut Report<'_>) -> Result<()> {
+        for (topic, groups) in source.read_offsets().await? {
+            let is_selected = self.has_topic(LiteTopic::from_queue(&topic).map_or(&topic, |lite| lite.parent));
+            for (group, offsets) in groups.iter().filter(|(group, _)| is_selected && self.groups.contains_key(*group)) {
+                if offsets.iter().any(|(queue, offset)| source.committed(&topic, group, queue) != Some(*offset)) {
+                    report.risk(
+                        Risk::Consumers,
+                        format!("group {group} consumed {topic} at the source during the cutover; stop its consumers"),
+                    );
+                }
             }
         }
         Ok(())
+    }
+
+    /// Starts each unused destination queue at the first offset of its source queue.
+    pub(super) async fn start_queues(&self, destination: &Inventory) -> Result<()> {
+        let queues = self.topics.iter().flat_map(|topic| topic.pairs().map(move |pair| (topic, pair)));
+        let queues = queues
+            .filter(|(topic, (stored, to))| stored.start > 0 && topic.existing.get(to).is_none_or(|it| it.end == 0));
+        let requests = queues.map(async |(TopicPlan { name, .. }, (stored, (broker, queue_id)))| {
+            let request = Request::Admin(Admin::StartQueue { topic: name, queue_id, offset: stored.start });
+            // An older broker renumbers the messages, which the report shows.
+            let result = destination
+                .cluster
+                .find(destination.broker(&broker)?, &request, &[Code::REQUEST_CODE_NOT_SUPPORTED])
+                .await;
+            result.map_err(|error| {
+                CommandError::Failed(format!(
+                    "cannot set the first offset of {name}, queue {queue_id} on {broker}: {error}"
+                ))
+            })
+        });
+        concurrently(requests).await.map(drop)
     }
 }
 
@@ -257,7 +291,7 @@ impl TopicPlan {
         if destination.iter().all(is_part) {
             destination = wanted.into_iter().chain(destination).collect();
         }
-        Ok(Self { name, source, destination, queues, source_paths, destination_paths })
+        Ok(Self { name, source, destination, queues, existing, source_paths, destination_paths })
     }
 
     /// Returns whether a producer finds the same list of queues in both clusters, apart from the broker names.
@@ -266,6 +300,15 @@ impl TopicPlan {
             && self.source.values().zip(self.destination.values()).all(|(old, new)| {
                 old.read_queues == new.read_queues && [old.read_queues, old.write_queues].contains(&new.write_queues)
             })
+    }
+
+    /// Returns the offsets of each source queue with its destination queue, if the layout is the same.
+    fn pairs(&self) -> impl Iterator<Item = (&Range<i64>, QueueId)> {
+        let brokers: BTreeMap<_, _> =
+            self.source.keys().zip(self.destination.keys()).filter(|_| self.keeps_layout()).collect();
+        self.queues
+            .iter()
+            .filter_map(move |((broker, id), stored)| Some((stored, ((*brokers.get(broker)?).clone(), *id))))
     }
 
     fn check_settings(&self, report: &mut Report<'_>) {
@@ -309,6 +352,14 @@ impl TopicPlan {
             let problem =
                 format!("topic {name} already has messages at the destination; {resume}start with an empty topic");
             report.risk(Risk::Existing, problem);
+        }
+        let is_shifted = |(stored, to): (&Range<i64>, QueueId)| {
+            self.existing
+                .get(&to)
+                .is_some_and(|it| it.end > 0 && (it.end < stored.start || it.is_empty() && it.end != stored.start))
+        };
+        if !self.keeps_layout() || self.source.keys().ne(self.destination.keys()) || self.pairs().any(is_shifted) {
+            report.renumbered.insert(name.clone());
         }
         if !self.keeps_layout() {
             self.check_order(migration, plan, report);
@@ -366,7 +417,7 @@ fn check_brokers(migration: &Migration, expected: &[String], report: &mut Report
     for (name, master) in sources.iter().filter(|(_, master)| !master.is_skylark()) {
         if master.property("autoCreateSubscriptionGroup") == "false" && !master.groups.contains_key(READER_GROUP) {
             report
-                .error(format!("source broker {name} lacks the group {READER_GROUP}, which the copy uses; create it"));
+                .error(format!("source broker {name} lacks the group {READER_GROUP}, which the copy uses; run `skylark group create {READER_GROUP}` on the source"));
         }
     }
     Ok(())
@@ -414,7 +465,8 @@ async fn first_paths(inventory: &Inventory, topic: &str, queues: &Queues) -> Res
     for (queue, offsets) in queues {
         let first = offsets.start..offsets.end.min(offsets.start + 1);
         let scan = inventory.scan(topic, queue, first, |record| {
-            paths.push(properties::get(record.properties, BRIDGE_VIA).unwrap_or_default().to_owned());
+            let get = |name| properties::get(record.properties, name);
+            paths.push(get(BRIDGE_VIA).or_else(|| get(MIGRATED_BY)).unwrap_or_default().to_owned());
         });
         scan.await?;
     }

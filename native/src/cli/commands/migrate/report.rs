@@ -2,17 +2,22 @@
 //!
 //! Invariant: the exit code is 0, and `complete` is `true` in JSON, only if the report has no errors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
+use super::index::Span;
+use super::inventory::QueueId;
 use super::{Migrate, Result};
 use crate::cli::table::{Cell, Table};
 use crate::cli::{CommandError, escape, pluralize, print_line};
 
+/// The number of rows of the mapping that are printed without `--json`.
+const MAX_MAPPING_ROWS: usize = 200;
+
 /// A check that `--allow` can turn into a warning.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Risk {
     Existing,
     Size,
@@ -23,6 +28,8 @@ pub(super) enum Risk {
     Retries,
     DeadLetters,
     Transactions,
+    DelayLevels,
+    Unknown,
 }
 
 pub(super) struct Report<'a> {
@@ -32,10 +39,15 @@ pub(super) struct Report<'a> {
     pub groups: Vec<String>,
     /// The result of a cutover, by group and topic.
     pub offsets: BTreeMap<(String, String), OffsetRow>,
-    /// The messages that stay at the source, by kind and then by topic or group.
+    /// The pending messages at the source, by kind and then by topic or group.
     pub pending: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The kinds of which there may be more.
+    pub unknown: BTreeSet<String>,
+    /// The number of pending messages that this run has moved.
+    pub moved: u64,
     /// The topics in which a copy has another queue or offset than its original.
-    pub renumbered: Vec<String>,
+    pub renumbered: BTreeSet<String>,
+    pub mapping: Vec<MappingRow>,
     /// The number of messages that this run has copied.
     pub copied: u64,
     warnings: Vec<String>,
@@ -61,6 +73,14 @@ pub(super) struct OffsetRow {
     pub repeated: u64,
 }
 
+/// Copies that have another queue or other offsets than their originals.
+pub(super) struct MappingRow {
+    pub topic: String,
+    pub source: QueueId,
+    pub destination: QueueId,
+    pub span: Span,
+}
+
 impl Risk {
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().into()).unwrap_or_default()
@@ -76,11 +96,18 @@ impl<'a> Report<'a> {
             groups: Vec::new(),
             offsets: BTreeMap::new(),
             pending: BTreeMap::new(),
-            renumbered: Vec::new(),
+            unknown: BTreeSet::new(),
+            moved: 0,
+            renumbered: BTreeSet::new(),
+            mapping: Vec::new(),
             copied: 0,
             warnings: Vec::new(),
             errors: Vec::new(),
         }
+    }
+
+    pub(super) fn allows(&self, risk: Risk) -> bool {
+        self.options.allow.contains(&risk)
     }
 
     /// Records a problem that fails only a cutover.
@@ -89,7 +116,7 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn risk(&mut self, risk: Risk, problem: String) {
-        if self.options.allow.contains(&risk) {
+        if self.allows(risk) {
             self.warn(problem);
         } else {
             self.error(format!("{problem}, or pass --allow {}", risk.name()));
@@ -115,8 +142,8 @@ impl<'a> Report<'a> {
         self.errors.extend(result.err().map(|error| error.to_string()));
         if !self.renumbered.is_empty() {
             self.warn(format!(
-                "the copies in {} have new offsets or broker names; reset the positions that clients store themselves, as broadcasting consumers do",
-                self.renumbered.join(", ")
+                "the copies in {} get new offsets or broker names; use the mapping that the copy prints to translate the positions that clients store, as broadcasting consumers do",
+                self.renumbered.iter().cloned().collect::<Vec<_>>().join(", ")
             ));
         }
         if self.options.json {
@@ -142,11 +169,42 @@ impl<'a> Report<'a> {
         let offsets = self.offsets.iter().map(|((group, topic), row)| {
             json!({ "group": group, "topic": topic, "sourceLag": row.source_lag, "lag": row.lag, "repeated": row.repeated })
         });
+        let mapping = self.mapping.iter().map(|MappingRow { topic, source, destination, span }| {
+ let place = |(broker, queue): &QueueId, offset: i64| json!({ "broker": broker, "queue": queue, "offset": offset });
+ json!({ "topic": topic, "from": place(source, span.source), "to": place(destination, span.destination), "count": span.len })
+});
         json!({
             "name": self.name, "dryRun": self.options.dry_run, "cutover": self.options.cutover, "copied": self.copied,
             "topics": topics.collect::<Value>(), "groups": self.groups, "offsets": offsets.collect::<Value>(),
             "pending": self.pending, "warnings": self.warnings, "errors": self.errors, "complete": !self.has_errors(),
+            "moved": self.moved, "unknown": self.unknown, "mapping": mapping.collect::<Value>(),
         })
+    }
+
+    fn print_pending(&self) {
+        let mut table = Table::new(&["PENDING", "TOPIC-OR-GROUP", "MESSAGES"]);
+        for (kind, counts) in &self.pending {
+            for (name, count) in counts {
+                table.row([kind.into(), name.into(), (*count).into()]);
+            }
+            if self.unknown.contains(kind) {
+                table.row([kind.into(), "-".into(), "unknown".into()]);
+            }
+        }
+        table.print_section();
+    }
+
+    fn print_mapping(&self) {
+        let mut table = Table::new(&["TOPIC", "SOURCE-QUEUE", "SOURCE-OFFSETS", "QUEUE", "OFFSETS"]);
+        for MappingRow { topic, source, destination, span } in self.mapping.iter().take(MAX_MAPPING_ROWS) {
+            let cells = [(source, span.source), (destination, span.destination)]
+                .map(|((broker, id), first)| [format!("{broker}:{id}"), format!("{first}-{}", first + span.len - 1)]);
+            table.row([topic].into_iter().chain(cells.as_flattened()).map(Cell::from));
+        }
+        table.print_section();
+        if self.mapping.len() > MAX_MAPPING_ROWS {
+            print_line(&format!("The mapping has {} rows; --json prints them all.", self.mapping.len()));
+        }
     }
 
     fn print(&self) {
@@ -168,6 +226,8 @@ impl<'a> Report<'a> {
             ]);
         }
         offsets.print_section();
+        self.print_pending();
+        self.print_mapping();
         if self.has_errors() {
             return;
         }

@@ -38,7 +38,7 @@ public final class Main {
     private static final String HELP =
         "--dir D --manifest FILE [--count N] [--seed S] [--segment BYTES] [--queue-file BYTES] [--later true] [--hold true] [--await TOPIC=N]"
             + " [--check MS] [--log POSITION] [--topic T] | --dir D --serve true [--count N] [--flush SYNC_FLUSH] [--settings LINES];"
-            + " of a slave: --namesrv A --id N; a second master: --second NAME | --ordered-load NAMESRV";
+            + " of a slave: --namesrv A --id N";
     private static final long PATIENCE_MS = 60_000;
     private static final String BROKER = "broker-a";
 
@@ -76,10 +76,6 @@ public final class Main {
             }
             options.put(args[i].substring(2), args[i + 1]);
         }
-        if (options.containsKey("ordered-load")) {
-            new OrderedLoad().run(need("ordered-load"));
-            return;
-        }
         if (options.containsKey("serve")) {
             // A NameServer reads what unversioned brokers register in an old form.
             System.setProperty(RemotingCommand.REMOTING_VERSION_KEY, Integer.toString(MQVersion.CURRENT_VERSION));
@@ -96,9 +92,6 @@ public final class Main {
             namesrv.start();
             String address = "127.0.0.1:" + port.getListenPort();
             BrokerController broker = serve(namesrv, address, BROKER, need("dir"));
-            if (options.containsKey("second")) {
-                serve(namesrv, address, need("second"), need("dir") + "-second");
-            }
             int half = Integer.parseInt(options.getOrDefault("count", "0")) / 2;
             Mixed mixed = half > 0 ? mixed(broker) : null;
             int early = half > 0 ? mixed.put(half, true) : 0;

@@ -1,0 +1,101 @@
+//! Compares the settings of the source's brokers with the destination's, and the plan with the destination's limits.
+
+use std::collections::BTreeSet;
+
+use skylark_core::record::DelayLevels;
+
+use super::Migration;
+use super::inventory::Master;
+use super::plan::Plan;
+use super::report::{Report, Risk};
+
+/// The settings for which a lower value changes what applications see.
+const MINIMUMS: [&str; 5] =
+    ["fileReservedTime", "timerMaxDelaySec", "transactionTimeOut", "transactionCheckMax", "transactionCheckInterval"];
+/// The values that applications or operators can rely on.
+const VALUES: [(&str, &str); 12] = [
+    ("flushDiskType", "SYNC_FLUSH"),
+    ("brokerRole", "SYNC_MASTER"),
+    ("cleanFileForciblyEnable", "false"),
+    ("autoCreateTopicEnable", "true"),
+    ("autoCreateTopicEnable", "false"),
+    ("autoCreateSubscriptionGroup", "true"),
+    ("autoCreateSubscriptionGroup", "false"),
+    ("enablePropertyFilter", "true"),
+    ("recallMessageEnable", "true"),
+    ("rejectTransactionMessage", "false"),
+    ("authenticationEnabled", "true"),
+    ("authorizationEnabled", "true"),
+];
+/// The settings that a Raft group makes unnecessary.
+const REPLACED_BY_RAFT: [&str; 2] = ["flushDiskType", "brokerRole"];
+
+pub(super) fn check(Migration { source, destination, .. }: &Migration, plan: &Plan, report: &mut Report<'_>) {
+    for (name, master) in &destination.masters {
+        // A broker with a source broker's name takes only that broker's place.
+        let sources = source.masters.iter().filter(|(old, _)| *old == name || !destination.masters.contains_key(*old));
+        for (key, value, risk) in sources.flat_map(|(_, old)| differences(old, master)).collect::<BTreeSet<_>>() {
+            let problem = format!(
+                "destination broker {name} has {key}={}, but the source has {value}; set that value",
+                master.property(key)
+            );
+            match risk {
+                Some(risk) => report.risk(risk, problem),
+                None => report.warn(problem),
+            }
+        }
+        for (key, needed) in needs(master, plan, destination.connection.endpoint.credentials.is_some()) {
+            if let Some(limit) = master.number(key).filter(|limit| *limit < needed as u64) {
+                report.error(format!("destination broker {name} has {key}={limit}; raise it to at least {needed}"));
+            }
+        }
+    }
+}
+
+/// Returns each setting that `new` should take from `old`, with its value and the check that it fails.
+fn differences<'a>(old: &'a Master, new: &Master) -> Vec<(&'static str, &'a str, Option<Risk>)> {
+    let is_lower = |key| old.number(key).zip(new.number(key)).is_some_and(|(old, new)| new < old);
+    let levels = |master: &Master| DelayLevels::parse(master.property("messageDelayLevel")).unwrap_or_default();
+    let (old_levels, new_levels) = (levels(old), levels(new));
+    let has_other_levels = (1..=old_levels.len()).any(|level| old_levels.delay(level) != new_levels.delay(level));
+    let checks = [
+        ("maxMessageSize", is_lower("maxMessageSize"), Some(Risk::Size)),
+        ("messageDelayLevel", has_other_levels, Some(Risk::DelayLevels)),
+    ];
+    let checks =
+        checks.into_iter().chain(MINIMUMS.map(|key| (key, is_lower(key), None))).filter(|(_, differs, _)| *differs);
+    let values = VALUES.into_iter().filter(|(key, value)| {
+        let is_set = old.property(key) == *value || key.starts_with("auth") && old.property("aclEnable") == "true";
+        let is_replaced = REPLACED_BY_RAFT.contains(key) && new.property("enableDLegerCommitLog") == "true";
+        is_set && new.property(key) != *value && !is_replaced
+    });
+    checks
+        .map(|(key, _, risk)| (key, old.property(key), risk))
+        .chain(values.map(|(key, value)| (key, value, None)))
+        .collect()
+}
+
+/// Returns the lowest value of each limit with which a broker can take its part of the plan.
+fn needs(master: &Master, plan: &Plan, has_user: bool) -> [(&'static str, usize); 4] {
+    let own = || plan.topics.iter().filter(|topic| topic.destination.contains_key(&master.broker.name));
+    // Every master stores each queue's placement and each topic's brokers, besides the lanes of its own copies.
+    let placements: usize = plan.topics.iter().map(|topic| 1 + topic.queues.len()).sum();
+    let lanes = 1 + placements + own().map(|topic| topic.queues.len().div_ceil(topic.destination.len())).sum::<usize>();
+    let total = |existing: usize, new: usize| if new == 0 { 0 } else { existing + new };
+    [
+        ("maxDurableLanes", lanes),
+        ("maxUserLanes", if has_user { lanes } else { 0 }),
+        (
+            "maxTopics",
+            total(master.topics.len(), own().filter(|topic| !master.topics.contains_key(&topic.name)).count()),
+        ),
+        // The copy has a group of its own.
+        (
+            "maxGroups",
+            total(
+                master.groups.len() + 1,
+                plan.groups.keys().filter(|name| !master.groups.contains_key(*name)).count(),
+            ),
+        ),
+    ]
+}
