@@ -180,7 +180,13 @@ impl<S: Store> Broker<S> {
 
     /// Looks for the stranded retries of all connected groups.
     pub(crate) fn scan_retry_topics(&mut self) {
-        let groups: Vec<String> = self.clients.groups.all_consumers().map(|(name, _)| name.into()).collect();
+        let mut groups: Vec<String> = self.clients.groups.all_consumers().map(|(name, _)| name.into()).collect();
+        // A pop consumer needs no heartbeat.
+        for (key, _) in self.retry_topics.readers.iter().filter(|(_, conn)| self.clients.addrs.contains_key(conn)) {
+            groups.extend(
+                self.retry_owners(self.log.queues().topic_name(*key)).into_iter().map(|(group, _)| group.into()),
+            );
+        }
         for group in groups {
             self.find_stranded_retries(&group);
         }
