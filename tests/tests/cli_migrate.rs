@@ -8,6 +8,7 @@ use skylark_tests::{Cluster, Connection, Options, Server, TempDir, binary, wait_
 
 pub const TIMEOUT: Duration = Duration::from_mins(1);
 const CONSUMER_SEND_MSG_BACK: i32 = 36;
+const END_TRANSACTION: i32 = 37;
 const START_QUEUE: i32 = 190_042;
 
 /// The NameServer addresses of both clusters.
@@ -283,9 +284,30 @@ fn pending_messages_move_once_unless_they_may_stay() {
             let report = migration.run(&format!("--cutover --allow {allow}"));
             assert_eq!((&report["pending"], &report["moved"]), (&pending, &json!(moved)), "{allow}");
         }
+        migration.assert_refused("--dry-run --name other", &["already has messages", "has moved pending messages"]);
         let back = Migration { from: migration.to, to: migration.from };
         assert_eq!(back.run("--dry-run --allow existing")["pending"], pending);
         assert_eq!(new.connect().group_offset("alerts", "%DLQ%billing", 0), Some(1));
+    });
+}
+
+#[test]
+fn a_moved_transaction_that_commits_at_the_source_is_copied() {
+    with_servers(|migration, old, new| {
+        old.create_topic("orders", 1);
+        send(&old.broker, "orders", 0, "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}checkout\u{2}", 1);
+        assert_eq!(migration.run("--cutover")["moved"], 1);
+        let position = old.connect().pull_all("RMQ_SYS_TRANS_HALF_TOPIC", 0, 0)[0].position.to_string();
+        let fields = [
+            ("producerGroup", "checkout"),
+            ("tranStateTableOffset", "0"),
+            ("commitLogOffset", &position),
+            ("commitOrRollback", "8"),
+            ("fromTransactionCheck", "false"),
+        ];
+        old.connect().call_ok(END_TRANSACTION, &fields);
+        migration.run("--cutover");
+        assert_eq!(new.connect().max_offset("orders", 0), 1);
     });
 }
 

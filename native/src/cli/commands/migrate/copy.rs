@@ -69,7 +69,7 @@ fn start_bridge(
         inbound: topics.iter().map(|topic| Ok(Mapping::parse(&topic.name)?)).collect::<Result<_>>()?,
         standalone: true,
         drain: true,
-        excluded: moved.identities(),
+        excluded: moved.delayed.clone(),
         ..BridgeConfig::new(name, local.endpoint.clone(), remote.endpoint.clone())
     };
     let access = |connection: &Connection| Access { dialer: Dialer::local(connection.tls.clone(), None), tokens: None };

@@ -72,13 +72,13 @@ impl<'a> TopicIndex<'a> {
                 index.spans.insert(queue.clone(), spans);
             }
         }
-        for (queue, planned) in topic.queues.iter().filter(|_| moved.len() > 0) {
+        for (queue, planned) in topic.queues.iter().filter(|_| !moved.delayed.is_empty()) {
             let spans = index.spans.values().flatten().filter(|span| index.lanes[&span.lane] == *queue);
             let copied: BTreeSet<_> = spans.map(|span| (span.source, span.len)).chain([(planned.end, 0)]).collect();
             let mut next = planned.start;
             for (first, len) in copied {
                 let scan = migration.source.scan(&topic.name, queue, next..first.min(planned.end), |record| {
-                    index.moved += u64::from(moved.contains(identity(&topic.name, record)));
+                    index.moved += u64::from(moved.is_delayed(identity(&topic.name, record)));
                 });
                 scan.await?;
                 next = next.max(first + len);

@@ -145,13 +145,14 @@ impl Migrate {
         pending.read(&migration.source).await?;
         let plan = Plan::new(&migration, self, names, report).await?;
         pending.report(&migration.source, &plan, report).await?;
+        let moved = Moved::read(&migration, &plan, &pending, report).await?;
         if self.dry_run || report.has_errors() {
             return Ok(());
         }
         plan.create(&migration).await?;
         plan.replace_brokers(&migration).await?;
         plan.start_queues(&migration.destination).await?;
-        let moved = Moved::read(&migration, &plan).await?;
+
         let lanes = copy::run(&migration, &plan, &moved, report).await?;
         eprint_line!("Comparing the copies with the source.");
         let indexes =

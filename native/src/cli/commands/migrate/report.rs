@@ -140,6 +140,9 @@ impl<'a> Report<'a> {
     /// Prints the report of a run that ended with `result`.
     pub(super) fn finish(mut self, result: Result<()>) -> Result<()> {
         self.errors.extend(result.err().map(|error| error.to_string()));
+        if self.moved > 0 && self.has_errors() {
+            self.warn("the destination has some of the pending messages, and will deliver them; repeat the cutover before you start any application".into());
+        }
         if !self.renumbered.is_empty() {
             self.warn(format!(
                 "the copies in {} get new offsets or broker names; use the mapping that the copy prints to translate the positions that clients store, as broadcasting consumers do",

@@ -31,6 +31,9 @@ const VALUES: [(&str, &str); 12] = [
 const REPLACED_BY_RAFT: [&str; 2] = ["flushDiskType", "brokerRole"];
 
 pub(super) fn check(Migration { source, destination, .. }: &Migration, plan: &Plan, report: &mut Report<'_>) {
+    if source.masters.values().any(|master| master.property("enablePopBufferMerge") == "true") {
+        report.warn("the source buffers pops and acks in memory (enablePopBufferMerge); stop the pop consumers a minute before the cutover, or their last messages are repeated".into());
+    }
     for (name, master) in &destination.masters {
         // A broker with a source broker's name takes only that broker's place.
         let sources = source.masters.iter().filter(|(old, _)| *old == name || !destination.masters.contains_key(*old));

@@ -5,8 +5,9 @@
 //!
 //! Invariants:
 //! - No message is missed, because each place is read before those that it feeds.
-//! - A message moves only if its delivery is not copied, and no later run copies the delivery of a moved message.
+//! - A message moves only if its delivery is not copied, and no later run copies the delivery of a moved timer.
 
+mod moved;
 mod pops;
 mod read;
 mod transfer;
@@ -18,7 +19,8 @@ use skylark_bridge::identity;
 use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::QueueRef;
 
-pub(super) use self::transfer::{MIGRATED_BY, Moved};
+pub(super) use self::moved::Moved;
+pub(super) use self::transfer::MIGRATED_BY;
 use super::Result;
 use super::copy::Lanes;
 use super::inventory::{Inventory, QueueId};
@@ -121,10 +123,10 @@ impl Pending {
             for (queue, stored) in &current {
                 let new = topic.queues.get(queue).map_or(stored.start, |planned| planned.end)..stored.end;
                 // More new messages than pending ones cannot all be deliveries.
-                let new = new.start..new.end.min(new.start + (known.len() + moved.len()) as i64 + 1);
+                let new = new.start..new.end.min(new.start + (known.len() + moved.delayed.len()) as i64 + 1);
                 let scan = source.scan(&topic.name, queue, new, |record| {
                     let identity = identity(&topic.name, record);
-                    active.extend((!known.contains(&identity) && !moved.contains(identity)).then_some(&topic.name));
+                    active.extend((!known.contains(&identity) && !moved.is_delayed(identity)).then_some(&topic.name));
                 });
                 scan.await?;
             }

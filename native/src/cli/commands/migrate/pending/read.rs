@@ -34,7 +34,7 @@ const UNREADABLE: [(&str, Risk, &str); 3] = [
     ("popConsumerKVServiceEnable", Risk::Retries, "stop the pop consumers, and wait for their invisible time"),
 ];
 
-/// What has been read from one broker.
+/// The state of the reads from one broker.
 #[derive(Default)]
 pub(super) struct Progress {
     ends: BTreeMap<(String, i32), i64>,

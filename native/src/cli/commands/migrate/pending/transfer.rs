@@ -1,19 +1,17 @@
 //! Stores the pending messages at the destination, with the request that a drain uses.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use skylark_admin::operator::{DLQ_PREFIX, parse_records};
+use skylark_admin::operator::parse_records;
 use skylark_bridge::identity;
 use skylark_core::ids::LogPos;
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties as p;
-use skylark_core::record::{NewRecord, Record, TIMER_TOPIC};
-use skylark_core::wire::names::{DRAIN_TOPIC, RETRY_PREFIX};
+use skylark_core::record::{NewRecord, Record};
+use skylark_core::wire::names::DRAIN_TOPIC;
 use skylark_core::wire::request::{Admin, Body, QueueRef, Request};
 
-use super::read::{is_rewritten, real_topic};
-use super::{Entry, HALF_TOPIC, Pending, Route, State};
+use super::{Entry, HALF_TOPIC, Moved, Pending, Route, State};
 use crate::cli::commands::migrate::copy::{Lanes, find_lane};
 use crate::cli::commands::migrate::inventory::QueueId;
 use crate::cli::commands::migrate::plan::Plan;
@@ -39,52 +37,6 @@ const DROPPED: [&str; 11] = [
     p::TIMER_ROLL_TIMES,
 ];
 const BATCH_BYTES: usize = 1 << 20;
-
-/// The number of messages with each identity that earlier runs have moved.
-pub(in crate::cli::commands::migrate) struct Moved(BTreeMap<u64, u32>);
-
-impl Moved {
-    pub async fn read(Migration { name, destination, .. }: &Migration, plan: &Plan) -> Result<Self> {
-        let mut counts = BTreeMap::new();
-        for (broker, master) in &destination.masters {
-            for topic in master.topics.keys() {
-                let group = topic.strip_prefix(RETRY_PREFIX).or_else(|| topic.strip_prefix(DLQ_PREFIX));
-                if !group.map_or([TIMER_TOPIC, HALF_TOPIC].contains(&&**topic), |group| plan.groups.contains_key(group))
-                {
-                    continue;
-                }
-                let queue = (broker.clone(), 0);
-                let scan = destination.scan(topic, &queue, destination.bounds(topic, &queue).await?, |record| {
-                    if p::get(record.properties, MIGRATED_BY) == Some(name) {
-                        let identity = identity(if group.is_some() { topic } else { real_topic(record) }, record);
-                        *counts.entry(identity).or_default() +=
-                            u32::from(record.prepared_offset == 0 && !is_rewritten(record));
-                    }
-                });
-                scan.await?;
-            }
-        }
-        // Retention may have left only a later record of a message.
-        Ok(Self(counts.into_iter().map(|(identity, count): (u64, u32)| (identity, count.max(1))).collect()))
-    }
-
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub fn contains(&self, identity: u64) -> bool {
-        self.0.contains_key(&identity)
-    }
-
-    /// Returns the identities in ascending order.
-    pub fn identities(&self) -> Arc<[u64]> {
-        self.0.keys().copied().collect()
-    }
-
-    fn take(&mut self, identity: u64) -> bool {
-        self.0.get_mut(&identity).filter(|count| **count > 0).map(|count| *count -= 1).is_some()
-    }
-}
 
 impl Pending {
     /// Moves the remaining messages, except for the kinds that `--allow` leaves at the source.
