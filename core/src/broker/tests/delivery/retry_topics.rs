@@ -102,14 +102,18 @@ fn a_reset_to_latest_skips_retries_that_the_group_has_never_pulled() {
 
 #[test]
 fn retries_follow_a_group_from_pull_to_grpc() {
-    let mut fixture = Fixture::with_send_back();
-    fixture.close(Consumer { conn: PULL, ..SIMPLE });
-    fixture.join(SIMPLE.conn, "G", &["T"]);
-    assert_eq!(fixture.consume(SIMPLE), "", "the retry is not due");
-    fixture.run(20_000);
-    assert_eq!(fixture.consume(SIMPLE), "a0#2");
-    fixture.run(20_000);
-    assert_eq!(fixture.consume(SIMPLE), "");
+    for has_heartbeat in [true, false] {
+        let mut fixture = Fixture::with_send_back();
+        fixture.close(Consumer { conn: PULL, ..SIMPLE });
+        if has_heartbeat {
+            fixture.join(SIMPLE.conn, "G", &["T"]);
+        }
+        assert_eq!(fixture.consume(SIMPLE), "", "the retry is not due");
+        fixture.run(20_000);
+        assert_eq!(fixture.consume(SIMPLE), "a0#2");
+        fixture.run(20_000);
+        assert_eq!(fixture.consume(SIMPLE), "");
+    }
 }
 
 #[test]

@@ -232,7 +232,7 @@ impl Reader<'_> {
             match recall_target(record.properties) {
                 None if real_topic(record).starts_with(REVIVE_PREFIX) => reader.add_pop_event(record),
                 None => {
-                    reader.add(record, State::Delayed, real_topic(record), due.at, key(recall_key(record.properties)))
+                    reader.add(record, State::Delayed, real_topic(record), due.at, key(recall_key(record.properties)));
                 }
                 target => _ = reader.progress.canceled.insert(key(target)),
             }
@@ -283,7 +283,7 @@ impl Reader<'_> {
         for id in 0..queues {
             let first = self.retry_group(topic).and_then(|group| self.committed(topic, group, id)).unwrap_or(0);
             self.scan(topic, id, first, |reader, record| {
-                reader.add(record, State::Arrived, topic, record.stored_at.0, 0)
+                reader.add(record, State::Arrived, topic, record.stored_at.0, 0);
             })
             .await?;
         }
