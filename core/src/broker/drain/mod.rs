@@ -8,6 +8,7 @@
 mod obligations;
 #[cfg(not(target_family = "wasm"))]
 mod start_queue;
+#[cfg(not(target_family = "wasm"))]
 mod steps;
 #[cfg(not(target_family = "wasm"))]
 mod transfer;

@@ -105,6 +105,7 @@ fn retries_follow_a_group_from_pull_to_grpc() {
     for has_heartbeat in [true, false] {
         let mut fixture = Fixture::with_send_back();
         fixture.close(Consumer { conn: PULL, ..SIMPLE });
+        fixture.connect(SIMPLE.conn);
         if has_heartbeat {
             fixture.join(SIMPLE.conn, "G", &["T"]);
         }
