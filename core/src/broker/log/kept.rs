@@ -106,7 +106,9 @@ impl<S: Store, A> Log<S, A> {
     /// Returns the offsets from a lite topic's first kept message to its end, if it has such a message.
     pub fn kept_light_range(&self, name: &str) -> Option<(QueueOffset, QueueOffset)> {
         let state = (!self.kept().is_empty()).then(|| self.light.state(name))??;
-        self.kept().first_from(name, state.base).filter(|min| *min < state.max).map(|min| (min, state.max))
+        // A replica that has never had the first record in its log does not know the base.
+        let base = state.base.max(self.kept().base(name));
+        self.kept().first_from(name, base).filter(|min| *min < state.max).map(|min| (min, state.max))
     }
 
     /// See [`crate::store::light::LightQueues::read`].

@@ -86,6 +86,8 @@ struct Span {
     count: u32,
     /// The start of the run in the index's slots.
     slot: u32,
+    /// The offset of the latest record, up to this run, that created the lite topic. It is 0 if there is none.
+    base: QueueOffset,
     part: Arc<Part>,
 }
 
@@ -155,8 +157,12 @@ impl Kept {
         for (name, run) in part.queues.iter().zip(&header.runs) {
             let (spans, count) =
                 (self.queues.entry(name.clone()).or_default(), (run.offsets.end - run.offsets.start) as u32);
-            let span = Span { first: run.offsets.start, count, slot, part: part.clone() };
-            spans.insert(spans.partition_point(|old| old.end() <= span.end()), span);
+            let (first, at) = (run.offsets.start, spans.partition_point(|old| old.end() <= run.offsets.end));
+            let base = at.checked_sub(1).map_or(0, |previous| spans[previous].base);
+            spans.insert(at, Span { first, count, slot, base, part: part.clone() });
+            if run.is_first {
+                spans.iter_mut().skip(at).for_each(|span| span.base = span.base.max(first));
+            }
             slot = slot.saturating_add(count);
         }
         self.disk_bytes += id.disk_bytes();
@@ -201,6 +207,12 @@ impl Kept {
     /// Returns the first kept offset of a queue at or after `offset`.
     pub fn first_from(&self, queue: &str, offset: QueueOffset) -> Option<QueueOffset> {
         self.span_from(queue, offset).map(|span| span.first.max(offset))
+    }
+
+    /// Returns the offset at which the parts show that a lite topic was last created, or 0. Records before it belong to
+    /// an expired lite topic of the same name.
+    pub fn base(&self, queue: &str) -> QueueOffset {
+        self.queues.get(queue).and_then(VecDeque::back).map_or(0, |span| span.base)
     }
 
     /// Returns the number of messages of ordinary queues in the parts before the position `start`.

@@ -11,6 +11,10 @@ use crate::store::chunks::append_checksum;
 
 /// Adds a part with the given offsets of one queue, each at ten times its offset.
 fn add(kept: &mut Kept, offsets: Range<u64>) -> PartId {
+    add_run(kept, offsets, false)
+}
+
+fn add_run(kept: &mut Kept, offsets: Range<u64>, is_first: bool) -> PartId {
     let id = PartId {
         topic_hash: part::hash_topic("T"),
         from: LogPos(offsets.start * 10),
@@ -18,7 +22,7 @@ fn add(kept: &mut Kept, offsets: Range<u64>) -> PartId {
         len: 1,
         checksum: 0,
     };
-    let run = Run { queue: "T:0".into(), offsets, is_first: false, last_at: id.from, last_stored: Unix(0) };
+    let run = Run { queue: "T:0".into(), offsets, is_first, last_at: id.from, last_stored: Unix(0) };
     kept.insert(id, &Header { topic: "T".into(), runs: [run].into(), ..Header::default() });
     id
 }
@@ -35,6 +39,18 @@ fn a_merged_part_replaces_those_that_it_covers() {
     kept.remove(merged);
     kept.remove(nested);
     assert_eq!((kept.digest(), kept.disk_bytes(), kept.queues.len()), (0, 0, 0));
+}
+
+#[test]
+fn the_base_is_the_latest_creation_in_any_order_of_parts() {
+    let runs = [(0..3, true), (7..9, true), (9..12, false)];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [2, 1, 0]] {
+        let mut kept = Kept::default();
+        for (offsets, is_first) in order.map(|index| runs[index].clone()) {
+            add_run(&mut kept, offsets, is_first);
+        }
+        assert_eq!(kept.base("T:0"), 7, "{order:?}");
+    }
 }
 
 proptest! {
