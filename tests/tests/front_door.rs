@@ -112,7 +112,7 @@ fn an_old_java_client_gets_its_retries_or_is_named() {
     let heartbeat = r#"{"clientID":"app","consumerDataSet":[{"groupName":"billing","subscriptionDataSet":[{"topic":"one","subString":"*"}]}]}"#;
     assert_eq!(call(34, "", heartbeat).code, 0);
     let route: serde_json::Value = serde_json::from_slice(&call(105, "%RETRY%billing", "").body).expect("JSON");
-    assert_eq!(route["queueDatas"].as_array().map(Vec::len), Some(1));
+    assert_eq!(["queueDatas", "brokerDatas"].map(|list| route[list].as_array().map(Vec::len)), [Some(1); 2]);
     assert!(String::from_utf8_lossy(&call(11, "%RETRY%billing", "").body).contains("retry"));
 
     assert!(call(11, "both", "").remark.contains("4.9.8 or later"));

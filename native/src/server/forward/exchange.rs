@@ -99,6 +99,7 @@ impl Exchange {
                 route.brokers.iter_mut().for_each(relocate);
                 if self.is_inferred_retry {
                     route.queues.truncate(1);
+                    route.brokers.retain(|broker| route.queues.iter().any(|queues| queues.broker == broker.name));
                 }
                 Reply::Body(route.encode(true))
             }
