@@ -78,23 +78,7 @@ impl<S: Store> RaftContext<'_, S> {
         };
         let marker = EntryMarker { term: entry.term, start, payload };
         let (body, host, now) = (marker.encode(), self.config.host, self.now.wall);
-        let record = NewRecord {
-            topic: RAFT_TOPIC,
-            queue_id: 0,
-            queue_offset: 0,
-            flag: 0,
-            sys_flag: 0,
-            born_at: now,
-            born_host: host,
-            stored_at: now,
-            store_host: host,
-            reconsume_times: 0,
-            prepared_offset: 0,
-            body: &body,
-            properties: "",
-            extra: "",
-            crc: true,
-        };
+        let record = NewRecord { body: &body, ..NewRecord::internal(RAFT_TOPIC, host, now) };
         let (topic, len) = (self.log.topic(RAFT_TOPIC), record.size().ok()?);
         let appended =
             self.log.append((topic, 0), &mut [(record, marker.tag(), &SystemProperties::parse(""))], len).ok()?;
