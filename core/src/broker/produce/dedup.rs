@@ -31,22 +31,36 @@ use crate::wire::request::{Attempt, SendMessage};
 /// Properties that tracing libraries can change for each attempt.
 const TRACE_PROPERTIES: [&str; 5] = ["traceparent", "tracestate", "TRACE_CONTEXT", "sw8", "sw8-x"];
 
+/// The hashes that identify an idempotent send.
+#[derive(Clone, Copy)]
+pub(super) struct SendHashes {
+    key: Fingerprint,
+    /// Covers the key and the content, for an unmodified client. Releases up to a8bb29c store it as the fingerprint.
+    content: Option<Fingerprint>,
+}
+
+impl SendHashes {
+    pub(super) fn fingerprint(self) -> Fingerprint {
+        self.content.map_or(self.key, |content| self.key.with_content(content))
+    }
+}
+
 impl<S: Store> Broker<S> {
-    /// Returns the fingerprint of a send that is idempotent. `header` holds the parsed `send.properties`.
+    /// Returns the hashes of a send that is idempotent. `header` holds the parsed `send.properties`.
     #[inline]
-    pub(super) fn fingerprint(
+    pub(super) fn hash_send(
         &mut self,
         conn: ConnId,
         send: &SendMessage<'_>,
         header: &SystemProperties<'_>,
-    ) -> Option<Fingerprint> {
+    ) -> Option<SendHashes> {
         let is_requested =
             send.attempt.is_some() || self.tables.topics.for_send(send.topic).is_some_and(|(_, rules)| rules.dedup);
         // A lane needs an entry for every send.
         if !is_requested || header.has_lane || self.config.dedup_window_ms == 0 {
             return None;
         }
-        fingerprint(self.owner_of(conn), send, header, None)
+        hash_send(self.owner_of(conn), send, header, None)
     }
 
     /// Refuses a pipelined send unless the log has its predecessor, so that the client can retry both in order (ORD-2).
@@ -58,7 +72,8 @@ impl<S: Store> Broker<S> {
     ) -> Result<(), Refusal> {
         let Some(key) = send.after.filter(|key| !key.is_empty() && header.fingerprint != 0) else { return Ok(()) };
         self.log.dedup.link();
-        let stored = fingerprint(self.owner_of(conn), send, header, Some(key)).and_then(|it| self.log.dedup.find(it));
+        let stored = hash_send(self.owner_of(conn), send, header, Some(key))
+            .and_then(|it| self.log.dedup.find(it.fingerprint()));
         stored.map(drop).ok_or_else(|| {
             Refusal::new(
                 Code::QUERY_NOT_FOUND,
@@ -78,9 +93,9 @@ impl<S: Store> Broker<S> {
         if send.after.is_some()
             && header.dedup_key.is_some()
             && header.fingerprint != 0
-            && let Some(id) = fingerprint(self.owner_of(conn), send, header, header.unique_key)
+            && let Some(id) = hash_send(self.owner_of(conn), send, header, header.unique_key)
         {
-            self.log.dedup.add(id.0, at, self.now.wall);
+            self.log.dedup.add(id.fingerprint().0, at, self.now.wall);
         }
     }
 
@@ -90,15 +105,21 @@ impl<S: Store> Broker<S> {
         now: Now,
         call: Call,
         send: &SendMessage<'_>,
-        fingerprint: Fingerprint,
+        hashes: SendHashes,
     ) -> Result<bool, PutError> {
         // A first attempt can only have been overtaken by its retry, whose entry is linked already.
         if send.attempt != Some(Attempt::First) {
             self.log.dedup.link();
         }
-        // A producer that reuses a message ID may return to earlier content on purpose.
-        if send.attempt.is_none() && self.log.dedup.latest(fingerprint) != Some(fingerprint) {
-            return Ok(false);
+        let mut fingerprint = hashes.fingerprint();
+        if let Some(content) = hashes.content {
+            match self.log.dedup.latest(fingerprint) {
+                // A producer that reuses a message ID may return to earlier content on purpose.
+                Some(latest) if latest != fingerprint => return Ok(false),
+                Some(_) => {}
+                // The first attempt may predate an upgrade.
+                None => fingerprint = content,
+            }
         }
         let Some(at) = self.log.dedup.find(fingerprint) else { return Ok(false) };
         self.check_accepts_writes()?;
@@ -214,17 +235,16 @@ pub(super) fn first_outcome(send: &SendMessage<'_>, header: &SystemProperties<'_
     (header.fingerprint != 0 && (send.after.is_some() || header.dedup_key.is_some())).then_some(Dedup::New)
 }
 
-/// Hashes a send's owner, topic, lite topic and key. Records store the result, so a change lets
-/// the retries that span an upgrade be stored twice.
+/// Hashes a send's owner, topic, lite topic and key. Records store the result, so later releases must recognize it.
 ///
 /// An unmodified client can reuse a message ID, so the content of its messages counts as well.
 #[inline(never)]
-fn fingerprint(
+fn hash_send(
     owner: (&str, &str),
     send: &SendMessage<'_>,
     header: &SystemProperties<'_>,
     key: Option<&str>,
-) -> Option<Fingerprint> {
+) -> Option<SendHashes> {
     let first = messages(send).next()?.properties;
     let props = if send.batch { &SystemProperties::parse(first) } else { header };
     let lite = props.has_lite.then(|| properties::get(first, LITE_TOPIC)).flatten().unwrap_or_default();
@@ -235,7 +255,7 @@ fn fingerprint(
         hasher.update([0xFF]);
     }
     if send.attempt.is_none() {
-        let id = finish(hasher.clone());
+        let key = finish(hasher.clone());
         for message in messages(send) {
             let hash = |seed, text: &str| XxHash64::oneshot(seed, text.as_bytes());
             // Apache's Go client encodes the properties in a random order.
@@ -244,9 +264,9 @@ fn fingerprint(
                 .fold(message.flag as u64, |sum, (name, value)| sum.wrapping_add(hash(hash(0, name), value)));
             hasher.update(XxHash64::oneshot(properties, message.body).to_be_bytes());
         }
-        return Some(id.with_content(finish(hasher)));
+        return Some(SendHashes { key, content: Some(finish(hasher)) });
     }
-    Some(finish(hasher))
+    Some(SendHashes { key: finish(hasher), content: None })
 }
 
 /// Returns the fingerprint under which the window holds the recall of a timer message.

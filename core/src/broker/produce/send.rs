@@ -59,11 +59,11 @@ impl<S: Store> Broker<S> {
 
     fn store(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<(), PutError> {
         let mut props = SystemProperties::parse(send.properties);
-        if let Some(fingerprint) = self.fingerprint(call.conn, send, &props) {
-            if self.acknowledge_duplicate(now, call, send, fingerprint)? {
+        if let Some(hashes) = self.hash_send(call.conn, send, &props) {
+            if self.acknowledge_duplicate(now, call, send, hashes)? {
                 return Ok(());
             }
-            props.fingerprint = fingerprint.0;
+            props.fingerprint = hashes.fingerprint().0;
         }
         self.check_not_sealed(send)?;
         self.check_writable_for(send)?;

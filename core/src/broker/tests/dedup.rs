@@ -97,6 +97,19 @@ fn topic_attribute_covers_a_message_id_with_the_same_content() {
 }
 
 #[test]
+fn topic_attribute_covers_a_retry_that_spans_an_upgrade() {
+    let (mut world, send) = (World::plain(), |body| SendMessage { flag: 0, ..message("T", ID, body) });
+    assert!(stores(&mut world, 1, send(b"x")));
+    // Release a8bb29c stores this fingerprint for the send, and recovery adds it to the window.
+    world.broker.log.dedup.add(0xEAE1_883E_887D_BF52_u64 as i64, crate::ids::LogPos(0), world.broker.now.wall);
+    let attributes = vec![("message.dedup".into(), "true".into())];
+    world.request(Request::UpdateTopic { config: TopicConfig { attributes, ..testing::topic_config("T", 4) } });
+    for (body, is_new) in [(b"x", false), (b"y", true), (b"x", true), (b"x", false)] {
+        assert_eq!(stores(&mut world, 1, send(body)), is_new);
+    }
+}
+
+#[test]
 fn duplicate_is_acknowledged_only_when_the_first_send_is_durable() {
     let mut world = World::sync_flush();
     let calls = [1, 2].map(|conn| world.start(ConnId(conn), Request::Send(repeated(ID, b"x"))));
