@@ -147,7 +147,16 @@ impl Oracle {
         }
     }
 
-    pub fn on_parts_deleted(&mut self, node: usize, parts: &[PartId]) {
+    /// A kept copy lasts as long as its part, so a group that is deleted until then has no offset when the copy goes.
+    pub fn on_parts_deleted(&mut self, broker: usize, node: usize, parts: &[PartId]) {
+        let deletions = &self.brokers.entry(broker).or_default().deletions;
+        for StoredCopy { range, topic, trimmed_for, .. } in self.ledger.copies_on(broker) {
+            let has_copy =
+                |id: &PartId| (id.from.0..id.to.0).contains(&range.start) && id.topic_hash == hash_topic(topic);
+            if let Some(groups) = trimmed_for.as_mut().filter(|_| parts.iter().any(has_copy)) {
+                groups.retain(|group| deletions.get(group).is_none_or(|end| *end <= range.start));
+            }
+        }
         self.ledger.deleted_parts.entry(node).or_default().extend(parts);
     }
 

@@ -20,7 +20,9 @@ impl World {
         match (&request, self.logical_broker(node).filter(|_| !self.has_edges())) {
             (StoreRequest::Write { bytes, .. }, Some(broker)) => self.oracle.on_log_write(broker, bytes),
             (StoreRequest::DeleteSegments { new_start, .. }, Some(_)) => self.observe_log_start(node, new_start.0),
-            (StoreRequest::Kept(KeptWrite::Delete(parts)), _) => self.oracle.on_parts_deleted(node, parts),
+            (StoreRequest::Kept(KeptWrite::Delete(parts)), Some(broker)) => {
+                self.oracle.on_parts_deleted(broker, node, parts);
+            }
             (StoreRequest::Kept(KeptWrite::Put(_)), _) => self.cover("records kept beyond their segment"),
             (StoreRequest::Load { miss: CacheMiss::Kept(load), .. }, broker) => match load.purpose {
                 Purpose::Transfer(_) => self.cover("kept records copied to a replica"),
