@@ -172,6 +172,9 @@ fn a_dry_run_compares_the_settings() {
     let _new = start_brokers(&clusters[1], ["a", "b"]);
     let migration = Migration { from: &clusters[0].namesrv.namesrv, to: &clusters[1].namesrv.namesrv };
     migration.at_source("topic create orders");
+    migration.at_source("produce orders same --level 2");
+    assert!(migration.run("--dry-run")["warnings"].to_string().contains("the source has 1s 5s 10m"));
+    migration.at_source("produce orders different --level 3");
     migration.assert_refused("--dry-run", &["the source has 1s 5s 10m", "--allow delay-levels"]);
     assert!(
         migration.run("--allow delay-levels")["warnings"]

@@ -79,7 +79,7 @@ impl Plan {
             let row = TopicRow { queues, keeps_layout: topic.keeps_layout(), source, ..TopicRow::default() };
             report.topics.insert(topic.name.clone(), row);
         }
-        super::settings::check(migration, &plan, report);
+        super::settings::check(migration, &plan, report).await;
         plan.check_groups(migration, report).await?;
         Ok(plan)
     }

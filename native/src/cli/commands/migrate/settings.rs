@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use skylark_core::record::DelayLevels;
+use skylark_core::record::{DelayLevels, SCHEDULE_TOPIC};
 
 use super::Migration;
-use super::inventory::Master;
+use super::inventory::{Inventory, Master};
 use super::plan::Plan;
 use super::report::{Report, Risk};
 
@@ -30,14 +30,17 @@ const VALUES: [(&str, &str); 12] = [
 /// The settings that a Raft group makes unnecessary.
 const REPLACED_BY_RAFT: [&str; 2] = ["flushDiskType", "brokerRole"];
 
-pub(super) fn check(Migration { source, destination, .. }: &Migration, plan: &Plan, report: &mut Report<'_>) {
+pub(super) async fn check(Migration { source, destination, .. }: &Migration, plan: &Plan, report: &mut Report<'_>) {
     if source.masters.values().any(|master| master.property("enablePopBufferMerge") == "true") {
         report.warn("the source buffers pops and acks in memory (enablePopBufferMerge); stop the pop consumers a minute before the cutover, or their last messages are repeated".into());
     }
+    let used_levels = used_levels(source).await;
     for (name, master) in &destination.masters {
         // A broker with a source broker's name takes only that broker's place.
         let sources = source.masters.iter().filter(|(old, _)| *old == name || !destination.masters.contains_key(*old));
-        for (key, value, risk) in sources.flat_map(|(_, old)| differences(old, master)).collect::<BTreeSet<_>>() {
+        for (key, value, risk) in
+            sources.flat_map(|(_, old)| differences(old, master, &used_levels)).collect::<BTreeSet<_>>()
+        {
             let problem = format!(
                 "destination broker {name} has {key}={}, but the source has {value}; set that value",
                 master.property(key)
@@ -55,15 +58,31 @@ pub(super) fn check(Migration { source, destination, .. }: &Migration, plan: &Pl
     }
 }
 
+fn levels(master: &Master) -> DelayLevels {
+    DelayLevels::parse(master.property("messageDelayLevel")).unwrap_or_default()
+}
+
+/// Returns the delay levels for which the source has stored a message, or cannot tell.
+async fn used_levels(source: &Inventory) -> Vec<usize> {
+    let mut used = Vec::new();
+    for (name, master) in &source.masters {
+        for level in 1..=levels(master).len() {
+            let stored = source.bounds(SCHEDULE_TOPIC, &(name.clone(), level as i32 - 1)).await;
+            used.extend((!stored.is_ok_and(|stored| stored.end == 0)).then_some(level));
+        }
+    }
+    used
+}
+
 /// Returns each setting that `new` should take from `old`, with its value and the check that it fails.
-fn differences<'a>(old: &'a Master, new: &Master) -> Vec<(&'static str, &'a str, Option<Risk>)> {
+fn differences<'a>(old: &'a Master, new: &Master, used_levels: &[usize]) -> Vec<(&'static str, &'a str, Option<Risk>)> {
     let is_lower = |key| old.number(key).zip(new.number(key)).is_some_and(|(old, new)| new < old);
-    let levels = |master: &Master| DelayLevels::parse(master.property("messageDelayLevel")).unwrap_or_default();
     let (old_levels, new_levels) = (levels(old), levels(new));
-    let has_other_levels = (1..=old_levels.len()).any(|level| old_levels.delay(level) != new_levels.delay(level));
+    let differs = |level| old_levels.delay(level) != new_levels.delay(level);
+    let level_risk = used_levels.iter().copied().any(differs).then_some(Risk::DelayLevels);
     let checks = [
         ("maxMessageSize", is_lower("maxMessageSize"), Some(Risk::Size)),
-        ("messageDelayLevel", has_other_levels, Some(Risk::DelayLevels)),
+        ("messageDelayLevel", (1..=old_levels.len()).any(differs), level_risk),
     ];
     let checks =
         checks.into_iter().chain(MINIMUMS.map(|key| (key, is_lower(key), None))).filter(|(_, differs, _)| *differs);
