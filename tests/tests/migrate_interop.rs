@@ -113,6 +113,10 @@ impl Source {
         let mut run =
             java.prepare().with_open_modules().start(dir.path(), &[method, &path, SETTINGS, &namesrv, &a, &b]);
         run.wait_for_report("running");
+        if matches!(java, Java::Aged5) {
+            let command = format!("admin setConsumeMode -c DefaultCluster -t smoke -g workers -m POP {USER}");
+            Migration { from: &namesrv, to: "" }.at_source(&command);
+        }
         (namesrv, Self { input: run.take_stdin(), run })
     }
 

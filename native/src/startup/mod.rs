@@ -111,8 +111,9 @@ pub(crate) async fn open_store(
     shutdown: &mut ShutdownSignal,
 ) -> Result<LoadedStore, CommandError> {
     let options = store_options::for_broker(config)?;
-    let dir = config.store_dir.clone();
-    let mut opening = tokio::task::spawn_blocking(move || open_blocking(Path::new(&dir), options));
+    let (dir, is_slave) =
+        (config.store_dir.clone(), config.role == skylark_core::broker::Role::Slave && !config.raft.enabled);
+    let mut opening = tokio::task::spawn_blocking(move || open_blocking(Path::new(&dir), options, is_slave));
     tokio::select! {
         opened = &mut opening => return opened?,
         () = shutdown.wait() => info!("shutdown requested; waiting for store recovery to finish"),
@@ -137,7 +138,7 @@ fn advertised_address(configured: &str, port: u16) -> String {
     }
 }
 
-fn open_blocking(dir: &Path, options: store::Options) -> Result<LoadedStore, CommandError> {
+fn open_blocking(dir: &Path, options: store::Options, is_slave: bool) -> Result<LoadedStore, CommandError> {
     let (started, mut last_report) = (Instant::now(), 0);
     let opened = store::open(OsFileSystem::default(), dir, options, |progress| {
         // Print one line per second, starting after the first second.
@@ -155,6 +156,9 @@ fn open_blocking(dir: &Path, options: store::Options) -> Result<LoadedStore, Com
     })?;
     for line in store::recovery_warnings(&opened.recovered) {
         warn!("{line}");
+    }
+    if !is_slave {
+        opened.import_apache_pops()?;
     }
     let mut tables = SavedTables::default();
     for &table in Table::BROKER_TABLES {

@@ -29,6 +29,8 @@
 //! - A request completes only after its system calls have returned.
 
 #[cfg(feature = "server")]
+pub(crate) mod apache_pops;
+#[cfg(feature = "server")]
 pub mod archive;
 mod consume_queue;
 mod dir;
@@ -406,9 +408,6 @@ pub fn recovery_warnings(recovered: &RecoveredStore) -> Vec<String> {
             "the disk is full: {} consume queue entries could not be saved; they remain readable in memory and will be saved once disk space is freed",
             recovered.queues.unsaved()
         ));
-    }
-    if report.rebuilt && recovered.queues.topics().any(|(name, _)| name.starts_with("rmq_sys_REVIVE_LOG_")) {
-        warnings.push("this store has pop records of Apache RocketMQ; Skylark does not redeliver messages that were popped there and not acknowledged, so reset the pop groups' offsets if there were any".into());
     }
     if report.invalid_records > 0 {
         warnings.push(format!(

@@ -8,7 +8,6 @@
 //! - A message moves only if its delivery is not copied, and no later run copies the delivery of a moved timer.
 
 mod moved;
-mod pops;
 mod read;
 mod transfer;
 

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
 use skylark_admin::operator::DLQ_PREFIX;
 use skylark_bridge::identity;
-use skylark_core::record::delay::{TimerDeadline, recall_key, recall_target, slot_of};
+use skylark_core::record::delay::{recall_key, recall_target, slot_of};
 use skylark_core::record::properties::{
     self, CHECK_TIMES, PREPARED_OFFSET, REAL_QID, REAL_TOPIC, RETRY_TOPIC, TIMER_ROLL_TIMES,
 };
@@ -15,13 +15,13 @@ use skylark_core::wire::body::DelayTable;
 use skylark_core::wire::names::{RETRY_PREFIX, retried_topic};
 use skylark_core::wire::request::{Admin, Request};
 
-use super::pops::{Pop, REVIVE_GROUP, REVIVE_PREFIX};
 use super::{Entry, HALF_TOPIC, Pending, Route, State};
 use crate::cli::CommandError;
 use crate::cli::commands::migrate::Result;
 use crate::cli::commands::migrate::inventory::{Inventory, Master};
 use crate::cli::commands::migrate::report::Risk;
 use crate::cli::commands::scope::check_plan;
+use crate::store::apache_pops::{self, Pop, REVIVE_GROUP, REVIVE_PREFIX};
 
 /// Each message of this topic lists the offsets of resolved half messages.
 const OP_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
@@ -224,10 +224,7 @@ impl Reader<'_> {
         let checkpoint =
             *self.progress.timers.get_or_insert(TimerCheckpoint::decode(&response.body).ok_or_else(invalid)?);
         let scan = self.scan(TIMER_TOPIC, 0, 0, |reader, record| {
-            let is_pending = |due: &TimerDeadline| {
-                due.out_ms >= checkpoint.read_time_ms || record.queue_offset as u64 >= checkpoint.queue_offset
-            };
-            let Some(due) = TimerDeadline::from_properties(record.properties).filter(is_pending) else { return };
+            let Some(due) = apache_pops::pending_deadline(record, &checkpoint) else { return };
             let key = |name: Option<String>| hash((name, slot_of(due.out_ms)));
             match recall_target(record.properties) {
                 None if real_topic(record).starts_with(REVIVE_PREFIX) => reader.add_pop_event(record),
@@ -241,7 +238,7 @@ impl Reader<'_> {
     }
 
     fn add_pop_event(&mut self, record: &Record<'_>) {
-        if super::pops::parse(record, &mut self.progress.pops, &mut self.progress.canceled).is_none() {
+        if apache_pops::parse(record, &mut self.progress.pops, &mut self.progress.canceled).is_none() {
             let reason = format!(
                 "broker {} tracks popped messages in an unknown format; wait for their invisible time",
                 self.master.broker.name
@@ -266,7 +263,7 @@ impl Reader<'_> {
             .iter()
             .filter(|(route, _)| route.state == State::InFlight && route.queue.0 == master.broker.name);
         let mut known: BTreeSet<_> = in_flight.flat_map(|(_, entries)| entries).map(|entry| entry.key).collect();
-        for Pop { group, topic, queue_id, offset, visible_at, key } in std::mem::take(&mut self.progress.pops) {
+        for Pop { group, topic, queue_id, offset, visible_at, key, .. } in std::mem::take(&mut self.progress.pops) {
             if !self.progress.canceled.contains(&key) && known.insert(key) {
                 let (queue, end) = ((master.broker.name.clone(), queue_id), offset + 1);
                 let scan = source.scan(&topic, &queue, offset..end, |record| {
@@ -305,6 +302,6 @@ pub(super) fn real_topic<'a>(record: &Record<'a>) -> &'a str {
     properties::get(record.properties, REAL_TOPIC).unwrap_or_default()
 }
 
-pub(super) fn hash(value: impl Hash) -> u64 {
+fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }

@@ -269,6 +269,10 @@ final class Applications implements TransactionListener {
         if (group.equals("cache")) {
             consumer.setMessageModel(Enum.valueOf(consumer.getMessageModel().getDeclaringClass(), "BROADCASTING"));
         }
+        if (group.equals("workers")) {
+            MethodUtils.invokeMethod(consumer, "setClientRebalance", false);
+            consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
+        }
         // This start is the queue's minimum. A start at offset 0 would cost a rebalance.
         if (!hasMoved) {
             consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_TIMESTAMP);

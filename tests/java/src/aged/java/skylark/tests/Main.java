@@ -49,8 +49,7 @@ public final class Main {
             applications.work();
         }
         input.readLine();
-        // A moved store loses Apache's record of popped messages, so the guide has their consumers finish first.
-        applications.stop(isCopy && IS_V5 ? args[4] : null);
+        applications.stop(IS_V5 ? args[4] : null);
         if (isCopy) {
             source.makeDeadLettersWriteOnly();
         } else {
