@@ -39,7 +39,9 @@ impl NatsUsers {
         );
         std::fs::write(&config, text).expect("write the NATS config file");
         let nats = Self { address, websocket, server: spawn(&config), config, _dir: dir };
-        let stream = json!({ "name": "BENCH", "subjects": ["inbox.*"], "storage": "file" }).to_string();
+        // The default limit of NATS 2.15 is too low for a consumer per user.
+        let stream = json!({ "name": "BENCH", "subjects": ["inbox.*"], "storage": "file", "max_consumers": i32::MAX });
+        let stream = stream.to_string();
         wait_for("NATS to create the stream", START_TIMEOUT, || call_api(&nats.address, "STREAM.CREATE", &stream));
         nats
     }
