@@ -139,7 +139,8 @@ impl<S: Store> Broker<S> {
         let Some(master) = &self.replication.master else { return };
         let FetchState::QueryingRange(last) = master.fetch else { return };
         let Some(remote) = log_range(response) else {
-            return self.fail_replication(now, format!("failed to read the master's log range: {}", response.remark));
+            let reason = if response.remark.is_empty() { "its status has no valid offsets" } else { response.remark };
+            return self.fail_replication(now, format!("failed to read the master's log range: {reason}"));
         };
         let end = self.log.end();
         if let Some(master) = &mut self.replication.master {
