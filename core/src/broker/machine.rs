@@ -180,7 +180,7 @@ impl<S: Store> Broker<S> {
         (recovered.dedup.seed, recovered.dedup.evicted) = (seed, 0);
         let (queues, log_start) = (&mut recovered.queues, recovered.first);
         #[cfg(feature = "raft")]
-        restore_empty_queues(queues, &mut recovered.light, saved.replica.as_ref());
+        restore_empty_queues(queues, &mut recovered.light, saved.replica.as_ref(), now);
         let recent_topics = RecentTopics::restore(&mut saved.topics, saved.recent_topics);
         let existing_topics = saved.topics.topics.iter().map(|topic| &*topic.name).collect();
         let (deleted, deleted_changed) =

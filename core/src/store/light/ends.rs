@@ -11,6 +11,7 @@ use crate::ids::{LogPos, QueueOffset};
 use crate::store::archive::SECTION_SIZE;
 use crate::store::kept::part::Run;
 use crate::store::recovery::MAX_OFFSET;
+use crate::time::Unix;
 use crate::wire::light::MAX_NAME;
 
 /// Maximum number of queues that [`LightQueues::ends`] lists by name.
@@ -47,7 +48,9 @@ impl LightQueues {
     }
 
     /// Applies one result of [`LightQueues::ends`], unless this store already knows of the offsets below `end`.
-    pub fn restore_end(&mut self, name: &str, end: QueueOffset) {
+    ///
+    /// A lite topic counts as idle since `now`. If it expired early, a reader at 0 would not be told of the gap.
+    pub fn restore_end(&mut self, name: &str, end: QueueOffset, now: Unix) {
         let exists = self.table.find(name).is_some_and(|key| self.table[key].head.max >= end);
         let floor = self.table.parent(parent_name(name)).map_or(0, |parent| parent.floor);
         // A log that starts at 0 has had no deletion, so `end` describes a log that this store has lost.
@@ -65,6 +68,7 @@ impl LightQueues {
             // The queue's last message is somewhere before the log. Assume the latest such position, so that an earlier
             // deletion of its parent does not remove the queue, which would hide the gap from a reader at 0.
             let last_at = last_at.max(LogPos(self.log_start.0.saturating_sub(1)));
+            let last_stored = if parent_name(name).is_empty() { last_stored } else { last_stored.max(now) };
             self.table.set_head(key, Head { base, min: end, max: end, last_at, last_stored, ..Head::default() });
             self.index.tail.queue(name, &self.table[key].head, &[]);
         }

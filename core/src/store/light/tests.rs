@@ -496,7 +496,8 @@ fn another_store_continues_the_offsets_of_emptied_queues() {
     fixture.trim(fixture.visible);
     let mut other = LightQueues::new(SEGMENT, fixture.end(), true);
     for _ in 0..2 {
-        fixture.queues.ends().iter().for_each(|(name, end)| other.restore_end(name, *end));
+        fixture.queues.ends().iter().for_each(|(name, end)| other.restore_end(name, *end, Unix(9)));
+        assert_eq!(other.state(&lite(0)).map(|state| state.last_stored), Some(Unix(9)), "it must not expire early");
         assert_eq!([&lite(0), &lite(4999), "%LMQ%lane", "%LMQ%new"].map(|name| other.next_offset(name)), [1, 2, 7, 0]);
         assert_eq!(other.count(None), 4096);
     }
@@ -507,7 +508,7 @@ fn a_restored_queue_is_removed_only_by_a_deletion_after_its_messages() {
     let log_start = LogPos(SEGMENT);
     for (deleted_at, remaining) in [(LogPos(1), 1), (log_start, 0)] {
         let mut queues = LightQueues::new(SEGMENT, log_start, true);
-        queues.restore_end(&lite(0), 10);
+        queues.restore_end(&lite(0), 10, Unix(9));
         queues.delete_parent("T", deleted_at);
         queues.sweep();
         assert_eq!((queues.count(Some("T")), queues.next_offset(&lite(0))), (remaining, 10), "{deleted_at:?}");

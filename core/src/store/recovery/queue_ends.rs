@@ -182,7 +182,7 @@ impl Recovery {
         if deleted_only && self.checkpoint.is_none() && is_light(&inventory.topic) {
             // Apache's broker keeps each light queue in ConsumeQueue files. Only its end offset is needed from them.
             // In a store with a Skylark checkpoint, such files belong to an ordinary topic.
-            self.light.restore_end(&inventory.topic, end.max);
+            self.light.restore_end(&inventory.topic, end.max, crate::time::Unix(0));
         } else {
             let topic = self.queues.intern(&inventory.topic);
             self.queues.restore(topic, inventory.queue_id, low, end.max, end.open_crc);

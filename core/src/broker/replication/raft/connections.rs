@@ -255,11 +255,11 @@ fn encode_empty_queues<S: Store, A>(log: &Log<S, A>) -> Vec<u8> {
 
 /// Restores the next offset of each queue that has no messages left in the local log. The log cannot supply these
 /// offsets, so they come from the saved Raft metadata.
-pub fn restore_empty_queues(queues: &mut ConsumeQueues, light: &mut LightQueues, saved: Option<&RaftMeta>) {
+pub fn restore_empty_queues(queues: &mut ConsumeQueues, light: &mut LightQueues, saved: Option<&RaftMeta>, now: Now) {
     let emptied = saved.iter().flat_map(|meta| &meta.empty_queues);
     for empty in emptied.filter(|_| !planted(Bug::EmptiedQueuesAgain)) {
         if let Some(name) = empty.light_name() {
-            light.restore_end(name, empty.next);
+            light.restore_end(name, empty.next, now.wall);
         } else {
             let key = queues.intern(&empty.topic);
             queues.advance_empty(key, empty.queue, empty.next);
