@@ -96,8 +96,19 @@ fn move_the_stores(java: Java) {
         assert!(String::from_utf8_lossy(&refused.stderr).contains("storePathCommitLog"), "{refused:?}");
         std::os::unix::fs::symlink(format!("../{name}-log"), cluster.dir.join(name).join("commitlog")).expect("link");
     }
-    let _brokers = start_brokers_with(&cluster, BROKERS, SETTINGS);
+    let [broker, _other] = start_brokers_with(&cluster, BROKERS, SETTINGS);
     source.resume(&Migration { from: &old, to: &cluster.namesrv.namesrv });
+
+    // A restored backup still has Apache's pop records.
+    assert!(broker.stop().success());
+    for (command, name) in [("export", BROKERS[0]), ("import", "restored")] {
+        let mut skylark = Command::new(binary());
+        let output = skylark.args(["store", command, "backup", "--dir", name]).current_dir(cluster.dir.path()).output();
+        assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
+    }
+    // The brokers share one log file, and only the first has pops.
+    let log = cluster.start_broker("restored", SETTINGS).stderr();
+    assert_eq!(log.matches("unacknowledged pops").count(), usize::from(matches!(java, Java::Aged5)), "{log}");
 }
 
 struct Source {
