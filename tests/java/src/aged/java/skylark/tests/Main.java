@@ -49,6 +49,9 @@ public final class Main {
             applications.work();
         }
         input.readLine();
+        if (IS_V5 && !isCopy) {
+            source.suspendPopRetries();
+        }
         applications.stop(IS_V5 ? args[4] : null);
         if (isCopy) {
             source.makeDeadLettersWriteOnly();

@@ -104,6 +104,13 @@ final class Source {
         brokers.get(1).getTopicConfigManager().selectTopicConfig("%DLQ%shipping").setPerm(2);
     }
 
+    /** Leaves popped messages in flight, although a shutdown can take longer than their invisible time. */
+    void suspendPopRetries() throws Exception {
+        for (BrokerController broker : brokers) {
+            MethodUtils.invokeMethod(MethodUtils.invokeMethod(broker, "getAckMessageProcessor"), "setPopReviveServiceStatus", false);
+        }
+    }
+
     void stop() {
         brokers.parallelStream().forEach(BrokerController::shutdown);
     }
