@@ -348,9 +348,8 @@ impl File for OsFile {
     }
 
     fn on_loaded(&self, range: Range<u64>) {
-        let range = range.start as usize..range.end as usize;
-        if let Some(cache) = self.map.get().filter(|cache| cache.cached_len(range.clone()) < range.len()) {
-            cache.mark_cached(range);
+        if let Some(cache) = self.map.get() {
+            cache.mark_cached(range.start as usize..range.end as usize);
         }
     }
 

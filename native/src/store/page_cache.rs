@@ -1,27 +1,29 @@
 //! Tells whether a range of a mapped segment is in the page cache, so that no network thread waits for a page fault.
 //!
-//! A system call for each record would slow hot reads down. A block that was just written, or found to be cached in full,
-//! therefore counts as cached for a second.
+//! A system call for each record would slow reads down. A page that was just written, loaded or found in the cache
+//! therefore counts as cached for up to a second.
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use super::mmap::MappedFile;
 
+/// The smallest page size of any platform.
+const PAGE_BYTES: usize = 4096;
 /// A multiple of every platform's page size.
-const BLOCK_BYTES: usize = 256 << 10;
-const VALID_MS: u64 = 1000;
+const BLOCK_BYTES: usize = u64::BITS as usize * PAGE_BYTES;
 /// One in this many checks covers the whole block. That costs as much as this many records, which a sparse reader would
 /// never make up for.
 const CHECKS_PER_BLOCK: u8 = 16;
 
 #[derive(Debug, Default)]
 struct Block {
-    /// The time until which the block counts as cached, in ms since [`PageCache::created`].
-    cached_until: AtomicU64,
-    checks: AtomicU8,
+    /// The second since [`PageCache::created`] in which `pages` is valid.
+    second: u32,
+    /// One bit for each page that counts as cached.
+    pages: u64,
+    checks: u8,
 }
 
 /// A mapping, and what is known about its pages.
@@ -29,42 +31,98 @@ struct Block {
 pub struct PageCache {
     pub map: Arc<MappedFile>,
     created: Instant,
-    blocks: Box<[Block]>,
+    blocks: Mutex<Box<[Block]>>,
 }
 
 impl PageCache {
     pub fn new(map: Arc<MappedFile>) -> Self {
         let blocks = (0..map.size().div_ceil(BLOCK_BYTES)).map(|_| Block::default()).collect();
-        Self { map, created: Instant::now(), blocks }
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.created.elapsed().as_millis() as u64
+        Self { map, created: Instant::now(), blocks: Mutex::new(blocks) }
     }
 
     pub fn mark_cached(&self, range: Range<usize>) {
-        let until = self.now_ms() + VALID_MS;
-        for block in self.blocks.iter().take(range.end.div_ceil(BLOCK_BYTES)).skip(range.start / BLOCK_BYTES) {
-            block.cached_until.store(until, Ordering::Relaxed);
+        let (second, mut blocks) = self.lock();
+        for part in split_at_blocks(range) {
+            if let Some(block) = blocks.get_mut(part.start / BLOCK_BYTES) {
+                *block.pages_in(second) |= page_bits(&part);
+            }
         }
     }
 
     /// Returns the number of bytes at the start of `range` that are cached.
     pub fn cached_len(&self, range: Range<usize>) -> usize {
-        let now = self.now_ms();
-        for index in range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES) {
-            let Some(block) = self.blocks.get(index).filter(|block| block.cached_until.load(Ordering::Relaxed) <= now)
-            else {
+        let (second, mut blocks) = self.lock();
+        for part in split_at_blocks(range.clone()) {
+            let Some(block) = blocks.get_mut(part.start / BLOCK_BYTES) else { break };
+            let wanted = page_bits(&part);
+            if *block.pages_in(second) & wanted == wanted {
                 continue;
-            };
-            let (start, end) = (index * BLOCK_BYTES, (index + 1) * BLOCK_BYTES);
-            let is_dense = block.checks.fetch_add(1, Ordering::Relaxed) % CHECKS_PER_BLOCK == CHECKS_PER_BLOCK - 1;
-            if is_dense && self.map.missing_pages(start..end).next().is_none() {
-                block.cached_until.store(now + VALID_MS, Ordering::Relaxed);
-            } else if let Some(page) = self.map.missing_pages(start.max(range.start)..end.min(range.end)).next() {
-                return page.start.clamp(range.start, range.end) - range.start;
+            }
+            block.checks = (block.checks + 1) % CHECKS_PER_BLOCK;
+            let start = part.start - part.start % BLOCK_BYTES;
+            if block.checks == 0 && self.map.missing_pages(start..start + BLOCK_BYTES).next().is_none() {
+                block.pages = u64::MAX;
+            } else if let Some(page) = self.map.missing_pages(part.clone()).find(|page| {
+                // Some file systems report a page as missing even after it was loaded.
+                block.pages & page_bits(&(page.start.max(part.start)..page.end.min(part.end))) == 0
+            }) {
+                return page.start.max(range.start) - range.start;
+            } else {
+                block.pages |= wanted;
             }
         }
         range.len()
+    }
+
+    /// Returns the current second and the blocks.
+    fn lock(&self) -> (u32, MutexGuard<'_, Box<[Block]>>) {
+        let blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
+        (self.created.elapsed().as_secs() as u32, blocks)
+    }
+}
+
+impl Block {
+    /// Returns the bits of the cached pages, after it has cleared those of an earlier second.
+    fn pages_in(&mut self, second: u32) -> &mut u64 {
+        if self.second != second {
+            (self.second, self.pages) = (second, 0);
+        }
+        &mut self.pages
+    }
+}
+
+/// Splits `range` into parts that are not empty and lie in one block each.
+fn split_at_blocks(range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    (range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES))
+        .map(move |index| range.start.max(index * BLOCK_BYTES)..range.end.min((index + 1) * BLOCK_BYTES))
+        .filter(|part| !part.is_empty())
+}
+
+/// Returns the bits of the pages that `part` touches. It must come from [`split_at_blocks`].
+fn page_bits(part: &Range<usize>) -> u64 {
+    let [first, last] = [part.start, part.end - 1].map(|at| at % BLOCK_BYTES / PAGE_BYTES);
+    (u64::MAX << first) & (u64::MAX >> (u64::BITS as usize - 1 - last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn range_maps_to_the_pages_that_it_touches() {
+        let bits = |range| split_at_blocks(range).map(|part| page_bits(&part)).collect::<Vec<_>>();
+        assert_eq!(bits(100..100), [0; 0]);
+        assert_eq!(bits(0..PAGE_BYTES), [0b1]);
+        assert_eq!(bits(2 * PAGE_BYTES - 1..2 * PAGE_BYTES + 1), [0b110]);
+        assert_eq!(bits(BLOCK_BYTES - 1..2 * BLOCK_BYTES + 1), [1 << 63, u64::MAX, 0b1]);
+    }
+
+    #[test]
+    fn pages_count_as_cached_only_in_the_second_of_their_mark() {
+        let mut block = Block::default();
+        *block.pages_in(7) |= 0b01;
+        *block.pages_in(7) |= 0b10;
+        assert_eq!(*block.pages_in(7), 0b11);
+        assert_eq!(*block.pages_in(8), 0);
     }
 }

@@ -12,8 +12,9 @@ const READ_AHEAD: usize = 16 << 10;
 /// Records that are at most this many bytes apart share a read.
 const MAX_GAP: u64 = 4096;
 /// Maximum number of verified log ranges and corrupt positions to cache. Beyond this limit the cache is cleared, and
-/// records are verified again when they are read.
-const MAX_TRACKED: usize = 1 << 15;
+/// records are verified again when they are read. A sparse reader adds one range for each record, and a range takes about
+/// 35 bytes.
+const MAX_TRACKED: usize = 1 << 18;
 
 impl<F: FileSystem> Segments<F> {
     /// Makes later reads return the `len`-byte record at `at`, or report it as corrupt.
