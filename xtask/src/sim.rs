@@ -79,10 +79,16 @@ pub(crate) fn run_tests(project: &Project, planted_bugs: bool) -> Result<()> {
     project.run(cargo(project, "test").args(targets))
 }
 
-/// Runs the seeds of the `sim` suite. With `--marks`, they must together reach every required coverage point.
+/// Runs the seeds of the `sim` suite. With `--marks`, they must together reach every required coverage point, which a
+/// `few` seeds cannot.
 pub(crate) fn run_seeds(project: &Project, few: bool) -> Result<()> {
     let runs: &[&str] = if few {
-        &["--seeds 30 --minutes 5", "--edge --seeds 10"]
+        &[
+            "--seeds 40 --minutes 5",
+            "--storms --seeds 4 --minutes 5",
+            "--drills --seeds 6 --minutes 5",
+            "--edge --seeds 20",
+        ]
     } else {
         &[
             "--seeds 240 --minutes 10 --marks",

@@ -191,7 +191,8 @@ fn print_omissions(tier: Tier) {
     if !tier.has_long_tests() {
         let names: Vec<_> = SUITES.iter().filter(|suite| suite.release_only).map(|suite| suite.name).collect();
         println!("\nLeft out, for `cargo xtask test --release`:");
-        println!("  the optimized builds and their size limits, the complete gRPC matrix, and the planted bugs");
+        println!("  the optimized builds and their size limits, and the complete gRPC matrix");
+        println!("  the planted bugs, and the simulator seeds that reach every coverage point");
         println!("  the suites {}\n  the browser tests {}", names.join(", "), suites::LONG_FILES.join(", "));
     }
 }

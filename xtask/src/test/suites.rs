@@ -263,7 +263,7 @@ fn simulate(project: &Project, run: &Run<'_>) -> Result<()> {
     if run.only != ["seeds"] {
         project.step("the simulator's tests", || sim::run_tests(project, run.builds.tier.has_long_tests()))?;
     }
-    sim::run_seeds(project, run.builds.tier == Tier::Changed)
+    sim::run_seeds(project, !matches!(run.builds.tier, Tier::Named | Tier::Release))
 }
 
 /// Checks the doc comments, including those of private items. Cargo omits the `skylark` and `skylark-sim` binaries,
