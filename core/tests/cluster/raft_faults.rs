@@ -245,6 +245,26 @@ fn node_is_not_ready_until_it_has_caught_up() {
     assert_eq!(world.as_broker(absent).unhealthy_reason(), Some("this node is catching up with the Raft leader"));
 }
 
+#[test]
+fn catch_up_finishes_if_each_chunk_outlasts_the_snapshot_timeout() {
+    let mut world = World::new();
+    let members = start_group_with(&mut world, 3, |config| config.raft.retained_entries = 2);
+    let leader = elect(&mut world, &members);
+    let absent = followers(&members, leader)[0];
+    world.isolate(absent, &members);
+    for _ in 0..6 {
+        send(&mut world, &[leader], &vec![7; 400_000]).expect("two nodes are a majority");
+    }
+    world.run(6000);
+    world.blocked.clear();
+    // A chunk of 1 MiB takes 10 s.
+    world.bandwidth = Some(100);
+    world.run(45_000);
+    assert_eq!(world.as_broker(absent).unhealthy_reason(), None);
+    assert_eq!(world.as_broker(absent).status().visible, world.as_broker(leader).status().visible);
+    assert_eq!(elections(&world), 1);
+}
+
 fn tolerated_failures(world: &mut World, node: usize) -> u64 {
     world.as_broker(node).raft_health().expect("a Raft node").tolerated_failures
 }

@@ -38,7 +38,6 @@ impl<S: Store> RaftContext<'_, S> {
         if !peer.sender.confirm(received) {
             return;
         }
-        peer.snapshot_active_at = now;
         // A peer that is still receiving a large entry counts as active, so that the leader does not step down.
         let leader = node.raw_mut().filter(|raw| raw.raft.state == StateRole::Leader);
         if let Some(progress) = leader.and_then(|raw| raw.raft.mut_prs().get_mut(from)) {

@@ -79,7 +79,8 @@ pub struct Peer {
     pub requested_from: Option<LogPos>,
     /// The log position that is being read from storage and verified, so that the data can be sent to this peer.
     pub loading: Option<LogPos>,
-    /// The last time that this node sent the peer a snapshot, or received a request for log data from it.
+    /// The last time that this node sent the peer a snapshot, or received a request for log data from it. Other traffic
+    /// does not count, because a peer that has missed the snapshot can keep asking for kept records.
     pub snapshot_active_at: Instant,
 }
 
