@@ -6,7 +6,7 @@ import { hash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { cpSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { describe, test } from "node:test";
+import { describe, it } from "node:test";
 import { promisify } from "node:util";
 import { WebSocket } from "ws";
 import { OPEN_ACCESS, publicKeyTokens, read, SECRET, tokenFor } from "./hosts/clients.mjs";
@@ -21,7 +21,10 @@ const { jwks, tokens } = publicKeyTokens();
 // An installation blocks the event loop, so it must not run beside the concurrent tests.
 for (const runtime of RUNTIMES) installRuntime(runtime);
 
-describe("hosts", { concurrency: 3, timeout: 240_000 }, () => {
+// The limit stops a test that hangs. On `describe`, it would limit the duration of all tests together.
+const test = (name, body) => it(name, { timeout: 240_000 }, body);
+
+describe("hosts", { concurrency: 3 }, () => {
   // The longest test starts first, so that the others run while it waits.
   test("the tests in hosts/full-disk.mjs pass in Node 22", async () => {
     const cwd = newHome("full-disk.mjs", "clients.mjs");

@@ -9,11 +9,15 @@ test("after the first visit the page needs no server for a cluster in its tab, t
   const [server, browser] = await Promise.all([startServer(), launch()]);
   const { page, context, close } = await openPage(browser, server.playground, { serviceWorkers: "allow" });
   await live(page);
-  await waitFor("all files to be kept", () => page.evaluate(async () => {
+  const countMissing = () => page.evaluate(async () => {
     const files = await (await fetch("files.json")).json();
     const kept = await (await caches.open("skylark-page")).keys();
-    return [...files, "lab.wasm"].every((name) => kept.some(({ url }) => url.endsWith(name)));
-  }));
+    return [...files, "lab.wasm"].filter((name) => !kept.some(({ url }) => url.endsWith(name))).length;
+  });
+  // The page downloads its files one at a time, so the test fails only if they stop arriving.
+  for (let missing = await countMissing(); missing > 0; missing = await countMissing()) {
+    await waitFor(`one of ${missing} files to be cached`, async () => (await countMissing()) < missing);
+  }
   await page.reload();
   await server.stop();
   await context.setOffline(true);

@@ -255,12 +255,18 @@ export function chromiumTest(name, run) {
 }
 
 export function launch() {
-  return chromium.launch(CHROMIUM_OPTIONS);
+  return chromium.launch(CHROMIUM_OPTIONS).then(closeAtEnd);
 }
 
 /** A browser that keeps what pages keep, in a folder. */
 export function launchIn(path) {
-  return chromium.launchPersistentContext(path, CHROMIUM_OPTIONS);
+  return chromium.launchPersistentContext(path, CHROMIUM_OPTIONS).then(closeAtEnd);
+}
+
+/** Closes the browser with the remaining child processes, because one that a failed test left open blocks the run. */
+function closeAtEnd(browser) {
+  children.add({ kill: () => browser.close().catch(() => undefined) });
+  return browser;
 }
 
 /** For a whole file: one server and one browser, there while its tests run. */
