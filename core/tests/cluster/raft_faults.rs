@@ -4,11 +4,13 @@
 use std::net::Ipv4Addr;
 
 use skylark_core::broker::metrics::prometheus::Metrics;
-use skylark_core::machine::Admission;
+use skylark_core::machine::{Admission, Machine};
 use skylark_core::output::ServerEvent;
-use skylark_core::testing::{World, address};
+use skylark_core::testing::{TEST, World, address};
 use skylark_core::wire::body::{LockRequest, MessageQueue, consumers};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::ha::{RAFT_HEADER_BYTES, ReplicationFrame};
+use skylark_core::wire::raft_frame::{Origin, RaftEnvelope, RaftPayload};
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Body, Group, Request, SendMessage};
 
@@ -245,8 +247,8 @@ fn node_is_not_ready_until_it_has_caught_up() {
     assert_eq!(world.as_broker(absent).unhealthy_reason(), Some("this node is catching up with the Raft leader"));
 }
 
-#[test]
-fn catch_up_finishes_if_each_chunk_outlasts_the_snapshot_timeout() {
+/// Returns a group, its leader, and a node that is about to catch up over a slow link.
+fn group_with_slow_catch_up() -> (World, usize, usize) {
     let mut world = World::new();
     let members = start_group_with(&mut world, 3, |config| config.raft.retained_entries = 2);
     let leader = elect(&mut world, &members);
@@ -259,6 +261,33 @@ fn catch_up_finishes_if_each_chunk_outlasts_the_snapshot_timeout() {
     world.blocked.clear();
     // A chunk of 1 MiB takes 10 s.
     world.bandwidth = Some(100);
+    (world, leader, absent)
+}
+
+#[test]
+fn catch_up_repeats_a_lost_request_while_other_large_messages_arrive() {
+    let (mut world, leader, absent) = group_with_slow_catch_up();
+    world.run(5000);
+    assert_eq!(world.as_broker(absent).unhealthy_reason(), Some("this node is catching up with the Raft leader"));
+    world.isolate(absent, &[leader]);
+    world.blocked.clear();
+    world.bandwidth = None;
+    let (id, address) = (world.as_broker(leader).config().raft.id, &address(leader).to_string());
+    let origin = Origin { id, group: "g", group_id: 0, broker_name: "g", segment_size: 1 << 30, address };
+    let list = RaftEnvelope { origin, payload: RaftPayload::Parts(&[]) }.encode();
+    let payload = RaftPayload::Fragment { offset: 0, is_last: true, bytes: &list[RAFT_HEADER_BYTES..] };
+    let fragment = RaftEnvelope { origin, payload }.encode();
+    for _ in 0..20 {
+        let (now, frame) = (world.now, ReplicationFrame::Raft(&fragment[RAFT_HEADER_BYTES..]));
+        assert_eq!(world.as_broker(absent).handle_replication(now, TEST, frame), Admission::Accepted);
+        world.run(1000);
+    }
+    assert_eq!(world.as_broker(absent).status().visible, world.as_broker(leader).status().visible);
+}
+
+#[test]
+fn catch_up_finishes_if_each_chunk_outlasts_the_snapshot_timeout() {
+    let (mut world, leader, absent) = group_with_slow_catch_up();
     world.run(45_000);
     assert_eq!(world.as_broker(absent).unhealthy_reason(), None);
     assert_eq!(world.as_broker(absent).status().visible, world.as_broker(leader).status().visible);

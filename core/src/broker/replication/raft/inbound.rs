@@ -69,14 +69,20 @@ impl<S: Store> Broker<S> {
         if let Some(raw) = node.raw_mut().filter(|raw| raw.raft.leader_id == from) {
             raw.raft.election_elapsed = 0;
         }
-        // Likewise, a catch-up must not time out or repeat its request while the response is arriving.
+        let Some(peer) = node.peers.0.get_mut(&from) else { return Admission::Accepted };
+        let is_added = peer.reassembler.push(conn, offset, bytes);
+        // Likewise, a catch-up must not time out, or repeat its request while the response is arriving. Other messages
+        // do not postpone the request, because a list of kept records can arrive every second.
         if let NodeState::CatchingUp(catch_up) = &mut node.state
             && catch_up.from == from
         {
-            (catch_up.last_received_at, catch_up.retry_at) = (now.mono, now.mono.plus_ms(CATCH_UP_RETRY_MS));
+            catch_up.last_received_at = now.mono;
+            let partial = RaftEnvelope::decode(peer.reassembler.bytes());
+            if partial.is_ok_and(|envelope| matches!(envelope.payload, RaftPayload::LogData { .. })) {
+                catch_up.retry_at = now.mono.plus_ms(CATCH_UP_RETRY_MS);
+            }
         }
-        let Some(peer) = node.peers.0.get_mut(&from) else { return Admission::Accepted };
-        if !peer.reassembler.push(conn, offset, bytes) || !is_last {
+        if !is_added || !is_last {
             return Admission::Accepted;
         }
         let complete = take(&mut peer.reassembler);
