@@ -75,6 +75,12 @@ impl RaftGroup {
                 }
             }
         }
+        // The leader learns of a catch-up's progress only at its end.
+        for member in members.iter_mut().filter(|member| !member.is_voting()) {
+            let node = set.responding().find(|(_, details)| member_id(details).as_ref() == Some(&member.id));
+            let own_lag = node.and_then(|(broker, _)| lag_bytes(set, broker));
+            member.lag_bytes = own_lag.or(member.lag_bytes);
+        }
         let unready_reason = |member: &Member| {
             let (_, details) = set.responding().find(|(_, details)| member_id(details).as_ref() == Some(&member.id))?;
             details.unready_reason.as_deref()
@@ -188,11 +194,13 @@ fn configured_members(details: &Details, leader: Option<&str>) -> Vec<Member> {
     peers.split(';').filter_map(|peer| peer.trim().split_once('-')).map(member).collect()
 }
 
-/// Returns the number of log bytes that a slave or follower lacks, compared with its master.
+/// Returns the bytes of the log and of kept messages that a slave or follower lacks, compared with its master.
 pub fn lag_bytes(set: &ReplicaSet, broker: &Broker) -> Option<u64> {
     let end = |details: &Details| details.statistic::<u64>("commitLogMaxOffset");
     let details = broker.details.as_ref().ok().filter(|_| !broker.is_master())?;
-    Some(end(set.master()?.1)?.saturating_sub(end(details)?))
+    Some(
+        end(set.master()?.1)?.saturating_sub(end(details)?) + details.statistic::<u64>("missingKeptBytes").unwrap_or(0),
+    )
 }
 
 pub(super) fn check_master_and_slaves(set: &ReplicaSet, expected: &BTreeSet<Expected>, problems: &mut Vec<Problem>) {

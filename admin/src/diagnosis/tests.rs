@@ -74,6 +74,17 @@ fn lagging_and_recovering_members_are_reported() {
 }
 
 #[test]
+fn lag_of_a_catch_up_comes_from_the_node_and_includes_kept_messages() {
+    let members = json!([{ "id": "n0", "state": "leader" }, { "id": "n1", "state": "recovering", "lagBytes": 900 }]);
+    let view = json!({ "raft": { "term": 2, "members": members } });
+    let node =
+        |id, values| broker(id, &format!("enableDLegerCommitLog=true dLegerSelfId=n{id} {values}"), view.clone());
+    let nodes = vec![node(0, "commitLogMaxOffset=900"), node(1, "commitLogMaxOffset=600 missingKeptBytes=50")];
+    let problems = diagnose(&survey(nodes)).problems;
+    assert!(problems.iter().any(|problem| problem.message.ends_with("a lag of 350 bytes")), "{problems:?}");
+}
+
+#[test]
 fn leader_without_a_majority_accepts_no_writes() {
     let node = |id, states: &[&str]| {
         let members = states.iter().enumerate().map(|(id, state)| json!({ "id": format!("n{id}"), "state": state }));

@@ -52,6 +52,12 @@ impl Mirror {
         self.round.is_some()
     }
 
+    /// Returns the bytes that the current round has yet to fetch.
+    pub fn missing_bytes(&self) -> u64 {
+        let missing: u64 = self.round.iter().flat_map(|round| &round.missing).map(|part| u64::from(part.len)).sum();
+        missing.saturating_sub(self.received.len() as u64)
+    }
+
     /// Returns the next request for the source, if one is due.
     pub fn poll<S: Store, A>(&mut self, now: Instant, log: &mut Log<S, A>) -> Option<Transfer<'static>> {
         if !self.is_stale && self.round.is_none() || self.requested_at.is_some_and(|at| now.ms_since(at) < RETRY_MS) {
