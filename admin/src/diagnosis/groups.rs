@@ -84,8 +84,15 @@ fn check_group(name: &str, group: &GroupDiagnosis, problems: &mut Vec<Problem>) 
     let problem = |kind, (fault, remedy): (String, String)| {
         Problem::degraded(kind, name, format!("group {name} {fault}"), remedy).with("group", name)
     };
-    let main =
-        |kind| problem(kind, group.explain()).with("count", group.activity.lag).with("diagnosis", group.to_json());
+    // The usual remedy would skip a message that a client behind a front door could not even request.
+    let mention = format!(" in group {name}:");
+    let unserved = problems.iter().find(|it| it.kind == "client-unserved" && it.message.contains(&mention));
+    let client_remedy = unserved.map(|problem| problem.remedy.clone());
+    let main = |kind| {
+        let (fault, remedy) = group.explain();
+        let problem = problem(kind, (fault, client_remedy.unwrap_or(remedy)));
+        problem.with("count", group.activity.lag).with("diagnosis", group.to_json())
+    };
     match group.cause() {
         Cause::Failing => problems.push(main("group-failing")),
         Cause::Blocked => problems.push(main("group-blocked")),
