@@ -76,7 +76,7 @@ settings_with_tls! {
     "diskMaxUsedSpaceRatio" "" live retention.max_used = number(percent_range(0)), "Disk usage in percent above which expired segments are deleted without waiting for the hour in deleteWhen.";
     "diskSpaceCleanForciblyRatio" "" live retention.forced = number(percent_range(1)), "Disk usage in percent above which the oldest segments are deleted before they expire.";
     "diskSpaceWarningLevelRatio" "" live retention.warning = number(percent_range(2)), "Disk usage in percent above which sends are refused.";
-    "cleanFileForciblyEnable" "" live retention.clean_forcibly = boolean(), "Allow deleting unexpired segments when the disk is nearly full.";
+    "cleanFileForciblyEnable" "" live retention.clean_forcibly = boolean(), "Allow deleting unexpired segments when the disk is nearly full, and messages that a group has not read at maxLogBytes.";
     "deleteFileBatchMax" "" live retention.batch = number(1..=1000), "Maximum number of segments deleted in one retention run.";
     "cleanResourceInterval" "" live retention.interval = number(100..=HOURS), "Interval between retention runs, in ms.";
     "maxLogBytes" "" fixed max_log_bytes = bytes(0..=1 << 50), "Maximum size of the commit log, such as 200M; 0 means unlimited. At the limit, the oldest segments are deleted before they expire. Must be at least two segments.";

@@ -73,6 +73,7 @@ fn describe_shows_the_size_and_the_retention_in_effect() {
     cli.wait_until("topic describe audit", "/brokers/1/storage/bytes", bytes[1].clone());
     assert_eq!((storage(cli, "audit", "keptBytes"), storage(cli, "audit", "oldestStoredAt")), (bytes, oldest));
 
+    assert!(warnings(cli, "topic update audit --retention never --dry-run").contains("--retention forever"));
     cli.text("group create billing --attribute retention.hold=audit");
     for (flags, shown) in [
         ("--perm rw", "30d or 2.0 MiB"),
@@ -182,6 +183,7 @@ fn drain_moves_kept_messages_and_names_the_history_that_stays() {
     overwrite_log(cluster.node(0));
     assert_eq!(find(&cli.json("retire broker-0 --dry-run")["abandoned"], "kind", "dead-letters")["count"], 1);
     assert_eq!(consume(cli, "rooms --lite ann --offset 1 --count 3"), ["1", "2", "3"]);
+    assert!(cli.text("topic describe rooms").contains("4; see `skylark topic lite rooms`"));
     assert_eq!(consume(cli, "unread --from earliest --count 2"), ["1", "2"]);
     for topic in ["unread", "%DLQ%billing", "rooms"] {
         assert_eq!(storage(cli, topic, "retentionBytes"), [1 << 20]);

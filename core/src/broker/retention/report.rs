@@ -8,6 +8,7 @@ use crate::ids::{Call, QueueOffset};
 use crate::store::consume_queue::TopicKey;
 use crate::store::{CacheMiss, Store};
 use crate::time::Unix;
+use crate::wire::body::drain::MOVED_QUEUE;
 use crate::wire::body::storage::{
     FOREVER_HOURS, LOG_LIMIT, REPLICA_INCOMPLETE, REPLICA_UNSUPPORTED, SYSTEM_TOPIC, TopicStorage,
 };
@@ -70,11 +71,13 @@ impl<S: Store> Broker<S> {
         let age_ms = policy.max_age_ms(default_ms).min(if can_keep { i64::MAX } else { default_ms });
         let covers_topic = |held: &String| held.split('/').next() == Some(name);
         let holds = self.active_holds().filter(|hold| hold.topics.iter().any(covers_topic));
+        let moved = self.is_moved_queue(name, MOVED_QUEUE).then(|| self.log.queues().bounds(*key, MOVED_QUEUE));
         TopicStorage {
             bytes: self.log.stored_bytes(*key),
             holds: holds.map(|hold| hold.group.clone()).collect(),
             kept_bytes,
             max_log_bytes,
+            moved_messages: moved.map(|bounds| bounds.max - bounds.min).filter(|count| *count > 0),
             oldest_stored_at: oldest.map(|at| at.0),
             is_own_retention: can_keep && policy.has_retention() || policy.reserve_ms == Some(age_ms),
             retention_bytes: policy.reserve_bytes.filter(|_| can_keep),

@@ -26,6 +26,8 @@ objects! {
         /// The size of the records that have outlived their segments.
         kept_bytes: u64 = "keptBytes",
         max_log_bytes: Option<u64> = "maxLogBytes",
+        /// The number of lite messages that a drain has moved here, if any. The topic's queues do not list them.
+        moved_messages: Option<u64> = "movedMessages",
         /// The store time of the oldest served message in Unix ms, or `None` if there is none.
         oldest_stored_at: Option<i64> = "oldestStoredAt",
         /// Whether the limits in effect are the topic's, and not the broker's default.

@@ -67,6 +67,11 @@ impl Drain {
                 self.print_plan(&report);
             }
             warn_history(broker, &report.history);
+            if report.state != DrainState::Active && !report.history.is_empty() {
+                print_notes(vec![
+                    "note: these counts include any messages that --move-unread has already moved".into(),
+                ]);
+            }
             if report.state == DrainState::Active {
                 self.confirmation.ask(&format!("This empties {broker} and retires it permanently."), broker)?;
             }
@@ -208,8 +213,8 @@ pub(super) fn warn_history(broker: &str, history: &[TopicHistory]) {
         history.iter().map(|it| format!("{} ({})", it.topic, pluralize(it.messages, "message"))).collect();
     print_notes(vec![format!(
         "warning: consumed messages do not move, so these topics lose their history on {broker} despite their retention: {}. \
-         Save it first with `skylark consume TOPIC --from earliest --idle 10s --json`, or keep {broker} until the history \
-         expires, after `skylark topic update TOPIC --perm r --broker {broker}`",
+         Save it first with `skylark consume TOPIC --from earliest --idle 10s --json`, or keep the broker for as long as you \
+         need the history, after `skylark topic update TOPIC --perm r --broker {broker}`",
         topics.join(", ")
     )]);
 }
@@ -218,7 +223,7 @@ pub(super) fn print_lost_history(broker: &str, history: &[TopicHistory]) {
     if !history.is_empty() {
         let topics = history.iter().map(|it| &*it.topic).collect::<Vec<_>>().join(", ");
         print_sentence(&format!(
-            "The history of {topics} did not move, and clients can no longer read it. If you need it, keep the store of {broker} and its earlier backups."
+            "Any consumed messages of {topics} did not move, and clients can no longer read them. If you need them, keep the store of {broker} and its earlier backups."
         ));
     }
 }

@@ -29,7 +29,7 @@ use crate::wire::request::{Admin, BridgeRequest, Group, Lite, Pop, Request};
 use crate::wire::response::Response;
 
 /// The error for a refused replication connection. The protocol does not carry the master's reason.
-pub(super) const STREAM_REFUSED: &str = "the master closed the replication connection before sending data; check that this broker is listed in its haSlaves, and see the master's log";
+pub(super) const STREAM_REFUSED: &str = "the master closed the replication connection before sending data; if the master is running, check that this broker is listed in its haSlaves, and see the master's log";
 
 impl<S: Store> Broker<S> {
     /// Refuses requests that only a master may handle: those that change any state other than consumer offsets.

@@ -18,9 +18,9 @@ use skylark_core::wire::request::{Admin, Group, Pop, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::{Result, concurrently};
-use crate::cli::CommandError;
 use crate::cli::commands::admin::transport::KeepAlive;
 use crate::cli::commands::scope::{Cluster, check_plan};
+use crate::cli::{CommandError, pluralize};
 use crate::tls::Connector;
 
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -190,7 +190,12 @@ impl Inventory {
                 .for_each(&mut visit);
             offsets.start = next;
             self.print_progress(|| {
-                format!("Reading {topic}, queue {} on {}: {} left.", queue.1, queue.0, count(&offsets))
+                format!(
+                    "Reading {topic}, queue {} on {}: {} left.",
+                    queue.1,
+                    queue.0,
+                    pluralize(count(&offsets), "message")
+                )
             });
         }
         Ok(())

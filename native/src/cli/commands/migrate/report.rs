@@ -238,7 +238,8 @@ impl<'a> Report<'a> {
         print_line(&if self.options.dry_run {
             format!("\nWould migrate {scope}. Nothing was changed.")
         } else if self.options.cutover {
-            format!("\nMigrated {scope}. Start the applications on the destination.")
+            let moved = pluralize(self.moved, "pending message");
+            format!("\nThis run moved {moved}.\nMigrated {scope}. Start the applications on the destination.")
         } else {
             let copied = pluralize(self.copied, "message");
             format!("\nCopied {copied}. To finish, stop the applications and add --cutover.")

@@ -169,6 +169,18 @@ impl Change {
             )));
         }
         self.keys.warn(cluster, &plan).await;
+        let had_retention = |update: &TopicUpdate| {
+            update
+                .before
+                .iter()
+                .flat_map(|it| &it.attributes)
+                .any(|(key, value)| key == "reserve.time" && value != "-1")
+        };
+        if self.retention == Some(-1) && plan.iter().any(had_retention) {
+            eprint_line!(
+                "warning: `never` removes the retention of topic {topic}; to keep its messages, pass --retention forever"
+            );
+        }
         if let Some(effect) = shrink_effect(&plan) {
             confirmation.ask(&format!("This removes {effect} from topic {topic}."), topic)?;
         }
@@ -177,18 +189,6 @@ impl Change {
         }
         let updates = self.keys.apply(&self.scope, cluster, vec![plan.clone()]).await?;
         cluster.warn_of_effects(&plan).await;
-        let had_retention = |update: &TopicUpdate| {
-            update
-                .before
-                .iter()
-                .flat_map(|it| &it.attributes)
-                .any(|(key, value)| key == "reserve.time" && value != "-1")
-        };
-        if self.retention == Some(-1) && updates.iter().any(had_retention) {
-            eprint_line!(
-                "warning: `never` has removed the retention of topic {topic}; to keep its messages, pass --retention forever"
-            );
-        }
         let removed = updates.iter().flat_map(|update| update.removed_queues.iter().copied());
         print_notes(unreadable_queues_warning(topic, removed).into_iter().collect());
         Ok(updates)

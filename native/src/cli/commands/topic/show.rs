@@ -103,6 +103,9 @@ impl Show {
             let mut summary = Table::default();
             summary.field("Topic", topic);
             summary.field("Messages", total_messages(&states).to_string());
+            if let moved @ 1.. = stored.iter().flatten().filter_map(|storage| storage.moved_messages).sum::<u64>() {
+                summary.field("Moved lite messages", format!("{moved}; see `skylark topic lite {topic}`"));
+            }
             summary.print();
             let mut brokers =
                 Table::new(&["BROKER", "ADDRESS", "READ-QUEUES", "WRITE-QUEUES", "PERM", "ORDER", "ATTRIBUTES"]);
