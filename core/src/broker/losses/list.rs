@@ -21,7 +21,7 @@ impl Losses {
         }
         let list = &mut self.table.losses;
         let is_same = |old: &Loss| (&old.group, &old.topic, &old.cause) == (&loss.group, &loss.topic, &loss.cause);
-        let same = list.iter().position(is_same);
+        let same = list.iter().position(|old| is_same(old) && old.is_history == loss.is_history);
         if let Some(index) = same {
             loss.is_minimum = loss.is_minimum.or(list[index].is_minimum);
             loss.messages = loss.messages.saturating_add(list.remove(index).messages);

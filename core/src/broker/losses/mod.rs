@@ -94,22 +94,30 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Records that this slave deletes a deferred message, which only its master can deliver from now on.
-    pub(super) fn expect_loss_at_promotion(&mut self, topic: &str, at: LogPos, due: i64) {
+    /// Records that this slave deletes a deferred message or, without `due`, a topic's history. Only its master has them
+    /// from now on.
+    pub(super) fn expect_loss_at_promotion(&mut self, topic: &str, at: LogPos, due: Option<i64>) {
+        let (is_history, due) = (due.is_none().then_some(true), due.unwrap_or(0));
         let expected = &mut self.losses.table.expected;
         let topic = if expected.len() < list::MAX_LOSSES { topic } else { "" };
-        if let Some(loss) = expected.iter_mut().find(|loss| loss.topic == topic) {
+        if let Some(loss) = expected.iter_mut().find(|loss| loss.topic == topic && loss.is_history == is_history) {
             loss.at = loss.at.max(due);
         } else {
-            let loss = Loss { at: due, messages: 1, ..Loss::new(LossCause::Promotion, "", topic) };
+            let loss = Loss { at: due, messages: 1, is_history, ..Loss::new(LossCause::Promotion, "", topic) };
             expected.push(Loss { is_minimum: Some(true), position: Some(at.0 as i64), ..loss });
         }
         self.writer.mark_changed(Table::Losses);
     }
 
-    /// Returns whether an expected loss is about a deferred message whose delivery this log does not have yet.
+    /// Returns whether an expected loss is about a deferred message whose delivery this log does not have yet, or about
+    /// history that this slave has not copied again.
     fn awaits_master(&self, loss: &Loss) -> bool {
-        loss.cause == LossCause::Promotion.name() && loss.at > self.log.last_dispatched_at().0
+        let is_missing = if loss.is_history.is_some() {
+            !self.has_source_parts()
+        } else {
+            loss.at > self.log.last_dispatched_at().0
+        };
+        loss.cause == LossCause::Promotion.name() && is_missing
     }
 
     /// Restores the list, and reports the losses of a promotion or of a deletion that a crash has interrupted.

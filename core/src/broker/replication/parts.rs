@@ -104,6 +104,11 @@ impl<S: Store> Broker<S> {
         is_mirrored
     }
 
+    /// Returns whether this replica has everything that its source has kept from before the start of the local log.
+    pub(crate) fn has_source_parts(&self) -> bool {
+        self.replication.mirror.start >= self.log.start()
+    }
+
     /// Returns whether every replica can copy kept records.
     pub(crate) fn replicas_can_keep(&self) -> bool {
         #[cfg(feature = "raft")]

@@ -210,7 +210,7 @@ impl<S: Store> Broker<S> {
         let Some(blocker) = blocker else {
             return format!("{what}, and its oldest segment cannot be deleted yet; retry, and see the broker's log");
         };
-        let Claim { group, topic, is_hold } = &blocker.claim;
+        let Claim { group, topic, is_hold, .. } = &blocker.claim;
         let (cause, release) = match (group.strip_prefix(BRIDGE_GROUP_PREFIX), &blocker.queue) {
             (Some(name), Some(_)) => (
                 format!("bridge [{name}] has not yet copied the oldest messages of topic [{topic}]"),

@@ -44,7 +44,7 @@ impl<S: Store> Broker<S> {
     /// Returns the message that pauses a bridge, as of the last retention run.
     pub(super) fn obstacle_of(&self, send: BridgeSend<'_>) -> Option<&Blocker> {
         let found = self.retention.obstacles.iter().find(|obstacle| {
-            let Claim { group, topic, is_hold } = &obstacle.message.claim;
+            let Claim { group, topic, is_hold, .. } = &obstacle.message.claim;
             // A retry can be a message of any topic that its group consumes.
             let topics = if topic.starts_with(RETRY) { self.tables.offsets.topics(group) } else { vec![&**topic] };
             let is_own = |topic| topic == send.topic || self.is_destination(send.name, topic);

@@ -45,7 +45,7 @@ impl Run {
         if self.has_drops { Next::Continue(Stage::Counting(Tally::default())) } else { Next::End }
     }
 
-    fn loss(&self, group: &str, topic: &str) -> Loss {
+    fn loss(&self, group: &str, topic: &str, is_history: bool) -> Loss {
         let cause = match self.reason() {
             _ if self.shares.get(topic).is_some_and(|share| share.is_oversized && share.floor <= share.expired) => {
                 LossCause::Expiry
@@ -54,24 +54,24 @@ impl Run {
             Reason::Forced | Reason::Leader => LossCause::Disk,
             Reason::Cap => LossCause::Cap,
         };
-        Loss::new(cause, group, topic)
+        Loss { is_history: is_history.then_some(true), ..Loss::new(cause, group, topic) }
     }
 
     /// Returns a lower bound of the run's losses, which a restart reports if a crash interrupts the deletion.
     fn expected_losses(&self) -> Vec<Loss> {
         let mut oldest = BTreeMap::new();
         let heads = self.lost_heads.iter().map(|(at, head)| (at, &self.claims[head.claim]));
-        let heads = heads.map(|(at, claim)| (*at, &*claim.group, &claim.topic));
-        for (at, group, topic) in heads.chain(self.lost_deferred.keys().map(|(at, topic, _)| (*at, "", topic))) {
-            oldest.entry((group, topic)).and_modify(|oldest| *oldest = at.min(*oldest)).or_insert(at);
+        let heads = heads.map(|(at, claim)| (*at, (&*claim.group, &claim.topic, claim.is_history)));
+        for (at, key) in heads.chain(self.lost_deferred.keys().map(|(at, topic, _)| (*at, ("", topic, false)))) {
+            oldest.entry(key).and_modify(|oldest| *oldest = at.min(*oldest)).or_insert(at);
         }
         let losses = oldest.into_iter().filter(|(_, at)| *at < self.limit.max(self.old_start)).take(MAX_LOSSES);
         losses
-            .map(|((group, topic), at)| Loss {
+            .map(|((group, topic, is_history), at)| Loss {
                 messages: 1,
                 is_minimum: Some(true),
                 position: Some(at.0 as i64),
-                ..self.loss(group, topic)
+                ..self.loss(group, topic, is_history)
             })
             .collect()
     }
@@ -260,7 +260,12 @@ impl<S: Store> Broker<S> {
             self.expect_losses(run.expected_losses());
         } else {
             for ((at, topic, _), (_, due)) in run.lost_deferred.iter().filter(|((at, ..), _)| *at < run.limit) {
-                self.expect_loss_at_promotion(topic, *at, *due);
+                self.expect_loss_at_promotion(topic, *at, Some(*due));
+            }
+            for (at, head) in run.lost_heads.iter().filter(|(at, _)| *at < run.limit.max(run.old_start)) {
+                if let Claim { topic, is_history: true, .. } = &run.claims[head.claim] {
+                    self.expect_loss_at_promotion(topic, *at, None);
+                }
             }
         }
         // After a crash, a saved offset below the start of its queue would look like a loss of messages. A Raft node
@@ -313,12 +318,12 @@ impl<S: Store> Broker<S> {
         while let Some((_, head)) = run.lost_heads.last() {
             budget.spend(1)?;
             let (first, end) = (head.offset, self.first_retained_offset(&head.source, head.offset)?);
-            let Claim { group, topic, is_hold } = &run.claims[head.claim];
+            let Claim { group, topic, is_hold, is_history } = &run.claims[head.claim];
             let (name, id) = (head.source.topic_name(self.log.queues()), head.source.queue_id());
             let popped = first as i64..end.min(head.popped_end) as i64;
             let acknowledged = self.tables.offsets.acknowledged_in(group, name, id, popped);
             if let count @ 1.. = end.saturating_sub(first + acknowledged as u64) {
-                let loss = tally.losses.entry(head.claim).or_insert_with(|| run.loss(group, topic));
+                let loss = tally.losses.entry(head.claim).or_insert_with(|| run.loss(group, topic, *is_history));
                 let (text, last) = (&mut loss.ranges, end - 1);
                 let comma = if text.is_empty() { "" } else { ", " };
                 _ = match head.source {
@@ -347,7 +352,7 @@ impl<S: Store> Broker<S> {
         run.limit = self.log.start();
         for ((at, topic, is_hold), (count, _)) in mem::take(&mut run.lost_deferred) {
             if at < run.limit {
-                losses.push(Loss { messages: count as i64, ..run.loss("", &topic) });
+                losses.push(Loss { messages: count as i64, ..run.loss("", &topic, false) });
                 *held.entry(topic).or_default() += if is_hold { count } else { 0 };
             }
         }
@@ -380,7 +385,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether a message that the last run found still keeps its segment.
     pub(super) fn is_claimed(&self, blocker: &Blocker) -> bool {
-        let Claim { group, topic, is_hold } = &blocker.claim;
+        let Claim { group, topic, is_hold, .. } = &blocker.claim;
         let is_claimed = blocker.queue.as_ref().is_none_or(|(source, offset)| {
             let applies = if *is_hold {
                 self.has_hold(group, topic)

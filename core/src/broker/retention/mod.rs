@@ -74,6 +74,8 @@ struct Claim {
     group: String,
     topic: String,
     is_hold: bool,
+    /// Whether the topic's own retention makes the claim. It covers consumed messages too, and stops no send.
+    is_history: bool,
 }
 
 /// The first message of a queue that a group has not committed.

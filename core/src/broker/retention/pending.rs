@@ -227,7 +227,7 @@ impl<S: Store> Broker<S> {
             let (count, latest) = run.lost_deferred.entry((segment, topic, is_hold)).or_default();
             (*count, *latest) = (*count + 1, due.unwrap_or(now.wall.0 + SLAVE_GRACE_MS).max(*latest));
         } else {
-            run.block(segment, Claim { group: String::new(), topic, is_hold }, None);
+            run.block(segment, Claim { group: String::new(), topic, is_hold, is_history: false }, None);
         }
     }
 }

@@ -13,6 +13,7 @@ use super::shares::{NOTHING, Share, level};
 use crate::broker::Broker;
 use crate::broker::consume::source::Source;
 use crate::broker::tables::Tables;
+use crate::broker::tables::topic_attributes::TopicPolicy;
 use crate::broker::tables::topics::DLQ;
 use crate::ids::{LogPos, QueueOffset};
 use crate::store::Store;
@@ -55,6 +56,11 @@ impl<S: Store> Broker<S> {
     /// Returns the default age limit in ms. The segments of a JavaScript broker do not expire.
     pub(super) fn default_retention_ms(&self) -> i64 {
         if cfg!(target_family = "wasm") { i64::MAX } else { self.reserved_ms() }
+    }
+
+    /// Returns whether a topic has asked to keep its messages for longer than the log does.
+    pub(super) fn is_history(&self, policy: &TopicPolicy) -> bool {
+        policy.has_retention() && policy.max_age_ms(self.default_retention_ms()) > self.reserved_ms()
     }
 
     /// Lists the topics that may keep records, and returns the queues to read for them.
@@ -104,7 +110,7 @@ impl<S: Store> Broker<S> {
                     floor,
                     expired,
                     has_retention: policy.has_retention(),
-                    is_history: policy.has_retention() && age > self.reserved_ms(),
+                    is_history: self.is_history(&policy),
                     ..Share::default()
                 },
             );
@@ -333,6 +339,10 @@ impl<S: Store> Broker<S> {
 impl<S: Store> Broker<S> {
     pub(crate) fn replicas_can_keep(&self) -> bool {
         true
+    }
+
+    pub(crate) fn has_source_parts(&self) -> bool {
+        false
     }
 
     pub(super) fn limit_to_mirror(&self, _: &crate::broker::log::PlannedDeletion, _: &mut LogPos) -> bool {

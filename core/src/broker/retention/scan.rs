@@ -142,6 +142,11 @@ impl<S: Store> Broker<S> {
         // Moved lite messages keep their store times, so the log of their new home is not ordered by time.
         let cutoff = stored_at.filter(|_| !self.tables.topics.has_drain_topic()).unwrap_or(Unix(i64::MAX));
         let is_forced = has_groups && run.reason() == Reason::Forced;
+        let is_early = is_forced || has_groups && run.plan.for_cap > run.old_start;
+        // A slave that deletes before its master can drop history, which a promotion must report.
+        if is_early || is_deciding && !has_groups && !run.is_mirrored {
+            self.list_histories(run);
+        }
         let may_lose = |topic: &str| run.shares.get(topic).is_none_or(|share| share.floor > LogPos(0));
         let mut add = |group: &str, topic: &str, is_hold, sources: Vec<(Source, QueueOffset)>| {
             let (claim, count) = (run.claims.len(), run.heads.len());
@@ -155,11 +160,10 @@ impl<S: Store> Broker<S> {
                 }));
             }
             if run.heads.len() > count {
-                run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold });
+                run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold, is_history: false });
             }
         };
         // A full disk or a bridge's backlog can also overtake a group that the broker has not seen yet.
-        let is_early = is_forced || has_groups && run.plan.for_cap > run.old_start;
         for topic in self.tables.topics.iter().take_while(|_| is_early).map(|topic| &*topic.name) {
             if may_lose(topic) && !self.has_consumers(topic) && !self.is_system_topic(topic) {
                 add("", topic, false, self.held_queues(topic));
@@ -193,6 +197,26 @@ impl<S: Store> Broker<S> {
             run.deferred.extend((0..queues.queue_count(key)).map(|id| ((key, id), 0)));
         }
         Ok(())
+    }
+
+    /// Lists the queues of the topics whose history a run may shorten before its retention ends.
+    fn list_histories(&self, run: &mut Run) {
+        let (topics, is_slave) = (&self.tables.topics, !self.can_lose(run));
+        for topic in topics.after(None).take_while(|_| topics.has_retentions()) {
+            let (name, key) = (&topic.config.name, topic.key);
+            // A slave without kept records has no shares, and keeps nothing.
+            let is_dropped = || is_slave && self.is_history(&topic.policy) && !self.is_system_topic(name);
+            if run.shares.get(name).map_or_else(is_dropped, Share::loses_history) {
+                let claim = run.claims.len();
+                run.heads.extend((0..self.log.queues().queue_count(key)).map(|id| Head {
+                    claim,
+                    source: Source::Queue(key, id),
+                    offset: self.expired_end(key, id),
+                    popped_end: QueueOffset::MAX,
+                }));
+                run.claims.push(Claim { group: String::new(), topic: name.clone(), is_hold: false, is_history: true });
+            }
+        }
     }
 
     pub(super) fn has_consumers(&self, topic: &str) -> bool {
@@ -248,13 +272,13 @@ impl<S: Store> Broker<S> {
             let is_optional = claim.group.is_empty() && run.reason() != Reason::Forced;
             let end = run.limit.max(run.plan.for_cap);
             let unit = match unit {
-                Some(unit) if is_optional && (unit.at >= end || !self.awaits_reader(unit.at)?) => {
-                    // History that a topic has asked for is a loss even without a reader, but stops no send.
-                    if share.is_history && share.floor > share.expired && unit.at < share.floor.min(run.limit) {
+                Some(unit) if claim.is_history => {
+                    if unit.at < share.floor.min(run.limit.max(run.old_start)) {
                         run.lost_heads.extend(run.heads.last().map(|head| (unit.at, Head { offset, ..head.clone() })));
                     }
                     None
                 }
+                Some(unit) if is_optional && (unit.at >= end || !self.awaits_reader(unit.at)?) => None,
                 unit => unit,
             };
             let droppable = if claim.is_hold { run.droppable } else { unheld }.max(run.old_start);
@@ -279,10 +303,11 @@ impl<S: Store> Broker<S> {
             if let Some(share) = run.shares.get_mut(&claim.topic).filter(|_| keeps_part) {
                 share.floor = share.floor.min(at);
             }
+            let counts_as_history = claim.group.is_empty() && share.loses_history();
             if is_obstacle || keeps_part {
                 run.block(segment, claim, Some(queue));
             }
-            if at < run.limit.max(run.old_start) && !survives && !keeps_part {
+            if at < run.limit.max(run.old_start) && !survives && !keeps_part && !counts_as_history {
                 run.lost_heads.push((at, Head { offset, ..head }));
             }
         }

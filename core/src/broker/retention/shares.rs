@@ -27,6 +27,13 @@ pub(super) struct Share {
     pub later: u64,
 }
 
+impl Share {
+    /// Returns whether the topic gives up records that its own, longer retention still covers.
+    pub(super) fn loses_history(&self) -> bool {
+        self.is_history && self.floor > self.expired
+    }
+}
+
 /// Returns the highest size to which the larger ones among `sizes` must shrink to free `bytes`.
 pub(super) fn level(sizes: &[u64], bytes: u64) -> u64 {
     let (mut low, mut high) = (0, sizes.iter().copied().max().unwrap_or(0));

@@ -140,7 +140,8 @@ fn the_largest_topic_loses_its_oldest_messages_and_the_loss_is_reported() {
     world.send_large("T", 150);
     let lost = world.min_max("T").0;
     assert!(lost > 30);
-    assert_eq!(world.broker.losses.table.losses.iter().map(|loss| loss.messages).sum::<i64>(), lost);
+    let reported: Vec<_> = world.broker.losses.table.losses.iter().map(|loss| (&*loss.group, loss.messages)).collect();
+    assert_eq!(reported, [("", lost), ("G", lost)]);
     assert_eq!(world.read("plain", 0), "0:a");
 }
 
@@ -243,6 +244,20 @@ fn history_without_a_group_is_reported_when_it_fills_the_log_itself() {
     world.send_large("T", 200);
     let reported: i64 = world.broker.losses.table.losses.iter().map(|loss| loss.messages).sum();
     assert_eq!((reported, world.min_max("T").0), (80, 80));
+}
+
+#[test]
+fn consumed_history_is_reported_unless_its_retention_has_ended() {
+    let text = "lost 80 messages of topic T before the end of its retention, because the log reached maxLogBytes";
+    for (attribute, reports) in [(MONTH, 1), (("reserve.bytes", "1000000"), 0)] {
+        let mut world = capped(&[attribute]);
+        for sent in (10..=200).step_by(10) {
+            world.send_large("T", 10);
+            world.commit_in("T", sent);
+        }
+        let losses = world.losses();
+        assert!(losses.len() == reports && losses.iter().all(|loss| loss.starts_with(text)), "{losses:?}");
+    }
 }
 
 #[test]

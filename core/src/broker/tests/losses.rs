@@ -379,6 +379,34 @@ fn promotion_reports_the_deferred_messages_that_a_full_slave_deleted() {
 }
 
 #[test]
+fn promotion_reports_the_history_that_a_full_slave_deleted_and_did_not_copy_again() {
+    for is_copied_again in [false, true] {
+        let mut world = World::with_store(BrokerConfig::default(), MemoryStore::new(16 << 20));
+        assert_eq!(world.request(set_topic("T", &[("reserve.time", "720")])), Some(Reply::Done));
+        world.send_with("T", "a", &[]);
+        world.send_large("other", 150);
+        world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. });
+        world.send_large("other", 20);
+        world.broker.config.role = crate::broker::config::Role::Slave;
+        world.run_retention(0, 100);
+        world.run_seconds(10);
+        assert_eq!((world.min_max("T"), world.losses()), ((1, 1), vec![]));
+        if is_copied_again {
+            world.broker.replication.mirror.start = world.broker.log.start();
+            world.run_retention(0, 10);
+            world.run_seconds(10);
+        }
+        let mut world = world.restarted_at(world.broker.log.start());
+        world.run_seconds(10);
+        assert!(world.losses().is_empty());
+        world.broker.config.role = BrokerConfig::default().role;
+        let losses = world.restarted_at(world.broker.log.start()).losses();
+        assert_eq!(losses.len(), usize::from(!is_copied_again), "{losses:?}");
+        assert!(losses.iter().all(|loss| loss.contains("topic T") && loss.ends_with("was promoted")), "{losses:?}");
+    }
+}
+
+#[test]
 fn messages_that_expire_unconsumed_are_reported_once() {
     let lite = [("message.type", "LITE"), ("lite.topic.expiration", "60")];
     for (attributes, queue, range) in [(&[("reserve.time", "1")][..], "T", "queue 0 offsets 1-2"), (&lite, ANN, ANN)] {

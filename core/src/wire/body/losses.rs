@@ -9,7 +9,7 @@ use super::object::objects;
 objects! {
     LossTable {
         /// The losses that the deletion in progress causes if the log's start passes their `position`. On a slave, the
-        /// deleted deferred messages, each with its due time in `at`.
+        /// deleted history, and the deleted deferred messages, each with its due time in `at`.
         expected: Vec<Loss> = "expected",
         losses: Vec<Loss> = "losses",
         /// Whether the broker last ran as a slave, which reports nothing that its retention deletes.
@@ -22,8 +22,10 @@ objects! {
         at: i64 = "at",
         /// The name of a [`LossCause`].
         cause: String = "cause",
-        /// Empty if the messages were deferred, or no group consumes their topic.
+        /// Empty if the messages were deferred or history, or no group consumes their topic.
         group: String = "group",
+        /// Set if the topic's own retention still covered the messages, which may have been consumed.
+        is_history: Option<bool> = "history",
         messages: i64 = "messages",
         /// Set if the count is incomplete. With 0 messages, the number is unknown.
         is_minimum: Option<bool> = "minimum",
@@ -97,6 +99,9 @@ impl Loss {
                 ("the retention time ended", "run the group's consumers, delete the group, or raise fileReservedTime")
             }
             Some(LossCause::Disk) => ("the disk was nearly full", "free disk space"),
+            Some(LossCause::Cap) if self.is_history.is_some() => {
+                ("the log reached maxLogBytes", "raise maxLogBytes, or lower the topic's retention")
+            }
             Some(LossCause::Cap) => ("the log reached maxLogBytes", "consume sooner, or raise maxLogBytes"),
             Some(LossCause::Expiry) => ("they expired", "consume sooner, or raise the topic's retention or expiration"),
             Some(LossCause::Promotion) => (
@@ -119,7 +124,7 @@ impl Loss {
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.group.is_empty() { "unconsumed " } else { "" };
+        let kind = if self.group.is_empty() && self.is_history.is_none() { "unconsumed " } else { "" };
         let bound = if self.is_minimum.is_some() { "at least " } else { "" };
         if self.messages == 0 {
             f.write_str("lost an unknown number of messages")?;
@@ -131,6 +136,9 @@ impl fmt::Display for Loss {
         }
         if !self.group.is_empty() {
             write!(f, " that group {} had not committed", self.group)?;
+        }
+        if self.is_history.is_some() {
+            f.write_str(" before the end of its retention")?;
         }
         write!(f, ", because {}", self.explain().0)?;
         if self.ranges.is_empty() { Ok(()) } else { write!(f, " (latest: {})", self.ranges) }

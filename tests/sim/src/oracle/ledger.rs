@@ -161,6 +161,10 @@ impl Oracle {
     }
 
     pub fn on_loss_reported(&mut self, broker: usize, node: usize, loss: &Loss) {
+        // A report on a topic's history does not excuse what a group has missed.
+        if loss.is_history.is_some() {
+            return;
+        }
         if let Some(at) = loss.ranges.strip_prefix("physical offset ").and_then(|at| at.parse::<u64>().ok()) {
             for copy in self.ledger.copies_on(broker).filter(|copy| copy.range.start == at) {
                 copy.fate = Some(Fate::Reported);
