@@ -95,8 +95,11 @@ impl History {
             );
         }
         self.acked = retained;
+        // Recovery lowers a saved offset to the end of its queue (DEL-4).
         for (queue, commits) in &mut self.committed {
-            commits.retain(|(offset, _)| *offset <= ends[queue]);
+            for (offset, _) in commits {
+                *offset = ends[queue].min(*offset);
+            }
         }
         lost.len()
     }
