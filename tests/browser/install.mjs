@@ -85,6 +85,11 @@ export function installLocked(directory) {
  */
 function npmInstall(cwd, ...args) {
   const flags = ["--ignore-scripts", "--no-audit", "--no-fund"];
-  const { status, stderr } = spawnSync("npm", ["install", ...args, ...flags], { cwd, encoding: "utf8" });
-  assert.equal(status, 0, `npm install ${args.join(" ")}: ${stderr}`);
+  // npm can wait forever for a stalled download.
+  const options = { cwd, encoding: "utf8", timeout: 600_000, killSignal: "SIGKILL" };
+  const attempt = (cacheMode) => spawnSync("npm", ["install", ...args, ...flags, cacheMode], options);
+  if (attempt("--prefer-offline").status === 0) return;
+  // The cached metadata may be older than a requested version.
+  const { status, error, stderr } = attempt("--prefer-online");
+  assert.equal(status, 0, `npm install ${args.join(" ")}: ${error ?? stderr}`);
 }

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 pub(crate) struct Node {
     root: PathBuf,
@@ -30,15 +31,12 @@ impl Node {
         ];
         let manifests: Vec<PathBuf> = manifests.iter().map(|name| root.join(name)).collect();
         let inputs = hash_files(&manifests.iter().map(PathBuf::as_path).collect::<Vec<_>>())?;
+        let remedy = "check the network; if a package.json was changed, run `npm install` and commit package-lock.json";
         project.step_if_changed(
             "install npm packages",
             &root.join("node_modules/.package-lock.json"),
             inputs,
-            || {
-                project.run(project.command("npm").args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])).context(
-                "`npm ci` failed; if a package.json was changed, run `npm install` once and commit package-lock.json",
-            )
-            },
+            || install(project, root, &["ci"]).context(remedy),
         )?;
         Ok(Self { root: root.clone() })
     }
@@ -67,4 +65,20 @@ impl Node {
             attempt()
         })
     }
+}
+
+/// Runs an npm command that installs exact versions into `dir`.
+///
+/// npm can wait forever for a stalled download, so each attempt has a timeout. The last attempt refreshes npm's cache,
+/// whose metadata may be older than a requested version.
+pub(crate) fn install(project: &Project, dir: &Path, args: &[&str]) -> Result<()> {
+    let attempt = |cache_mode: &str, minutes: u64| {
+        let mut npm = project.command("npm");
+        npm.current_dir(dir).args(args).args(["--ignore-scripts", "--no-audit", "--no-fund", cache_mode]);
+        project.run_with_timeout(&mut npm, Duration::from_mins(minutes))
+    };
+    attempt("--prefer-offline", 10).or_else(|error| {
+        project.print(&format!("  {error}; retrying"));
+        attempt("--prefer-online", 60)
+    })
 }

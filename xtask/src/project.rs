@@ -12,7 +12,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::hash::Hasher;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 #[derive(Clone)]
@@ -100,17 +100,32 @@ impl Project {
 
     /// Runs a command to completion. On failure, the error includes the command line.
     pub(crate) fn run(&self, command: &mut Command) -> Result<()> {
+        let status = self.spawn(command)?.wait()?;
+        check_status(command, status)
+    }
+
+    /// Like [`Self::run`], but kills the command and fails if it is still running after `timeout`.
+    pub(crate) fn run_with_timeout(&self, command: &mut Command, timeout: Duration) -> Result<()> {
+        let (mut child, start) = (self.spawn(command)?, Instant::now());
+        while start.elapsed() < timeout {
+            if let Some(status) = child.try_wait()? {
+                return check_status(command, status);
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        child.kill()?;
+        child.wait()?;
+        bail!("`{}` did not finish in {}", command_line(command), seconds(timeout))
+    }
+
+    fn spawn(&self, command: &mut Command) -> Result<Child> {
         command.stdin(Stdio::null());
         if let Some(log) = &self.log {
             let file =
                 File::options().append(true).open(log).with_context(|| format!("cannot write {}", log.display()))?;
             command.stdout(file.try_clone()?).stderr(file);
         }
-        let status = command.status().with_context(|| format!("cannot start {}", program_name(command)))?;
-        if !status.success() {
-            bail!("`{}` failed ({status})", command_line(command));
-        }
-        Ok(())
+        command.spawn().with_context(|| format!("cannot start {}", program_name(command)))
     }
 
     /// Runs a command to completion and returns its stdout. On failure, the error includes its stderr.
@@ -287,6 +302,13 @@ pub(crate) fn seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }
 
+fn check_status(command: &Command, status: ExitStatus) -> Result<()> {
+    if !status.success() {
+        bail!("`{}` failed ({status})", command_line(command));
+    }
+    Ok(())
+}
+
 fn program_name(command: &Command) -> String {
     command.get_program().to_string_lossy().into_owned()
 }
@@ -299,6 +321,17 @@ fn command_line(command: &Command) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(unix)]
+    fn timeout_ends_a_stalled_command() {
+        let project = Project::at(&env::temp_dir());
+        let run = |script: &str, timeout| project.run_with_timeout(project.command("sh").args(["-c", script]), timeout);
+        run("exit 0", Duration::MAX).expect("success");
+        assert!(run("exit 3", Duration::MAX).expect_err("failure").to_string().contains("exit status: 3"));
+        let stalled = run("exec tail -f /dev/null", Duration::from_millis(100)).expect_err("timeout");
+        assert!(stalled.to_string().ends_with("did not finish in 0.1 s"), "{stalled}");
+    }
 
     #[test]
     fn tests_and_docs_are_not_build_inputs() {

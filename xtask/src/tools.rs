@@ -305,9 +305,8 @@ fn install_crate(project: &Project, download: &Download, dir: &Path) -> Result<P
 fn install_node(project: &Project, download: &Download, dir: &Path) -> Result<PathBuf> {
     let platform = Project::output(project.command("node").args(["-p", "`${process.platform}-${process.arch}`"]))?;
     let package = format!("node-{}", platform.trim().replace("darwin-arm64", "bin-darwin-arm64"));
-    let mut npm = project.command("npm");
-    npm.args(["install", "--ignore-scripts", &format!("{package}@{}", download.version), "--prefix", "."]);
-    Project::output(npm.current_dir(dir)).context("install a current Node.js from https://nodejs.org")?;
+    crate::node::install(project, dir, &["install", &format!("{package}@{}", download.version), "--prefix", "."])
+        .context("install a current Node.js from https://nodejs.org")?;
     Ok(dir.join("node_modules").join(package).join("bin/node"))
 }
 
