@@ -108,12 +108,7 @@ pub(crate) fn bundle(project: &Project) -> Result<()> {
     let console = package.join("up/console");
     // The output must not count as an input.
     remove_dir(&console)?;
-    let inputs = hash_files(&[
-        &project.root.join("www"),
-        &project.root.join("docs"),
-        &package,
-        &project.root.join("package-lock.json"),
-    ])?;
+    let inputs = hash_bundle_inputs(&project.root, &package)?;
     project.step_if_changed("bundle the playground (vite)", &www.join("index.html"), inputs, || {
         // Build in a temporary directory and rename it, because a server may be serving the playground.
         let new = www.with_extension("new");
@@ -124,6 +119,17 @@ pub(crate) fn bundle(project: &Project) -> Result<()> {
         fs::rename(&new, &www).with_context(|| format!("cannot move the playground into {}", www.display()))
     })?;
     copy_console(&www, &console)
+}
+
+/// Hashes the playground's sources, which include the manual. `hash_files` skips Markdown files unless it gets their paths.
+fn hash_bundle_inputs(root: &Path, package: &Path) -> Result<u64> {
+    let mut paths = sources(root)?;
+    paths.retain(|path| {
+        path.extension().is_some_and(|it| it == "md")
+            && (path.parent() == Some(root) || path.starts_with(root.join("docs")))
+    });
+    paths.extend([root.join("www"), root.join("package-lock.json"), package.to_path_buf()]);
+    hash_files(&paths.iter().map(PathBuf::as_path).collect::<Vec<_>>())
 }
 
 /// Copies the playground without its wasm modules. wasm/npm/src/up/site.ts serves the package's own in their place.
@@ -171,4 +177,22 @@ pub(crate) fn cargo_with_page(project: &Project) -> Command {
 /// Returns the output directory of the playground build.
 pub(crate) fn www(project: &Project) -> PathBuf {
     project.web_target().join("www")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn edited_manual_page_rebuilds_the_playground() {
+        let root = std::env::temp_dir().join(format!("xtask-bundle-{}", std::process::id()));
+        make_dir(&root.join("docs/start")).expect("create a directory");
+        let hash = || hash_bundle_inputs(&root, &root.join("package")).expect("hash");
+        for (name, is_input) in [("docs/start/install.md", true), ("README.md", true), ("docs/image.png", false)] {
+            let before = hash();
+            fs::write(root.join(name), name).expect("write a file");
+            assert_eq!(hash() != before, is_input, "{name}");
+        }
+        remove_dir(&root).expect("clean up");
+    }
 }
