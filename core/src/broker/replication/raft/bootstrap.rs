@@ -362,7 +362,9 @@ impl<S: Store> RaftContext<'_, S> {
         let Some(entries) = node.entries() else { return Admission::Accepted };
         // Committed data is identical on all nodes, so copying can start at the end of the locally committed entries.
         let next = entries.end_of(entries.commit_index);
-        if target < next && !has_log {
+        // An interrupted catch-up can leave the first records of an entry, but no complete entry.
+        let is_partial_copy = entries.last() == 0 && node.meta.lacks_tables;
+        if target < next && (!has_log || is_partial_copy) {
             return self.reset_log_to_zero();
         }
         if target < next {
@@ -391,7 +393,7 @@ impl<S: Store> RaftContext<'_, S> {
         Admission::Accepted
     }
 
-    /// Reopens the empty store with its log starting at position 0. The leader then reports where its own log starts.
+    /// Reopens a store without Raft entries, with an empty log at position 0. The leader then reports its own log start.
     ///
     /// This is needed if the leader changes while this node is copying its log. The local log starts where the old
     /// leader's log did. The new leader may have retained older segments, and would then send data from before that
