@@ -323,6 +323,12 @@ impl<S: Store> Broker<S> {
         if let Some(reason) = (at_end && pull.group == READER_GROUP).then(|| self.raft_unready_reason()).flatten() {
             return Err(unavailable(reason));
         }
+        // A node can read kept records only once its log has reached them. A scan would skip them as corrupt.
+        if let Some(reason) = (!at_end && self.is_raft_follower()).then(|| self.raft_unready_reason()).flatten()
+            && self.log.kept().parts().any(|part| part.id.to > self.log.end())
+        {
+            return Err(unavailable(reason));
+        }
         if at_end && reset.is_none() && pull.deadline > now.mono && self.parked.pulls.len() < self.config.max_held_pulls
         {
             self.parked.pulls.park(pull.deadline, pull);
