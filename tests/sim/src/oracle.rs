@@ -121,7 +121,8 @@ struct AckRecord {
 /// An offset query, offset commit or pull whose response is pending.
 #[derive(Clone, Debug)]
 pub enum OffsetRequest {
-    Query(String, QueuePosition),
+    /// Includes the number of commits to the queue that arrived before the query.
+    Query(String, QueuePosition, usize),
     Commit(String, QueuePosition, i64),
     Pull(QueuePosition),
 }

@@ -31,7 +31,7 @@ impl Oracle {
         };
         match request {
             Request::QueryOffset { group, queue, .. } | Request::ClaimQueue { group, queue, .. } => {
-                Some(OffsetRequest::Query((*group).into(), queue_pos(queue.topic, queue.queue_id)?))
+                Some(OffsetRequest::Query((*group).into(), queue_pos(queue.topic, queue.queue_id)?, 0))
             }
             Request::UpdateOffset { group, queue, offset, .. } => {
                 Some(OffsetRequest::Commit((*group).into(), queue_pos(queue.topic, queue.queue_id)?, *offset))
@@ -48,7 +48,11 @@ impl Oracle {
 
     /// Records a request that a broker accepted. If the request commits an offset, checks that the commit skips no
     /// unacknowledged message.
-    pub fn on_request(&mut self, time: u64, node: usize, call: &Call, request: OffsetRequest) -> CheckResult {
+    pub fn on_request(&mut self, time: u64, node: usize, call: &Call, mut request: OffsetRequest) -> CheckResult {
+        if let OffsetRequest::Query(name, queue, commits) = &mut request {
+            let key = (name.clone(), QueuePosition { broker: node, ..*queue });
+            *commits = self.broker(node).overwritten.get(&key).map_or(0, Vec::len);
+        }
         if let OffsetRequest::Commit(name, queue, offset) = &request {
             let queue = QueuePosition { broker: node, ..*queue };
             // DEL-4: no delivered but unacknowledged message may be below the committed offset.
@@ -105,7 +109,7 @@ impl Oracle {
 
     /// Checks a consumer offset that a broker reported.
     pub fn check_offset(&mut self, node: usize, call: &Call, reported: Option<i64>) -> CheckResult {
-        let Some(OffsetRequest::Query(name, queue)) = self.requests.remove(&(call.conn.0, call.opaque)) else {
+        let Some(OffsetRequest::Query(name, queue, commits)) = self.requests.remove(&(call.conn.0, call.opaque)) else {
             return Ok(());
         };
         let queue = QueuePosition { broker: node, ..queue };
@@ -135,6 +139,10 @@ impl Oracle {
                 "DEL-4",
                 format!("broker {node} reports offset {reported:?} for {key:?}, expected one of {allowed:?}"),
             ));
+        }
+        // A query that has waited for a read does not show whether the broker ignores the commits that arrived after it.
+        if broker.overwritten.get(&key).is_some_and(|all| all.len() > commits) {
+            return Ok(());
         }
         broker.maybe_overwritten.remove(&key);
         if let Some(offset) = reported {
