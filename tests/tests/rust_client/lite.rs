@@ -75,12 +75,14 @@ async fn expect(reader: &mut Consumer, body: &str, offset: u64) {
 async fn token_reader_keeps_its_position_through_refresh_expiry_and_restart() {
     let TokenServer { server, dir } = TokenServer::start();
     let (is_offline, calls) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let config = dir.join("broker.conf");
+    let (has_recovered, config) = (Arc::new(AtomicBool::new(false)), dir.join("broker.conf"));
     let provider = TokenProvider::new({
+        let has_recovered = has_recovered.clone();
         let (is_offline, calls, config) = (is_offline.clone(), calls.clone(), config.clone());
         move || {
             // The first token that is fetched after the outage lasts until the end of the test.
-            let ttl = ["3s", "1s", "1h"][calls.fetch_add(1, Ordering::SeqCst).min(2)];
+            let short_ttl = if calls.fetch_add(1, Ordering::SeqCst) == 0 { "3s" } else { "1s" };
+            let ttl = if has_recovered.load(Ordering::SeqCst) { "1h" } else { short_ttl };
             let (is_offline, config) = (is_offline.load(Ordering::SeqCst), config.clone());
             async move {
                 if is_offline {
@@ -108,6 +110,7 @@ async fn token_reader_keeps_its_position_through_refresh_expiry_and_restart() {
     })
     .await;
     send(&sender, "during the outage").await;
+    has_recovered.store(true, Ordering::SeqCst);
     is_offline.store(false, Ordering::SeqCst);
     expect(&mut reader, "during the outage", 1).await;
 
