@@ -1,4 +1,4 @@
-//! Upgrades a NameServer, a Raft group and a second broker under load from the previous release, one server at a time.
+//! Upgrades a NameServer, a Raft group and a second broker under load from earlier releases, one server at a time.
 //! Raft nodes are rolled back halfway, and again after the cluster has a catalog.
 
 use std::collections::BTreeSet;
@@ -13,34 +13,41 @@ use super::{Load, QUEUES, TIMEOUT, TOPIC};
 use crate::catalog::Operator;
 use crate::cli_status::{topics_and_groups, wait_for_status};
 
-/// The commit of the release to upgrade from.
-const PREVIOUS_RELEASE: &str = "1e6fb9d";
+/// The commits of the releases from which a cluster upgrades one node at a time.
+const RELEASES: [&str; 2] = ["a8bb29c", "1e6fb9d"];
 const DELETE_TOPIC: i32 = 215;
 /// The name of the broker outside the Raft group.
 const SECOND: &str = "second";
 
 #[test]
-#[ignore = "builds the previous release; run `cargo xtask soak upgrade`"]
+#[ignore = "builds earlier releases; run `cargo xtask soak upgrade`"]
 fn rolling_upgrade_and_rollback_lose_nothing() {
-    let old = std::env::var_os("SKYLARK_OLD_BIN").map_or_else(build_previous_release, PathBuf::from);
-    let new = binary();
+    if let Some(program) = std::env::var_os("SKYLARK_OLD_BIN") {
+        return upgrade(program.as_ref(), &binary());
+    }
+    for release in RELEASES {
+        upgrade(&build_release(release), &binary());
+    }
+}
+
+fn upgrade(old: &Path, new: &Path) {
     let builder = Cluster::builder().raft(3).settings("mappedFileSizeCommitLog=1048576\n");
-    let mut group = builder.namesrv_program(&old).start_namesrv();
-    (0..3).for_each(|id| group.start_with(id, &old));
-    let second = group.start_broker_with(SECOND, "", &old);
+    let mut group = builder.namesrv_program(old).start_namesrv();
+    (0..3).for_each(|id| group.start_with(id, old));
+    let second = group.start_broker_with(SECOND, "", old);
     second.connect().create_topic(TOPIC, QUEUES as u32);
     let load = Load::start(&group);
     load.wait_for_more_on(SECOND);
     let operator = Operator(group.namesrv.namesrv.clone(), "--cluster DefaultCluster");
-    let mut rollout = Rollout { group, load, programs: [&old; 3], rounds: 0 };
+    let mut rollout = Rollout { group, load, programs: [old; 3], rounds: 0 };
 
     // Each version of the NameServer serves brokers of both versions.
-    for (id, program) in [(0, &new), (1, &new), (1, &old), (0, &old), (0, &new)] {
+    for (id, program) in [(0, new), (1, new), (1, old), (0, old), (0, new)] {
         rollout.restart(id, program);
     }
     rollout.group.upgrade_namesrv();
-    rollout.restart(1, &new);
-    rollout.restart(2, &new);
+    rollout.restart(1, new);
+    rollout.restart(2, new);
     let create_catalog = format!("catalog create {}", rollout.group.name);
     let refused = operator.try_run(&create_catalog);
     assert!(refused.code == 1 && refused.stderr.contains("upgrade"), "{refused:?}");
@@ -52,14 +59,14 @@ fn rolling_upgrade_and_rollback_lose_nothing() {
     operator.run("group create before");
     operator.run("group create deleted");
     operator.settled(5);
-    rollout.restart(0, &old);
-    rollout.elect(&new);
+    rollout.restart(0, old);
+    rollout.elect(new);
     // The node that was rolled back keeps an outdated catalog, which must not undo these changes later.
     wait_for("the new leader to register", TIMEOUT, || {
         (operator.try_run("group create during").code == 0).then_some(())
     });
     operator.run("group delete deleted --yes");
-    rollout.restart(0, &new);
+    rollout.restart(0, new);
     operator.settled(5);
     operator.run("group create after");
     assert_eq!(operator.settled(5)["overrides"], json!([]));
@@ -124,22 +131,23 @@ impl<'a> Rollout<'a> {
     }
 }
 
-/// Builds [`PREVIOUS_RELEASE`] from the git history, unless an earlier run did, and returns the binary's path.
-fn build_previous_release() -> PathBuf {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(PREVIOUS_RELEASE);
-    let (archive, program) = (dir.join("source.tar"), dir.join("target/release/skylark"));
+/// Builds `release` from the git history, unless an earlier run did, and returns the binary's path.
+fn build_release(release: &str) -> PathBuf {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(release);
+    let (archive, program) = (dir.join("source.tar"), dir.join("target/debug/skylark"));
     let run = |command: &mut Command| {
         assert!(
             command.status().is_ok_and(|status| status.success()),
-            "cannot build {PREVIOUS_RELEASE}: {command:?} failed; use a clone with the full history, or set \
+            "cannot build {release}: {command:?} failed; use a clone with the full history, or set \
              SKYLARK_OLD_BIN to the absolute path of that release's binary"
         );
     };
     if !program.exists() {
         fs::create_dir_all(&dir).expect("create the build directory");
-        run(Command::new("git").args(["-C", "..", "archive", PREVIOUS_RELEASE, "--output"]).arg(&archive));
+        run(Command::new("git").args(["-C", "..", "archive", release, "--output"]).arg(&archive));
         run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&dir));
-        let build = ["build", "--release", "--locked", "--package=skylark", "--target-dir=target"];
+        // An optimized build speaks the same protocol, and takes several times as long.
+        let build = ["build", "--locked", "--package=skylark", "--target-dir=target"];
         run(Command::new("cargo").args(build).current_dir(&dir));
     }
     program
