@@ -129,6 +129,12 @@ struct Target {
     higher_is_better: bool,
 }
 
+impl Target {
+    fn named(name: &str) -> &'static Self {
+        TARGETS.iter().find(|target| target.name == name).unwrap_or_else(|| panic!("the report has no row {name:?}"))
+    }
+}
+
 const fn ratio(name: &'static str, goal: f64, stretch: f64) -> Target {
     Target { name, unit: "of null", goal, stretch, higher_is_better: true }
 }
@@ -355,11 +361,10 @@ fn measure(name: &str, null: &NullServer, seconds: f64, results: &mut Results) {
             let Some(measurements) = browser::measure(seconds) else { return };
             results.record(LAB_FRAME_TIME, measurements.lab_frame_ms);
             for (name, value) in measurements.figures {
-                results.record(TARGETS.iter().find(|target| target.name == name).expect("a known row").name, value);
+                results.record(Target::named(&name).name, value);
             }
             for browser::Rate { name, skylark, ceiling } in measurements.rates {
-                let found = TARGETS.iter().find(|target| target.name.ends_with(&name));
-                let target = found.expect("bench.mjs reports only known rows");
+                let target = Target::named(&name);
                 results.record(target.name, if target.unit == "msgs/s" { skylark } else { skylark / ceiling });
                 results.record_rates(target.name, ceiling, skylark);
             }

@@ -172,7 +172,7 @@ async function labFrameTime(playground) {
 const print = (name, rate, ceiling) => console.log(JSON.stringify({ name, rate, ceiling }));
 for (const persist of ["relaxed", "strict"]) {
   const ceiling = await bare(persist);
-  print(persist, (await measure({ persist, window: 1024, seconds })).send, ceiling);
+  print(`broker in a tab, 1,024 in flight, ${persist}`, (await measure({ persist, window: 1024, seconds })).send, ceiling);
 }
 // The browser is closed because it continues to write to its database, which would slow down the following measurements.
 await context.close();
