@@ -65,6 +65,8 @@ public final class Main {
         producer.setNamesrvAddr(namesrv);
         producer.setInstanceName("sender");
         producer.start();
+        // The first request loads classes and connects, which must not count against the timeout of a send.
+        producer.fetchPublishMessageQueues(topic);
         for (int i = 0; i < MESSAGES; i++) {
             SendResult sent = producer.send(new Message(topic, "TagA", "key-" + i, ("body-" + i).getBytes(StandardCharsets.UTF_8)),
                 (queues, message, number) -> queues.get((Integer) number % queues.size()), i);
