@@ -12,6 +12,7 @@
 mod apache_proxy;
 mod certificates;
 mod cluster;
+mod confine;
 mod content;
 mod dir;
 mod disk;
@@ -30,6 +31,7 @@ mod skip;
 pub use apache_proxy::{ApacheProxy, ApacheProxyOptions};
 pub use certificates::write_certificates;
 pub use cluster::{Cluster, ClusterBuilder};
+pub use confine::{confine_thread, spawn_confined};
 pub use content::{TAGS, body_of, key_of, tag_of};
 pub use dir::TempDir;
 pub use disk::Disk;
@@ -63,14 +65,22 @@ pub fn release_tier() -> bool {
 /// port 0 or that connects, but a listener that sets `SO_REUSEADDR` can bind it. Other systems would refuse that
 /// listener, so there the port is released at once.
 pub fn reserve_address(ip: &str) -> String {
-    let socket = tokio::net::TcpSocket::new_v4().expect("create a socket");
-    socket.bind(SocketAddr::new(ip.parse().expect("an IP address"), 0)).expect("a free port");
-    socket.set_reuseaddr(true).expect("set SO_REUSEADDR");
-    let address = socket.local_addr().expect("local address").to_string();
-    if cfg!(target_os = "linux") {
-        std::mem::forget(socket);
-    }
-    address
+    format!("{ip}:{}", reserve_port(&[ip]))
+}
+
+/// Like [`reserve_address`], but returns a port that is reserved on all of `ips`.
+pub fn reserve_port(ips: &[&str]) -> u16 {
+    let reserve = |port: u16, ip: &&str| {
+        let socket = tokio::net::TcpSocket::new_v4()?;
+        socket.bind(SocketAddr::new(ip.parse().expect("an IP address"), port))?;
+        socket.set_reuseaddr(true)?;
+        let port = socket.local_addr()?.port();
+        if cfg!(target_os = "linux") {
+            std::mem::forget(socket);
+        }
+        std::io::Result::Ok(port)
+    };
+    (0..100).find_map(|_| ips.iter().try_fold(0, reserve).ok()).expect("a free port")
 }
 
 /// Polls `ready` every 10 ms and returns its first value. Panics with `description` after `timeout`.

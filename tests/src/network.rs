@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::process::Command;
 
+use crate::confine::launcher_for;
 use crate::namespace::{bind_mount, enter_network, isolate_mounts, mount_tmpfs};
 use crate::skip;
 
@@ -105,7 +106,7 @@ impl Network {
     /// Returns a command that runs `program` on `host`.
     pub fn command(&self, host: usize, program: &std::path::Path) -> Command {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &namespace(host)]).arg(program);
+        command.args(["netns", "exec", &namespace(host)]).args(launcher_for(program)).arg(program);
         command
     }
 

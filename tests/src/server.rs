@@ -3,7 +3,7 @@
 //!
 //! Build the binary first with `cargo build --bin skylark`, or set `SKYLARK_BIN` to its path.
 
-use crate::{Connection, TempDir, wait_for};
+use crate::{Connection, TempDir, spawn_confined, wait_for};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -64,15 +64,19 @@ pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("SKYLARK_BIN") {
         return path.into();
     }
-    let exe = std::env::current_exe().expect("path of the test executable");
-    let default_path =
-        exe.parent().and_then(Path::parent).expect("test executable is in a target directory").join("skylark");
+    let default_path = build_output("skylark");
     assert!(
         default_path.exists(),
         "{} not found; run `cargo build --bin skylark` or set SKYLARK_BIN",
         default_path.display()
     );
     default_path
+}
+
+/// Returns the path of a binary that was built with the running test.
+pub(crate) fn build_output(name: &str) -> PathBuf {
+    let exe = std::env::current_exe().expect("path of the test executable");
+    exe.parent().and_then(Path::parent).expect("test executable is in a target directory").join(name)
 }
 
 /// A running server.
@@ -133,7 +137,7 @@ impl Server {
     pub(crate) fn run_with_log(stderr_path: PathBuf, command: &mut Command) -> Self {
         let log = File::options().create(true).append(true).open(&stderr_path).expect("open the server's stderr file");
         let mut child =
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().expect("start the server");
+            spawn_confined(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log)).expect("start the server");
         let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
         let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {

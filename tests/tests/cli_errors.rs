@@ -1,7 +1,7 @@
 //! Tests CLI errors for common mistakes. Each must print one line to stderr that names what to change, exit with a
 //! non-zero status, and lose no data (STO-7, SEC-6).
 
-use skylark_tests::{Options, Server, TempDir, binary, reserve_address, wait_for};
+use skylark_tests::{Options, Server, TempDir, binary, reserve_address, spawn_confined, wait_for};
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// Runs a command that must fail with a one-line error, and returns its stderr.
 fn expect_failure(command: &mut Command) -> String {
-    let mut child =
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("run skylark");
+    let mut child = spawn_confined(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()))
+        .expect("run skylark");
     let exited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         wait_for("the command to exit", Duration::from_secs(20), || child.try_wait().expect("poll the process"))
     }));

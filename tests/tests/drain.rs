@@ -3,7 +3,7 @@
 //! graceful shutdown.
 
 use crate::crash::CRASH_LOG_LINE;
-use skylark_tests::{Connection, Flush, Options, Server, TempDir};
+use skylark_tests::{Connection, Flush, Options, Server, TempDir, spawn_confined};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -95,7 +95,7 @@ fn sigterm_during_startup_shuts_down_cleanly() {
     server.kill();
 
     let mut command = Server::command(&tmp.join("store"), &options);
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("start the server");
+    let mut child = spawn_confined(command.stdin(Stdio::null()).stdout(Stdio::null())).expect("start the server");
     let files = format!("/proc/{}/fd", child.id());
     skylark_tests::wait_for("the log to be opened", Duration::from_secs(30), || {
         let mut files = std::fs::read_dir(&files).ok()?.filter_map(|file| std::fs::read_link(file.ok()?.path()).ok());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use skylark_tests::{Connection, Options, Server, TempDir, reserve_address, wait_for};
+use skylark_tests::{Connection, Options, Server, TempDir, reserve_address, spawn_confined, wait_for};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const UPDATE_BROKER_CONFIG: i32 = 25;
@@ -81,7 +81,8 @@ impl Redirected {
     fn start(stdout: impl Into<Stdio>, stderr: impl Into<Stdio>) -> Self {
         let (tmp, broker) = (TempDir::new(), &*reserve_address("127.0.0.1").leak());
         let mut command = Server::command(&tmp.join("store"), &Options { broker, ..Options::default() });
-        let child = command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).spawn().expect("start the server");
+        let child =
+            spawn_confined(command.stdin(Stdio::null()).stdout(stdout).stderr(stderr)).expect("start the server");
         Self { child, broker, tmp }
     }
 

@@ -74,6 +74,7 @@ mod slow_link;
 mod source_address;
 mod store_interop;
 mod stores;
+mod systemd;
 mod tls;
 mod tokens;
 mod transactions;

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use skylark_tests::{Java, JavaClient, Options, Server, TempDir, binary, wait_for};
+use skylark_tests::{Java, JavaClient, Options, Server, TempDir, binary, spawn_confined, wait_for};
 
 const SETTINGS: &str = r#"authenticationEnabled=true
 authorizationEnabled=true
@@ -121,7 +121,7 @@ fn namesrv_accepts_only_authenticated_brokers() {
         let stderr = File::create(tmp.join(name)).expect("create the stderr file");
         let mut command = Command::new(binary());
         command.args([role, "--listen", "127.0.0.1:0", "--json", "-c"]).arg(file).args(extra_args);
-        let child = command.stdout(Stdio::piped()).stderr(stderr).spawn().expect("run skylark");
+        let child = spawn_confined(command.stdout(Stdio::piped()).stderr(stderr)).expect("run skylark");
         let mut child = ChildGuard(child);
         let mut line = String::new();
         BufReader::new(child.0.stdout.take().expect("stdout is piped")).read_line(&mut line).expect("a line");

@@ -69,7 +69,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     let binary = play::build_release(project, needs_page)?;
     let mut cargo = if needs_page { play::cargo_with_page(project) } else { project.cargo() };
     cargo.args(["run", "--quiet", "--release", "--package", "skylark-tests", "--bin", "bench", "--"]);
-    cargo.env("SKYLARK_BIN", binary).current_dir(project.root.join("tests"));
+    cargo.env("SKYLARK_BIN", binary).env("SKYLARK_UNCONFINED", "1").current_dir(project.root.join("tests"));
     for (flag, value) in [
         ("--seconds", args.seconds),
         ("--rounds", args.rounds),

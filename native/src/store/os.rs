@@ -344,7 +344,7 @@ impl File for OsFile {
 
     fn cached_len(&self, range: Range<u64>) -> u64 {
         let range = range.start as usize..range.end as usize;
-        self.mapping().map_or(range.len(), |cache| cache.cached_len(range)) as u64
+        self.mapping().map_or(range.len(), |cache| cache.cached_len(&self.file, range)) as u64
     }
 
     fn on_loaded(&self, range: Range<u64>) {

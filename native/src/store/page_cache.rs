@@ -3,6 +3,7 @@
 //! A system call for each record would slow reads down. A page that was just written, loaded or found in the cache
 //! therefore counts as cached for up to a second.
 
+use std::fs::File;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -49,8 +50,8 @@ impl PageCache {
         }
     }
 
-    /// Returns the number of bytes at the start of `range` that are cached.
-    pub fn cached_len(&self, range: Range<usize>) -> usize {
+    /// Returns the number of bytes at the start of `range` that are cached. `file` is the mapped file.
+    pub fn cached_len(&self, file: &File, range: Range<usize>) -> usize {
         let (second, mut blocks) = self.lock();
         for part in split_at_blocks(range.clone()) {
             let Some(block) = blocks.get_mut(part.start / BLOCK_BYTES) else { break };
@@ -60,16 +61,22 @@ impl PageCache {
             }
             block.checks = (block.checks + 1) % CHECKS_PER_BLOCK;
             let start = part.start - part.start % BLOCK_BYTES;
-            if block.checks == 0 && self.map.missing_pages(start..start + BLOCK_BYTES).next().is_none() {
+            if block.checks == 0 && self.map.first_missing(file, start..start + BLOCK_BYTES).is_none() {
                 block.pages = u64::MAX;
-            } else if let Some(page) = self.map.missing_pages(part.clone()).find(|page| {
-                // Some file systems report a page as missing even after it was loaded.
-                block.pages & page_bits(&(page.start.max(part.start)..page.end.min(part.end))) == 0
-            }) {
-                return page.start.max(range.start) - range.start;
-            } else {
-                block.pages |= wanted;
+                continue;
             }
+            let mut rest = part;
+            while let Some(at) = self.map.first_missing(file, rest.clone()) {
+                // Some file systems report a page as missing even after it was loaded.
+                if block.pages & page_bits(&(at..at + 1)) == 0 {
+                    return at - range.start;
+                }
+                rest.start = (at + 1).next_multiple_of(PAGE_BYTES);
+                if rest.is_empty() {
+                    break;
+                }
+            }
+            block.pages |= wanted;
         }
         range.len()
     }

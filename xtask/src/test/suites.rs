@@ -388,7 +388,7 @@ pub(crate) fn node_test_files(project: &Project, dir: &str) -> Result<Vec<PathBu
 
 fn bench_smoke(project: &Project, run: &Run<'_>) -> Result<()> {
     let mut bench = project.command(project.target.join("debug/bench"));
-    bench.current_dir(project.root.join("tests"));
+    bench.env("SKYLARK_UNCONFINED", "1").current_dir(project.root.join("tests"));
     bench.args(
         "--seconds 0.2 --rounds 1 --log 0.1 --lite-topics 1000 --subscribers 50 --timers 1000 --steady 1".split(' '),
     );
