@@ -186,10 +186,12 @@ impl Client {
         (entry.in_flight, entry.checked_at) = (false, Some(now.wall));
         entry.error = Some(error.clone());
         let usable = !entry.write.is_empty();
+        // A broker has had the topic. A NameServer that has restarted lacks it only until that broker registers again.
+        let awaits_broker = error.kind == ErrorKind::NoRoute && entry.lite_broker.is_some();
         for id in core::mem::take(&mut entry.waiting) {
             if usable {
                 self.try_send(now, id);
-            } else if matches!(error.kind, ErrorKind::NoNameServer | ErrorKind::Token) {
+            } else if awaits_broker || matches!(error.kind, ErrorKind::NoNameServer | ErrorKind::Token) {
                 self.on_send_failed(now, id, error.clone(), false);
             } else {
                 self.finish_send(now, id, Err(error.clone()));

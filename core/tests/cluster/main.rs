@@ -374,6 +374,32 @@ fn cached_routes_work_while_all_name_servers_are_down() {
 }
 
 #[test]
+fn sends_to_a_new_topic_wait_through_a_restart_of_all_servers() {
+    let mut world = World::new();
+    let names = [world.namesrv()];
+    let broker = world.broker(&names, |_| {});
+    let producer = world.client(&names);
+    world.run(1_000);
+    let send_for = |world: &mut World, seconds: u64| {
+        for _ in 0..20 * seconds {
+            let (now, options) = (world.now, SendOptions { timeout: Some(30_000), ..SendOptions::default() });
+            world.as_client(producer).send(now, "P", OutgoingMessage::new("T", "x"), &options).expect("accepted");
+            world.run(50);
+        }
+    };
+    send_for(&mut world, 2);
+    world.kill(broker);
+    send_for(&mut world, 2);
+    world.kill(names[0]);
+    send_for(&mut world, 1);
+    world.restart_namesrv(names[0]);
+    send_for(&mut world, 3);
+    world.broker(&names, |config| config.name = format!("broker-{broker}"));
+    world.run(10_000);
+    assert_eq!(sent(&world).len(), 160);
+}
+
+#[test]
 fn broadcast_consumers_read_everything_and_store_no_offsets() {
     let mut world = World::new();
     let names = [world.namesrv()];
