@@ -108,6 +108,7 @@ pub(crate) async fn open(
     let (recovered, tables) = recover(&conn, header, &keys, config, &listener).await.map_err(failed)?;
     let mut recovered = recovered.map_err(newer_version)?;
     super::kept::restore(&conn, &mut recovered).await.map_err(failed)?;
+    recovered.queues.kept.limit_cache(options.resident_bytes as usize);
     let chunks = Chunks::restore(options.resident_bytes, header.start, &keys, recovered.end);
     let header = StoreHeader { end: recovered.end, light: header.light || recovered.light.is_used(), ..header };
     let store = PersistentStore::new(options, conn, (header, fence), chunks, listener);

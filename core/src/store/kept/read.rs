@@ -14,7 +14,10 @@ use crate::store::light::LightEntry;
 use crate::store::{CacheMiss, ReadResult};
 use crate::time::Unix;
 
+/// The default and maximum size of the cache.
 const CACHE_BYTES: usize = if cfg!(target_family = "wasm") { 16 << 20 } else { 64 << 20 };
+/// The minimum size of the cache, which holds two reads of a sequential reader.
+const MIN_CACHE_BYTES: usize = 2 * READ_BYTES.1;
 /// The number of bytes to read at a record, for a random reader and for a sequential one.
 const READ_BYTES: (usize, usize) = (16 << 10, 512 << 10);
 /// The memory that a part takes in the cache besides its index and records.
@@ -37,6 +40,8 @@ struct Loaded {
 pub(super) struct Cache {
     parts: VecDeque<Loaded>,
     bytes: usize,
+    /// The size limit, if it is not the default.
+    max_bytes: Option<usize>,
     /// Positions that readers look for, each with the last part that did not have it.
     searches: VecDeque<(LogPos, PartId)>,
 }
@@ -56,7 +61,7 @@ impl Cache {
         let index = loaded.index.as_ref().map_or(0, |index| index.entries.len() * 48 + index.keys.len() * 8);
         loaded.bytes = PART_OVERHEAD + index + loaded.windows.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
         self.bytes += loaded.bytes;
-        while self.bytes > CACHE_BYTES
+        while self.bytes > self.max_bytes.unwrap_or(CACHE_BYTES)
             && let Some(oldest) = self.parts.pop_front()
         {
             self.bytes -= oldest.bytes;
@@ -91,6 +96,11 @@ fn miss(part: PartId, range: Range<usize>, purpose: Purpose) -> CacheMiss {
 }
 
 impl Kept {
+    /// Shrinks the cache to `bytes`, but not below 1 MiB. The part that was loaded last stays cached even if it is larger.
+    pub fn limit_cache(&mut self, bytes: usize) {
+        self.cache.max_bytes = Some(bytes.clamp(MIN_CACHE_BYTES, CACHE_BYTES));
+    }
+
     fn index(&self, part: &Part, search: Option<LogPos>) -> Result<&Index, CacheMiss> {
         let loaded = self.cache.parts.iter().rfind(|loaded| loaded.id == part.id);
         let loaded = loaded.ok_or_else(|| miss(part.id, part.index.clone(), Purpose::Index(search)))?;
@@ -226,5 +236,23 @@ impl Kept {
             *before = part.id.from.min(*before);
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_stays_within_its_limit() {
+        for (limit, expected) in [(0, MIN_CACHE_BYTES), (4 << 20, 4 << 20), (usize::MAX, CACHE_BYTES)] {
+            let mut kept = Kept::default();
+            kept.limit_cache(limit);
+            for _ in 0..2 * CACHE_BYTES / READ_BYTES.1 {
+                let windows = [(0, alloc::vec![0; READ_BYTES.1 - PART_OVERHEAD])].into();
+                kept.cache.put(Loaded { windows, ..Loaded::default() });
+            }
+            assert_eq!(kept.cache.bytes, expected);
+        }
     }
 }
