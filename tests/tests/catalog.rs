@@ -338,3 +338,15 @@ fn replica_of_a_retired_broker_stays_out_of_the_routes_until_the_name_has_a_lead
     group.start(1);
     operator.settled(4);
 }
+
+#[test]
+fn status_notes_a_missing_catalog_with_the_command_that_creates_it() {
+    let cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
+    let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
+    wait_for_status(&operator.0, &format!("--expect broker-0 {INNER}"), 0, &[]);
+    let notes = || operator.run("status --json").json()["notes"].take();
+    let note = notes()[0].take();
+    assert_eq!(note["kind"], "no-catalog");
+    operator.run(note["remedy"].as_str().and_then(|it| it.strip_prefix("run: skylark ")).expect("a command"));
+    assert_eq!(notes(), json!([]));
+}

@@ -21,13 +21,13 @@ pub struct CatalogSurvey {
     overrides: Result<Vec<Arc<Row>>, crate::CommandError>,
 }
 
-/// Returns the state of each cluster that has a catalog.
+/// Returns the state of each cluster that has a catalog, and a note for each that lacks one although its servers support it.
 pub async fn collect(
     cmd: &Invocation<impl Host>,
     namesrvs: &[Namesrv],
     sets: &[ReplicaSet],
-) -> BTreeMap<String, CatalogSurvey> {
-    let mut surveys = BTreeMap::new();
+) -> (BTreeMap<String, CatalogSurvey>, Vec<Problem>) {
+    let (mut surveys, mut notes) = (BTreeMap::new(), Vec::new());
     for (cluster, servers) in servers_by_cluster(namesrvs, sets) {
         let read = async |server: &Server| CatalogCopy {
             server: server.clone(),
@@ -38,7 +38,10 @@ pub async fn collect(
         // The NameServers come last, and their cluster ID counts.
         let id = statuses().next_back().map(|status| &status.stamp.head.id);
         let own = statuses().filter(|status| Some(&status.stamp.head.id) == id);
-        let Some(status) = own.max_by_key(|it| (it.stamp.head.epoch, it.stamp.version)).cloned() else { continue };
+        let Some(status) = own.max_by_key(|it| (it.stamp.head.epoch, it.stamp.version)).cloned() else {
+            notes.extend(missing_catalog(cluster, &copies, sets));
+            continue;
+        };
         if copies.iter().any(|copy| copy.problem(&status).is_some()) {
             cmd.transport.sleep(CHANGE_DELAY).await;
             copies = join_all(servers.iter().map(read)).await;
@@ -53,7 +56,22 @@ pub async fn collect(
         let overrides = cmd.catalog_rows(&view, None).await;
         surveys.insert(cluster.into(), CatalogSurvey { view, copies, overrides });
     }
-    surveys
+    (surveys, notes)
+}
+
+/// Returns the note for a cluster without a catalog, unless a server does not support one.
+fn missing_catalog(cluster: &str, copies: &[CatalogCopy], sets: &[ReplicaSet]) -> Option<Problem> {
+    let statuses: Vec<_> = copies.iter().map(|copy| copy.status.as_ref().ok()).collect::<Option<_>>()?;
+    let candidates = sets.iter().filter(|set| set.cluster == cluster && set.master().is_some());
+    let owner = &candidates.rev().max_by_key(|set| set.brokers.len())?.name;
+    let message = format!("cluster {cluster} has no catalog, so new and returning servers miss its users and settings");
+    let first = if statuses.iter().any(|status| status.error.is_some()) {
+        "set the same innerClientAuthenticationCredentials on all servers, then "
+    } else {
+        ""
+    };
+    let remedy = format!("{first}run: skylark catalog create {owner}");
+    Some(Problem::degraded("no-catalog", cluster, message, remedy).with_health(Health::Healthy))
 }
 
 pub fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems: &mut Vec<Problem>) {

@@ -76,6 +76,7 @@ pub fn diagnose(survey: &Survey) -> Diagnosis {
     for found in survey.catalogs.values() {
         catalog::check(found, &mut problems);
     }
+    problems.extend(survey.missing_catalogs.iter().cloned());
     problems.sort_by_key(|problem| std::cmp::Reverse((problem.health, problem.is_warning)));
     let notes = problems.extract_if(.., |problem| problem.health == Health::Healthy).collect();
     Diagnosis { health: problems.first().map_or(Health::Healthy, |worst| worst.health), raft_groups, problems, notes }

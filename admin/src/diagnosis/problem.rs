@@ -24,7 +24,7 @@ impl Health {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Problem {
     /// The best health that a cluster with this problem can have.
     pub health: Health,

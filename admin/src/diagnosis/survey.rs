@@ -37,6 +37,8 @@ pub struct Survey {
     /// The differences between the servers, by cluster.
     pub comparisons: BTreeMap<String, Comparison>,
     pub(super) catalogs: BTreeMap<String, CatalogSurvey>,
+    /// A note for each cluster that could have a catalog.
+    pub(super) missing_catalogs: Vec<super::Problem>,
     pub(super) expected: BTreeSet<Expected>,
     pub(super) groups: GroupSurvey,
 }
@@ -126,13 +128,14 @@ pub async fn collect(cmd: &Invocation<impl Host>, expected: &[Expected]) -> Surv
         ReplicaSet { cluster: cluster.clone(), name: name.clone(), brokers, is_route_read_only }
     });
     let sets = join_all(sets).await;
-    let (comparisons, catalogs, groups) = join3(
+    let (comparisons, (catalogs, missing_catalogs), groups) = join3(
         differences::collect(cmd, &namesrvs, &sets),
         catalog::collect(cmd, &namesrvs, &sets),
         groups::collect(cmd, &namesrvs, &sets),
     )
     .await;
-    let mut survey = Survey { namesrvs, sets, comparisons, catalogs, groups, expected: BTreeSet::new() };
+    let mut survey =
+        Survey { namesrvs, sets, comparisons, catalogs, missing_catalogs, groups, expected: BTreeSet::new() };
     survey.expected.extend(survey.namesrvs.iter().flat_map(|namesrv| &namesrv.remembered).chain(expected).cloned());
     survey
 }
