@@ -91,6 +91,29 @@ fn requests_reach_the_broker_that_they_name_and_ambiguous_ones_are_refused() {
 }
 
 #[test]
+fn address_changes_at_runtime_but_the_door_stays_open() {
+    let (tmp, door) = (TempDir::new(), reserve_address("127.0.0.1"));
+    let options = Options::default().with(&["--front-door", &door]);
+    let server = Server::start(&tmp, &options);
+    server.create_topic("T", 1);
+    let update = |value: &str| {
+        run(&door, "admin", &format!("admin updateBrokerConfig -c DefaultCluster -k frontDoor -v {value}"))
+    };
+    assert!(update("mq.example:7").status.success());
+    assert!(String::from_utf8_lossy(&update("").stderr).contains("cannot be opened or closed"));
+    let assert_changed = || {
+        wait_for("the new address", TIMEOUT, || {
+            (get(&door, "/livez", &["Host: mq.example:7"]).status == 200).then_some(())
+        });
+        assert_eq!(connect(&door).route("T", "broker-a")["0"], "mq.example:7");
+    };
+    assert_changed();
+    assert!(server.stop().success());
+    let _restarted = Server::start(&tmp, &options);
+    assert_changed();
+}
+
+#[test]
 fn an_old_java_client_gets_its_retries_or_is_named() {
     let mut cluster = Cluster::builder().masters(2).start_namesrv();
     let door = &start_with_doors(&mut cluster)[0];

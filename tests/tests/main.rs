@@ -52,6 +52,7 @@ mod migrate_interop;
 mod mqadmin;
 mod one_port;
 mod outside;
+mod peers;
 mod playground_notice;
 mod pop;
 mod power;

@@ -42,7 +42,7 @@ fn start_broker(mut command: Command, namesrv: &str, name: &str, extra: &[&str])
     (broker, tmp)
 }
 
-fn token(server: &Server) -> &str {
+pub fn token(server: &Server) -> &str {
     server.playground.split_once("#token=").expect("a token in the URL").1
 }
 
@@ -63,7 +63,7 @@ fn read_message(stream: &mut TcpStream) -> Result<Vec<u8>, String> {
 }
 
 /// Sends an unsigned request that only a broker supports through the relay, and returns the response code.
-fn call(namesrv: &str, token: &str, broker: &str) -> Result<i64, String> {
+pub fn call(namesrv: &str, token: &str, broker: &str) -> Result<i64, String> {
     let mut stream = open(namesrv, token, broker)?;
     let request = Connection::frame(GET_ALL_TOPIC_CONFIG, 1, &[], &[]);
     stream.write_all(&frame(BINARY, true, &request)).expect("write to the relay");

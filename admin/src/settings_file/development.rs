@@ -64,6 +64,7 @@ fn limitation(key: &str, is_live: bool) -> Option<&'static str> {
         "flushDiskType" => "flushes every send",
         "fileReservedTime" | "deleteWhen" => "does not delete its log by age; set a topic's retention, or maxLogBytes",
         "slaveTimeout" | "slaveReadEnable" | "haMaxGapNotInSync" => "has no replication",
+        "frontDoor" => "has no front door",
         _ if is_live || key.starts_with("auth") || key.starts_with("token") => return None,
         _ if key.starts_with("tls.") => "has no TLS",
         _ if key.starts_with("bridge.") => "has no bridge",

@@ -50,6 +50,9 @@ pub struct RaftConfig {
     pub id: u64,
     /// Id and Raft address of every node. Apache RocketMQ setting: `dLegerPeers`.
     pub members: Vec<(u64, String)>,
+    /// Whether the store has a standalone broker's tables. The node then founds the group even if its log is empty,
+    /// because another leader would replace those tables. Only the driver sets this.
+    pub has_standalone_tables: bool,
     /// Number of committed Raft entries retained in memory. A node that needs older entries catches up by copying the
     /// leader's CommitLog bytes.
     pub retained_entries: usize,
@@ -69,6 +72,7 @@ impl Default for RaftConfig {
             group: String::new(),
             id: 0,
             members: Vec::new(),
+            has_standalone_tables: false,
             retained_entries: 1 << 14,
             election_timeout_ms: 1000,
             fragment_bytes: 128 << 10,
@@ -175,6 +179,8 @@ pub struct BrokerConfig {
     /// NameServer addresses as `host:port`. May be empty. Apache RocketMQ setting: `namesrvAddr`.
     pub namesrvs: Vec<String>,
     pub raft: RaftConfig,
+    /// The hosts of `skylark up --peers`, from which the driver derives other settings. Setting: `peers`.
+    pub peers: String,
     /// Store directory, used by the driver. Apache RocketMQ setting: `storePathRootDir`. Default: `./data`.
     pub store_dir: String,
     /// Log segment size in bytes. If `None`, the existing store's size or the driver's default applies. Apache:
@@ -362,6 +368,7 @@ impl Default for BrokerConfig {
             advertise: None,
             namesrvs: Vec::new(),
             raft: RaftConfig::default(),
+            peers: String::new(),
             store_dir: "./data".into(),
             segment_size: None,
             flush: FlushMode::Async,

@@ -69,6 +69,8 @@ use machine::{HandlerResult, bad_body, not_supported};
 #[cfg(feature = "raft")]
 pub use replication::raft::change::count_table_changes;
 #[cfg(feature = "raft")]
+pub use replication::raft::settings::member_name;
+#[cfg(feature = "raft")]
 pub use replication::raft::status::RaftStatus;
 pub use retention::{HoldCounts, TopicCounts};
 pub use tables::SavedTables;

@@ -1,7 +1,8 @@
 //! The table of broker settings. [`BrokerConfig`] documents the fields, and [`crate::settings`] defines the row format.
 //!
-//! Invariant (SEC-2): paths, addresses, identities, roles and durability settings are `fixed`, so they cannot change at
-//! runtime. A setting is `live` (changeable at runtime) only if the broker reads its field on every use.
+//! Invariant (SEC-2): paths, identities, roles, durability settings and the addresses that a server listens on or dials
+//! are `fixed`, so they cannot change at runtime. A setting is `live` (changeable at runtime) only if the broker reads
+//! its field on every use.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -54,13 +55,15 @@ settings_with_tls! {
     "dLegerSelfId" "" fixed raft.id = parse_member() as format_member, "This broker's ID in dLegerPeers, such as n0.";
     #[cfg(feature = "raft")]
     "raftElectionTimeoutMs" "" fixed raft.election_timeout_ms = number(500..=60 * SECONDS), "Time without contact with the Raft leader after which a follower may start an election, in ms. Each node waits a random time between this value and twice this value.";
+    #[cfg(feature = "raft")]
+    "peers" "peers" fixed peers = text(), "All hosts of a cluster of `skylark up` processes, separated by `,`.";
     "namesrvAddr" "namesrv" fixed namesrvs = addresses() as format_addresses, "NameServer addresses to register with, separated by `;`. The NAMESRV_ADDR environment variable changes the default.";
     "bindAddress" "-" fixed listen_ip = ip(), "IP address to listen on.";
     "listenPort" "-" fixed listen_port = number(0..=65_535), "Port to listen on; 0 picks a free port.";
     "maxConnections" "" fixed max_connections = number(64..=1_000_000), "Maximum number of connections to this server. Each also needs a file descriptor.";
     "enableVipPort" "" fixed vip_port = boolean(), "Also listen on listenPort - 2, for clients that use the VIP channel, and fail to start if that port is in use. Otherwise, the broker tries that port only if listenPort is 10911 or haSlaves is set.";
     "brokerIP1" "advertise" fixed advertise = advertised() as format_advertised, "Address advertised to clients, as HOST or HOST:PORT, if it differs from the listen address.";
-    "frontDoor" "front-door" fixed front_door = front_door() as format_front_door, "HOST:PORT through which outside clients use the whole cluster.";
+    "frontDoor" "front-door" live front_door = front_door() as format_front_door, "HOST:PORT through which outside clients use the whole cluster.";
     "frontDoorListen" "" fixed front_door_listen = listen_address() as format_front_door_listen, "IP:PORT at which this broker accepts the front door's clients. If unset, the broker's IP address with the port of frontDoor.";
     "brokerPermission" "" live permission = number(0..=6), "Broker permission bits: 4 is read-only, 2 is write-only, and 6 is read-write. Without write permission, producers stop routing messages to this broker, but the broker still accepts direct sends, except to ordered topics.";
 
@@ -192,6 +195,11 @@ fn hosts(text: &str) -> Result<Vec<HostPattern>, String> {
 
 fn format_hosts(config: &BrokerConfig) -> String {
     config.slaves.iter().map(ToString::to_string).collect::<Vec<_>>().join(";")
+}
+
+#[cfg(feature = "raft")]
+fn text(text: &str) -> Result<String, String> {
+    Ok(text.into())
 }
 
 fn addresses(text: &str) -> Result<Vec<String>, String> {

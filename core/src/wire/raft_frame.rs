@@ -190,7 +190,7 @@ pub struct NodeStatus {
     /// is requesting the status of its peers. A member that has lost log entries also sets this to request their status,
     /// but its `members` are not empty.
     pub is_new: bool,
-    /// Whether the node's log contains messages.
+    /// Whether the node's log contains messages, or its store has other data to found the group with.
     pub has_log: bool,
     /// Whether a quorum has confirmed that the node is the leader.
     ///

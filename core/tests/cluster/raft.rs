@@ -57,6 +57,20 @@ pub fn send(world: &mut World, members: &[usize], body: &[u8]) -> Option<(usize,
 }
 
 #[test]
+fn node_with_standalone_tables_founds_the_group() {
+    for founder in 1..=3 {
+        let mut world = World::new();
+        let members = start_group_with(&mut world, 3, |config| {
+            config.raft.has_standalone_tables = config.raft.id == founder;
+        });
+        world.run(15_000);
+        let (leader, _) = send(&mut world, &members, b"x").expect("a leader is elected");
+        assert_eq!(world.as_broker(leader).config().raft.id, founder);
+        assert_eq!(world.as_broker(leader).raft_members().len(), 3);
+    }
+}
+
+#[test]
 fn topic_creation_is_acked_after_majority_commit() {
     let mut world = World::new();
     let members = start_group(&mut world, 3);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use skylark_core::broker::{Broker, BrokerConfig};
-use skylark_core::settings::TlsMode;
+use tokio::sync::watch;
 
-use super::CommandError;
 use super::serve::{ServeArgs, connect_address};
+use super::{CommandError, cluster_access};
 use crate::server::budget::Budgets;
 use crate::server::forward::health::Health;
 use crate::server::forward::{self, Forwarder, FrontDoor};
@@ -22,15 +22,10 @@ use crate::tls::Acceptor;
 
 /// Checks the settings with which a broker that has its own process reaches the other servers.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), String> {
-    let missing = match () {
-        () if config.front_door.is_none() => return Ok(()),
-        () if config.auth.authentication && config.auth.inner.is_none() => {
-            "the same innerClientAuthenticationCredentials on all servers"
-        }
-        () if config.tls.mode == TlsMode::Enforcing && !config.tls_client.enable => "tls.enable=true",
-        () => return Ok(()),
-    };
-    Err(format!("the front door cannot connect to the cluster's servers; set {missing}"))
+    let missing = cluster_access::missing_settings(config).next().filter(|_| config.front_door.is_some());
+    missing.map_or(Ok(()), |(_, setting)| {
+        Err(format!("the front door cannot connect to the cluster's servers; set {setting}"))
+    })
 }
 
 /// Binds the front door's port, if the broker has one.
@@ -63,11 +58,10 @@ pub(super) fn start(
 ) -> String {
     let (broker, bound) = (&running.broker, listener.address());
     let (config, acl) = (broker.engine.read(|broker| broker.config().clone()), Arc::clone(broker.router.acl()));
-    let address = config.front_door.unwrap_or_default();
-    let origin = |(scheme, port)| format!("{scheme}://{}", address.strip_suffix(port).unwrap_or(&address));
-    let origins = [&args.origin[..], &[("http", ":80"), ("https", ":443")].map(origin)].concat();
-    let router =
-        HttpRouter::new(true, token.into(), vec![bound], &origins).for_gateway().with_acl(&acl).with_assets(assets);
+    let router = HttpRouter::new(true, token.into(), vec![bound], &args.origin).for_gateway();
+    let router = Arc::new(router.with_acl(&acl).with_assets(assets));
+    let address = Some(running.front_door.clone());
+    follow_address(&router, running.front_door.clone());
     let own = broker.advertised.clone().map(|advertised| (advertised, connect_address(broker.bound).to_string()));
     let front_door =
         Some(FrontDoor { address, cluster: config.cluster, broker: config.name, credentials: config.auth.inner, own });
@@ -82,6 +76,17 @@ pub(super) fn start(
     tokio::spawn(Arc::clone(&health).watch(Arc::clone(&door), move || engine.read(Broker::is_registered)));
     let remoting = move |accepted| forward::remoting::serve(Arc::clone(&door), Arc::clone(&acl), accepted).boxed();
     let (budgets, server) = (Budgets::new(config.max_connections), Box::new(health));
-    tokio::spawn(listener.serve_with(budgets, Arc::new(router), server, Box::new(remoting)));
+    tokio::spawn(listener.serve_with(budgets, router, server, Box::new(remoting)));
     connect_address(bound).to_string()
+}
+
+/// Keeps the origins that `router` allows in step with the front door's address.
+fn follow_address(router: &Arc<HttpRouter>, mut address: watch::Receiver<String>) {
+    router.set_front_door(&address.borrow_and_update());
+    let router = Arc::clone(router);
+    tokio::spawn(async move {
+        while address.changed().await.is_ok() {
+            router.set_front_door(&address.borrow_and_update());
+        }
+    });
 }

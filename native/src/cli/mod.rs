@@ -6,13 +6,16 @@
 //! level.
 
 mod args;
+mod cluster_access;
 mod commands;
 mod confirm;
 mod front_door;
 mod hints;
 mod lines;
+mod peers;
 #[cfg(test)]
 mod reference;
+mod restart;
 mod serve;
 mod settings;
 mod table;
@@ -115,7 +118,7 @@ enum Command {
         With neither flag, the command applies to all masters, unless its help says that -b or -c is required."
     )]
     Admin(commands::admin::Admin),
-    /// Validate a configuration file, or show the effective settings.
+    /// Write secure settings, validate a configuration file, or show the effective settings.
     Config(commands::config::Config),
     /// Export, import or verify a broker's store.
     Store(commands::store::StoreCommand),
@@ -294,16 +297,17 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             .enable_all()
             .build()
     };
-    if let Command::Broker(broker) = command {
-        return broker.run(runtime);
-    }
+    let command = match command {
+        Command::Up(up) => return up.run(runtime),
+        Command::Broker(broker) => return broker.run(runtime),
+        other => other,
+    };
     let runtime = runtime()?;
     let result = runtime.block_on(async {
         match command {
-            Command::Up(up) => up.run().await,
             Command::Namesrv(namesrv) => namesrv.run().await,
-            // Handled above, because the broker creates its own runtimes.
-            Command::Broker(_) => Ok(()),
+            // Handled above, because a broker creates its own runtimes.
+            Command::Up(_) | Command::Broker(_) => Ok(()),
             Command::Gateway(gateway) => gateway.run().await,
             Command::Bridge(bridge) => bridge.run().await,
             Command::Migrate(migrate) => Box::pin(migrate.run()).await,

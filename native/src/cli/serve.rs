@@ -47,8 +47,8 @@ impl ServeArgs {
             _ if !self.insecure => {
                 return Err(CommandError::Usage(format!(
                     "refusing to listen on {exposed}, which is reachable from other hosts, without authentication and TLS; set \
-                     authenticationEnabled=true and tls.server.mode=enforcing, listen on 127.0.0.1, or pass --insecure on a \
-                     trusted network"
+                     authenticationEnabled=true and tls.server.mode=enforcing (`skylark config init` does), listen on \
+                     127.0.0.1, or pass --insecure on a trusted network"
                 )));
             }
             (true, _) => {
@@ -78,9 +78,9 @@ pub(crate) fn connect_address(bound: SocketAddr) -> SocketAddr {
 }
 
 /// Returns the playground's URL. The token is in the fragment, which browsers do not send in HTTP requests.
-pub(crate) fn playground_url(namesrv: SocketAddr, tls: TlsMode, token: &str) -> String {
+pub(crate) fn playground_url(namesrv: &str, tls: TlsMode, token: &str) -> String {
     let scheme = if tls == TlsMode::Enforcing { "https" } else { "http" };
-    format!("{scheme}://{}/#token={token}", connect_address(namesrv))
+    format!("{scheme}://{namesrv}/#token={token}")
 }
 
 /// Prints `values` and the process id as one line of JSON. The values are not escaped, so pass only addresses and URLs.

@@ -598,11 +598,6 @@ impl<M: ServerMachine> Engine<M> {
         ))
     }
 
-    /// Returns the addresses of the nodes in the Raft group.
-    pub(crate) fn raft_peers(&self) -> Vec<String> {
-        self.lock().machine.raft_peers()
-    }
-
     /// Returns the security settings for Raft connections, or `None` if the server is not a Raft node.
     pub(crate) fn peer_security(&self) -> Option<PeerSecurity> {
         self.lock().machine.peer_security()

@@ -4,6 +4,7 @@
 //! 2. If either node requires encryption, they start TLS.
 //! 3. If the nodes have inner credentials, the dialing node sends its access key and a proof that it has the secret.
 //!    The accepting node checks the proof and responds with its own.
+//! 4. If the dialing node's hello is a [member query](super::member_query), the accepting node answers it and closes.
 //!
 //! A proof is an HMAC-SHA256 over the sender's role, both hellos and the TLS channel binding. The nonces prevent a
 //! replay, and the channel binding prevents a man in the middle, so the nodes need not verify certificates.
@@ -23,6 +24,7 @@ use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::server::member_query::GroupView;
 use crate::server::sign_ins::{self, Protocol, Reason};
 use crate::tls::{Acceptor, Connector, Socket, TlsError};
 
@@ -31,9 +33,12 @@ use crate::tls::{Acceptor, Connector, Socket, TlsError};
 const HANDSHAKE_TAG: u8 = 0;
 /// Maximum size of a handshake frame's content, in bytes.
 const MAX_FRAME_BYTES: usize = 1024;
+/// Maximum size of the response to a member query, in bytes.
+const MAX_VIEW_BYTES: usize = 16 << 10;
 /// The flags in the first byte of a hello. A node ignores unknown flags, and any bytes after the nonce.
 const REQUIRES_TLS: u8 = 1;
 const HAS_CREDENTIALS: u8 = 2;
+const IS_QUERY: u8 = 4;
 const NONCE_BYTES: usize = 32;
 const PROOF_BYTES: usize = 32;
 
@@ -87,11 +92,28 @@ impl PeerSecurity {
     }
 
     /// Performs the dialing node's side of the handshake on a plaintext connection to `address`.
-    pub(crate) async fn connect(&self, address: &str, mut socket: Socket) -> io::Result<Socket> {
-        let own = self.hello()?;
-        write_frame(&mut socket, &own).await?;
-        let peer = read_frame(&mut socket).await.map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::other(CLOSED),
+    pub(crate) async fn connect(&self, address: &str, socket: Socket) -> io::Result<Socket> {
+        self.dial(address, socket, self.hello()?).await
+    }
+
+    /// Asks the peer at `address` for its members. The error's kind is `ConnectionAborted` if the peer does not admit this
+    /// host's address, and `Other` if the settings of the two hosts do not match.
+    pub(crate) async fn query(&self, address: &str, socket: Socket) -> io::Result<GroupView> {
+        let mut hello = self.hello()?;
+        hello[0] |= IS_QUERY;
+        let response = read_frame_within(&mut self.dial(address, socket, hello).await?, MAX_VIEW_BYTES).await?;
+        GroupView::decode(&response).ok_or_else(|| io::Error::other("the peer's list of members is malformed"))
+    }
+
+    async fn dial(&self, address: &str, mut socket: Socket, own: Vec<u8>) -> io::Result<Socket> {
+        let exchange = async {
+            write_frame(&mut socket, &own).await?;
+            read_frame(&mut socket).await
+        };
+        let peer = exchange.await.map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
+                io::Error::new(io::ErrorKind::ConnectionAborted, CLOSED)
+            }
             _ => error,
         })?;
         let mut socket = match (self.negotiate(&peer)?, socket) {
@@ -144,10 +166,26 @@ impl PeerAcceptor {
         Acceptor::self_signed().map(Self)
     }
 
-    /// Performs the accepting node's side of the handshake.
-    pub(crate) async fn accept(&self, security: &PeerSecurity, stream: TcpStream) -> io::Result<Socket> {
+    /// Performs the accepting node's side of the handshake. Answers a member query with `view`, and then returns `None`.
+    pub(crate) async fn accept(
+        &self,
+        security: &PeerSecurity,
+        stream: TcpStream,
+        view: impl FnOnce() -> GroupView,
+    ) -> io::Result<Option<Socket>> {
         let mut socket = Socket::Plain(stream);
-        let (peer, own) = (read_frame(&mut socket).await?, security.hello()?);
+        let peer = read_frame(&mut socket).await?;
+        let is_query = peer.first().is_some_and(|flags| flags & IS_QUERY != 0);
+        let mut socket = self.authenticate(security, socket, peer).await?;
+        if is_query {
+            write_frame(&mut socket, &view().encode()).await?;
+        }
+        Ok((!is_query).then_some(socket))
+    }
+
+    /// Continues the handshake after the hello of the `peer`.
+    async fn authenticate(&self, security: &PeerSecurity, mut socket: Socket, peer: Vec<u8>) -> io::Result<Socket> {
+        let own = security.hello()?;
         write_frame(&mut socket, &own).await?;
         let mut socket = match (security.negotiate(&peer)?, socket) {
             (true, Socket::Plain(stream)) => self.0.accept(stream).await?,
@@ -182,8 +220,12 @@ async fn write_frame(socket: &mut Socket, content: &[u8]) -> io::Result<()> {
     socket.flush().await
 }
 
-/// Reads one handshake frame, and no bytes beyond it.
 async fn read_frame(socket: &mut Socket) -> io::Result<Vec<u8>> {
+    read_frame_within(socket, MAX_FRAME_BYTES).await
+}
+
+/// Reads one handshake frame of at most `max_len` bytes, and no bytes beyond it.
+async fn read_frame_within(socket: &mut Socket, max_len: usize) -> io::Result<Vec<u8>> {
     let mut header = [0; RAFT_HEADER_BYTES + 1];
     socket.read_exact(&mut header).await?;
     let [magic @ .., a, b, c, d, tag] = header;
@@ -191,7 +233,7 @@ async fn read_frame(socket: &mut Socket) -> io::Result<Vec<u8>> {
         return Err(io::Error::other(OLD_RELEASE));
     }
     let len = (u32::from_be_bytes([a, b, c, d]) as usize).checked_sub(1);
-    let Some(len) = len.filter(|len| magic == *RAFT_MAGIC && *len <= MAX_FRAME_BYTES) else {
+    let Some(len) = len.filter(|len| magic == *RAFT_MAGIC && *len <= max_len) else {
         return Err(io::Error::other("the peer is not a Skylark Raft node; check the ports in dLegerPeers"));
     };
     let mut content = vec![0; len];
@@ -224,7 +266,8 @@ mod tests {
     }
 
     async fn accept(security: &PeerSecurity, stream: TcpStream) -> io::Result<Socket> {
-        PeerAcceptor::new().expect("a certificate").accept(security, stream).await
+        let accepted = PeerAcceptor::new().expect("a certificate").accept(security, stream, GroupView::default).await;
+        accepted?.ok_or_else(|| io::Error::other("a query"))
     }
 
     /// Returns, for each side, whether its connection is encrypted or why it failed.
@@ -253,6 +296,16 @@ mod tests {
             for result in handshake(&node(wrong, true), &acceptor).await {
                 assert!(result.is_err_and(|error| error.contains("innerClientAuthenticationCredentials")), "{wrong:?}");
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_authenticated_peer_learns_the_members() {
+        let acceptor = node(INNER, true);
+        for (inner, expected) in [(INNER, Some(GroupView::default())), (Some(("inner", "wrong")), None), (None, None)] {
+            let (dialer, (dialed, accepted)) = (node(inner, true), pair().await);
+            let (view, accepted) = tokio::join!(dialer.query("127.0.0.1:1", dialed), accept(&acceptor, accepted));
+            assert_eq!((view.ok(), accepted.is_ok()), (expected, false));
         }
     }
 

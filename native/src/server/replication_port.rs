@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use skylark_core::broker::host_pattern::HostPattern;
-use skylark_core::broker::{BrokerConfig, Role};
+use skylark_core::broker::{Broker, BrokerConfig, Role};
 use skylark_core::ids::ConnAddrs;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -19,16 +19,17 @@ use tracing::{debug, warn};
 use crate::server::conn::Connection;
 use crate::server::engine::Engine;
 use crate::server::listen::{BindError, Listener};
+use crate::server::member_query::GroupView;
 use crate::server::peer_handshake::PeerAcceptor;
-use crate::server::traits::ServerMachine;
+use crate::store::{LogReader, OsFileSystem};
 use crate::tls::Socket;
 
 /// Maximum number of connections whose host name lookups are still running. Each lookup occupies a thread, so further
 /// connections that need one are closed, and their peers retry.
 const MAX_RESOLVING: usize = 16;
 /// Maximum number of Raft handshakes in progress. Further connections are closed, and their peers retry.
-const MAX_HANDSHAKES: usize = 64;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const MAX_HANDSHAKES: usize = 64;
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between two log lines about the same rejection.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// Maximum number of different rejections that are logged in that interval.
@@ -176,8 +177,7 @@ pub(crate) async fn bind(
     check_port_conflict(config)?;
     if config.raft.enabled {
         config.ha_port = 0;
-        let port = SocketAddr::new(local_ip(config), own_raft_port(config));
-        return Ok((broker, Some(Listener::bind(port, "dLegerPeers").await?)));
+        return Ok((broker, Some(bind_raft(config).await?)));
     }
     if config.slaves.is_empty() {
         if config.role == Role::SyncMaster {
@@ -196,12 +196,17 @@ pub(crate) async fn bind(
     Ok((broker.with_vip_for_slaves().await, Some(port)))
 }
 
+pub(crate) async fn bind_raft(config: &BrokerConfig) -> Result<Listener, BindError> {
+    let setting = if config.peers.is_empty() { "dLegerPeers" } else { "haListenPort on all hosts" };
+    Listener::bind(SocketAddr::new(local_ip(config), own_raft_port(config)), setting).await
+}
+
 /// Accepts and serves allowlisted peers until the task is dropped. A Raft node must pass a `handshake`.
-pub(crate) async fn serve<M: ServerMachine>(
+pub(crate) async fn serve(
     listener: Listener,
     allowed: PeerAllowList,
     handshake: Option<PeerAcceptor>,
-    engine: Arc<Engine<M>>,
+    engine: Arc<Engine<Broker<LogReader<OsFileSystem>>>>,
 ) {
     let (members, handshake) = (Arc::clone(&engine), handshake.map(Arc::new));
     let (permits, rejections) = (Arc::new(Semaphore::new(MAX_HANDSHAKES)), RejectionLog::default());
@@ -216,8 +221,12 @@ pub(crate) async fn serve<M: ServerMachine>(
             let socket = match handshake.zip(engine.peer_security()) {
                 None => Socket::Plain(stream),
                 Some((handshake, security)) => {
-                    match tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake.accept(&security, stream))).await {
-                        Ok(Ok(socket)) => socket,
+                    let view = || engine.read(|broker| GroupView::new(broker.config(), broker.raft_members()));
+                    match tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake.accept(&security, stream, view)))
+                        .await
+                    {
+                        Ok(Ok(Some(socket))) => socket,
+                        Ok(Ok(None)) => return,
                         // A TCP health check connects and closes without sending anything.
                         Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => return,
                         Ok(Err(error)) => return rejections.log(peer, &error.to_string()),
@@ -233,7 +242,8 @@ pub(crate) async fn serve<M: ServerMachine>(
             Connection::new(engine, socket, conn, mailbox, reservation).for_replication(true).run().await;
         });
     };
-    accept_allowed(listener.into_socket(), allowed, move || members.raft_peers(), admit).await;
+    let addresses = move || members.read(Broker::raft_members).into_iter().map(|(_, address)| address).collect();
+    accept_allowed(listener.into_socket(), allowed, addresses, admit).await;
 }
 
 /// Passes each connection from an allowed peer to `admit`. Host name lookups do not delay other connections.

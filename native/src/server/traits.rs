@@ -43,10 +43,6 @@ pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
     fn collect_metrics(&mut self, _: Now, _: &mut Metrics) -> bool {
         false
     }
-    /// Returns the addresses of the Raft peers, according to the group's current membership.
-    fn raft_peers(&self) -> Vec<String> {
-        Vec::new()
-    }
     /// Returns whether the server is a Raft follower whose connections may pass sends to the leader.
     fn can_forward_sends(&self) -> bool {
         false
@@ -100,10 +96,6 @@ where
     fn collect_metrics(&mut self, now: Now, metrics: &mut Metrics) -> bool {
         Broker::collect(self, now, metrics)
     }
-    fn raft_peers(&self) -> Vec<String> {
-        Broker::raft_member_addresses(self)
-    }
-
     fn can_forward_sends(&self) -> bool {
         Broker::can_forward_sends(self)
     }

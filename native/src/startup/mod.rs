@@ -62,8 +62,7 @@ pub(crate) fn start_namesrv(
     let mut machine = NameServer::new(NamesrvConfig { persistent: storage.is_some(), ..config }, clock.now());
     if let Some(storage) = &storage {
         let warning = storage.read(Table::KvConfig, |bytes| machine.restore(bytes).is_ok())?;
-        // Load users only if authentication is enabled in this NameServer's own settings. In `skylark up`, the
-        // directory is shared with the broker, and the stored users belong to the broker.
+        // The NameServer of a single `skylark up` has no users of its own, because its port checks the broker's.
         let has_own_users = machine.access().is_authentication_enabled();
         let users = has_own_users
             .then(|| storage.read(Table::Users, |bytes| machine.restore_users(bytes).is_ok()))
@@ -94,6 +93,10 @@ pub(crate) struct RunningBroker {
     pub(crate) topics: Arc<BrokerTopics>,
     pub(crate) grpc: Arc<GrpcBroker>,
     pub(crate) directory: Arc<Directory>,
+    /// Forwards the clients of a port in this process to the cluster's brokers.
+    pub(crate) forwarder: Arc<Forwarder>,
+    /// The current value of `frontDoor`, or empty.
+    pub(crate) front_door: watch::Receiver<String>,
     registered: watch::Receiver<bool>,
     file_store: store::FileStore<OsFileSystem>,
 }
@@ -223,6 +226,7 @@ impl RunningBroker {
         let forwarder = Forwarder::for_broker(&directory, &config);
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         save_disk_limit(machine.config());
+        let (front_door_tx, front_door) = watch::channel(machine.config().front_door.clone().unwrap_or_default());
         let (settings_tx, settings_changes) = watch::channel(());
         let (registered_tx, registered) = watch::channel(false);
         let acl = Arc::clone(router.acl());
@@ -241,10 +245,10 @@ impl RunningBroker {
         let engine =
             Engine::start(machine, Some(Arc::new(backend.clone())), flush_inline, clock, tls, Box::new(on_event));
         engine.with_machine(|machine, _| machine.measure_disk_usage());
-        tokio::spawn(update_disk_limit(Arc::downgrade(&engine), settings_changes));
+        tokio::spawn(follow_settings(Arc::downgrade(&engine), settings_changes, front_door_tx));
         let grpc = GrpcBroker::new(&engine, router.acl(), &directory);
         let listener = listener.with_leader(Leader::of(&engine, &forwarder));
-        let topics = BrokerTopics::new(&engine, forwarder, changes);
+        let topics = BrokerTopics::new(&engine, Arc::clone(&forwarder), changes);
         let listener =
             listener.with_topics(Topics::Broker(Arc::clone(&topics))).with_grpc(Grpc::Broker(Arc::clone(&grpc)));
         tokio::spawn(listener.serve(Arc::clone(&engine), Arc::clone(&router)));
@@ -256,6 +260,8 @@ impl RunningBroker {
             topics,
             grpc,
             directory,
+            forwarder,
+            front_door,
             registered,
             file_store: backend,
         })
@@ -299,16 +305,18 @@ impl RunningBroker {
     }
 }
 
-/// Keeps the store's record of the disk limit current when settings change at run time.
-async fn update_disk_limit(
+/// Updates the front door's address and the store's record of the disk limit when settings change at run time.
+async fn follow_settings(
     engine: Weak<Engine<Broker<store::LogReader<OsFileSystem>>>>,
     mut changes: watch::Receiver<()>,
+    front_door: watch::Sender<String>,
 ) {
     while changes.changed().await.is_ok()
         && let Some(engine) = engine.upgrade()
     {
         let config = engine.with_machine(|machine, _| machine.config().clone());
         drop(engine);
+        front_door.send_replace(config.front_door.clone().unwrap_or_default());
         let _ = tokio::task::spawn_blocking(move || save_disk_limit(&config)).await;
     }
 }

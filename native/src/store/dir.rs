@@ -297,7 +297,7 @@ pub fn unsupported_version(dir: &Path, version: u32) -> OpenError {
 /// Returns the error for a broker without Raft that is started on a Raft node's directory.
 fn raft_store_error(file: &Path) -> OpenError {
     let reason = "this store belongs to a Raft node, and the end of its log may be uncommitted; start the broker with its Raft \
-                settings (enableDLegerCommitLog, dLegerPeers, dLegerSelfId), or delete this file to run without Raft";
+                settings (peers, or enableDLegerCommitLog, dLegerPeers and dLegerSelfId), or delete this file to run without Raft";
     OpenError::Unsupported { path: file.to_owned(), reason: reason.into() }
 }
 

@@ -260,6 +260,17 @@ pub fn open<F: FileSystem>(
     Ok(OpenedStore { log: LogReader(shared.clone()), backend: FileStore(shared), recovered })
 }
 
+/// Passes a table file in `dir` and then its backup to `accept`, until `accept` returns `true`. Returns a warning if the
+/// newest version is corrupt.
+pub fn read_table<F: FileSystem>(
+    files: &F,
+    dir: &Path,
+    table: Table,
+    accept: impl FnMut(&[u8]) -> bool,
+) -> Result<Option<String>, OpenError> {
+    tables::read(files, dir, table, accept).map_err(dir::io("read", &tables::path(dir, table)))
+}
+
 /// Returns the segment size of the store in `dir`. Returns `None` if it has no log yet, or one that [`open`] rejects.
 pub fn existing_segment_size<F: FileSystem>(files: &F, dir: &Path) -> Option<u64> {
     dir::list_segments(files, dir, None, 0).ok().map(|(size, _)| size).filter(|size| *size > 0)

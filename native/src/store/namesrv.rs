@@ -1,5 +1,5 @@
 //! A NameServer's persistent tables: `config/kvConfig.json` and, if it manages its own users, `config/users.json`. The
-//! directory may be shared with a broker.
+//! directory may be shared with a broker, and the NameServer's users are then in the subdirectory `namesrv`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use super::{OpenError, OsFileSystem, dir, store_error, tables};
 #[derive(Debug)]
 pub struct NamesrvStore {
     dir: PathBuf,
+    users_dir: PathBuf,
     _lock: Option<<OsFileSystem as FileSystem>::Lock>,
 }
 
@@ -24,19 +25,22 @@ impl NamesrvStore {
         let path = dir.join("lock");
         let lock = files.lock(&path).map_err(dir::io("lock", &path))?;
         let lock = lock.ok_or_else(|| OpenError::InUse { dir: dir.to_owned(), pid: None })?;
-        Ok(Self { _lock: Some(lock), ..Self::shared(dir) })
+        Ok(Self { dir: dir.to_owned(), users_dir: dir.to_owned(), _lock: Some(lock) })
     }
 
     /// Uses the store directory of a broker in this process, without locking it. The broker holds the lock.
     pub fn shared(dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), _lock: None }
+        Self { dir: dir.to_owned(), users_dir: dir.join("namesrv"), _lock: None }
+    }
+
+    fn dir_of(&self, table: Table) -> &Path {
+        if table == Table::Users { &self.users_dir } else { &self.dir }
     }
 
     /// Passes the table file's content and then its backup to `accept`, until `accept` returns `true`. Returns a
     /// warning if the newest version is corrupt.
     pub fn read(&self, table: Table, accept: impl FnMut(&[u8]) -> bool) -> Result<Option<String>, OpenError> {
-        let path = tables::path(&self.dir, table);
-        tables::read(&OsFileSystem::default(), &self.dir, table, accept).map_err(dir::io("read", &path))
+        super::read_table(&OsFileSystem::default(), self.dir_of(table), table, accept)
     }
 
     /// Executes a table write, the only request that a NameServer issues.
@@ -46,8 +50,8 @@ impl NamesrvStore {
         };
         let put = || {
             let files = OsFileSystem::default();
-            files.create_dir(&self.dir.join("config"))?;
-            tables::write(&files, &self.dir, table, &bytes)
+            files.create_dir(&self.dir_of(table).join("config"))?;
+            tables::write(&files, self.dir_of(table), table, &bytes)
         };
         StoreCompletion::Stored {
             kind: StoreRequestKind::WriteTable(table),

@@ -43,7 +43,8 @@ pub fn record_role<F: FileSystem>(files: &F, dir: &Path, is_replica: bool, end: 
     }
 }
 
-fn replicated_from<F: FileSystem>(files: &F, dir: &Path) -> Option<u64> {
+/// Returns the log position from which the store has been a replica's, or `None` if it is a master's.
+pub fn replicated_from<F: FileSystem>(files: &F, dir: &Path) -> Option<u64> {
     String::from_utf8(fs::read(files, &dir.join(REPLICATED_FROM)).ok()?).ok()?.strip_suffix('\n')?.parse().ok()
 }
 

@@ -3,16 +3,17 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::broker::Broker;
 #[cfg(feature = "raft")]
 use crate::broker::replication::raft::{change::Change, pending::Row};
 use crate::broker::saved_settings::live_setting;
 use crate::broker::settings::SETTINGS;
+use crate::broker::{Broker, BrokerConfig};
 use crate::output::{Output, ServerEvent};
 use crate::record::raft_marker::RAFT_TOPIC;
 use crate::settings::{self, Property};
 use crate::store::{Store, Table};
 use crate::wire::body::settings::SettingOverride;
+use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
 impl<S: Store> Broker<S> {
@@ -24,8 +25,7 @@ impl<S: Store> Broker<S> {
     /// Applies and stores all settings in the properties text, or none. A Raft leader queues them for its next entry
     /// instead, and they take effect when that entry is committed. A follower refuses them.
     pub(crate) fn change_settings(&mut self, properties: &[u8]) -> Result<(), Refusal> {
-        let mut config = self.config.clone();
-        settings::update(SETTINGS, &mut config, properties)?;
+        let config = self.updated_config(properties)?;
         // A standalone broker's log can have Raft entries too, which a later conversion to Raft applies again.
         let queues = self.log.queues();
         let last_entry = queues.topic_key(RAFT_TOPIC).map_or(0, |topic| queues.next_offset(topic, 0));
@@ -44,6 +44,18 @@ impl<S: Store> Broker<S> {
         }
         self.announce_settings(changed);
         Ok(())
+    }
+
+    /// Returns the configuration that would result from the properties text.
+    pub(crate) fn updated_config(&self, properties: &[u8]) -> Result<BrokerConfig, Refusal> {
+        let mut config = self.config.clone();
+        settings::update(SETTINGS, &mut config, properties)?;
+        if config.front_door.is_some() != self.config.front_door.is_some() {
+            let reason =
+                "a front door cannot be opened or closed at runtime; restart the broker with or without frontDoor";
+            return Err(Refusal::new(Code::INVALID_PARAMETER, reason));
+        }
+        Ok(config)
     }
 
     /// Applies and stores a change, unless the broker already has it or a later one. Returns the key if the value changed.

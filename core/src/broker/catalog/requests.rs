@@ -201,8 +201,7 @@ impl<S: Store> Broker<S> {
 
     fn change_cluster_settings(&mut self, properties: &[u8]) -> Result<(), Refusal> {
         self.check_owner()?;
-        let mut config = self.config.clone();
-        settings::update(SETTINGS, &mut config, properties)?;
+        let config = self.updated_config(properties)?;
         for property in settings::properties(&String::from_utf8_lossy(properties)) {
             let setting = settings::find(SETTINGS, &property.key).ok_or_else(invalid_value)?;
             let mut draft = self.tables.catalog.draft(Kind::Setting, setting.key);

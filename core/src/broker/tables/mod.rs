@@ -15,6 +15,8 @@ pub mod subscription_groups;
 pub mod topic_attributes;
 pub mod topics;
 
+#[cfg(feature = "raft")]
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -122,10 +124,20 @@ impl SavedTables {
         self.topics.topics.is_empty()
     }
 
+    pub fn has_catalog(&self) -> bool {
+        !self.catalog.rows.is_empty()
+    }
+
     /// Returns the name of the Raft group that the store belongs to, if the store has recorded one.
     #[cfg(feature = "raft")]
     pub fn raft_group(&self) -> Option<&str> {
         self.replica.as_ref().map(|meta| &*meta.group).filter(|group| !group.is_empty())
+    }
+
+    /// Returns the ID and address of each member of the store's Raft group. Empty if the store has not joined one.
+    #[cfg(feature = "raft")]
+    pub fn raft_members(&self) -> Vec<(u64, String)> {
+        self.replica.iter().flat_map(|meta| &meta.members).map(|member| (member.id, member.address.clone())).collect()
     }
 
     /// Decodes a table file. On error, `self` is unchanged, so the caller can try the previous version of the file.

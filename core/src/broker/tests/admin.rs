@@ -394,6 +394,8 @@ fn connections_statistics_queue_entries_and_settings_are_reported() {
     // This test covers guarantee SEC-2.
     let path = Admin::UpdateConfig { properties: Body(b"storePathRootDir=/etc") };
     assert_eq!(world.admin_error_code(path), Code::NO_PERMISSION);
+    let door = Admin::UpdateConfig { properties: Body(b"frontDoor=mq.example.org:8443") };
+    assert_eq!(world.admin_error_code(door), Code::INVALID_PARAMETER, "the broker has no front door");
     let Some(Reply::Body(info)) = world.request(Request::BrokerInfo) else { panic!("no runtime info") };
     let info = crate::wire::body::KeyValues::decode(&info).expect("readable").entries;
     for key in

@@ -11,7 +11,7 @@ use crate::server::listen::{BindError, DEFAULT_BROKER_PORT, Listener};
 const DEFAULT_PORT: u16 = 8081;
 
 /// gRPC options of `skylark up`.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct GrpcPortArgs {
     /// Extra port for gRPC; 0 picks a free port [default: 8081, if free].
     #[arg(long, value_name = "PORT")]

@@ -59,6 +59,12 @@ fn expand_with(text: &str, home: Option<&str>, exists: impl Fn(&str) -> bool) ->
     Ok(text.into())
 }
 
+/// Replaces the prefix `${config.dir}` in a path from the settings file `file` with that file's directory.
+pub(crate) fn expand_config_dir(path: String, file: &Path) -> String {
+    let rest = path.strip_prefix("${config.dir}/").map(|rest| file.with_file_name(rest));
+    rest.map_or(path, |expanded| expanded.to_string_lossy().into_owned())
+}
+
 /// Parses a path argument into a string.
 pub(crate) fn parse_string(path: &str) -> Result<String, String> {
     expand(path).map_err(|remedy| format!("use {remedy}"))

@@ -14,7 +14,7 @@ use crate::tls::Connector;
 const LOOPBACK_NETWORKS: [&str; 2] = ["127.0.0.0/8", "::1"];
 
 /// Relay options of `skylark up` and `skylark namesrv`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct RelayArgs {
     /// Relay the playground to brokers in this network (CIDR) or at this IP address; can be repeated.
     #[arg(long, value_name = "NETWORK", value_parser = parse_network)]
@@ -34,6 +34,10 @@ pub(crate) struct RelayArgs {
 }
 
 impl RelayArgs {
+    pub(crate) fn is_set(&self) -> bool {
+        self.relay_tls || !self.allow.is_empty()
+    }
+
     /// Returns the relay for a NameServer that `command` starts on `listen`.
     pub(crate) fn build(
         &self,

@@ -84,7 +84,8 @@ impl Gateway {
         });
         tokio::spawn(listener.serve_with(Arc::clone(&budgets), Arc::new(router), Box::new(budgets), remoting));
         assets.warn_if_missing();
-        let url = playground_url(address, TlsMode::Disabled, &token).replace("/#", "/?gateway#");
+        let url = playground_url(&connect_address(address).to_string(), TlsMode::Disabled, &token)
+            .replace("/#", "/?gateway#");
         if self.server.json {
             serve::print_ready_json(&[("gateway", &connect_address(address).to_string()), ("playground", &url)]);
         } else {

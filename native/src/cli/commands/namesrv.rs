@@ -68,7 +68,7 @@ impl Namesrv {
         let router = HttpRouter::new(true, token.clone(), vec![address], &self.server.origin).with_acl(&acl);
         let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
         let router = Arc::new(router.with_assets(assets.clone()).with_relayed_networks(self.relay.allow));
-        let url = playground_url(address, config.tls.mode, &token);
+        let url = playground_url(&connect_address(address).to_string(), config.tls.mode, &token);
         let listener = listener.with_proxies(&config.trusted_proxies);
         let engine = start_namesrv(config, store, Arc::clone(&router))?;
         let forwarder = Forwarder::for_relay(Directory::of_namesrv(&engine), relay);

@@ -1,4 +1,5 @@
-//! `skylark up`: runs a NameServer, a broker, the playground and optionally a bridge in one process.
+//! `skylark up`: runs a NameServer, a broker, the playground and optionally a bridge in one process. With `peers`, the
+//! broker is a node of a Raft group.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,20 +10,25 @@ use rustls::pki_types::UnixTime;
 use rustls::server::WebPkiClientVerifier;
 use skylark_bridge::Endpoint;
 use skylark_client::internal::tls::{connector, parse_chain, parse_roots, provider, read};
+use skylark_core::auth::AuthConfig;
 use skylark_core::broker::{BrokerConfig, Role};
 use skylark_core::namesrv::NamesrvConfig;
 use skylark_core::settings::{ClientAuth, TlsClient, TlsMode};
 use skylark_core::wire::sign::Credentials;
+use tokio::runtime::Runtime;
+use tracing::warn;
 
 use crate::bridge_driver::{Access, Dialer};
 use crate::cli::args::grpc_port::GrpcPortArgs;
 use crate::cli::args::relay::RelayArgs;
+use crate::cli::peers::Peers;
+use crate::cli::restart::Restart;
 use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::bridge::PreparedBridge;
 use crate::cli::settings::schema::UpSchema;
 use crate::cli::token::load_token;
-use crate::cli::{CommandError, front_door};
+use crate::cli::{CommandError, DEFAULT_NAMESRV, cluster_access, front_door};
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::Directory;
 use crate::server::forward::namesrv::NamesrvRelay;
@@ -38,22 +44,23 @@ use crate::store::NamesrvStore;
 use crate::tls::{Acceptor, Connector};
 
 /// Options for `skylark up`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  skylark up --dir ./data --flush sync\n  skylark up --namesrv 127.0.0.1:0 --broker 127.0.0.1:0 --json\n  \
+    after_help = "Examples:\n  skylark up --dir ./data --flush sync\n  skylark up --peers 10.0.0.1,10.0.0.2,10.0.0.3 --insecure\n  \
+    skylark up --namesrv 127.0.0.1:0 --broker 127.0.0.1:0 --json\n  \
     skylark up --bridge-name shop-17 --bridge-to tls://mq.example.org --bridge-out orders\n\n\
     Point any RocketMQ client at the NameServer address. The playground URL contains an access token,\n\
     which is saved in the data directory so that open tabs survive a restart. --new-token replaces it,\n\
     and SKYLARK_TOKEN sets your own (at least 16 characters from A-Z, a-z, 0-9, - and _)."
 )]
 pub(crate) struct Up {
-    /// Listen address of the NameServer and the playground; port 0 picks a free port.
-    #[arg(long, value_name = "HOST:PORT", default_value = crate::cli::DEFAULT_NAMESRV, value_parser = crate::cli::parse_listen_address)]
-    namesrv: SocketAddr,
-    /// Listen address of the broker; port 0 picks a free port [default: 127.0.0.1:10911].
+    /// Listen address of the NameServer and the playground; port 0 picks a free port [default: 127.0.0.1:9876].
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::parse_listen_address)]
+    namesrv: Option<SocketAddr>,
+    /// Listen address of the broker [default: 127.0.0.1:10911].
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::parse_listen_address)]
     broker: Option<SocketAddr>,
-    /// Serve the playground from this directory instead of the embedded files.
+    /// Serve the playground from this directory.
     #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
     www: Option<PathBuf>,
     #[command(flatten)]
@@ -67,125 +74,223 @@ pub(crate) struct Up {
 }
 
 impl Up {
-    pub(crate) async fn run(mut self) -> Result<(), CommandError> {
+    /// Runs the servers until the process receives a shutdown signal.
+    pub(crate) fn run(self, runtime: impl Fn() -> std::io::Result<Runtime>) -> Result<(), CommandError> {
+        Restart::run(runtime, async |restart| self.clone().serve(restart).await)
+    }
+
+    async fn serve(mut self, restart: &mut Restart) -> Result<(), CommandError> {
         let mut shutdown = ShutdownSignal::install()?.or_stdin_eof(self.server.attached)?;
         self.settings.set_listen_address(self.broker, "--broker");
-        let (mut config, bridge) = self.settings.load_with_bridge()?;
-        let bridge = bridge.prepare_if_set().map_err(CommandError::Usage)?;
+        let mut settings = self.settings.resolve_with_env()?;
+        let peers = Peers::load(&settings)?;
+        peers.iter().try_for_each(|peers| peers.configure_group(&mut settings))?;
+        settings.warnings.iter().for_each(|warning| warn!("{warning}"));
+        let own = peers.as_ref().map(|peers| peers.configure_host(&mut settings, self.namesrv)).transpose()?;
+        let (public_host, listen) = own.unzip();
+        let namesrv = listen.or(self.namesrv).unwrap_or(DEFAULT_NAMESRV.parse()?);
+        let bridge = std::mem::take(&mut settings.bridge).prepare_if_set().map_err(CommandError::Usage)?;
+        let broker = SocketAddr::new(settings.config.listen_ip, settings.config.listen_port);
+        self.server.check_exposure(&[namesrv, broker], &settings.config.auth, &settings.config.tls)?;
+        let tls = Acceptor::start(&settings.config.tls)?;
+        let (connector, relay) = if let Some(peers) = &peers {
+            self.check_peer(&settings.config, bridge.is_some()).map_err(CommandError::Usage)?;
+            let connector = Connector::new(&settings.config.tls_client)?;
+            tokio::select! {
+                joined = peers.join(&mut settings) => joined?,
+                () = shutdown.wait() => return Ok(()),
+            }
+            (connector, None)
+        } else {
+            check_standalone(&settings.config).map_err(|message| CommandError::Usage(message.into()))?;
+            (namesrv_connector(&settings.config)?, Some(self.relay.build("up", namesrv, settings.config.tls.mode)?))
+        };
+        let mut config = settings.config;
+        config.validate().map_err(|message| CommandError::Usage(message.into()))?;
         if let Some(bridge) = &bridge {
             bridge.configure(&mut config);
         }
-        let broker = SocketAddr::new(config.listen_ip, config.listen_port);
-        self.server.check_exposure(&[self.namesrv, broker], &config.auth, &config.tls)?;
-        let tls = Acceptor::start(&config.tls)?;
-        if config.raft.enabled {
-            let message = "`skylark up` runs a standalone broker and does not support Raft; start a Raft node with `skylark broker`";
-            return Err(CommandError::Usage(message.into()));
-        }
-        if config.role == Role::Slave {
-            let message =
-                "`skylark up` runs a standalone master and cannot be a slave; start a slave with `skylark broker`";
-            return Err(CommandError::Usage(message.into()));
-        }
-        config.validate().map_err(|message| CommandError::Usage(message.into()))?;
-        let connector = namesrv_connector(&config)?;
-        let relay = self.relay.build("up", self.namesrv, config.tls.mode)?;
-        let namesrv_listener = Listener::bind(self.namesrv, "--namesrv")
-            .await?
-            .with_tls(tls.clone())
-            .with_proxies(&config.trusted_proxies);
+
+        let namesrv_listener =
+            Listener::bind(namesrv, "--namesrv").await?.with_tls(tls.clone()).with_proxies(&config.trusted_proxies);
         let broker_listener = Listener::bind_broker(broker, config.vip_port, "--broker").await?.with_tls(tls.clone());
         let door = front_door::bind(&config, &self.server, tls).await?;
-        let grpc_listener = self.grpc.bind(self.namesrv, broker).await?;
-        let grpc = grpc_listener.as_ref().map(|listener| connect_address(listener.address()).to_string());
+        let grpc_listener = self.grpc.bind(namesrv, broker).await?;
+        let grpc = grpc_listener.as_ref().map(Listener::address);
         let (namesrv, broker) = (namesrv_listener.address(), broker_listener.address());
         let (broker_listener, replication) = replication_port::bind(&mut config, broker_listener).await?;
         let broker_listener = broker_listener.with_alias(grpc_listener);
-        let wildcard = broker.ip().is_unspecified() && config.advertise.is_none();
-        let wildcard_brokers = wildcard.then(|| config.name.clone()).into_iter().collect();
-        let mut namesrv_config = NamesrvConfig {
-            wildcard_brokers,
-            max_connections: config.max_connections,
-            warm_up_ms: 0,
-            ..NamesrvConfig::default()
-        };
-        let summary = serve::summary(&config);
-        if config.auth.authentication && config.auth.inner.is_none() {
-            // The broker authenticates to the in-process NameServer with credentials generated for this run.
-            config.auth.inner =
-                Some(Credentials::new(format!("skylark-{}", serve::random_hex()?), serve::random_hex()?));
-        }
-        config.namesrvs = vec![connect_address(namesrv).to_string()];
+
+        restart.resync_store(&config.store_dir)?;
         let opened = startup::open_store(&config, &mut shutdown).await?;
-        config.creates_catalog |= opened.is_new();
-        namesrv_config.auth.inner.clone_from(&config.auth.inner);
-        let token = load_token(Some(Path::new(&config.store_dir)), self.server.new_token)?;
-        let acl = startup::initial_acl(&config.auth, opened.users())?;
-        let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
-        let router = |playground| {
-            let router = HttpRouter::new(playground, token.clone(), vec![namesrv], &self.server.origin)
-                .with_relayed_networks(self.relay.allow.clone());
-            Arc::new(router.with_advertised(config.advertise.as_deref()).with_acl(&acl).with_assets(assets.clone()))
+        let namesrv_config = if let Some(peers) = &peers {
+            peers.save_id(&config);
+            NamesrvConfig {
+                auth: config.auth.clone(),
+                max_connections: config.max_connections,
+                ..NamesrvConfig::default()
+            }
+        } else {
+            config.creates_catalog |= opened.is_new();
+            pair_with_namesrv(&mut config, namesrv, broker)?
         };
-        let (namesrv_router, broker_router) = (router(true), router(false));
-        let engine = start_namesrv(
-            namesrv_config,
-            Some(NamesrvStore::shared(Path::new(&config.store_dir))),
-            Arc::clone(&namesrv_router),
-        )?;
-        let (mode, security_flags) = (config.tls.mode, client_flags(&config));
+        let dir = Path::new(&config.store_dir);
+        let token = load_token(Some(dir), self.server.new_token && !restart.has_run)?;
+        let broker_acl = startup::initial_acl(&config.auth, opened.users())?;
+        // A new Raft node gets its users only after it has copied the log, but its NameServer gets them at once.
+        let namesrv_acl =
+            if peers.is_some() { startup::initial_acl(&config.auth, opened.users())? } else { Arc::clone(&broker_acl) };
+        let assets = self.www.clone().map_or(Assets::Embedded, Assets::Dir);
+        let router = |playground, acl| {
+            let router = HttpRouter::new(playground, token.clone(), vec![namesrv], &self.server.origin)
+                .with_relayed_networks(self.relay.allow.clone())
+                .with_consoles(if peers.is_some() { &config.namesrvs } else { &[] });
+            Arc::new(router.with_advertised(config.advertise.as_deref()).with_acl(acl).with_assets(assets.clone()))
+        };
+        let (namesrv_router, broker_router) = (router(true, &namesrv_acl), router(false, &broker_acl));
+        let engine = start_namesrv(namesrv_config, Some(NamesrvStore::shared(dir)), Arc::clone(&namesrv_router))?;
+        let public = |bound: SocketAddr| match &public_host {
+            Some(host) => host.with_port(bound.port()),
+            None => connect_address(bound).to_string(),
+        };
+        let mut ready = Ready {
+            namesrv: public(namesrv),
+            broker: public(broker),
+            summary: serve::summary(&config),
+            grpc: grpc.map(public),
+            playground: playground_url(&public(namesrv), config.tls.mode, &token),
+            client_flags: client_flags(&config),
+            bridge: bridge.as_ref().map(PreparedBridge::summary),
+            front_door: None,
+        };
         let local = Endpoint { credentials: config.auth.inner.clone(), ..Endpoint::new(config.namesrvs.clone()) };
         let running =
             RunningBroker::start(config, opened, broker_listener, replication, broker_router, connector.clone())?;
-        let forwarder = Forwarder::for_relay(Directory::of_namesrv(&engine), relay);
+        // A peer forwards as a front door does, because clients cannot know which host has the leader.
+        let (forwarder, topics) = match relay {
+            Some(relay) => (
+                Forwarder::for_relay(Directory::of_namesrv(&engine), relay),
+                Topics::Broker(Arc::clone(&running.topics)),
+            ),
+            None => (Arc::clone(&running.forwarder), Topics::FrontDoor(Arc::clone(&running.forwarder))),
+        };
         let relay = NamesrvRelay { forwarder, local_broker: Some(running.broker.clone()) };
-        let topics = Topics::Broker(Arc::clone(&running.topics));
         let namesrv_listener = namesrv_listener.with_grpc(Grpc::Broker(Arc::clone(&running.grpc)));
         tokio::spawn(namesrv_listener.with_relay(relay).with_topics(topics).serve(engine, namesrv_router));
-        tokio::select! {
-            result = running.wait_registered() => result?,
-            () = shutdown.wait() => return running.stop().await,
+        // A peer's NameServer must keep running after its broker is retired, and that broker does not register.
+        if peers.is_none() {
+            tokio::select! {
+                result = running.wait_registered() => result?,
+                () = shutdown.wait() => return running.stop().await,
+            }
         }
-        let door = door.map(|door| front_door::start(door, &running, &token, &self.server, assets.clone()));
-        let bridge_summary = bridge.as_ref().map(PreparedBridge::summary);
+        ready.front_door = door.map(|door| front_door::start(door, &running, &token, &self.server, assets.clone()));
         // The advertised address is for other hosts, and may not be reachable from this one.
         let alias = running.broker.advertised.clone().map(|address| (address, connect_address(broker).to_string()));
         let access = Access { dialer: Dialer::local(connector, alias), tokens: None };
         let bridge = bridge.map(|bridge| bridge.start(local, access, false)).transpose()?;
-        let playground = playground_url(namesrv, mode, &token);
-        assets.warn_if_missing();
-        if self.server.json {
-            let (namesrv, broker) = (connect_address(namesrv).to_string(), connect_address(broker).to_string());
-            let mut values = vec![("namesrv", &*namesrv), ("broker", &broker), ("playground", &playground)];
-            values.extend(grpc.as_deref().filter(|_| self.grpc.is_explicit()).map(|address| ("grpc", address)));
-            values.extend(door.as_deref().map(|address| ("frontDoor", address)));
-            serve::print_ready_json(&values);
-        } else {
-            let mut lines = vec![
-                "Skylark is running. Press Ctrl-C to stop.".to_owned(),
-                format!("  NameServer  {}", connect_address(namesrv)),
-                format!("  Broker      {} ({summary})", connect_address(broker)),
-            ];
-            lines.extend(grpc.map(|address| format!("  gRPC        {address}")));
-            lines.extend(door.map(|address| format!("  Front door  {address}")));
-            lines.extend(bridge_summary.map(|summary| format!("  Bridge      {summary}")));
-            lines.push(format!("  Playground  {playground}"));
-            lines.push("To send and receive a message, run in another terminal:".to_owned());
-            let program = std::env::args_os().next().unwrap_or_else(|| "skylark".into());
-            let program = program.to_string_lossy();
-            let namesrv = connect_address(namesrv).to_string();
-            let namesrv_flag =
-                if namesrv == crate::cli::DEFAULT_NAMESRV { String::new() } else { format!(" --namesrv {namesrv}") };
-            let flags = namesrv_flag + &security_flags;
-            lines.push(format!("  {program} produce{flags} hello 'one apple'"));
-            lines.push(format!("  {program} consume{flags} hello --from earliest --count 1"));
-            crate::cli::output::announce(lines.join("\n"));
+        if !restart.has_run {
+            assets.warn_if_missing();
+            if self.server.json { ready.print_json(self.grpc.is_explicit()) } else { ready.print() }
         }
-        shutdown.wait().await;
-        if let Some(bridge) = bridge {
-            bridge.stop().await;
+        let stop_bridge = async {
+            if let Some(bridge) = bridge {
+                bridge.stop().await;
+            }
+        };
+        restart.serve_until_stopped(&running, &mut shutdown, stop_bridge).await
+    }
+
+    /// Checks the settings of a host in `peers`, which must fail before the host confirms the list to the others.
+    fn check_peer(&self, config: &BrokerConfig, has_bridge: bool) -> Result<(), String> {
+        if has_bridge {
+            return Err("with peers, every host would run the same bridge; run it once, with `skylark bridge`".into());
         }
-        running.stop().await
+        if self.relay.is_set() {
+            return Err(
+                "with peers, the console reaches all brokers of the cluster; omit --allow and --relay-tls".into()
+            );
+        }
+        replication_port::check_port_conflict(config).map_err(|error| error.0)?;
+        config.auth.check(1)?;
+        let problem = cluster_access::problems(config).into_iter().next();
+        problem.map_or(Ok(()), |problem| Err(format!("the hosts in peers cannot connect to each other: {problem}")))
+    }
+}
+
+fn check_standalone(config: &BrokerConfig) -> Result<(), &'static str> {
+    if config.raft.enabled {
+        Err(
+            "`skylark up` does not support Raft without --peers; list the hosts in --peers, or start a Raft node with `skylark broker`",
+        )
+    } else if config.role == Role::Slave {
+        Err("`skylark up` runs a standalone master and cannot be a slave; start a slave with `skylark broker`")
+    } else {
+        Ok(())
+    }
+}
+
+/// Makes a standalone broker register with the NameServer in its process, and returns that NameServer's settings. `namesrv`
+/// and `broker` are the bound addresses.
+fn pair_with_namesrv(
+    config: &mut BrokerConfig,
+    namesrv: SocketAddr,
+    broker: SocketAddr,
+) -> Result<NamesrvConfig, CommandError> {
+    if config.auth.authentication && config.auth.inner.is_none() {
+        // The broker authenticates to the in-process NameServer with credentials generated for this run.
+        config.auth.inner = Some(Credentials::new(format!("skylark-{}", serve::random_hex()?), serve::random_hex()?));
+    }
+    config.namesrvs = vec![connect_address(namesrv).to_string()];
+    let is_wildcard = broker.ip().is_unspecified() && config.advertise.is_none();
+    Ok(NamesrvConfig {
+        wildcard_brokers: is_wildcard.then(|| config.name.clone()).into_iter().collect(),
+        max_connections: config.max_connections,
+        warm_up_ms: 0,
+        auth: AuthConfig { inner: config.auth.inner.clone(), ..AuthConfig::default() },
+        ..NamesrvConfig::default()
+    })
+}
+
+/// The contents of the startup message.
+struct Ready {
+    namesrv: String,
+    broker: String,
+    summary: String,
+    grpc: Option<String>,
+    front_door: Option<String>,
+    bridge: Option<String>,
+    playground: String,
+    client_flags: String,
+}
+
+impl Ready {
+    fn print_json(&self, with_grpc: bool) {
+        let mut values = vec![("namesrv", &*self.namesrv), ("broker", &self.broker), ("playground", &self.playground)];
+        values.extend(self.grpc.as_deref().filter(|_| with_grpc).map(|address| ("grpc", address)));
+        values.extend(self.front_door.as_deref().map(|address| ("frontDoor", address)));
+        serve::print_ready_json(&values);
+    }
+
+    fn print(self) {
+        let Self { namesrv, broker, summary, grpc, front_door, bridge, playground, client_flags } = self;
+        let mut lines = vec![
+            "Skylark is running. Press Ctrl-C to stop.".to_owned(),
+            format!("  NameServer  {namesrv}"),
+            format!("  Broker      {broker} ({summary})"),
+        ];
+        lines.extend(grpc.map(|address| format!("  gRPC        {address}")));
+        lines.extend(front_door.map(|address| format!("  Front door  {address}")));
+        lines.extend(bridge.map(|summary| format!("  Bridge      {summary}")));
+        lines.push(format!("  Playground  {playground}"));
+        lines.push("To send and receive a message, run in another terminal:".to_owned());
+        let program = std::env::args_os().next().unwrap_or_else(|| "skylark".into());
+        let program = program.to_string_lossy();
+        let namesrv_flag = if namesrv == DEFAULT_NAMESRV { String::new() } else { format!(" --namesrv {namesrv}") };
+        let flags = namesrv_flag + &client_flags;
+        lines.push(format!("  {program} produce{flags} hello 'one apple'"));
+        lines.push(format!("  {program} consume{flags} hello --group demo --from earliest --count 1"));
+        crate::cli::output::announce(lines.join("\n"));
     }
 }
 

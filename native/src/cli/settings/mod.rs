@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 pub(super) use skylark_admin::settings_file::{apache_keys, env_name, flag_name};
-use skylark_core::broker::settings as broker;
+use skylark_core::broker::{BrokerConfig, settings as broker};
 use skylark_core::settings::{Property, Setting, nearest};
 
 use super::CommandError;
@@ -37,12 +37,15 @@ pub(crate) enum Origin {
     File(PathBuf, usize),
     Environment(String),
     Flag(String),
+    /// Derived from the setting `peers`.
+    Peers,
 }
 
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
+            Self::Peers => f.write_str("peers"),
             Self::File(path, line) => write!(f, "{}:{line}", path.display()),
             Self::Environment(name) | Self::Flag(name) => f.write_str(name),
         }
@@ -57,6 +60,34 @@ pub(crate) struct Resolved<C> {
     /// The source of each value, in the order of [`Schema::keys`].
     pub(crate) origins: Vec<Origin>,
     pub(crate) warnings: Vec<String>,
+}
+
+impl Resolved<BrokerConfig> {
+    pub(crate) fn origin(&self, key: &str) -> &Origin {
+        &self.origins[index_of(key)]
+    }
+
+    /// Returns whether a file, a variable or a flag sets `key`.
+    pub(crate) fn is_set(&self, key: &str) -> bool {
+        !matches!(self.origin(key), Origin::Default | Origin::Peers)
+    }
+
+    /// Sets `key` to a value that follows from `peers`, unless the user has set it.
+    pub(crate) fn derive(&mut self, key: &str, value: &str) -> Result<(), CommandError> {
+        if self.is_set(key) { Ok(()) } else { self.force(key, value) }
+    }
+
+    /// Sets `key` to a value that `peers` requires.
+    pub(crate) fn force(&mut self, key: &str, value: &str) -> Result<(), CommandError> {
+        let index = index_of(key);
+        self.origins[index] = Origin::Peers;
+        let invalid = |expected: String| CommandError::Usage(file::invalid_value(key, value, false, &expected));
+        (broker::SETTINGS[index].set)(&mut self.config, value).map_err(invalid)
+    }
+}
+
+fn index_of(key: &str) -> usize {
+    broker::SETTINGS.iter().position(|setting| setting.key == key).expect("the key of a broker setting")
 }
 
 /// A setting given on the command line.
@@ -225,6 +256,7 @@ impl<T: Schema> SettingsArgs<T> {
         for path in &self.files {
             let mut parsed = file::read::<T>(path);
             for Property { line, key, value } in parsed.settings {
+                let value = if file::is_path(&key) { paths::expand_config_dir(value, path) } else { value };
                 set(&key, &value, Origin::File(path.clone(), line), &mut errors);
             }
             warnings.append(&mut parsed.warnings);
@@ -417,6 +449,7 @@ mod tests {
             "trustedProxies",
             "trustedProxyIdleSeconds",
             "createCatalog",
+            "peers",
         ];
         let apache_keys = || apache_keys::keys(&[apache_keys::BROKER, apache_keys::NAMESRV]);
         let keys = BrokerSchema::SETTINGS

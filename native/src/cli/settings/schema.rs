@@ -48,6 +48,8 @@ impl Schema for BrokerSchema {
     type Config = BrokerConfig;
     const SETTINGS: &'static [Setting<BrokerConfig>] = broker::SETTINGS;
     const APACHE_KEYS: &'static [&'static str] = &[apache_keys::BROKER, apache_keys::NEVER_READ];
+    const IGNORED: &'static [(&'static str, &'static str)] =
+        &[("peers", "only `skylark up` forms a cluster from it; `skylark broker` uses namesrvAddr and dLegerPeers")];
 
     fn defaults() -> BrokerConfig {
         // Apache RocketMQ's broker also takes its default from `NAMESRV_ADDR`.

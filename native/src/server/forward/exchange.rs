@@ -82,7 +82,7 @@ impl Exchange {
 
     /// Adapts a successful response that would lead the client astray.
     fn translate(&self, response: &Frame<'_>, forwarder: &Forwarder) -> Option<Vec<u8>> {
-        let door = &*forwarder.front_door.as_ref()?.address;
+        let door = &*forwarder.front_door.as_ref()?.address.as_ref()?.borrow().clone();
         // A broker is listed with a master even during an election, because the client keeps its route for 30 s.
         let relocate = |broker: &mut BrokerData| broker.addresses = vec![(0, door.into())];
         let reply = match self.call.code {

@@ -25,6 +25,7 @@ use skylark_core::broker::BrokerConfig;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::sign::Credentials;
 use tokio::net::{TcpStream, ToSocketAddrs};
+use tokio::sync::watch;
 use tracing::warn;
 
 use self::directory::{Directory, FRESH_ROUTE_TTL, ROUTE_TTL};
@@ -64,8 +65,8 @@ pub(crate) struct Relay {
 }
 
 pub(crate) struct FrontDoor {
-    /// The address that clients use. It is empty if a broker forwards the clients of its own port.
-    pub(crate) address: String,
+    /// The address that clients use, which can change at runtime. `None` if a server forwards the clients of its own port.
+    pub(crate) address: Option<watch::Receiver<String>>,
     pub(crate) cluster: String,
     /// The name of the broker in this process.
     pub(crate) broker: String,
@@ -92,7 +93,7 @@ impl Forwarder {
     pub(crate) fn for_broker(directory: &Arc<Directory>, config: &BrokerConfig) -> Arc<Self> {
         let (cluster, credentials) = (config.cluster.clone(), config.auth.inner.clone());
         let front_door =
-            Some(FrontDoor { address: String::new(), cluster, broker: config.name.clone(), credentials, own: None });
+            Some(FrontDoor { address: None, cluster, broker: config.name.clone(), credentials, own: None });
         Arc::new(Self { front_door, ..Self::new(directory) })
     }
 
@@ -117,7 +118,7 @@ impl Forwarder {
         match (&self.relay, &self.front_door) {
             (Some(Relay { command: "gateway", .. }), _) => "the gateway",
             (Some(_), _) => "the relay",
-            (_, Some(door)) if !door.address.is_empty() => "the front door",
+            (_, Some(door)) if door.address.is_some() => "the front door",
             _ => "this broker",
         }
     }

@@ -1,6 +1,7 @@
 //! The relay on a NameServer's port, through which the playground reaches every broker at the one printed address.
 //!
-//! Invariant (SEC-12): only a client that presented the operator token is relayed to another process.
+//! Invariant (SEC-12): only a client that presented the operator token is relayed to another process, unless the forwarder
+//! tells the broker the client's address, as a front door does.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl NamesrvRelay {
                 };
                 let _ = reservation.until_evicted(serve).await;
             }
-        } else if accepted.source.is_operator {
+        } else if accepted.source.is_operator || self.forwarder.front_door.is_some() {
             Box::pin(Arc::clone(&self.forwarder).relay(accepted)).await;
         } else {
             let reason = "the relay to another process needs the playground token; connect to the broker, or use `skylark gateway --users`";

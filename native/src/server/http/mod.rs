@@ -60,6 +60,8 @@ pub struct HttpRouter {
     playground_addrs: Vec<SocketAddr>,
     /// Additional allowed origins, in lowercase: `http://host:port`.
     origins: Vec<String>,
+    /// The origins of the front door's address, which can change at runtime.
+    front_door_origins: Mutex<Vec<String>>,
     /// The `host:port` of each NameServer whose console may open a WebSocket if authentication is enabled.
     consoles: Vec<String>,
     /// Allowed host names, in addition to those in `origins`.
@@ -85,6 +87,7 @@ impl HttpRouter {
             playground_addrs,
             origins,
             host_names,
+            front_door_origins: Mutex::default(),
             consoles: Vec::new(),
             brokers: Mutex::default(),
             relayed_networks: Vec::new(),
@@ -140,6 +143,14 @@ impl HttpRouter {
 
     pub(crate) fn conn_acl(&self, peer: IpAddr, operator: bool) -> ConnAcl {
         ConnAcl::new(Arc::clone(&self.acl), peer, operator)
+    }
+
+    /// Allows the origins of a front door's `address` (`HOST:PORT`), in place of those of its previous address.
+    pub fn set_front_door(&self, address: &str) {
+        let address = address.to_ascii_lowercase();
+        let origin = |(scheme, port)| format!("{scheme}://{}", address.strip_suffix(port).unwrap_or(&address));
+        *self.front_door_origins.lock().unwrap_or_else(PoisonError::into_inner) =
+            [("http", ":80"), ("https", ":443")].map(origin).into();
     }
 
     /// Adds a registered broker to the playground's Content Security Policy.
@@ -200,9 +211,9 @@ impl HttpRouter {
         };
         let name = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
         // Through a forwarded port, the page's origin has another port or address than the listener. The browser sets
-        // both headers, so they are equal only for a page from this server. A name could be rebound, unlike an address.
+        // both headers, so they are equal only for a page from this server. Any other name could be rebound.
         let is_forwarded = self.serves_playground
-            && request.host.as_deref().is_some_and(|host| name == Some(host) && is_address(host_name(host)));
+            && request.host.as_deref().is_some_and(|host| name == Some(host) && self.is_own_host(host_name(host)));
         let is_own_origin = || {
             is_forwarded
                 || self.playground_addrs.iter().any(|address| {
@@ -212,7 +223,7 @@ impl HttpRouter {
         };
         let is_console =
             request.path == "/ws" && self.acl.is_enabled() && self.consoles.iter().any(|it| name == Some(it));
-        if is_console || origin != "null" && (self.origins.iter().any(|o| o == origin) || is_own_origin()) {
+        if is_console || origin != "null" && (self.has_origin(|allowed| allowed == origin) || is_own_origin()) {
             return Ok(());
         }
         Err("This origin is not allowed. To allow it, start the server with --origin and the origin of the web app."
@@ -223,12 +234,23 @@ impl HttpRouter {
     /// browsers always send one, so such a request cannot be a DNS rebinding attack.
     fn is_allowed_host(&self, host: Option<&str>) -> bool {
         let Some(name) = host.map(host_name) else { return true };
-        is_address(name) || self.host_names.iter().any(|allowed| allowed == name) || self.is_origin_host(name)
+        self.is_own_host(name) || self.is_origin_host(name)
     }
 
-    /// Returns whether `name` is the host of an origin in `--origin`.
+    /// Returns whether `name` is an IP address, `localhost` or the advertised name.
+    fn is_own_host(&self, name: &str) -> bool {
+        is_address(name) || self.host_names.iter().any(|allowed| allowed == name)
+    }
+
+    /// Returns whether `name` is the host of an allowed origin.
     fn is_origin_host(&self, name: &str) -> bool {
-        self.origins.iter().filter_map(|origin| origin.split_once("://")).any(|(_, allowed)| host_name(allowed) == name)
+        self.has_origin(|origin| origin.split_once("://").is_some_and(|(_, allowed)| host_name(allowed) == name))
+    }
+
+    /// Returns whether an origin in `--origin` or of the front door matches.
+    fn has_origin(&self, matches: impl Fn(&str) -> bool) -> bool {
+        let front_door = self.front_door_origins.lock().unwrap_or_else(PoisonError::into_inner);
+        self.origins.iter().chain(&*front_door).any(|origin| matches(origin))
     }
 
     /// Returns whether a request that was received on `local` appears to have passed a reverse proxy. If so, its sender
@@ -355,7 +377,7 @@ fn is_address(host: &str) -> bool {
 }
 
 /// Returns the host part of `HOST:PORT` or `HOST`, without the brackets of an IPv6 address.
-fn host_name(text: &str) -> &str {
+pub(crate) fn host_name(text: &str) -> &str {
     if let Some(rest) = text.strip_prefix('[') {
         return rest.split_once(']').map_or(rest, |(address, _)| address);
     }

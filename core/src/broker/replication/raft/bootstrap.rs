@@ -174,11 +174,11 @@ impl<S: Store> RaftContext<'_, S> {
     /// Requests the status of all peers while bootstrapping or after a loss of log entries. Requests the next log chunk
     /// while catching up.
     pub(super) fn probe_peers(&mut self) {
-        let (now, has_log) = (self.now.mono, self.has_log());
+        let (now, has_data) = (self.now.mono, self.has_data());
         let node = &mut *self.node;
         let frames = match &mut node.state {
             NodeState::Bootstrapping(_) => {
-                let frame = node.encode_frame(RaftPayload::Status(node.status(node.id, has_log, false)));
+                let frame = node.encode_frame(RaftPayload::Status(node.status(node.id, has_data, false)));
                 node.peers.0.keys().map(|id| (*id, frame.clone())).collect()
             }
             NodeState::Running(_) if node.meta.has_lost_log => {
@@ -204,7 +204,7 @@ impl<S: Store> RaftContext<'_, S> {
     /// Handles a status message from a peer. If the peer is bootstrapping, responds with this node's status. If this
     /// node is bootstrapping, completes the bootstrap once enough peers have reported.
     pub(super) fn on_peer_status(&mut self, from: u64, mut status: NodeStatus) {
-        let has_log = self.has_log();
+        let has_data = self.has_data();
         let node = &mut *self.node;
         if status.is_new {
             node.reset_peer_progress(from);
@@ -216,7 +216,7 @@ impl<S: Store> RaftContext<'_, S> {
             // status would report an empty log, and the peer could then vote for a candidate that lacks committed
             // entries.
             if !node.is_new() && node.entries().is_some() {
-                let frame = node.encode_frame(RaftPayload::Status(node.status(from, has_log, false)));
+                let frame = node.encode_frame(RaftPayload::Status(node.status(from, has_data, false)));
                 node.peers.enqueue_control(from, frame);
                 node.request_read_index(from);
                 node.joining_peer = Some(from).filter(|_| !status.has_log);
@@ -231,7 +231,7 @@ impl<S: Store> RaftContext<'_, S> {
         }
         let (NodeState::Bootstrapping(statuses), config) = (&mut node.state, &self.config.raft) else { return };
         statuses.insert(from, status);
-        if has_log {
+        if has_data {
             return self.bootstrap_group();
         }
         let includes_self = |status: &&NodeStatus| status.members.iter().any(|member| member.id == config.id);
@@ -316,6 +316,11 @@ impl<S: Store> RaftContext<'_, S> {
         node.peers.set(&meta.members, config.id, self.now.mono);
         (node.meta, node.state) = (meta, NodeState::Recovering);
         self.writer.mark_changed(Table::Replica);
+    }
+
+    /// Returns whether this node would lose data by joining a group that another node founds.
+    fn has_data(&self) -> bool {
+        self.has_log() || self.config.raft.has_standalone_tables
     }
 
     fn has_log(&self) -> bool {

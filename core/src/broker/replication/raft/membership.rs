@@ -143,11 +143,11 @@ impl<S: Store> Broker<S> {
         self.finish(call, result);
     }
 
-    /// Returns the Raft addresses of the group's current members.
+    /// Returns the ID and Raft address of each current member. Empty until this node has joined its group.
     #[must_use]
-    pub fn raft_member_addresses(&self) -> Vec<String> {
+    pub fn raft_members(&self) -> Vec<(u64, String)> {
         let members = self.replication.raft.iter().flat_map(|node| &node.meta.members);
-        members.map(|member| member.address.clone()).collect()
+        members.map(|member| (member.id, member.address.clone())).collect()
     }
 
     /// Returns the replication progress of each peer. Empty unless this node is the leader.

@@ -1,19 +1,22 @@
-//! `skylark config`: validates configuration files and shows the effective settings.
+//! `skylark config`: writes and validates configuration files, and shows the effective settings.
+
+mod init;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 use skylark_core::auth::AuthConfig;
-use skylark_core::broker::BrokerConfig;
+use skylark_core::broker::{BrokerConfig, Role};
 use skylark_core::namesrv::NamesrvConfig;
 
 use super::scope::{BrokerFilter, Scope, broker_names};
 use crate::cli::args::paths;
-use crate::cli::settings::SettingsArgs;
+use crate::cli::peers::Peers;
 use crate::cli::settings::schema::{AnyBrokerSchema, NamesrvSchema, Schema};
+use crate::cli::settings::{Origin, Resolved, SettingsArgs};
 use crate::cli::table::Table;
-use crate::cli::{CommandError, print_line};
+use crate::cli::{CommandError, cluster_access, print_line};
 use crate::server::replication_port::check_port_conflict;
 use crate::tls::{Acceptor, Connector};
 
@@ -21,7 +24,7 @@ use crate::tls::{Acceptor, Connector};
 #[derive(Debug, Args)]
 #[command(
     arg_required_else_help = true,
-    after_help = "Examples:\n  skylark config check broker.conf\n  skylark config show --config broker.conf --flush sync"
+    after_help = "Examples:\n  skylark config init mq --peers 10.0.0.1,10.0.0.2,10.0.0.3\n  skylark config check broker.conf\n  skylark config show --config broker.conf --flush sync"
 )]
 pub(crate) struct Config {
     #[command(subcommand)]
@@ -30,6 +33,11 @@ pub(crate) struct Config {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Write the settings, secrets and certificates for users and TLS. Never overwrites a file.
+    #[command(
+        after_help = "Examples:\n  skylark config init mq --peers 10.0.0.1,10.0.0.2,10.0.0.3\n  skylark config init mq --names mq.example.org,10.0.0.1"
+    )]
+    Init(init::Init),
     /// Validate a configuration file and the TLS files that it names, and report every error.
     #[command(after_help = "Example:\n  skylark config check broker.conf")]
     Check {
@@ -67,11 +75,18 @@ struct Describe {
 impl Config {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         match self.command {
+            Command::Init(init) => init.run(),
             Command::Check { namesrv: false, file } => check::<AnyBrokerSchema>(file, check_broker),
             Command::Check { namesrv: true, file } => check::<NamesrvSchema>(file, check_namesrv),
             Command::Describe(describe) => describe.run().await,
-            Command::Show(settings) => show(&settings),
-            Command::ShowNamesrv(settings) => show(&settings),
+            Command::Show(settings) => {
+                let mut settings = settings.resolve_with_env()?;
+                if let Some(peers) = Peers::load(&settings)? {
+                    derive_from(&peers, &mut settings)?.iter().for_each(|warning| eprint_line!("{warning}"));
+                }
+                show::<AnyBrokerSchema>(&settings)
+            }
+            Command::ShowNamesrv(settings) => show::<NamesrvSchema>(&settings.resolve_with_env()?),
         }
     }
 }
@@ -98,15 +113,14 @@ impl Describe {
     }
 }
 
-/// Runs the checks that a server runs at startup. `check_server` takes the configuration and a list to add warnings to,
-/// and returns errors.
+/// Runs the checks that a server runs at startup. `check_server` adds warnings to the settings, and returns errors.
 fn check<T: Schema>(
     file: PathBuf,
-    check_server: fn(&mut T::Config, &mut Vec<String>) -> Vec<String>,
+    check_server: fn(&mut Resolved<T::Config>) -> Vec<String>,
 ) -> Result<(), CommandError> {
     let usage = |errors: Vec<String>| CommandError::Usage(errors.join("\nskylark: "));
     let mut resolved = SettingsArgs::<T>::from_file(file).resolve(Vec::new()).map_err(usage)?;
-    let mut errors = check_server(&mut resolved.config, &mut resolved.warnings);
+    let mut errors = check_server(&mut resolved);
     for warning in resolved.warnings {
         print_line(&warning);
     }
@@ -118,10 +132,37 @@ fn check<T: Schema>(
     Ok(())
 }
 
-fn check_broker(config: &mut BrokerConfig, warnings: &mut Vec<String>) -> Vec<String> {
+/// Derives the settings that follow from `peers`. If this host is not one of them, omits the settings that depend on the host,
+/// and returns a warning.
+fn derive_from(peers: &Peers, settings: &mut Resolved<BrokerConfig>) -> Result<Option<String>, CommandError> {
+    peers.configure_group(settings)?;
+    Ok(peers
+        .configure_host(settings, None)
+        .err()
+        .map(|error| format!("`skylark up` cannot start on this host: {error}")))
+}
+
+fn check_broker(settings: &mut Resolved<BrokerConfig>) -> Vec<String> {
+    match Peers::parse(settings).and_then(|peers| peers.map(|peers| derive_from(&peers, settings)).transpose()) {
+        Err(error) => return vec![error.to_string()],
+        Ok(Some(Some(warning))) => {
+            settings.warnings.push(warning);
+            // The remaining checks are the same for every host.
+            settings.config.raft.id = 1;
+        }
+        Ok(_) => {}
+    }
+    let has_namesrvs = *settings.origin("namesrvAddr") != Origin::Default;
+    let Resolved { config, warnings, .. } = settings;
     if config.raft.enabled && config.raft.members.len() == 2 {
-        let warning = "dLegerPeers lists two nodes, and a Raft group of two stops accepting messages if either node fails; use three nodes to tolerate one failure";
-        warnings.push(warning.into());
+        let setting = if config.peers.is_empty() { "dLegerPeers" } else { "peers" };
+        warnings.push(format!("{setting} lists two nodes, and a Raft group of two stops accepting messages if either node fails; use three nodes to tolerate one failure"));
+    }
+    // A single `skylark up` needs none of these settings, and reaches its own NameServer in any case.
+    let has_replicas = config.raft.enabled || config.role == Role::Slave || !config.slaves.is_empty();
+    if has_namesrvs || has_replicas || config.auth.inner.is_some() {
+        let problems = cluster_access::problems(config).into_iter();
+        warnings.extend(problems.map(|problem| format!("this server could not reach its cluster: {problem}")));
     }
     let tls_errors = [Acceptor::start(&config.tls).err(), Connector::new(&config.tls_client).err()];
     let tls_errors = tls_errors.into_iter().flatten().map(|error| error.to_string());
@@ -130,7 +171,11 @@ fn check_broker(config: &mut BrokerConfig, warnings: &mut Vec<String>) -> Vec<St
     errors.chain(tls_errors).chain(check_auth(&config.auth)).collect()
 }
 
-fn check_namesrv(config: &mut NamesrvConfig, _warnings: &mut Vec<String>) -> Vec<String> {
+fn check_namesrv(Resolved { config, warnings, .. }: &mut Resolved<NamesrvConfig>) -> Vec<String> {
+    if config.auth.authentication && config.auth.inner.is_none() {
+        let warning = "brokers could not register, unless they sign in as a super user: authentication is enabled; set the same innerClientAuthenticationCredentials on all servers";
+        warnings.push(warning.into());
+    }
     Acceptor::start(&config.tls).err().iter().map(ToString::to_string).chain(check_auth(&config.auth)).collect()
 }
 
@@ -140,8 +185,7 @@ fn check_auth(auth: &AuthConfig) -> impl Iterator<Item = String> {
     [auth.check(1).err(), crate::jwt::Verifier::new(&auth.tokens).err()].into_iter().flatten()
 }
 
-fn show<T: Schema>(settings: &SettingsArgs<T>) -> Result<(), CommandError> {
-    let resolved = settings.resolve_with_env()?;
+fn show<T: Schema>(resolved: &Resolved<T::Config>) -> Result<(), CommandError> {
     let rows = T::SETTINGS.iter().map(|row| (row.key, (row.get)(&resolved.config)));
     let rows = rows.chain(T::BRIDGE.iter().map(|row| (row.key, (row.get)(&resolved.bridge))));
     let rows: Vec<_> = rows.zip(&resolved.origins).collect();
@@ -194,14 +238,30 @@ mod tests {
         check_text(false, &format!("{RAFT}\ndLegerSelfId=n1")).expect("a valid Raft node");
     }
 
-    #[test]
-    fn check_warns_about_a_raft_group_of_two() {
-        for (nodes, expected) in [(2, 1), (3, 0)] {
-            let (mut config, mut warnings) = (BrokerConfig::default(), Vec::new());
-            (config.raft.enabled, config.raft.id) = (true, 1);
-            config.raft.members = (1..=nodes).map(|id| (id, format!("127.0.0.1:{id}"))).collect();
-            assert_eq!(check_broker(&mut config, &mut warnings), [""; 0]);
-            assert_eq!(warnings.len(), expected, "{warnings:?}");
+    #[tokio::test]
+    async fn check_warns_about_a_cluster_that_cannot_work() {
+        const USERS: &str =
+            "authenticationEnabled=true\ninitAuthenticationUser={\"username\":\"admin\",\"password\":\"12345678\"}";
+        const THREE: &str = "peers=127.0.0.1,127.0.0.2,127.0.0.3\nbrokerIP1=127.0.0.2";
+        for (text, expected) in [
+            (&*format!("{RAFT}\ndLegerSelfId=n1"), Some("dLegerPeers lists two nodes")),
+            ("peers=127.0.0.1,127.0.0.2\nbrokerIP1=127.0.0.2", Some("peers lists two nodes")),
+            ("namesrvAddr=a:1\ntls.server.mode=enforcing", Some("TLS is enforced; set tls.enable=true")),
+            (&format!("namesrvAddr=a:1\n{USERS}"), Some("set the same innerClientAuthenticationCredentials")),
+            (&format!("{THREE}\ntls.server.mode=enforcing\ntls.enable=false"), Some("set tls.enable=true")),
+            (&format!("{THREE}\ntls.server.mode=disabled\ntls.enable=true"), Some("tls.server.mode is disabled")),
+            ("peers=127.0.0.1,127.0.0.2,127.0.0.3\nbrokerIP1=127.0.0.4", Some("127.0.0.4, is not in peers")),
+            (&format!("{THREE}\ntls.server.mode=enforcing"), None),
+            (&format!("tls.server.mode=enforcing\n{USERS}"), None),
+        ] {
+            let dir = TempDir::new();
+            std::fs::write(dir.0.join("broker.conf"), text).expect("writes the file");
+            let settings = SettingsArgs::<AnyBrokerSchema>::from_file(dir.0.join("broker.conf"));
+            let mut settings = settings.resolve(Vec::new()).expect(text);
+            assert_eq!(check_broker(&mut settings), [""; 0], "{text}");
+            let matches: Vec<_> =
+                settings.warnings.iter().map(|it| it.contains(expected.unwrap_or_default())).collect();
+            assert_eq!(matches, Vec::from_iter(expected.map(|_| true)), "{text}: {:?}", settings.warnings);
         }
     }
 }

@@ -1,0 +1,75 @@
+//! Restarts a server within its process, which a replica needs in order to truncate or reset its log.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use skylark_core::output::Resync;
+use tokio::runtime::Runtime;
+use tracing::warn;
+
+use super::CommandError;
+use crate::startup::RunningBroker;
+use crate::startup::shutdown::ShutdownSignal;
+use crate::store::{OsFileSystem, resync};
+
+/// Maximum wait for the old Tokio runtime to shut down.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The state that is carried over a restart.
+#[derive(Debug, Default)]
+pub(super) struct Restart {
+    /// Whether the server has already run in this process.
+    pub(super) has_run: bool,
+    /// The log truncation or reset to apply before the broker starts again.
+    resync: Option<Resync>,
+}
+
+impl Restart {
+    /// Runs `serve`, and repeats it on a new runtime each time that its broker requests a resync.
+    pub(super) fn run(
+        runtime: impl Fn() -> std::io::Result<Runtime>,
+        mut serve: impl AsyncFnMut(&mut Self) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let mut restart = Self::default();
+        loop {
+            let runtime = runtime()?;
+            let result = runtime.block_on(serve(&mut restart));
+            if restart.resync.is_none() || result.is_err() {
+                runtime.shutdown_background();
+                return result;
+            }
+            runtime.shutdown_timeout(TIMEOUT);
+            restart.has_run = true;
+        }
+    }
+
+    /// Applies the requested resync, if any, to the store in `dir`, which must not be open.
+    pub(super) fn resync_store(&mut self, dir: &str) -> Result<(), CommandError> {
+        if let Some(resync) = self.resync.take()
+            && let Some(quarantine_dir) = resync::apply(&OsFileSystem::default(), Path::new(dir), resync)?
+        {
+            warn!(kept = %quarantine_dir.display(), "this slave's commit log diverged from the master's; the diverged segments were moved to a backup directory in the store");
+        }
+        Ok(())
+    }
+
+    /// Waits for a shutdown signal or a resync request. Then awaits `before_stop`, and stops the broker.
+    pub(super) async fn serve_until_stopped(
+        &mut self,
+        running: &RunningBroker,
+        shutdown: &mut ShutdownSignal,
+        before_stop: impl Future<Output = ()>,
+    ) -> Result<(), CommandError> {
+        tokio::select! {
+            () = shutdown.wait() => {}
+            resync = running.resync_requested() => self.resync = Some(resync),
+        }
+        before_stop.await;
+        let stopped = running.stop().await;
+        if shutdown.wait().now_or_never().is_some() {
+            self.resync = None;
+        }
+        stopped
+    }
+}
