@@ -4,8 +4,13 @@
 //! message in the commit log against what was sent.
 
 use serde_json::Value;
-use skylark_tests::{Java, JavaClient, Options, Server, TempDir, body_of, key_of, scan_log, tag_of};
+use skylark_tests::{
+    Connection, Java, JavaClient, Options, Server, TempDir, body_of, key_of, reserve_address, scan_log, tag_of,
+};
 use std::collections::BTreeMap;
+use std::net::{Shutdown, TcpListener, TcpStream};
+
+use crate::cli_status::run_ok;
 
 const COUNT: usize = 10_000;
 const MODES: [&str; 4] = ["sync", "async", "oneway", "batch"];
@@ -31,6 +36,40 @@ fn java_5_with_json_headers() {
 #[test]
 fn java_5_with_binary_headers() {
     send_and_consume(&Java::Latest.prepare().with_binary_headers(), "V5_5_0", "ROCKETMQ");
+}
+
+/// Runs the commands of the guide's Testcontainers example, with a proxy in place of the container's published port.
+#[test]
+fn java_uses_a_port_that_is_mapped_after_startup() {
+    const GUIDE: &str = include_str!("../../docs/clients/java-and-go.md");
+    let arguments = |prefix: &str| {
+        let call = GUIDE.split_once(prefix).and_then(|(_, rest)| rest.split_once(')')).expect(prefix).0;
+        call.split('"').skip(1).step_by(2).map(String::from).collect::<Vec<_>>()
+    };
+    let (client, tmp, inside) = (Java::V5.prepare(), TempDir::new(), reserve_address("127.0.0.1"));
+    let flags = arguments(".withCommand(").into_iter().skip(3);
+    let flags = flags.map(|flag| if flag.ends_with(":9000") { inside.clone() } else { flag }).collect();
+    let server = Server::start(&tmp, &Options { extra_args: flags, ..Options::default() });
+
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let mapped = listener.local_addr().expect("an address").to_string();
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(&inside).expect("connect to the front door");
+            let clone = |stream: &TcpStream| stream.try_clone().expect("clone the socket");
+            for (mut from, mut to) in [(clone(&client), clone(&server)), (server, client)] {
+                std::thread::spawn(move || (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
+            }
+        }
+    });
+    let update = [&arguments(".execInContainer(")[1..], std::slice::from_ref(&mapped)].concat();
+    run_ok(&server.namesrv, &update.join(" "));
+    server.create_topic("mapped", 1);
+    let route = Connection::connect(&mapped).expect("connect").route("mapped", "broker-a");
+    assert_eq!(route["0"], mapped);
+    let reports =
+        client.run(tmp.path(), &["send", "--namesrv", &mapped, "--topic", "mapped", "--count", "3", "--mode", "sync"]);
+    assert_eq!(find_report(&reports, "sent", "mode", "sync")["acked"], 3);
 }
 
 fn send_and_consume(client: &JavaClient, version: &str, headers: &str) {
