@@ -122,7 +122,8 @@ pub(super) const SUITES: &[Suite] = &[
         .needs(&[Tool::Chromium], &[Build::Package, Build::WasmTests])
         .runs(Schedule::Shared),
     suite("npm", "the packed npm package in Node.js 20 and 22, Deno, Bun and workerd", npm)
-        .needs(&[Tool::Chromium, Tool::Java, Tool::Python], &[Build::Page, Build::Server])
+        // The native tests include the program that runs a server under the systemd unit's filters.
+        .needs(&[Tool::Chromium, Tool::Java, Tool::Python], &[Build::Page, Build::Server, Build::Tests])
         .runs(Schedule::Shared),
     suite("bench-smoke", "every benchmark, briefly and without thresholds", bench_smoke)
         .needs(&[Tool::Java, Tool::Chromium], &[Build::Page, Build::Tests, Build::Server])
@@ -158,6 +159,7 @@ const NPM_TESTS: &[&str] = &[
     "openapi",
     "outbox-sqlite",
     "packaging",
+    "production",
     "retention",
     "runtimes",
     "up",

@@ -16,7 +16,7 @@ import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 
-/** The Java clients of tests/browser/grow-clients.mjs, which describes the messages. They run until the test ends. */
+/** The Java clients of tests/browser/guide-clients.mjs, which describes the messages. They run until the test ends. */
 final class GrowLoad {
     private static final int INTERVAL_MS = 200;
     private static final int DELAY_MS = 3000;

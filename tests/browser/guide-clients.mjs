@@ -1,4 +1,4 @@
-// The clients of grow.test.mjs. Java, npm and HTTP clients each send every kind of message, and each receives all of them.
+// The clients of guide.mjs. Java, npm and HTTP clients each send every kind of message, and each receives all of them.
 //
 // A body is "SENDER KIND KEY NUMBER". A sender repeats a message until it is acknowledged, as an application would.
 
@@ -50,12 +50,17 @@ export class Clients {
     await Promise.all([this.#java?.stop(), this.#npm?.close({ timeout: 0 })]);
   }
 
-  /** Waits until every sender makes progress, then checks the delivery of all messages that are acknowledged by then. */
-  async check() {
+  /**
+   * Waits until every sender makes progress, and until those in `moved` have used `broker`. Then checks the delivery of all
+   * messages that are acknowledged by then.
+   */
+  async check(moved = [], broker = "") {
     const start = this.acked.length;
     const senders = CLIENTS.flatMap((client) => KINDS.map((kind) => `${client} ${kind}`));
     const sentBy = (sender) => this.acked.slice(start).filter(({ body }) => body.startsWith(sender));
     await waitForNone("stalled senders", () => senders.filter((sender) => sentBy(sender).length < KEYS));
+    const hasMoved = (sender) => sentBy(sender).some((sent) => sent.broker === broker);
+    await waitForNone(`senders that never use ${broker}`, () => moved.filter((sender) => !hasMoved(sender)));
 
     const bodies = this.acked.map(({ body }) => body);
     for (const [client, received] of Object.entries(this.#received)) {

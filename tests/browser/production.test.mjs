@@ -1,0 +1,54 @@
+// Follows docs/operate/production.md under load. After each step, every client must have all acknowledged messages, in order
+// per key.
+
+import assert from "node:assert/strict";
+import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { Guide } from "./guide.mjs";
+import { root } from "./support.mjs";
+
+const HEALTHY = "until skylark status; do sleep 0.2; done";
+
+test("three hosts lose no message through the loss and the replacement of each", () =>
+  Guide.use(async (guide) => {
+    const { clients, dir } = guide;
+    const page = guide.read("production.md");
+    const ssh = (number, command) => guide.run(`ssh root@10.0.0.${number} systemctl ${command} skylark`);
+    assert.ok(page["Set up the cluster"].commands.length <= 5, "the setup takes more than five commands");
+    await guide.setUp();
+
+    mkdirSync(join(dir, "node_modules"));
+    symlinkSync(join(root, "target/npm/skylark-mq"), join(dir, "node_modules/skylark-mq"));
+    writeFileSync(join(dir, "app.mjs"), guide.localize(page["Connect an application"].scripts[0]));
+    await guide.run(`"${process.execPath}" app.mjs`);
+
+    for (const number of [1, 2]) {
+      await ssh(number, "kill");
+      await clients.check();
+      await ssh(number, "start");
+      await guide.run(HEALTHY);
+    }
+
+    await ssh(3, "kill");
+    rmSync(join(dir, guide.host(3)), { recursive: true });
+    await clients.check();
+    await guide.run("cp mq/admin.env first.env && skylark user update admin --password SECOND-SECRET");
+    await guide.run("sed -i 's/SECRET_KEY=.*/SECRET_KEY=SECOND-SECRET/' mq/admin.env && . mq/admin.env");
+    await guide.follow(page["Replace a host"]);
+    for (const port of [9876, 10911]) {
+      const signIn = `skylark admin getUser -u shop -b 10.0.0.3:${port}`;
+      await guide.run(`${signIn} && ! (. ./first.env; ${signIn})`);
+    }
+    await guide.follow(page["Restart or upgrade"]);
+    await clients.check();
+
+    await ssh(2, "stop");
+    await guide.run("until skylark status --json >status.json; grep -q '\"leader\":\"n[02]\"' status.json; do sleep 0.2; done");
+    const { leader } = JSON.parse(readFileSync(join(dir, "status.json"), "utf8")).raftGroups[0];
+    const address = `-b 10.0.0.${Number(leader.slice(1)) + 1}:`;
+    await guide.follow(page["With a new address"], (command) => command.replace("-b 10.0.0.1:", address));
+    // The new host must now count toward the majority.
+    await ssh(1, "kill");
+    await clients.check();
+  }));
