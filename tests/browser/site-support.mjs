@@ -10,12 +10,23 @@ const SITE = process.env.SKYLARK_WWW ?? join(root, "target/www");
 const PREFIX = "/tools/skylark/";
 const TYPES = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".wasm": "application/wasm" };
 
-/** With `hasFallback`, an unknown path gets index.html. `send` writes a file's bytes to the response. */
-export async function serveSite({ hasFallback = false, send = (response, bytes) => response.end(bytes) } = {}) {
+/**
+ * With `hasFallback`, an unknown path gets index.html. With `hasCleanUrls`, NAME.html redirects to NAME, as it does with
+ * `npx serve` and Cloudflare Pages. `send` writes a file's bytes to the response.
+ */
+export async function serveSite({
+  hasFallback = false,
+  hasCleanUrls = false,
+  send = (response, bytes) => response.end(bytes),
+} = {}) {
   const unknown = [];
   const host = createServer((request, response) => {
     const { pathname } = new URL(request.url, "http://host");
-    const requested = join(SITE, pathname.slice(PREFIX.length) || "index.html");
+    if (hasCleanUrls && pathname.endsWith(".html")) {
+      return void response.writeHead(301, { location: pathname.replace(/(index)?\.html$/, "") }).end();
+    }
+    const path = join(SITE, pathname.slice(PREFIX.length) || "index.html");
+    const requested = hasCleanUrls && extname(path) === "" ? `${path}.html` : path;
     const isFound = pathname.startsWith(PREFIX) && existsSync(requested);
     if (!isFound) unknown.push(pathname);
     if (!isFound && !hasFallback) return void response.writeHead(404).end();

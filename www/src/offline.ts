@@ -26,7 +26,7 @@ async function answer(event: FetchEvent, isHashed: boolean): Promise<Response> {
   const { request } = event;
   const cache = await caches.open(CACHE);
   // The token and the like stand behind the name.
-  const kept = await cache.match(request, { ignoreSearch: true });
+  const kept = await cache.match(request, { ignoreSearch: true }).then(withoutRedirect);
   if (isHashed && kept !== undefined) return kept;
   try {
     const answer = await fetch(request);
@@ -39,6 +39,11 @@ async function answer(event: FetchEvent, isHashed: boolean): Promise<Response> {
     if (kept !== undefined) return kept;
     throw error;
   }
+}
+
+/** Browsers refuse a redirected response for a navigation, and many static hosts redirect `NAME.html` to `NAME`. */
+function withoutRedirect(response: Response | undefined): Response | undefined {
+  return response?.redirected ? new Response(response.body, response) : response;
 }
 
 async function keep(cache: Cache, request: Request, answer: Response): Promise<void> {
