@@ -3,12 +3,11 @@ import { connect } from "skylark-mq";
 
 const client = await connect("ws://127.0.0.1:9876/ws", { on: ({ kind, address }) => console.log(kind, address ?? "") });
 const watching = client.consumer("readings", { group: "dashboard", broadcast: true, from: "first" });
-await client.producer().sendBatch(["21.5", "21.7", "22.0"].map((body) => ({ topic: "readings", body })));
+const sent = await client.producer().sendBatch(["21.5", "21.7", "22.0"].map((value) => ({ topic: "readings", body: `${value} degrees` })));
 
-let seen = 0;
 for await (const message of watching) {
-  console.log(`${message.storedAt.toISOString()}  ${message.text()} degrees`);
-  if (++seen === 3) break;
+  console.log(`${message.storedAt.toISOString()}  ${message.text()}`);
+  if (message.messageId === sent.at(-1).messageId) break;
 }
 for (const group of await client.admin.topicGroups("readings")) {
   const behind = (await client.admin.consumeStats(group, "readings")).reduce((sum, { broker, consumer }) => sum + broker - consumer, 0n);

@@ -17,7 +17,7 @@ symlinkSync(fileURLToPath(folder), join(home, "node_modules/skylark-mq"));
 
 const SERVER = '"ws://127.0.0.1:9876/ws"';
 const CLUSTER = `import { startTabCluster as startTestCluster } from "skylark-mq/tab";
-const testCluster = await startTestCluster();
+globalThis.testCluster = await startTestCluster();
 `;
 
 // Programs with their names.
@@ -39,18 +39,42 @@ for (const page of ["wasm/npm/README.md", "docs/reference/javascript.md", ...pag
 
 for (const [name, program] of programs) {
   test(`${name} runs`, async () => {
-    const path = join(home, `${name.replace(/\W/g, "-")}.mjs`);
-    const connects = program.includes(SERVER);
-    const text = connects ? `${CLUSTER}${program.replaceAll(SERVER, "testCluster.port()")}\nawait testCluster.close();\n` : program;
-    writeFileSync(path, text);
-    const child = spawn(process.execPath, [path], { stdio: ["ignore", "pipe", "pipe"] });
-    let [out, words] = ["", ""];
-    child.stdout.on("data", (data) => (out += data));
-    child.stderr.on("data", (data) => (words += data));
-    const timer = setTimeout(() => child.kill("SIGKILL"), 30_000);
-    const [code, signal] = await new Promise((resolve) => child.on("close", (...end) => resolve(end)));
-    clearTimeout(timer);
-    assert.deepEqual([code, signal, words], [0, null, ""], out);
-    if (connects) assert.notEqual(out, "", "it prints something");
+    if (!program.includes(SERVER)) return void (await run(name, program));
+    assert.notEqual(await runOnCluster(name, [program]), "", "it prints something");
   });
+
+  if (!program.includes(SERVER) || !/\.consumer\([^]*console\.log\(.*message\.text\(\)/.test(program)) continue;
+  test(`${name} prints the new bodies after an edit`, async () => {
+    const edits = ["<old>", "<new>"].map((mark) => program.replace(/body: ["`]/g, `$&${mark}`).replace("body: JSON.stringify({", `$& mark: "${mark}",`));
+    const [first, second] = (await runOnCluster(name, edits)).split("<end>");
+    assert.match(first, /<old>/);
+    assert.equal(second.split("<new>").length, first.split("<old>").length, second);
+    // Only a broadcast consumer reads a message again.
+    if (!program.includes("broadcast: true")) assert.doesNotMatch(second, /<old>/);
+  });
+}
+
+/** Runs the programs in order on one cluster. Returns their outputs, separated by `<end>`. */
+function runOnCluster(name, sources) {
+  const files = sources.map((source, index) => save(`${name} ${index}`, source.replaceAll(SERVER, "testCluster.port()")));
+  const imports = files.map((file) => `await import("./${file}");\n`).join('console.log("<end>");\n');
+  return run(name, `${CLUSTER}${imports}await testCluster.close();\n`);
+}
+
+async function run(name, source) {
+  const child = spawn(process.execPath, [join(home, save(name, source))], { stdio: ["ignore", "pipe", "pipe"] });
+  let [out, words] = ["", ""];
+  child.stdout.on("data", (data) => (out += data));
+  child.stderr.on("data", (data) => (words += data));
+  const timer = setTimeout(() => child.kill("SIGKILL"), 30_000);
+  const [code, signal] = await new Promise((resolve) => child.on("close", (...end) => resolve(end)));
+  clearTimeout(timer);
+  assert.deepEqual([code, signal, words], [0, null, ""], out);
+  return out;
+}
+
+function save(name, source) {
+  const file = `${name.replace(/\W/g, "-")}.mjs`;
+  writeFileSync(join(home, file), source);
+  return file;
 }

@@ -8,7 +8,7 @@ import { text } from "./strings.ts";
 export function InstallDialog(props: { readonly onClose: () => void }): JSX.Element {
   const words = (): ReturnType<typeof text>["installing"] => text().installing;
   return (
-    <Dialog title={words().title} onClose={props.onClose} testid="install">
+    <Dialog title={words().title} onClose={props.onClose} class="wide" testid="install">
       <div class="dialog-body welcome-install">
         <p class="muted">{words().status}</p>
         <p>{words().build}</p>
@@ -17,7 +17,9 @@ export function InstallDialog(props: { readonly onClose: () => void }): JSX.Elem
         <CodeBlock text="skylark up --dir ./data" />
         <p>{words().send}</p>
         <CodeBlock
-          text={"skylark produce orders 'one apple' --tag fruit\nskylark consume orders --from earliest --count 1"}
+          text={
+            "skylark produce orders 'one apple' --tag fruit\nskylark consume orders --group billing --from earliest --count 1"
+          }
         />
         <p>{words().npm}</p>
         <CodeBlock text="cargo xtask pack" />
