@@ -4,12 +4,13 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { createHmac, randomBytes, randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { existsSync, readdirSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
 import { connect as dial } from "node:net";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
+import { WebSocket } from "ws";
 import { connect } from "../../target/npm/skylark-mq/index.js";
 import { goTo, listSummary, messageRow, openTopic, row, sendInPage } from "./console-support.mjs";
 import { installPackage, installRuntime } from "./install.mjs";
@@ -79,7 +80,8 @@ async function up(command, ...flags) {
   await waitFor("the server", () => output.stdout.endsWith("\n") || child.exitCode !== null, 60_000);
   assert.equal(child.exitCode, null, output.stderr);
   const [namesrv, broker] = new Set(output.stdout.match(/127\.0\.0\.1:\d+/g));
-  return { ...server, namesrv, broker, url: `ws://${namesrv}/ws` };
+  const [playground] = /http:[^\s"]+/.exec(output.stdout);
+  return { ...server, namesrv, broker, playground, url: `ws://${namesrv}/ws` };
 }
 
 /**
@@ -114,7 +116,9 @@ test("it serves Apache's Java producer and push consumer, and the console shows 
   await javaSend(shared, "orders", 8);
   const flags = ["--topic", "orders", "--group", "billing", "--expect", "9", "--print", "true"];
   const consumer = java("v5", "consume", "--namesrv", shared.namesrv, ...flags);
-  const { page, faults, close } = await openPage(browser, `http://${shared.namesrv}/`);
+  assert.equal(shared.playground, `http://${shared.namesrv}/`);
+  // Without authentication, the console ignores a token that another server left.
+  const { page, faults, close } = await openPage(browser, `${shared.playground}#token=of-an-earlier-server`);
   await live(page);
   await openTopic(page, "orders");
   assert.match(await listSummary(page), /^8 messages/);
@@ -231,7 +235,7 @@ test("with --tokens, WebSocket clients get only their rooms, and TCP and the con
   await send("general");
   await assert.rejects(send("staff"), { codeName: "NO_PERMISSION" });
   await assert.rejects(connect(server.url, CLIENT), { codeName: "NO_PERMISSION" });
-  const { page, close } = await openPage(browser, `http://${server.namesrv}/#place=topics&topic=rooms&tab=messages`);
+  const { page, close } = await openPage(browser, `${server.playground}&place=topics&topic=rooms&tab=messages`);
   await messageRow(page, "hello").waitFor();
   await close();
   assert.equal(await server.stop(), 0);
@@ -258,7 +262,7 @@ test("with --config, it applies the native server's settings, and names those wi
     await assert.rejects(send(randomBytes(200 << 10)), { codeName: "MESSAGE_ILLEGAL" });
     assert.match(JSON.stringify(await client.admin.clusters()), /"shop"/);
   }
-  const { page, close } = await openPage(browser, `http://${server.namesrv}/#place=topics&topic=notes&tab=messages`);
+  const { page, close } = await openPage(browser, `${server.playground}&place=topics&topic=notes&tab=messages`);
   await messageRow(page, "hello").first().waitFor();
   await close();
   assert.equal(await server.stop(), 0);
@@ -269,6 +273,53 @@ test("with --config, it applies the native server's settings, and names those wi
   await assertFails(["--config", "up.conf"], 2, /:1: .*mean brokerName.*:2: tokenSecret has invalid value \[\.\.\.]/s);
   writeFileSync(join(project.path, "up.conf"), "authenticationEnabled=true");
   await assertFails(["--memory", "--config", "up.conf"], 1, /no user exists; set initAuthenticationUser/);
+});
+
+test("with authentication, only the printed token gives full access, whatever the Origin is (SEC-11)", async (t) => {
+  const settings = 'authenticationEnabled=true\ninitAuthenticationUser={"username":"admin","password":"secret"}';
+  writeFileSync(join(project.path, "users.conf"), settings);
+  const flags = ["--dir", "users", "--config", "users.conf"];
+  const server = await up(NODE_22, ...flags, "--json");
+  const { hash, origin } = new URL(JSON.parse(server.output.stdout).playground);
+  assert.match(hash, /^#token=[\da-f]{32}$/);
+  assert.equal(statSync(join(project.path, "users/skylark/token")).mode & 0o777, 0o600);
+
+  // A proxy such as Vite's with rewriteWsOrigin gives every page the console's origin.
+  class RewrittenSocket extends WebSocket {
+    constructor(url) {
+      super(url, { origin });
+    }
+  }
+  const options = { ...CLIENT, WebSocket: RewrittenSocket };
+  for (const address of [server.namesrv, server.broker]) {
+    for (const query of ["", "?gateway"]) {
+      await assert.rejects(connect(`ws://${address}/ws${query}`, options), { codeName: "NO_PERMISSION" });
+    }
+    for (const token of ["", "short", "0".repeat(32), "%C3%A9".repeat(32)]) {
+      assert.equal(await statusOf(address, `/ws?token=${token}`, { ...UPGRADE, origin }), 403, token);
+    }
+  }
+  const client = await connect(server.playground, options);
+  t.after(() => client.close());
+  await client.producer().send({ topic: "notes", body: "with the token" });
+  await client.close();
+
+  const { page, close } = await openPage(browser, origin);
+  t.after(close);
+  await page.getByText("(npx skylark-mq up) prints a URL with an access token").waitFor();
+  for (const text of ["wrong", server.playground]) {
+    await page.getByTestId("token").fill(text);
+    await page.keyboard.press("Enter");
+    if (text === "wrong") await page.getByText("The server did not accept the token").waitFor();
+  }
+  await live(page);
+  await openTopic(page, "notes");
+  await messageRow(page, "with the token").waitFor();
+  assert.equal(await server.stop(), 0);
+
+  const restarted = await up(NODE_22, ...flags);
+  assert.equal(new URL(restarted.playground).hash, hash);
+  assert.equal(await restarted.stop(), 0);
 });
 
 test("errors name the cause and the remedy", async () => {

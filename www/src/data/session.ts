@@ -166,7 +166,7 @@ export function createSession(): Session {
     if (server === null) return "";
     const tokens = storedTokens();
     const candidates = server.acceptsUsers && credentials() ? [...tokens, null] : tokens;
-    for (const token of server.isDev ? [null] : candidates) {
+    for (const token of server.isOpen ? [null] : candidates) {
       const tried =
         access?.token === token && access.host.kind === server.kind
           ? access

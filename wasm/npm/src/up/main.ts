@@ -21,17 +21,17 @@ async function up(options: Options, config: Config | undefined): Promise<void> {
     console.error(`warning: Node ${process.versions.node} has no SQLite, so the data stays in memory; ${remedy}`);
     dir = undefined;
   }
-  const { namesrv, broker, close } = await startServer({ ...options, dir }, config, report);
+  const { namesrv, broker, playground, close } = await startServer({ ...options, dir }, config, report);
   const summary = `Skylark is ready. Press Ctrl-C to stop it.
 
-  Console     http://${namesrv}/
+  Console     ${playground}
   WebSocket   ws://${namesrv}/ws${options.tokens ? ` (needs a token; tcp://${namesrv} does not)` : ""}
   NameServer  ${namesrv} (for RocketMQ's TCP clients)
   Broker      ${broker}
   Data        ${dir ?? "in memory, and lost when the server stops"}
 
 ${LIMITATIONS}`;
-  const json = JSON.stringify({ namesrv, broker, playground: `http://${namesrv}/`, dir: dir ?? null });
+  const json = JSON.stringify({ namesrv, broker, playground, dir: dir ?? null });
   console.log(options.json ? json : summary);
   await signaled;
   await close();

@@ -15,15 +15,17 @@ Usage: skylark-mq up [OPTIONS]
        skylark-mq apply [OPTIONS] <FILE>    Set up topics and users on a running server
 
 Options:
-  -c, --config <FILE>       The native server's settings file. The console keeps full access
+  -c, --config <FILE>       The native server's settings file
       --port <PORT>         Port of the NameServer and the console; 0 picks a free port [default: 9876]
       --broker-port <PORT>  Port of the broker [default: 10911, or a free port with --port 0]
       --dir <DIR>           Data directory; needs Node 22.13 or later [default: .skylark]
       --memory              Keep the data in memory
       --origin <URL>        Allow pages from this origin, in addition to localhost; can be repeated
-      --tokens <FILE>       Require a token (JWT) on WebSockets. TCP and the console keep full access
+      --tokens <FILE>       Require a token (JWT) on WebSockets. TCP clients keep full access
       --json                Print the addresses as one line of JSON when ready
   -h, --help                Print help
+
+With authentication, the console's printed URL has an access token that gives full access.
 
 The file for --tokens holds the tokens option of skylark-mq/server, as JSON:
   { "secret": "RANDOM TEXT OF AT LEAST 32 BYTES",

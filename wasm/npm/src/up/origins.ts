@@ -1,5 +1,6 @@
 // Keeps other web sites from using the server (SEC-11). Unlike native/src/server/http, this server trusts every page on
-// localhost, so it needs no operator token. A program that serves such a page could also connect over TCP.
+// localhost, because a program that serves such a page could also connect over TCP. An allowed origin never replaces
+// authentication, because a proxy can rewrite the header.
 
 import type { IncomingHttpHeaders } from "node:http";
 
@@ -21,9 +22,4 @@ export function checkOrigin(headers: IncomingHttpHeaders, allowed: readonly URL[
   if (LOOPBACK.test(origin.replace(/^https?:\/\//, "")) || allowed.some((url) => url.origin === origin))
     return undefined;
   return `the origin ${JSON.stringify(origin)} is not allowed; serve your page from localhost, or pass its origin with --origin`;
-}
-
-/** Returns whether a request comes from the console that is served on `port`. */
-export function isConsole({ origin }: IncomingHttpHeaders, port: number): boolean {
-  return ["127.0.0.1", "localhost"].some((host) => origin === new URL(`http://${host}:${port}`).origin);
 }

@@ -11,11 +11,12 @@ import type { BrokerEvent } from "../server-types.js";
 import type { SqliteStorage } from "../sqlite.js";
 import { openSqliteFile } from "../sqlite-drivers.js";
 import { TAB_NAMESRV } from "../way.js";
+import { isSameToken, loadAccessToken } from "./access-token.js";
 import { serveApi } from "./api.js";
 import type { Config } from "./config.js";
 import { listen, type Protocols } from "./listener.js";
 import type { Options } from "./options.js";
-import { checkOrigin, isConsole } from "./origins.js";
+import { checkOrigin } from "./origins.js";
 import { respond, sendText } from "./site.js";
 import { createWebSocketStream, WebSocketServer } from "./ws/wrapper.mjs";
 
@@ -28,6 +29,8 @@ const HTTP_OPTIONS = { maxHeaderSize: 32 << 10, keepAliveTimeout: 10_000, reques
 export interface DevServer {
   readonly namesrv: string;
   readonly broker: string;
+  /** The console's URL. It has the access token if authentication is enabled. */
+  readonly playground: string;
   /** Saves the broker's state and closes all connections. */
   close(): Promise<void>;
 }
@@ -49,9 +52,9 @@ export async function startServer(
       fileSettings: config?.settings,
     },
   );
-  const bound = { ...options, port: namesrvListener.port };
-  namesrvListener.serve(protocols(broker, TAB_NAMESRV, bound));
-  brokerListener.serve(protocols(broker, brokerListener.address, bound));
+  const accessToken = broker.isAuthenticationEnabled ? await loadAccessToken(options.dir) : undefined;
+  namesrvListener.serve(protocols(broker, TAB_NAMESRV, options, accessToken));
+  brokerListener.serve(protocols(broker, brokerListener.address, options, accessToken));
   const close = async (): Promise<void> => {
     await broker.close();
     // The last responses reach their sockets in the next task.
@@ -59,7 +62,8 @@ export async function startServer(
     namesrvListener.close();
     brokerListener.close();
   };
-  return { namesrv: namesrvListener.address, broker: brokerListener.address, close };
+  const playground = `http://${namesrvListener.address}/${accessToken === undefined ? "" : `#token=${accessToken}`}`;
+  return { namesrv: namesrvListener.address, broker: brokerListener.address, playground, close };
 }
 
 async function openStorage(dir: string | undefined): Promise<SqliteStorage | undefined> {
@@ -71,29 +75,41 @@ async function openStorage(dir: string | undefined): Promise<SqliteStorage | und
   });
 }
 
-/** Returns the handlers for the port of the server at `address`. */
-function protocols(broker: EmbeddedBroker, address: string, { origins, tokens, port }: Options): Protocols {
+/** Returns the handlers for the port of the server at `address`. Without authentication, there is no `accessToken`. */
+function protocols(
+  broker: EmbeddedBroker,
+  address: string,
+  { origins, tokens }: Options,
+  accessToken: string | undefined,
+): Protocols {
+  const isOpen = accessToken === undefined;
   const webSockets = new WebSocketServer({ noServer: true, maxPayload: MAX_MESSAGE_BYTES });
   const http = createServer(HTTP_OPTIONS, (request, response) => {
     const refusal = checkOrigin(request.headers, origins);
     if (refusal !== undefined) sendText(response, 403, refusal);
     else if (request.url?.startsWith(API_PATH)) void serveApi(broker, request, response);
-    else void respond(request, response);
+    else void respond(request, response, isOpen);
   });
   http.on("upgrade", (request: IncomingMessage, socket: Duplex, head: Buffer) => {
     const [path, query] = (request.url ?? "").split("?");
     const refusal = checkOrigin(request.headers, origins);
     if (refusal !== undefined) return refuseUpgrade(socket, 403, refusal);
     if (path !== "/ws") return refuseUpgrade(socket, 404, "unknown path; connect to /ws");
-    const to = new URLSearchParams(query).get("to") ?? address;
+    const parameters = new URLSearchParams(query);
+    const [to, token] = [parameters.get("to") ?? address, parameters.get("token")];
+    const hasToken = !isOpen && token !== null;
+    if (hasToken && !isSameToken(token, accessToken)) {
+      return refuseUpgrade(socket, 403, "the access token is wrong; use the console URL that the server printed");
+    }
     webSockets.handleUpgrade(request, socket, head, (webSocket) => {
-      if (!broker.isAuthenticationEnabled || isConsole(request.headers, port))
-        pipe(createWebSocketStream(webSocket), broker, to);
+      // The console waits for the empty message with which the native server's relay confirms a connection.
+      if (hasToken && parameters.has("to")) webSocket.send(new Uint8Array());
+      if (isOpen || hasToken) pipe(createWebSocketStream(webSocket), broker, to);
       else broker.accept(webSocket, gatewayUrl(to));
     });
   });
   // With --tokens, TCP clients keep full access.
-  const serve = broker.isAuthenticationEnabled && tokens === undefined ? acceptStream : pipe;
+  const serve = !isOpen && tokens === undefined ? acceptStream : pipe;
   return { http, remoting: (socket) => serve(socket, broker, address) };
 }
 

@@ -11,9 +11,8 @@ const CONTENT_TYPES: Readonly<Record<string, string>> = {
   ".wasm": "application/wasm",
 };
 
-/** The native server's headers (SEC-15). `dev` tells the console that it needs no token and has no simulator. */
+/** The native server's headers (SEC-15). */
 const CONSOLE_HEADERS = {
-  "skylark-server": "namesrv; dev",
   "content-security-policy":
     "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; connect-src 'self' ws://127.0.0.1:* ws://localhost:*; " +
     "style-src 'self'; img-src 'self' data:; font-src 'self'; worker-src 'self'; require-trusted-types-for 'script'; " +
@@ -27,8 +26,9 @@ const CONSOLE_HEADERS = {
 /** The frame for the editor's scripts declares its own policy. */
 const SANDBOX_HEADERS = { "content-security-policy": "connect-src 'none'; frame-ancestors 'self'" };
 
-/** Responds to a request whose origin is allowed. */
-export async function respond({ method, url = "" }: IncomingMessage, response: ServerResponse): Promise<void> {
+/** Responds to a request whose origin is allowed. `isOpen` is whether authentication is disabled. */
+export async function respond(request: IncomingMessage, response: ServerResponse, isOpen: boolean): Promise<void> {
+  const { method, url = "" } = request;
   const [path = ""] = url.split("?");
   if (method !== "GET" && method !== "HEAD") {
     return sendText(response.setHeader("allow", "GET, HEAD"), 405, "this path supports only GET and HEAD");
@@ -39,6 +39,8 @@ export async function respond({ method, url = "" }: IncomingMessage, response: S
   if (!body) return sendText(response, 404, "not found");
   const type = CONTENT_TYPES[extname(file)] ?? "application/octet-stream";
   const headers = { ...CONSOLE_HEADERS, ...(path.startsWith("/assets/sandbox-frame-") && SANDBOX_HEADERS) };
+  // `dev` tells the console that it has no simulator, and `open` that it needs no token.
+  response.setHeader("skylark-server", isOpen ? "namesrv; dev; open" : "namesrv; dev");
   response.writeHead(200, { ...headers, "content-type": type, "content-length": body.length }).end(body);
 }
 

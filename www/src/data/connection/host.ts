@@ -4,11 +4,13 @@ export interface Host {
   readonly kind: "namesrv" | "gateway" | "static";
   /** Whether the server accepts signed requests in place of the token. */
   readonly acceptsUsers: boolean;
-  /** Whether the server is `skylark-mq up`, which needs no token and serves neither the simulator nor the service worker. */
+  /** Whether the server is `skylark-mq up`, which serves neither the simulator nor the service worker. */
   readonly isDev: boolean;
+  /** Whether the server needs no token, which is true only of `skylark-mq up` without authentication. */
+  readonly isOpen: boolean;
 }
 
-export const STATIC_HOST: Host = { kind: "static", acceptsUsers: false, isDev: false };
+export const STATIC_HOST: Host = { kind: "static", acceptsUsers: false, isDev: false, isOpen: false };
 
 /** The page's directory: "/", or a prefix such as "/mq/" behind a reverse proxy or on a static host. */
 export const basePath: string = location.pathname.replace(/[^/]*$/, "");
@@ -49,13 +51,19 @@ export function rememberedHost(): Host | null {
   return stored === null ? null : parseHost(stored);
 }
 
-export function rememberHost({ kind, acceptsUsers, isDev }: Host): void {
-  localStorage.setItem(HOST_KEY, `${kind}${acceptsUsers ? "; users" : ""}${isDev ? "; dev" : ""}`);
+export function rememberHost({ kind, acceptsUsers, isDev, isOpen }: Host): void {
+  const parts = [kind, acceptsUsers && "users", isDev && "dev", isOpen && "open"];
+  localStorage.setItem(HOST_KEY, parts.filter(Boolean).join("; "));
 }
 
 function parseHost(text: string): Host {
   const [kind, ...options] = text.split(/;\s*/);
   return kind === "namesrv" || kind === "gateway"
-    ? { kind, acceptsUsers: options.includes("users"), isDev: options.includes("dev") }
+    ? {
+        kind,
+        acceptsUsers: options.includes("users"),
+        isDev: options.includes("dev"),
+        isOpen: options.includes("open"),
+      }
     : STATIC_HOST;
 }

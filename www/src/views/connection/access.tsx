@@ -23,7 +23,10 @@ function TokenScreen(props: { readonly wasRefused: boolean }): JSX.Element {
   const { session } = useCluster();
   const [text, setText] = createSignal("");
   const [isSigningIn, setSigningIn] = createSignal(false);
-  const command = (): string => (session.host()?.kind === "gateway" ? s().gatewayCommand : s().namesrvCommands);
+  const command = (): string => {
+    if (session.host()?.isDev) return s().devCommand;
+    return session.host()?.kind === "gateway" ? s().gatewayCommand : s().namesrvCommands;
+  };
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     session.useToken(text());

@@ -72,7 +72,7 @@ export function ClusterSelector(): JSX.Element {
       <div ref={menu} id={id} popover="auto" class="cluster-menu">
         <Show when={session.hasServer()}>{option("server")}</Show>
         {option("tab")}
-        <Show when={session.choice() === "server" && session.status().kind !== "token" && !session.host()?.isDev}>
+        <Show when={session.choice() === "server" && session.status().kind !== "token" && !session.host()?.isOpen}>
           <hr />
           <Show when={session.user()}>{(user) => item("sign-out", session.signOut, () => s().signOut(user()))}</Show>
           {item("forget-token", session.forgetToken, () => s().forgetToken)}

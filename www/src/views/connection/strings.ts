@@ -31,6 +31,7 @@ export const s = defineStrings({
       `${command} prints a URL with an access token when it starts. Open that URL, or paste it here.`,
     namesrvCommands: "The server (skylark up, namesrv or cluster)",
     gatewayCommand: "The gateway (skylark gateway)",
+    devCommand: "The development server (npx skylark-mq up)",
     refusedTitle: "The server did not accept the token",
     refusedText:
       "The token may have changed since this page got it. Open the latest URL that the server printed, or paste it here.",
@@ -114,6 +115,7 @@ export const s = defineStrings({
     tokenText: (command) => `${command}启动时会输出带访问令牌的 URL。请打开该 URL，或将它粘贴到下方。`,
     namesrvCommands: "服务器（skylark up、namesrv 或 cluster）",
     gatewayCommand: "网关（skylark gateway）",
+    devCommand: "开发服务器（npx skylark-mq up）",
     refusedTitle: "令牌未通过验证",
     refusedText: "令牌可能已更换。请打开服务器最近一次输出的 URL，或将它粘贴到下方。",
     originHint: "如果令牌无误，则是服务器未允许本页面的来源（Origin）。请加上以下参数重启服务器：",
