@@ -9,6 +9,7 @@ import { test } from "node:test";
 import { transformSync } from "rolldown/utils";
 import { installPackage, installRuntime, installTool } from "./install.mjs";
 import { backendEnv, runNode } from "./packaging/support.mjs";
+import { TAB_EXAMPLE } from "./readme-support.mjs";
 import { folder, launch, reserveAddress, waitFor } from "./support.mjs";
 import { startTokenServer } from "./token-support.mjs";
 
@@ -16,7 +17,7 @@ const NO_TELEMETRY = { NEXT_TELEMETRY_DISABLED: "1" };
 const tools = installTool("packaging/next", "next@16.5.3 react@19.3.1 react-dom@19.3.1", "node_modules");
 
 for (const bundler of ["webpack", "turbopack"]) {
-  test(`a route, a server component and the hooks work when built with ${bundler}`, async (t) => {
+  test(`a route, a server component, the hooks and tab clusters work when built with ${bundler}`, async (t) => {
     const address = await reserveAddress();
     const deployed = await buildApp(bundler);
     t.after(deployed.remove);
@@ -45,6 +46,12 @@ for (const bundler of ["webpack", "turbopack"]) {
       const script = readFileSync(join(deployed.path, path.replace("_next", ".next")), "utf8");
       assert.ok(!/[\w+/]{10000}/.test(script), `${path} embeds a wasm module`);
     }
+
+    const printed = [];
+    page.on("console", (message) => message.type() === "log" && printed.push(message.text()));
+    await page.goto(`http://${address}/tab?${new URLSearchParams({ center: server.url })}`);
+    assert.equal(await page.locator("output").textContent(), "passed");
+    assert.deepEqual(printed, ["hello"]);
   });
 }
 
@@ -66,6 +73,9 @@ async function buildApp(bundler) {
       readFileSync(join(import.meta.dirname, "packaging/backend.ts"), "utf8"),
     );
     writeFileSync(join(project.path, "app/check/backend.js"), code);
+    const [imports, ...statements] = TAB_EXAMPLE.split("\n");
+    const example = `${imports}\nexport async function runExample() {${statements.join("\n")}}`;
+    writeFileSync(join(project.path, "app/tab/readme.js"), example);
     const output = await runNode(
       project.path,
       ["node_modules/next/dist/bin/next", "build", `--${bundler}`],

@@ -57,7 +57,8 @@ export const VITE = '; Vite 5 to 7 may need optimizeDeps: { exclude: ["skylark-m
 
 /** Where a file of this package lies. `vite dev` of Vite 5 to 7 moves scripts to a folder of its own, without the files beside them. */
 export function inPackage(file: URL): URL {
-  return new URL(file.href.replace("/.vite/deps/", "/skylark-mq/"));
+  // In Next.js, `file.href` is relative to the page, so `new URL` would throw.
+  return file.href.includes("/.vite/deps/") ? new URL(file.href.replace("/.vite/deps/", "/skylark-mq/")) : file;
 }
 
 /** Whether a file begins as wasm modules do. Servers like to answer with a page what they do not have. */
