@@ -10,6 +10,8 @@ servers:
 security:
   - accessKey: []
   - token: []
+  # A server without users needs no credentials.
+  - {}
 
 paths:
   /topics/{topic}:
@@ -139,8 +141,8 @@ paths:
         - $ref: "#/components/parameters/broker"
         - name: delayMs
           in: query
-          description: The time until the retry. By default, the group's retry policy decides.
-          schema: { type: integer, format: int64, minimum: 0 }
+          description: The time until the retry, at most the broker's `timerMaxDelaySec`. By default, the group's retry policy decides.
+          schema: { type: integer, format: int64, minimum: 0, maximum: 4294967295 }
         - name: error
           in: query
           description: The text that a dead letter records.
@@ -180,7 +182,7 @@ components:
       in: path
       required: true
       example: orders
-      description: The topic.
+      description: The topic. Only the name of a retry or dead-letter topic can exceed 127 characters.
       schema: { type: string, pattern: "^[A-Za-z0-9_|%-]+$", maxLength: 255 }
     lite:
       name: lite
@@ -194,8 +196,8 @@ components:
       in: path
       required: true
       example: billing
-      description: The consumer group.
-      schema: { type: string, pattern: "^[A-Za-z0-9_|%-]+$", maxLength: 255 }
+      description: The consumer group. Its name and the topic's name can have 247 characters together.
+      schema: { type: string, pattern: "^[A-Za-z0-9_|%-]+$", maxLength: 246 }
     sub:
       name: sub
       in: query
@@ -265,7 +267,7 @@ components:
       name: leaseMs
       in: query
       description: The time until the lease ends, at most the broker's `timerMaxDelaySec`.
-      schema: { type: integer, format: int64, minimum: 1000, default: 60000 }
+      schema: { type: integer, format: int64, minimum: 1000, maximum: 4294967295, default: 60000 }
     receipt:
       name: receipt
       in: query

@@ -22,6 +22,32 @@ function installSchemathesis() {
   return join(venv, "bin/python");
 }
 
+test("a server without users needs no credentials, and has the limits of openapi.yaml", async (t) => {
+  const description = readFileSync(join(builtPackage(), "docs/reference/openapi.yaml"), "utf8");
+  assert.match(description, /^security:\n( {2}.*\n)* {2}- \{\}\n/m);
+  const home = folder();
+  writeFileSync(join(home.path, "skylark.conf"), "timerMaxDelaySec=5000000");
+  const server = await startServer("--config", join(home.path, "skylark.conf"));
+  t.after(() => server.stop().finally(home.remove));
+  const post = (path, body) => fetch(`http://${server.namesrv}/topics/t${path}`, { method: "POST", body });
+  const fail = async (delayMs) => {
+    await post("", "job");
+    const { messages } = await (await post("/groups/failing/receive")).json();
+    return post(`/groups/failing/fail?receipt=${messages[0].receipt}&delayMs=${delayMs}`);
+  };
+  assert.equal((await post("", "job")).status, 200);
+  for (const [parameter, request] of [
+    ["  name: group", (length) => post(`/groups/${"g".repeat(length)}/receive?waitMs=0`)],
+    ["  name: leaseMs", (ms) => post(`/groups/g/receive?waitMs=0&leaseMs=${ms}`)],
+    ["- name: delayMs", fail],
+  ]) {
+    const [, limit] = new RegExp(`${parameter}\n[^{]*\\{.*(?:maxLength|maximum): (\\d+)`).exec(description) ?? [];
+    assert.ok(limit, `${parameter} has no upper limit`);
+    const statuses = [(await request(Number(limit))).status, (await request(Number(limit) + 1)).status];
+    assert.deepEqual(statuses, [200, 400], parameter);
+  }
+});
+
 test("the server's responses match openapi.yaml", async (t) => {
   const [python, home] = [installSchemathesis(), folder()];
   writeFileSync(join(home.path, "skylark.conf"), CONFIG);
