@@ -56,6 +56,7 @@ const MOUNTS = {
   Deno: "report(MOUNT.addr);",
 };
 const DENO_FLAGS = "--allow-net=127.0.0.1 --allow-env --allow-read=. --allow-write=. --allow-sys=statfs".split(" ");
+const DENO_GUIDE_FLAGS = /^\| Deno \|.*/m.exec(GUIDE)[0].match(/--[\w-]+/g) ?? [];
 
 /** @type {Record<string, Host>} */
 export const HOSTS = {
@@ -88,7 +89,7 @@ export const HOSTS = {
   ...(RELEASE_TIER && {
     "embedded broker in Express": embedded("Express", [NODE]),
     "embedded broker in Bun": embedded("Bun", [installRuntime("bun"), "run"]),
-    "embedded broker in Deno": embedded("Deno", [installRuntime("deno"), "run", ...DENO_FLAGS]),
+    "embedded broker in Deno": embedded("Deno", [installRuntime("deno"), "run", ...DENO_FLAGS, ...DENO_GUIDE_FLAGS]),
   }),
 };
 
@@ -138,10 +139,15 @@ function embedded(name, command) {
   return {
     async start(t, home) {
       writeFileSync(join(home, "main.mjs"), program);
-      const { child, printed } = run(t, home, [...command, "main.mjs"]);
+      const { child, printed, stderr } = run(t, home, [...command, "main.mjs"]);
       const url = await printed(/http:\S+\/mq/);
       // Only the broker closes. The application's server runs until the test ends.
-      return { url, operator: remoteOperator(url), stop: () => child.kill("SIGTERM") && printed(/closed/) };
+      const stop = async () => {
+        child.kill("SIGTERM");
+        await printed(/closed/);
+        assert.doesNotMatch(stderr.join(""), /deprecat|legacy/i, "the manual's mount causes a warning");
+      };
+      return { url, operator: remoteOperator(url), stop };
     },
   };
 }
@@ -190,5 +196,5 @@ function run(t, home, [program, ...args]) {
       assert.equal(child.exitCode, null, stderr.join(""));
       return pattern.exec(stdout.join(""))?.[0];
     });
-  return { child, printed, exited };
+  return { child, printed, exited, stderr };
 }
