@@ -221,9 +221,11 @@ export const isOurs = (error: unknown): error is SkylarkError => error instanceo
 export const tab = async (): Promise<void> => (await startTabCluster()).close();
 `;
 
-test("the links of the README and the manual lead to files in the package", () => {
+test("the paths in the README and the links of the manual lead to files in the package", () => {
   const installed = join(home.path, "node_modules/skylark-mq");
-  const pages = new Set([join(installed, "README.md")]);
+  const readme = readFileSync(join(installed, "README.md"), "utf8");
+  assert.doesNotMatch(readme, /\]\((?!https:|#)/, "the registry's page cannot resolve a relative link");
+  const pages = new Set(Array.from(readme.matchAll(/`(docs\/\S+)`/g), ([, path]) => join(installed, path)));
   for (const page of pages) {
     assert.ok(page.startsWith(installed) && existsSync(page), `${page} is not in the package`);
     for (const [, link] of readFileSync(page, "utf8").matchAll(/\]\(([\w./-]+\.md)[#)]/g)) pages.add(join(dirname(page), link));
