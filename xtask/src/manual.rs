@@ -47,8 +47,7 @@ pub(crate) fn add_to_package(project: &Project, package: &Path) -> Result<()> {
     remove_dir(&package.join("docs"))?;
     remove_dir(&package.join("examples"))?;
     copy_pages(project, package, is_in_package)?;
-    let readme = fs::read_to_string(project.root.join("wasm/npm/README.md"))?;
-    Ok(fs::write(package.join("README.md"), readme.replace("](../../", "]("))?)
+    copy_file(&project.root.join("wasm/npm/README.md"), &package.join("README.md"))
 }
 
 /// Copies the selected files into `dir`, without their links to other files. Returns their paths.

@@ -46,7 +46,7 @@ const RULES: &[(&str, &str)] = &[
     ("core/tests/", "unit:skylark-core"),
     ("native/src/cli/commands/cluster/", "unit:cli:: mod:clusters mod:cluster_admin"),
     ("native/src/cli/commands/migrate/", "unit:cli:: mod:cli_migrate mod:migrate_interop"),
-    ("native/src/cli/", "unit:cli:: server:cli_ mod:tutorial"),
+    ("native/src/cli/", "unit:cli:: server:cli_ mod:peers mod:tutorial"),
     ("native/src/bridge_driver/", "unit:bridge mod:bridge"),
     ("native/src/server/grpc/", "unit:server:: mod:grpc grpc"),
     ("native/src/store/", "unit:store:: sim mod:backup mod:full_disk mod:kill9 mod:power mod:retention mod:stores"),
@@ -71,6 +71,7 @@ const RULES: &[(&str, &str)] = &[
     ("www/src/views/", "page web:*"),
     ("www/src/learn/", "page web:learn"),
     ("www/src/lab/", "page web:lab"),
+    ("www/src/offline.ts", "page web:offline web:static-site"),
     ("www/test/", "page"),
     ("www/", "page web:first-page web:navigation web:layout"),
     ("tests/sim/", "sim determinism"),
@@ -93,9 +94,13 @@ const RULES: &[(&str, &str)] = &[
     ("docs/reference/configuration.md", "unit:cli::reference"),
     ("docs/internals/releasing.md", "unit:xtask"),
     ("docs/operate/backup.md", "mod:backup"),
+    ("docs/operate/production.md", "tidy web:production web:grow"),
+    ("docs/operate/grow.md", "tidy web:grow"),
     ("docs/start/web-apps.md", "web:web-apps"),
     ("docs/operate/migrate-from-apache.md", "tidy mod:migrate_interop"),
+    ("docs/clients/java-and-go.md", "tidy mod:java"),
     ("docs/", "tidy"),
+    ("README.md", "tidy web:readme"),
     ("deploy/", "mod:deploy mod:incidents web:proxy"),
     ("examples/grpc/", "mod:grpc_examples"),
     ("examples/", "wasm web:opentelemetry web:point-of-sale web:private-chat"),
@@ -221,7 +226,7 @@ mod tests {
 
     #[test]
     fn paths_select_their_tests() {
-        assert_eq!(selected(&["README.md", "docs/concepts/edge.md", "docs/images/lab.png"]), "");
+        assert_eq!(selected(&["SECURITY.md", "docs/concepts/edge.md", "docs/images/lab.png"]), "");
         assert_eq!(selected(&["tests/tests/raft/faults.rs"]), "clippy() raft(raft::)");
         assert_eq!(selected(&["www/src/views/topics/list.tsx"]), "lint() page() browser(topics.test)");
         assert_eq!(selected(&["tests/browser/npm.test.mjs", "tests/browser/support.mjs"]), "lint() browser() npm()");
