@@ -12,7 +12,7 @@ import { createServer, connect as dial } from "node:net";
 import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { Clients } from "./guide-clients.mjs";
-import { binary, folder, root, target, waitFor } from "./support.mjs";
+import { binary, CONFINE, folder, root, waitFor } from "./support.mjs";
 
 const COMMAND_TIMEOUT_MS = 180_000;
 const HOSTS = 6;
@@ -46,7 +46,7 @@ function hostCommands(dir, [, listenPort, raftPort]) {
     rsync: `to=${dir}/$(echo "\${4#root@}" | tr -d :); mkdir -p "$to" && cp -a "$3." "$to"`,
     systemctl: `stop() { kill -$1 $(cat pid) && while [ -e pid ]; do sleep 0.02; done; }
       start() {
-        (env -i ${variables} "${target}/debug/confine" ${execStart} & echo $! >pid; wait $!; echo "$HOST exited with $?"; rm pid) &
+        (env -i ${variables} "${CONFINE}" ${execStart} & echo $! >pid; wait $!; echo "$HOST exited with $?"; rm pid) &
         until [ -s pid ]; do sleep 0.02; done
       }
       case $1 in enable | start) start ;; stop) stop TERM ;; kill) stop KILL ;; restart) stop TERM && start ;; *) exit 1 ;; esac`,
@@ -56,7 +56,8 @@ function hostCommands(dir, [, listenPort, raftPort]) {
 /** Splits a page into its sections. A file is a `properties` block with its name in the first line, or a `json` block. */
 function parseSections(page) {
   const sections = page.split(/\n#{2,} /).slice(1);
-  const blocks = (section, kind) => [...section.matchAll(new RegExp(`\`\`\`${kind}\\n(.*?)\`\`\``, "gs"))].map(([, it]) => it);
+  const blocks = (section, kind) =>
+    [...section.matchAll(new RegExp(`\`\`\`${kind}\\n(.*?)\`\`\``, "gs"))].map(([, it]) => it);
   return sections.map((section) => ({
     title: section.split("\n")[0],
     files: [
@@ -70,8 +71,8 @@ function parseSections(page) {
 
 export class Guide {
   clients = new Clients();
-  #folder = folder();
-  dir = this.#folder.path;
+  #temp = folder();
+  dir = this.#temp.path;
   #logFile = join(this.dir, "output.log");
   #network = `127.${randomInt(1, 255)}.${randomInt(1, 255)}`;
   #ports;
@@ -91,7 +92,7 @@ export class Guide {
     } finally {
       await guide.clients.stop().finally(() => guide.#shell.stdin.end());
     }
-    guide.#folder.remove();
+    guide.#temp.remove();
   }
 
   /** Starts the shell. It forms a process group with its servers, which ends when this process does. */

@@ -44,7 +44,9 @@ test("three hosts lose no message through the loss and the replacement of each",
     await clients.check();
 
     await ssh(2, "stop");
-    await guide.run("until skylark status --json >status.json; grep -q '\"leader\":\"n[02]\"' status.json; do sleep 0.2; done");
+    await guide.run(
+      'until skylark status --json >status.json; grep -q \'"leader":"n[02]"\' status.json; do sleep 0.2; done',
+    );
     const { leader } = JSON.parse(readFileSync(join(dir, "status.json"), "utf8")).raftGroups[0];
     const address = `-b 10.0.0.${Number(leader.slice(1)) + 1}:`;
     await guide.follow(page["With a new address"], (command) => command.replace("-b 10.0.0.1:", address));

@@ -109,9 +109,14 @@ export function startCluster(preset) {
   return serve(home, ["cluster", "--preset", preset, "--dir", join(home.path, "cluster"), "--namesrv", "127.0.0.1:0"]);
 }
 
+/** The launcher that applies the systemd unit's seccomp filters. It is built with the native tests. */
+export const CONFINE = join(target, "debug/confine");
+const isConfined = (program) => program === binary() && !process.env.SKYLARK_UNCONFINED && existsSync(CONFINE);
+
 /** Starts the server command in `args`, with the additional environment variables in `env`. */
 export async function serve(home, args, env = {}, program = binary()) {
-  const child = spawn(program, [...args, "--json"], { env: { ...process.env, ...env }, stdio: ["ignore", "pipe", "pipe"] });
+  const [file, ...rest] = [...(isConfined(program) ? [CONFINE] : []), program, ...args, "--json"];
+  const child = spawn(file, rest, { env: { ...process.env, ...env }, stdio: ["ignore", "pipe", "pipe"] });
   children.add(child);
   let words = "";
   child.stderr.on("data", (data) => (words += data));

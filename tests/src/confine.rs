@@ -22,7 +22,7 @@ pub fn spawn_confined(command: &mut Command) -> io::Result<Child> {
     std::thread::scope(|scope| scope.spawn(spawn).join().expect("spawn a process"))
 }
 
-/// Returns the program that applies the filters and then runs `program`, for a command that starts it indirectly.
+/// Returns the launcher that applies the filters and then runs `program`, for a command that starts it indirectly.
 pub(crate) fn launcher_for(program: &Path) -> Option<PathBuf> {
     must_confine(program).then(|| crate::server::build_output("confine"))
 }

@@ -10,7 +10,7 @@ use skylark_tests::{Options, Server, TempDir, confine_thread, skip};
 /// Runs a program under the filters, or skips the test.
 fn run_confined(command: &mut Command) -> Option<std::process::Output> {
     let run =
-        || confine_thread().map(|()| command.output().expect("run the program")).map_err(|error| error.to_string());
+        || confine_thread().map(|()| command.output().expect("run the command")).map_err(|error| error.to_string());
     let output = std::thread::scope(|scope| scope.spawn(run).join().expect("no panic"));
     output.inspect_err(|reason| skip(&format!("cannot apply seccomp filters: {reason}"))).ok()
 }

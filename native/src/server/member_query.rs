@@ -61,7 +61,7 @@ pub(crate) fn complete(mut members: Members, configured: &[(u64, String)]) -> Me
     for (id, address) in configured {
         if members.iter().all(|(_, other)| host_name(other) != host_name(address)) {
             let is_unused = |id: &u64| members.iter().all(|(used, _)| used != id);
-            let id = std::iter::once(*id).chain(1..).find(is_unused).unwrap_or_default();
+            let id = std::iter::once(*id).chain(1..=members.len() as u64 + 1).find(is_unused).unwrap_or_default();
             members.push((id, address.clone()));
         }
     }

@@ -122,7 +122,7 @@ pub(super) const SUITES: &[Suite] = &[
         .needs(&[Tool::Chromium], &[Build::Package, Build::WasmTests])
         .runs(Schedule::Shared),
     suite("npm", "the packed npm package in Node.js 20 and 22, Deno, Bun and workerd", npm)
-        // The native tests include the program that runs a server under the systemd unit's filters.
+        // The native tests include the launcher that runs a server under the systemd unit's filters.
         .needs(&[Tool::Chromium, Tool::Java, Tool::Python], &[Build::Page, Build::Server, Build::Tests])
         .runs(Schedule::Shared),
     suite("bench-smoke", "every benchmark, briefly and without thresholds", bench_smoke)
