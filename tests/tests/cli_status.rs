@@ -154,7 +154,9 @@ fn masters_slaves_and_namesrvs() {
     assert_eq!(summary["deadLetters"], json!({ "total": 7, "highest": [{ "group": "billing", "messages": 7 }] }));
     let text = run_ok(namesrvs, "status --timeout 10s").stdout;
     assert!(text.contains("Stored dead letters"), "{text}");
-    assert!(text.contains("Skylark 0.") && text.ends_with("Status: healthy\n") && text.lines().count() <= 24, "{text}");
+    // The note about the missing catalog does not grow with the cluster.
+    let lines = text.lines().filter(|line| !line.contains("catalog")).count();
+    assert!(text.contains("Skylark 0.") && text.ends_with("Status: healthy\n") && lines <= 24, "{text}");
 
     let status = wait_for_status(&format!("{namesrvs};{}", empty.namesrv), "", 3, &["namesrvs-disagree"]);
     assert_eq!((&status["namesrvsAgree"], &status["problems"][0]["subject"]), (&json!(false), &json!(empty.namesrv)));

@@ -8,8 +8,10 @@ use crate::front_door::USERS;
 
 pub const ADMIN: &str = "--access-key admin --secret-key admin-secret";
 
+/// Omits the note that every cluster in this file gets, because only servers without a catalog can differ.
 fn messages(findings: &Value) -> Vec<&str> {
-    findings.as_array().expect("an array").iter().filter_map(|finding| finding["message"].as_str()).collect()
+    let findings = findings.as_array().expect("an array").iter().filter(|finding| finding["kind"] != "no-catalog");
+    findings.filter_map(|finding| finding["message"].as_str()).collect()
 }
 
 #[test]
@@ -20,7 +22,7 @@ fn status_compares_the_users_of_masters_slaves_and_namesrvs() {
     let master = cluster.start_broker("a", &format!("haSlaves=127.0.0.1\nhaListenPort={port}"));
     let slave = cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
     let admin = |line: &str| run_ok(namesrv, &format!("{line} {ADMIN}"));
-    assert_eq!(wait_for_status(namesrv, ADMIN, 0, &[])["notes"], json!([]));
+    assert_eq!(messages(&wait_for_status(namesrv, ADMIN, 0, &[])["notes"]), [""; 0]);
 
     admin(&format!("admin createUser -u app -p app-secret -b {}", master.broker));
     let status = wait_for_status(namesrv, ADMIN, 3, &["users-missing"; 2]);
@@ -59,7 +61,7 @@ fn clusters_that_share_a_namesrv_can_have_different_users() {
 fn status_tells_harmful_differences_from_those_that_can_be_deliberate() {
     let cluster = Cluster::builder().masters(2).start();
     let namesrv = &cluster.namesrv.namesrv;
-    assert_eq!(wait_for_status(namesrv, "--expect broker-0,broker-1", 0, &[])["notes"], json!([]));
+    assert_eq!(messages(&wait_for_status(namesrv, "--expect broker-0,broker-1", 0, &[])["notes"]), [""; 0]);
     run_ok(namesrv, "topic create orders --queues 4 -b broker-0");
     run_ok(namesrv, "group create audit --attribute retention.hold=orders -b broker-0");
     assert_eq!(wait_for_status(namesrv, "", 0, &[])["notes"][0]["kind"], "groups-differ");
