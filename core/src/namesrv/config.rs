@@ -20,6 +20,9 @@ pub struct NamesrvConfig {
     pub wildcard_brokers: Vec<String>,
     /// Whether no other broker can join, as in a JavaScript host. Bridges then never wait for a broker with another name.
     pub has_sole_broker: bool,
+    /// Whether clients can use the NameServers of other hosts, as with `skylark up --peers`. During `warm_up_ms`, this one
+    /// then tells them to retry instead of reporting an unknown topic as missing.
+    pub has_peers: bool,
     /// IP address that the driver listens on. Java: `bindAddress`. Default: `127.0.0.1`.
     pub listen_ip: IpAddr,
     /// Port that the driver listens on. Java: `listenPort`. Default: 9876.
@@ -64,6 +67,7 @@ impl Default for NamesrvConfig {
     fn default() -> Self {
         Self {
             has_sole_broker: false,
+            has_peers: false,
             wildcard_brokers: Vec::new(),
             listen_ip: Ipv4Addr::LOCALHOST.into(),
             listen_port: 9876,

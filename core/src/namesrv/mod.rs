@@ -268,6 +268,10 @@ impl NameServer {
             absent.insert(0, home);
         }
         let Some(mut route) = self.routes.route(topic, options) else {
+            let is_warming_up = self.now.mono.ms_since(self.started_at) < self.config.warm_up_ms;
+            if self.config.has_peers && is_warming_up && absent.is_empty() {
+                return Err(Refusal::new(Code::SYSTEM_BUSY, "the NameServer is starting; retry the request"));
+            }
             let topic = topic.escape_debug();
             let mut remark = format!(
                 "No topic route info in name server for the topic: {topic}. No registered broker hosts this topic; \

@@ -49,6 +49,18 @@ fn has_route(namesrv: &mut NameServer) -> bool {
 }
 
 #[test]
+fn starting_peer_does_not_report_a_topic_as_missing() {
+    for (has_peers, warm_up_ms, expected) in
+        [(true, 3000, Code::SYSTEM_BUSY), (true, 0, Code::TOPIC_NOT_EXIST), (false, 3000, Code::TOPIC_NOT_EXIST)]
+    {
+        let mut namesrv = NameServer::new(NamesrvConfig { has_peers, warm_up_ms, ..NamesrvConfig::default() }, NOW);
+        let reply = call_namesrv(&mut namesrv, 2, &Request::Route { topic: "T", standard_json: true, zone: None });
+        assert!(matches!(&reply, Reply::Refused(refusal) if refusal.code == expected), "{reply:?}");
+        assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911") && has_route(&mut namesrv));
+    }
+}
+
+#[test]
 fn unregister_with_wrong_name_keeps_broker_tracked() {
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
     assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911"));

@@ -126,6 +126,7 @@ impl Up {
         let namesrv_config = if let Some(peers) = &peers {
             peers.save_id(&config);
             NamesrvConfig {
+                has_peers: true,
                 auth: config.auth.clone(),
                 max_connections: config.max_connections,
                 ..NamesrvConfig::default()
