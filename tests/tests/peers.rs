@@ -250,6 +250,28 @@ fn mistakes_at_the_first_start_are_named_and_change_no_store() {
 }
 
 #[test]
+fn group_of_one_grows_after_a_restart_with_a_longer_list() {
+    let hosts = Hosts::new("");
+    let first = Server::run(&hosts.dir, &mut hosts.up(3, "3"));
+    let operator = Operator(first.namesrv.clone(), ADMIN);
+    operator.settled(2);
+    create_app(&operator);
+    post(&first.namesrv, "/topics/orders", &[APP], b"one").ok();
+    let [early] = refusals([&mut hosts.up(1, "123")]);
+    assert_contains(&early, "restart its hosts with the new list");
+    assert!(first.stop().success());
+
+    let third = Server::run(&hosts.dir, &mut hosts.up(3, "123"));
+    let others = [1, 2].map(|host| Server::run(&hosts.dir, &mut hosts.up(host, "123")));
+    let group = wait_until_healthy(&Operator(hosts.list("123"), ADMIN));
+    assert!(group["members"][0]["address"].as_str().is_some_and(|it| it.starts_with("127.0.0.3:")), "{group}");
+    assert!(third.stop().success());
+    let address = &others[0].namesrv;
+    wait_for("a new leader", TIMEOUT, || (post(address, "/topics/orders", &[APP], b"two").status == 200).then_some(()));
+    assert_eq!(stream(address, "/topics/orders?from=first", &[APP]).body(), "one");
+}
+
+#[test]
 fn store_of_a_single_server_becomes_one_of_three() {
     for bodies in [&[][..], &["one", "two"]] {
         let hosts = Hosts::new("");

@@ -8,7 +8,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::broker::BrokerConfig;
 use tokio::net::TcpListener;
@@ -25,12 +26,15 @@ use crate::server::replication_port::{self, HANDSHAKE_TIMEOUT, MAX_HANDSHAKES};
 use crate::tls;
 
 const QUERY_INTERVAL: Duration = Duration::from_millis(250);
-/// The number of rounds between a conflict and the exit, in which the other hosts can see that conflict too.
-const CONFLICT_ROUNDS: u32 = 6;
-/// The number of rounds in a row in which a peer must close the connection. A peer that is starting or stopping does so once.
-const REFUSED_ROUNDS: u32 = 4;
+/// The time between a conflict and the exit, in which the other hosts can see that conflict too.
+const CONFLICT_DELAY: Duration = Duration::from_millis(1500);
+/// The time for which a peer must keep closing the connection. A peer that is starting or stopping does so only once.
+const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 /// The time until the first log line about the missing hosts, and between later ones.
 const PROGRESS_INTERVALS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+
+const ADMIT: &str = "first change the group: restart its hosts with the new list if it has fewer than three, and otherwise use \
+                     `skylark admin addMember` and `removeMember`";
 
 /// Returns the members with which this host must start.
 pub(super) async fn confirm_members(config: &BrokerConfig) -> Result<Members, CommandError> {
@@ -46,34 +50,36 @@ pub(super) async fn confirm_members(config: &BrokerConfig) -> Result<Members, Co
 
 async fn query_peers(config: &BrokerConfig, own: &GroupView, security: &PeerSecurity) -> Result<Members, String> {
     let source = replication_port::local_ip(config);
-    let query = async |address: &str| {
+    let others: Vec<_> = own.members.iter().filter(|(id, _)| *id != config.raft.id).map(|(_, it)| it).collect();
+    let query = async |index: usize, delay: Duration| {
+        sleep(delay).await;
+        let address = others[index];
         let exchange = async { security.query(address, tls::dial_from(Some(source), address, None).await?.0).await };
-        let response = timeout(HANDSHAKE_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        (address.to_owned(), response)
+        (index, timeout(HANDSHAKE_TIMEOUT, exchange).await.unwrap_or_else(|_| Err(no_response())))
     };
-    let others: Vec<_> = own.members.iter().filter(|(id, _)| *id != config.raft.id).collect();
+    // Each peer is queried at its own pace, so that one that never responds hides no conflict with another.
+    let mut queries: FuturesUnordered<_> = (0..others.len()).map(|index| query(index, Duration::ZERO)).collect();
+    let mut responses: Vec<_> = others.iter().map(|address| ((*address).clone(), Err(no_response()))).collect();
     let host = own_host(config).map(|host| host.to_string()).unwrap_or_default();
-    let (mut conflict, mut rounds_left, mut refused_rounds) = (None, CONFLICT_ROUNDS, 0);
-    let mut log_at = Instant::now() + PROGRESS_INTERVALS.0;
+    let (mut conflict, mut refused_since, mut log_at) = (None, None, Instant::now() + PROGRESS_INTERVALS.0);
     loop {
-        let responses = join_all(others.iter().map(|(_, address)| query(address))).await;
-        match decide(&host, own, &responses) {
-            Ok(Some(members)) => return Ok(members),
-            Ok(None) => {}
-            Err(error) => conflict = Some(error),
-        }
         let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionAborted;
         let refusing = responses.iter().find(|(_, response)| response.as_ref().is_err_and(is_refusal));
-        refused_rounds = refusing.map_or(0, |_| refused_rounds + 1);
-        if let Some((address, _)) = refusing.filter(|_| refused_rounds >= REFUSED_ROUNDS && conflict.is_none()) {
-            conflict = Some(format!(
-                "{address} refuses {host}, which is not a member of its Raft group; correct peers ({}), or first add this host \
-                 with `skylark admin addMember`",
+        refused_since = refusing.and(refused_since.or(Some(Instant::now())));
+        let error = match (decide(&host, own, &responses), refusing.zip(refused_since)) {
+            (Ok(Some(members)), _) => return Ok(members),
+            (Err(error), _) => Some(error),
+            (_, Some(((address, _), since))) if since.elapsed() >= REFUSAL_DELAY => Some(format!(
+                "{address} refuses {host}, which is not a member of its Raft group; correct peers ({}), or {ADMIT}",
                 join(hosts_of(&own.members))
-            ));
-        }
-        if let Some(error) = &conflict {
-            rounds_left = rounds_left.checked_sub(1).ok_or_else(|| format!("{error}. No store was changed"))?;
+            )),
+            _ => None,
+        };
+        conflict = conflict.or(error.map(|error| (error, Instant::now())));
+        if let Some((error, since)) = &conflict {
+            if since.elapsed() >= CONFLICT_DELAY {
+                return Err(format!("{error}. No store was changed"));
+            }
         } else if log_at <= Instant::now() {
             log_at = Instant::now() + PROGRESS_INTERVALS.1;
             let failures =
@@ -83,8 +89,15 @@ async fn query_peers(config: &BrokerConfig, own: &GroupView, security: &PeerSecu
                 failures.collect::<Vec<_>>().join("; ")
             );
         }
-        sleep(QUERY_INTERVAL).await;
+        if let Ok(Some((index, response))) = timeout(QUERY_INTERVAL, queries.next()).await {
+            responses[index].1 = response;
+            queries.push(query(index, QUERY_INTERVAL));
+        }
     }
+}
+
+fn no_response() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "no response")
 }
 
 /// Returns the members to start with, or `None` to wait. `responses` has the Raft address and the response of each peer.
@@ -98,8 +111,7 @@ fn decide(
     if let Some((peer, view)) = views().filter(|(_, it)| it.has_joined).max_by_key(|(_, it)| has_same_hosts(it)) {
         return match () {
             () if !has_same_hosts(view) => Err(format!(
-                "peers is {} on {host}, but {peer} belongs to a Raft group of {}; list those hosts, or first change the group \
-                 with `skylark admin addMember` and `removeMember`",
+                "peers is {} on {host}, but {peer} belongs to a Raft group of {}; list those hosts, or {ADMIT}",
                 join(hosts_of(&own.members)),
                 join(hosts_of(&view.members))
             )),

@@ -55,11 +55,21 @@ impl Peers {
             let message = "peers needs a listenPort from 1 to 65534, because all hosts must use the same ports";
             return Err(CommandError::Usage(message.into()));
         };
+        if let Some((host, taken)) = self.hosts.iter().find(|(_, own)| [config.listen_port, port].contains(own)) {
+            return Err(CommandError::Usage(format!(
+                "peers lists {}, but the broker uses that port; a port in peers is the NameServer's, so omit it or choose another",
+                host.with_port(*taken)
+            )));
+        }
         let listed: Members = (1..).zip(self.hosts.iter().map(|(host, _)| host.with_port(port))).collect();
         let members = member_query::complete(self.stored.members.clone(), &listed);
         let group = self.stored.group.clone().unwrap_or_else(|| config.name.clone());
         if config.tls.mode == TlsMode::Enforcing {
             settings.derive("tls.enable", "true")?;
+        }
+        if settings.is_set("namesrvAddr") {
+            let origin = settings.origin("namesrvAddr");
+            settings.warnings.push(format!("{origin}: namesrvAddr has no effect: peers lists the NameServers"));
         }
         settings.derive("createCatalog", "true")?;
         settings.derive("dLegerGroup", &group)?;

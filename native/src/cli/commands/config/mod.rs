@@ -162,7 +162,7 @@ fn check_broker(settings: &mut Resolved<BrokerConfig>) -> Vec<String> {
     let has_replicas = config.raft.enabled || config.role == Role::Slave || !config.slaves.is_empty();
     if has_namesrvs || has_replicas || config.auth.inner.is_some() {
         let problems = cluster_access::problems(config).into_iter();
-        warnings.extend(problems.map(|problem| format!("this server could not reach its cluster: {problem}")));
+        warnings.extend(problems.map(|problem| format!("this server would be unable to reach its cluster: {problem}")));
     }
     let tls_errors = [Acceptor::start(&config.tls).err(), Connector::new(&config.tls_client).err()];
     let tls_errors = tls_errors.into_iter().flatten().map(|error| error.to_string());
@@ -173,7 +173,7 @@ fn check_broker(settings: &mut Resolved<BrokerConfig>) -> Vec<String> {
 
 fn check_namesrv(Resolved { config, warnings, .. }: &mut Resolved<NamesrvConfig>) -> Vec<String> {
     if config.auth.authentication && config.auth.inner.is_none() {
-        let warning = "brokers could not register, unless they sign in as a super user: authentication is enabled; set the same innerClientAuthenticationCredentials on all servers";
+        let warning = "brokers would be unable to register, unless they sign in as a super user: authentication is enabled; set the same innerClientAuthenticationCredentials on all servers";
         warnings.push(warning.into());
     }
     Acceptor::start(&config.tls).err().iter().map(ToString::to_string).chain(check_auth(&config.auth)).collect()
@@ -228,6 +228,8 @@ mod tests {
             (false, "haSlaves=10.0.0.1\nhaListenPort=10911", "haListenPort and listenPort both use port 10911"),
             (false, &cert_only, "must be set together"),
             (true, &cert_only, "must be set together"),
+            (false, "peers=a:10911,b,c", "peers lists a:10911, but the broker uses that port"),
+            (false, "peers=a,b,a", "a is listed twice"),
             (false, "brokerName=orders a", "invalid value [orders a]"),
             (false, "maxMessageSize=8Mbit", "to 15728640, such as 65536 or 8M"),
         ] {
@@ -251,6 +253,7 @@ mod tests {
             (&format!("{THREE}\ntls.server.mode=enforcing\ntls.enable=false"), Some("set tls.enable=true")),
             (&format!("{THREE}\ntls.server.mode=disabled\ntls.enable=true"), Some("tls.server.mode is disabled")),
             ("peers=127.0.0.1,127.0.0.2,127.0.0.3\nbrokerIP1=127.0.0.4", Some("127.0.0.4, is not in peers")),
+            (&format!("{THREE}\nnamesrvAddr=a:1"), Some("namesrvAddr has no effect")),
             (&format!("{THREE}\ntls.server.mode=enforcing"), None),
             (&format!("tls.server.mode=enforcing\n{USERS}"), None),
         ] {
