@@ -173,7 +173,7 @@ pub(super) async fn add_member(cmd: &Invocation<impl Transport>) -> Result<Comma
     let (address, member) = (cmd.require("brokerAddr")?, cmd.require("member")?);
     cmd.send_change(address, &Request::AddMember { member }).await?;
     Ok(CommandOutput::Done(format!(
-        "added {member} to the Raft group of {address}; start the new node with an empty store directory and with all nodes listed in dLegerPeers"
+        "added {member} to the Raft group of {address}; start the new node with an empty store directory and with all nodes listed in peers or dLegerPeers"
     )))
 }
 
@@ -181,7 +181,7 @@ pub(super) async fn remove_member(cmd: &Invocation<impl Transport>) -> Result<Co
     let (address, member) = (cmd.require("brokerAddr")?, cmd.require("member")?);
     cmd.send_change(address, &Request::RemoveMember { member }).await?;
     Ok(CommandOutput::Done(format!(
-        "removed {member} from the Raft group of {address}; also remove it from dLegerPeers"
+        "removed {member} from the Raft group of {address}; also remove it from peers or dLegerPeers"
     )))
 }
 

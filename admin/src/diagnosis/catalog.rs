@@ -67,6 +67,8 @@ fn missing_catalog(cluster: &str, copies: &[CatalogCopy], sets: &[ReplicaSet]) -
     let message = format!("cluster {cluster} has no catalog, so new and returning servers miss its users and settings");
     let first = if statuses.iter().any(|status| status.error.is_some()) {
         "set the same innerClientAuthenticationCredentials on all servers, then "
+    } else if sets.iter().filter_map(ReplicaSet::master).any(|(_, it)| it.setting("createCatalog") == Some(true)) {
+        "wait a few seconds for a broker with createCatalog=true to create it, or "
     } else {
         ""
     };

@@ -42,7 +42,7 @@ pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) 
             (false, _) => (
                 "broker",
                 missing,
-                "list every NameServer in each broker's namesrvAddr; a restarted NameServer catches up within 30 s",
+                "list every NameServer in each broker's namesrvAddr or peers, and restart the broker if that changed; a restarted NameServer catches up within 30 s",
             ),
             (true, false) => {
                 ("topic", missing_topics, "create or delete the topic again, with every NameServer in --namesrv")

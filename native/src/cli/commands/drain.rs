@@ -93,7 +93,7 @@ impl Drain {
         self.scope.report(&self.scope.discover(&[], None).await?, json, || {
             print_sentence(&match report.state {
                 state if self.confirmation.dry_run => format!("{broker} is {}. Nothing was changed.", state.name()),
-                DrainState::Retired => format!("Drained and retired {broker}. Stop its processes."),
+                DrainState::Retired => format!("Drained and retired {broker}. Stop its processes, except a `skylark up` whose NameServer is still in use."),
                 _ => format!("{broker} is active."),
             });
             if !self.confirmation.dry_run {
