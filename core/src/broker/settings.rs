@@ -56,7 +56,7 @@ settings_with_tls! {
     #[cfg(feature = "raft")]
     "raftElectionTimeoutMs" "" fixed raft.election_timeout_ms = number(500..=60 * SECONDS), "Time without contact with the Raft leader after which a follower may start an election, in ms. Each node waits a random time between this value and twice this value.";
     #[cfg(feature = "raft")]
-    "peers" "peers" fixed peers = text(), "All hosts of a cluster of `skylark up` processes, separated by `,`.";
+    "peers" "peers" fixed peers = peer_list(), "All hosts of a cluster of `skylark up` processes, separated by `,`.";
     "namesrvAddr" "namesrv" fixed namesrvs = addresses() as format_addresses, "NameServer addresses to register with, separated by `;`. The NAMESRV_ADDR environment variable changes the default.";
     "bindAddress" "-" fixed listen_ip = ip(), "IP address to listen on.";
     "listenPort" "-" fixed listen_port = number(0..=65_535), "Port to listen on; 0 picks a free port.";
@@ -197,9 +197,11 @@ fn format_hosts(config: &BrokerConfig) -> String {
     config.slaves.iter().map(ToString::to_string).collect::<Vec<_>>().join(";")
 }
 
+/// Keeps the list as written. The native host parses its entries, because only that host knows the default ports.
 #[cfg(feature = "raft")]
-fn text(text: &str) -> Result<String, String> {
-    Ok(text.into())
+fn peer_list(text: &str) -> Result<String, String> {
+    let is_valid = text.chars().all(|character| character.is_whitespace() || !character.is_control());
+    is_valid.then(|| text.into()).ok_or_else(|| "a list of hosts, such as 10.0.0.1,10.0.0.2,10.0.0.3".into())
 }
 
 fn addresses(text: &str) -> Result<Vec<String>, String> {
