@@ -107,10 +107,12 @@ fn refusals<const N: usize>(commands: [&mut Command; N]) -> [String; N] {
     let wait = || {
         wait_for("the refusals", TIMEOUT, || {
             children.iter_mut().all(|it| matches!(it.try_wait(), Ok(Some(_)))).then_some(())
-        })
+        });
     };
     if std::panic::catch_unwind(std::panic::AssertUnwindSafe(wait)).is_err() {
-        children.iter_mut().for_each(|child| drop(child.kill()));
+        for child in &mut children {
+            drop(child.kill());
+        }
     }
     children.map(|child| {
         let output = child.wait_with_output().expect("wait for skylark");
