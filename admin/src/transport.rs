@@ -153,8 +153,8 @@ async fn try_request(
 /// Returns the name of a request code, for use in messages.
 pub(crate) fn request_name(code: i32) -> &'static str {
     let fallback = match code {
-        skylark_core::wire::raft_frame::ADD_MEMBER => "ADD_MEMBER",
-        skylark_core::wire::raft_frame::REMOVE_MEMBER => "REMOVE_MEMBER",
+        skylark_core::wire::ha::ADD_MEMBER => "ADD_MEMBER",
+        skylark_core::wire::ha::REMOVE_MEMBER => "REMOVE_MEMBER",
         _ => "the request",
     };
     REQUESTS.iter().find(|row| row.code == code).map_or(fallback, |row| row.name)

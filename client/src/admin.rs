@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use skylark_core::client::{
+use skylark_client_core::{
     AdminId, AdminRequest, AdminResponse, ClientError, ErrorKind, GroupMembers, Message, QueueProgress, QueueRange,
     Received,
 };

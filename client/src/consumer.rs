@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
-use skylark_core::client::{
+use skylark_client_core::{
     Allocation, ClientError, ConsumerId, Cursor, ErrorKind, Gap, Handling, MessageQueue, QueuePosition, Source,
     StartFrom, SubscribeOptions,
 };

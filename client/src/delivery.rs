@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use skylark_core::client::{
+use skylark_client_core::{
     Client, ClientError, ConsumerId, ErrorKind, Message, MessageQueue, Received, RetryPolicy, SendOptions, SendResult,
 };
 use skylark_core::time::Now;

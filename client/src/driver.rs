@@ -12,7 +12,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use skylark_core::client::{
+use skylark_client_core::{
     AdminId, AdminRequest, AdminResponse, Client, ClientConfig, ClientError, ConsumerId, Dedup, Event, Message,
     MessageQueue, SendId, SendResult,
 };

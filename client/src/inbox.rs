@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::Waker;
 
-use skylark_core::client::{Client, ClientError, ConsumerId, Gap, MessageQueue, Received};
+use skylark_client_core::{Client, ClientError, ConsumerId, Gap, MessageQueue, Received};
 use skylark_core::time::Now;
 use tokio::sync::Notify;
 use tracing::warn;

@@ -56,7 +56,7 @@ pub use delivery::Delivery;
 pub use events::{ConnectionEvent, ConnectionEvents};
 pub use producer::{Producer, Transaction};
 pub use run::{HandlerError, HandlerFailure, RunOptions};
-pub use skylark_core::client::{
+pub use skylark_client_core::{
     Allocation, BodyError, BodyErrorKind, ClientConfig, ClientError, Cursor, Dedup, ErrorKind, Gap, GroupMembers,
     Message, MessageQueue, OutgoingMessage, Properties, QueuePosition, QueueProgress, QueueRange, SendOptions,
     SendResult, SendStatus, StartFrom, SubscribeOptions,
@@ -76,16 +76,16 @@ pub use worker::{Worker, WorkerBuilder};
 // Re-exports, not type aliases, so that imports such as `use skylark_client::From::First` keep compiling.
 /// Deprecated alias of [`BodyErrorKind`].
 #[deprecated(note = "renamed to `BodyErrorKind`")]
-pub use skylark_core::client::BodyErrorKind as BodyTrouble;
+pub use skylark_client_core::BodyErrorKind as BodyTrouble;
 /// Deprecated alias of [`QueuePosition`].
 #[deprecated(note = "renamed to `QueuePosition`")]
-pub use skylark_core::client::QueuePosition as Place;
+pub use skylark_client_core::QueuePosition as Place;
 /// Deprecated alias of [`StartFrom`].
 #[deprecated(note = "renamed to `StartFrom`")]
-pub use skylark_core::client::StartFrom as From;
+pub use skylark_client_core::StartFrom as From;
 
 use driver::Handle;
-use skylark_core::client::AdminRequest;
+use skylark_client_core::AdminRequest;
 use skylark_core::wire::names::READER_GROUP;
 
 /// Code that the `skylark` server shares with the client. It is not part of the API and may change in any release.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skylark_core::client::{
+use skylark_client_core::{
     AdminRequest, Client, ClientError, Dedup, ErrorKind, LaneStep, Message, MessageQueue, OutgoingMessage, SendId,
     SendOptions, SendResult, SendStatus,
 };

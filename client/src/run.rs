@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use skylark_core::client::{ClientError, ConsumerId, ErrorKind, Message, MessageQueue, Received};
+use skylark_client_core::{ClientError, ConsumerId, ErrorKind, Message, MessageQueue, Received};
 use skylark_core::record::failure::INTERRUPTIONS;
 use tracing::warn;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use skylark_core::client::{ClientError, ConsumerId, ErrorKind};
+use skylark_client_core::{ClientError, ConsumerId, ErrorKind};
 use skylark_core::time::Now;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};

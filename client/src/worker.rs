@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skylark_core::client::{ClientError, Handling, Message};
+use skylark_client_core::{ClientError, Handling, Message};
 
 use crate::{Cancellation, Consumer, ConsumerBuilder, Delivery, HandlerError, HandlerFailure, RunOptions};
 

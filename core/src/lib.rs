@@ -1,14 +1,14 @@
-//! Skylark's sans-I/O core: all protocol, storage and client logic.
+//! The base of Skylark's sans-I/O core: the protocol, the record format, settings, access control, and the interface of
+//! a state machine.
 //!
-//! This crate never opens a socket or file, starts a thread, reads a clock, runs an executor, logs, or draws external
-//! randomness. Inputs arrive through `handle_*` methods, `poll_output` returns the effects to perform, and
-//! `poll_timeout` returns the time at which a state machine must be called again. The native server, the browser and
-//! the simulator drive the same state machines. The crate is internal and may change at any time, except for the items
+//! RocketMQ's four layers are crates on top of this one: `skylark-namesrv`, `skylark-broker`, `skylark-client-core` and
+//! `skylark-store`. None of these crates opens a socket or file, starts a thread, reads a clock, runs an executor, logs,
+//! or draws external randomness. Inputs arrive through `handle_*` methods, `poll_output` returns the effects to perform,
+//! and `poll_timeout` returns the time at which a state machine must be called again. The native server, the browser and
+//! the simulator drive the same state machines. The crates are internal and may change at any time, except for the items
 //! that `skylark::client` exposes.
 //!
-//! Module dependencies point one way: `wire` < `record` < `store` < `session` < `machine` < `broker`, `namesrv`,
-//! `client`. The last three do not depend on each other. To learn the code, follow a send request from
-//! [`session::Session`], which decodes bytes into requests, through [`broker::Broker`].
+//! To learn the code, follow a request from [`session::Session`], which decodes bytes, to [`machine::Machine`].
 #![no_std]
 #![forbid(unsafe_code)]
 #![cfg_attr(
@@ -20,26 +20,25 @@ extern crate alloc;
 
 pub mod allocate;
 pub mod auth;
-#[cfg(feature = "server")]
-pub mod broker;
+pub mod backend;
 #[cfg(feature = "server")]
 pub mod catalog;
-#[cfg(any(feature = "client", feature = "raw-requests"))]
-pub mod client;
+#[cfg(feature = "server")]
+pub mod config;
 pub mod ids;
 pub mod machine;
-#[cfg(feature = "server")]
-pub mod namesrv;
 pub mod output;
 pub mod planted;
 pub mod record;
+pub mod retention;
 pub mod session;
 pub mod settings;
 pub mod sorted;
-pub mod store;
 #[cfg(feature = "testing")]
 #[path = "../tests/kit/mod.rs"]
 pub mod testing;
 pub mod text_encoding;
 pub mod time;
+#[cfg(feature = "server")]
+pub mod topic_attributes;
 pub mod wire;

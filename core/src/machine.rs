@@ -3,63 +3,16 @@
 //!
 //! A driver supplies I/O and time and contains no protocol logic. It passes inputs to the state machine, drains the
 //! outputs and executes them. It calls the state machine again with the results, and when the deadline from
-//! `poll_timeout` expires. This example is a complete driver for an in-memory broker and a client that lists its
-//! topics:
-//!
-//! ```
-//! use skylark_core::broker::{Broker, BrokerConfig, SavedTables};
-//! use skylark_core::ids::{ConnAddrs, ConnId};
-//! use skylark_core::machine::{Admission, Machine};
-//! use skylark_core::output::Output;
-//! use skylark_core::session::{Incoming, Session};
-//! use skylark_core::store::{memory::MemoryStore, recovery::RecoveredStore};
-//! use skylark_core::time::{Instant, Now, Unix};
-//! use skylark_core::wire::encode;
-//!
-//! let now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
-//! let (store, recovered) = (MemoryStore::new(1 << 30), RecoveredStore::empty(1 << 30, false));
-//! let mut broker = Broker::new(BrokerConfig::default(), store, recovered, SavedTables::default(), 1, now);
-//!
-//! // A client connects and sends a frame: frame length, header length, header.
-//! let address = "127.0.0.1:10911".parse().unwrap();
-//! broker.handle_connected(now, ConnId(1), ConnAddrs { peer: address, local: address });
-//! let header = br#"{"code":21,"flag":0,"language":"JAVA","opaque":7,"version":401}"#;
-//! let length = header.len() as u32;
-//! let mut input = [&(length + 4).to_be_bytes()[..], &length.to_be_bytes(), header].concat();
-//!
-//! // The session decodes the bytes into requests.
-//! let mut session = Session::new(ConnId(1));
-//! session.split(&mut input).unwrap();
-//! for index in 0..session.len() {
-//!     if let Some(Incoming::Request(call, request)) = session.get(index, &input) {
-//!         assert_eq!(broker.handle_request(now, call, request), Admission::Accepted);
-//!     }
-//! }
-//!
-//! // Drain and execute the outputs.
-//! let mut sent = Vec::new();
-//! while let Some(output) = broker.poll_output() {
-//!     match output {
-//!         Output::Store(request) => {
-//!             let completion = broker.store_mut().execute(request);
-//!             broker.handle_store_completion(now, completion);
-//!         }
-//!         Output::Reply { call, reply } => encode::reply(&call, &reply, &mut sent),
-//!         _ => {}
-//!     }
-//! }
-//! assert!(String::from_utf8_lossy(&sent).contains("TBW102"));
-//! assert!(broker.poll_timeout() > Some(now.mono));
-//! ```
+//! `poll_timeout` expires. The documentation of `skylark-broker` has a complete driver.
 //!
 //! Invariants: a state machine never calls out and does nothing between calls. It implements only the methods that
 //! apply to it. For example, a NameServer never dials and a client has no store.
 
 use crate::auth::Principal;
+use crate::backend::StoreCompletion;
 use crate::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
 use crate::output::Output;
 use crate::session::{Incoming, Session};
-use crate::store::StoreCompletion;
 use crate::time::{Instant, Now};
 use crate::wire::ha::ReplicationFrame;
 use crate::wire::request::Request;

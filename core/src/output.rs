@@ -9,9 +9,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::auth::AccessControl;
+use crate::backend::StoreRequest;
 use crate::ids::{Call, ConnId, LinkId, LogPos};
-use crate::store::StoreRequest;
-use crate::store::retention::Reason;
+use crate::retention::Reason;
 use crate::wire::body::losses::Loss;
 use crate::wire::reply::Reply;
 

@@ -45,6 +45,7 @@ pub struct Setting<C: 'static> {
 ///
 /// `kind` is `live` (can change at runtime), `fixed` (cannot) or `secret` (fixed and never displayed). The parser
 /// receives the value's text. The optional formatter receives the whole configuration.
+#[macro_export]
 macro_rules! settings {
     (@live) => { true };
     (@$other:ident) => { false };
@@ -58,24 +59,24 @@ macro_rules! settings {
         pub const $name: &[$crate::settings::Setting<$config>] = &[$($(#[$when])? $crate::settings::Setting {
             key: $key,
             flag: $flag,
-            live: $crate::settings::settings!(@$live),
-            secret: $crate::settings::settings!(@@$live),
+            live: $crate::settings!(@$live),
+            secret: $crate::settings!(@@$live),
             help: $help,
-            get: |config| $crate::settings::settings!(@show config config.$($field).+ $(, $show)?),
+            get: |config| $crate::settings!(@show config config.$($field).+ $(, $show)?),
             set: |config, text| $read(text $(, $arg)*).map(|value| config.$($field).+ = value),
         }),*];
     };
 }
-pub(crate) use settings;
 
 /// The default of `maxConnections`.
 pub const DEFAULT_MAX_CONNECTIONS: usize = 16_384;
 
 /// Defines a settings table and appends the settings that all servers share: those for tokens, in the configuration's
 /// `auth.tokens` field, and the [`TlsServer`] settings, in its `tls` field.
+#[macro_export]
 macro_rules! settings_with_tls {
     ($($rows:tt)*) => {
-        $crate::settings::settings! {
+        $crate::settings! {
             $($rows)*
             "tokenSecret" "-" secret auth.tokens.secret = token_secret(), "Shared secret that verifies HS256 tokens (JWTs), at least 32 bytes.";
             "tokenJwks" "" fixed auth.tokens.jwks = token_text(), "File or https URL of a JSON Web Key Set that verifies RS256, ES256 and EdDSA tokens.";
@@ -95,7 +96,6 @@ macro_rules! settings_with_tls {
         }
     };
 }
-pub(crate) use settings_with_tls;
 
 /// Defines an enum setting with its parser and `Display` implementation. The first variant is the default.
 macro_rules! setting_enum {

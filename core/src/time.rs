@@ -51,7 +51,7 @@ pub struct Now {
 
 /// Returns the earliest of `deadlines`, if any. The maximum instant counts as no deadline.
 #[inline]
-pub(crate) fn earliest(deadlines: &[Option<Instant>]) -> Option<Instant> {
+pub fn earliest(deadlines: &[Option<Instant>]) -> Option<Instant> {
     let first = deadlines.iter().fold(u64::MAX, |first, at| at.map_or(first, |at| at.0.min(first)));
     (first < u64::MAX).then_some(Instant(first))
 }

@@ -9,12 +9,12 @@ use std::time::Duration;
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LoadId, LogPos, RequestId};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::settings::{TlsMode, TlsServer};
-use skylark_core::store::light::LightWrite;
-use skylark_core::store::{CacheMiss, StoreCompletion, StoreRequest, StoreRequestKind, Table};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::encode;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{QueueRef, Request};
+use skylark_store::light::LightWrite;
+use skylark_store::{CacheMiss, StoreCompletion, StoreRequest, StoreRequestKind, Table};
 use tungstenite::{Message, WebSocket};
 
 use crate::clock::Clock;

@@ -18,11 +18,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::{ClientHello, WebPkiClientVerifier};
 pub(crate) use skylark_client::internal::socket::{Socket, dial, dial_from};
 use skylark_client::internal::tls::{
-    connector, explain_error, key_mismatch, parse_chain, parse_private_key, parse_roots, provider, read_all, tls_error,
+    explain_error, key_mismatch, parse_chain, parse_private_key, parse_roots, provider, read_all, tls_error,
     to_tls_error,
 };
 pub use skylark_client::{Connector, TlsError};
-use skylark_core::settings::{ClientAuth, TlsClient, TlsMode, TlsServer};
+use skylark_core::settings::{ClientAuth, TlsMode, TlsServer};
 use tokio::io::{AsyncReadExt, join};
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
@@ -176,17 +176,4 @@ fn self_signed_identity() -> Result<Identity, TlsError> {
         generated.map_err(|error| tls_error(format!("cannot generate a self-signed certificate: {error}")))?;
     let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
     Ok((vec![generated.cert.der().clone()], key.into()))
-}
-
-/// Returns a connector that trusts the system's root certificates, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. It
-/// presents the client certificate in `settings`, if there is one.
-pub(crate) fn system_connector(settings: &TlsClient) -> Result<Connector, TlsError> {
-    connector(
-        settings,
-        Some(|| {
-            let message = "this host has no root certificates; install them, or set SSL_CERT_FILE to a PEM file";
-            let roots = rustls_native_certs::load_native_certs().certs;
-            if roots.is_empty() { Err(tls_error(message.into())) } else { Ok(roots) }
-        }),
-    )
 }

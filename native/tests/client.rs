@@ -579,9 +579,9 @@ async fn key_query_works_before_and_after_kill() {
 
 #[test]
 fn store_opens_more_files_than_soft_fd_limit() {
-    use skylark::store::{Options, OsFileSystem, open};
     use skylark_core::ids::LogPos;
-    use skylark_core::store::StoreRequest;
+    use skylark_file_store::{Options, OsFileSystem, open};
+    use skylark_store::StoreRequest;
     let dir = std::env::temp_dir().join(format!("skylark-files-{}", std::process::id()));
     let options = Options { segment_size: Some(64 << 10), ..Options::default() };
     let store = open(OsFileSystem::default(), &dir, options, |_| ()).unwrap();

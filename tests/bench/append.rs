@@ -3,16 +3,18 @@
 use std::hint::black_box;
 use std::time::Instant as StdInstant;
 
-use skylark_core::broker::{Broker, BrokerConfig, SavedTables};
+use skylark_broker::Broker;
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::machine::{Admission, Machine};
 use skylark_core::output::Output;
 use skylark_core::record::NewRecord;
 use skylark_core::session::{Incoming, Session};
-use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::store::{Capacity, ReadResult, Store, StoreCompletion, StoreRequest};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::request::Request;
+use skylark_store::SavedTables;
+use skylark_store::recovery::RecoveredStore;
+use skylark_store::{Capacity, ReadResult, Store, StoreCompletion, StoreRequest};
 
 use crate::load::cpu_seconds;
 use crate::work::Workload;

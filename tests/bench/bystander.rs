@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use skylark::bench::Latencies;
 use skylark_core::record::sys_flag;
 use skylark_tests::{Cluster, Connection, code, metrics, wait_for};
+use skylark_tools::bench::Latencies;
 
 use crate::publisher::percentiles;
 use crate::table::{Contender, Figures, contender};

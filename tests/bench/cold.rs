@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use serde_json::json;
-use skylark::bench::{Latencies, Schedule};
 use skylark_tests::{TempDir, wait_for};
+use skylark_tools::bench::{Latencies, Schedule};
 
 use crate::connections::{Connections, remoting_frame_len};
 use crate::peers::START_TIMEOUT;

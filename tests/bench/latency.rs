@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-use skylark::bench::{Latencies, Schedule};
+use skylark_tools::bench::{Latencies, Schedule};
 
 use crate::load::{self, WARM_UP};
 use crate::work::Workload;

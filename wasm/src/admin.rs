@@ -1,6 +1,6 @@
 //! Converts admin requests from JavaScript to core types, and serializes the responses.
 
-use skylark_core::client::{AdminRequest, AdminResponse, GroupMembers, MessageQueue};
+use skylark_client_core::{AdminRequest, AdminResponse, GroupMembers, MessageQueue};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{BrokerData, ClusterInfo, TopicRoute};
 use skylark_core::wire::types::TopicConfig;

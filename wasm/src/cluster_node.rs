@@ -8,16 +8,18 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use js_sys::Function;
 use serde::{Deserialize, Serialize};
-use skylark_core::broker::settings::SETTINGS;
-use skylark_core::broker::{Broker, BrokerConfig, Role, SavedTables};
+use skylark_broker::Broker;
+use skylark_core::config::SETTINGS;
+use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::ids::{ConnAddrs, LogPos};
 use skylark_core::machine::{Machine, Never};
-use skylark_core::namesrv::{NameServer, NamesrvConfig};
 use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::session::Session;
-use skylark_core::store::memory::MemoryStore;
-use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::store::{StoreRequest, Table};
+use skylark_namesrv::{NameServer, NamesrvConfig};
+use skylark_store::SavedTables;
+use skylark_store::memory::MemoryStore;
+use skylark_store::recovery::RecoveredStore;
+use skylark_store::{StoreRequest, Table};
 use wasm_bindgen::prelude::*;
 use web_sys::{MessageChannel, MessagePort};
 

@@ -12,17 +12,19 @@ use std::rc::Rc;
 
 use js_sys::{Array, Function, RangeError};
 use serde::Deserialize;
+use skylark_broker::Broker;
 use skylark_core::auth::Principal;
-use skylark_core::broker::settings::SETTINGS;
-use skylark_core::broker::{Broker, BrokerConfig, Hold, SavedTables, WhenLogFull};
+use skylark_core::config::SETTINGS;
+use skylark_core::config::{BrokerConfig, Hold, WhenLogFull};
 use skylark_core::ids::ConnAddrs;
 use skylark_core::machine::{Machine, Never};
-use skylark_core::namesrv::{NameServer, NamesrvConfig};
 use skylark_core::output::ServerEvent;
 use skylark_core::session::Session;
 use skylark_core::settings;
-use skylark_core::store::memory::MemoryStore;
-use skylark_core::store::recovery::RecoveredStore;
+use skylark_namesrv::{NameServer, NamesrvConfig};
+use skylark_store::SavedTables;
+use skylark_store::memory::MemoryStore;
+use skylark_store::recovery::RecoveredStore;
 use wasm_bindgen::prelude::*;
 use web_sys::{MessageChannel, MessagePort};
 

@@ -1,4 +1,4 @@
-//! The part of `cargo xtask tidy` that checks that `skylark-client` exports every type of `skylark-core` that its API
+//! The part of `cargo xtask tidy` that checks that `skylark-client` exports every type of the core crates that its API
 //! mentions. A program cannot name such a type otherwise, because core is internal.
 //!
 //! The check reads source text and relies on rustfmt's layout. It covers the client's own public items, and the public
@@ -8,6 +8,8 @@ use crate::tidy::{Violation, code_lines, has_extension, words};
 use std::collections::BTreeSet;
 
 const LIB: &str = "client/src/lib.rs";
+/// The internal crates whose types the client re-exports, and their sources.
+const CORE: [(&str, &str); 2] = [("skylark_core", "core/src/"), ("skylark_client_core", "core/client/src/")];
 /// The modules that the client shares with the server through its hidden `internal` module.
 const INTERNAL: [&str; 3] = ["client/src/clock.rs", "client/src/socket.rs", "client/src/stream.rs"];
 
@@ -25,7 +27,8 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
     let under = |dir: &str| -> Vec<Declaration<'_>> {
         sources.clone().filter(|(path, _)| path.starts_with(dir)).flat_map(|(path, text)| parse(path, text)).collect()
     };
-    let (core, client) = (under("core/src/"), under("client/src/"));
+    let core: Vec<_> = CORE.iter().flat_map(|(_, dir)| under(dir)).collect();
+    let client = under("client/src/");
     let exports = files.iter().find(|(path, _)| path == LIB).map(|(_, text)| reexports(text)).unwrap_or_default();
     let is_exported = |declaration: &&Declaration<'_>| {
         exports.iter().any(|(dir, name)| *name == declaration.owner && declaration.path.starts_with(dir))
@@ -48,9 +51,12 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
 /// Returns each name that `text` re-exports from core, with the path prefix of its top-level module.
 fn reexports(text: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
-    for statement in text.split("\npub use skylark_core::").skip(1).filter_map(|rest| rest.split(';').next()) {
-        let dir = format!("core/src/{}", words(statement).next().unwrap_or_default());
-        found.extend(type_names(statement).map(|name| (dir.clone(), name)));
+    for (name, dir) in CORE {
+        for statement in text.split(&format!("\npub use {name}::")).skip(1).filter_map(|rest| rest.split(';').next()) {
+            let module = words(statement).next().filter(|word| word.starts_with(char::is_lowercase));
+            let prefix = format!("{dir}{}", module.unwrap_or_default());
+            found.extend(type_names(statement).map(|name| (prefix.clone(), name)));
+        }
     }
     found
 }
@@ -102,8 +108,8 @@ mod tests {
                     pub enum Kind {\n    Hidden,\n    Refused(Code),\n}\n";
         let client = "pub struct Admin;\nimpl Admin {\n    pub fn route(\n        &self,\n    ) -> Route {\n        Hidden\n    }\n}\n";
         let missing = |exports: &str| {
-            let lib = format!("\npub use skylark_core::client::{{{exports}}};\n");
-            let files = [("core/src/client/a.rs", core), ("client/src/admin.rs", client), (LIB, &lib)];
+            let lib = format!("\npub use skylark_client_core::{{{exports}}};\n");
+            let files = [("core/client/src/a.rs", core), ("client/src/admin.rs", client), (LIB, &lib)];
             let files = files.map(|(path, text)| (path.to_owned(), text.to_owned()));
             let name = |(_, violation): &(&str, Violation)| violation.message.split('`').nth(1).map(str::to_owned);
             check(&files).iter().filter_map(name).collect::<Vec<_>>()

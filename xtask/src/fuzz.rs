@@ -11,7 +11,7 @@ use std::fs;
 use std::path::Path;
 
 /// Fuzz targets. `store_dir` is defined by the simulator, `token` in tests/tests/tokens, `grpc` and `http` in
-/// the tests/decoders of their crates, and the others in core/tests/decoders.
+/// the tests/decoders of their crates, and the others in tests/cluster/tests/formats/decoders.
 const TARGETS: [&str; 14] = [
     "frames",
     "headers",

@@ -1,4 +1,4 @@
-//! Checks that the modules in `core/src/broker/` have no import cycles.
+//! Checks that the modules in `core/broker/src/` have no import cycles.
 //!
 //! That directory has two kinds of files. Handler files contain `impl Broker` or `impl RaftContext` blocks. State
 //! files define data structures and must not mention `Broker`. The imports of state files must not form a cycle
@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::tidy::{Violation, code_lines, imported_modules, words};
+use crate::tidy::{Violation, code_lines, words};
 
-const BROKER_DIR: &str = "core/src/broker/";
-/// The stem of the broker's `mod.rs`, which declares the submodules and re-exports shared items.
-const ROOT: &str = "mod";
+const BROKER_DIR: &str = "core/broker/src/";
+/// The stem of the broker's `lib.rs`, which declares the submodules and re-exports shared items.
+const ROOT: &str = "lib";
 
 /// For each module, the modules that it imports, with the file and line of the first import.
 type Imports<'f> = BTreeMap<&'f str, BTreeMap<&'f str, (&'f str, usize)>>;
@@ -51,7 +51,7 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
             }
             let rest = if module_path == ROOT { code.strip_prefix("use ") } else { None };
             let suffixes =
-                rest.into_iter().chain(suffixes_after(code, &to_root)).chain(suffixes_after(code, "crate::broker::"));
+                rest.into_iter().chain(suffixes_after(code, &to_root)).chain(suffixes_after(code, "crate::"));
             for name in suffixes.flat_map(imported_modules) {
                 let other = modules.get(name).copied().unwrap_or(ROOT);
                 if other != module && (module_path != ROOT || other != ROOT) {
@@ -76,6 +76,24 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
 fn suffixes_after<'c>(code: &'c str, path: &str) -> Vec<&'c str> {
     let found = code.match_indices(path).filter(|(at, _)| !path.is_empty() && !code[..*at].ends_with("::"));
     found.map(|(at, _)| &code[at + path.len()..]).collect()
+}
+
+/// Returns the modules named at the start of `rest`, the text after `crate::`: one module, or several in braces on the
+/// same line.
+fn imported_modules(rest: &str) -> Vec<&str> {
+    let word = |text: &'_ str| text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len());
+    match rest.strip_prefix('{') {
+        None => vec![&rest[..word(rest)]],
+        Some(group) => {
+            // Split only at top-level commas: in `{a::{b, c}, d}`, the imported modules are `a` and `d`.
+            let mut depth = 0_i32;
+            let parts = group.split(|c: char| {
+                depth += i32::from(c == '{') - i32::from(c == '}');
+                c == ',' && depth == 0
+            });
+            parts.map(str::trim_start).map(|part| &part[..word(part)]).collect()
+        }
+    }
 }
 
 /// Returns the shortest import cycle through `start`.
@@ -115,10 +133,14 @@ mod tests {
 
     #[test]
     fn cycle_is_reported_with_its_path() {
-        let root = ("mod.rs", "mod a;\nmod log;\npub use machine::Broker;\n");
+        let root = ("lib.rs", "mod a;\nmod log;\npub use machine::Broker;\n");
         let machine = ("machine.rs", "use super::log::Log;\n");
-        let acyclic =
-            [root, machine, ("log/mod.rs", "use crate::ids::LogPos;\n"), ("a.rs", "use super::{Status, log};\n")];
+        let acyclic = [
+            root,
+            machine,
+            ("log/mod.rs", "use skylark_core::ids::LogPos;\n"),
+            ("a.rs", "use super::{Status, log};\n"),
+        ];
         assert_eq!(run_check(&acyclic), Vec::<String>::new());
         let cyclic = ("log/watermarks.rs", "// Here.\nuse super::super::a::X;\nuse super::Log;\n");
         let reports = run_check(&[&acyclic[..], &[cyclic]].concat());
@@ -132,7 +154,7 @@ mod tests {
     #[test]
     fn only_handler_files_name_the_broker_or_close_a_cycle() {
         let state = ("log/mod.rs", "use super::parked::Pulls;\n");
-        let handlers = ("parked/wake.rs", "use crate::broker::{Broker, log};\nimpl<S: Store> Broker<S> {}\n");
+        let handlers = ("parked/wake.rs", "use crate::{Broker, log};\nimpl<S: Store> Broker<S> {}\n");
         assert_eq!(run_check(&[state, handlers]), Vec::<String>::new());
         let found = run_check(&[("parked/pulls.rs", "// Broker\nfn wake(broker: &mut Broker) {}\n")]);
         assert!(found.len() == 1 && found[0].contains("pulls.rs:2: a state file names `Broker`"), "{found:?}");

@@ -56,7 +56,7 @@ pub(crate) const PROFILE: &str = "checked";
 fn cargo(project: &Project, subcommand: &str) -> Command {
     let mut cargo = project.cargo();
     cargo.args([subcommand, "--quiet", "--profile", PROFILE, "--package=skylark-sim"]);
-    cargo.arg("--features=skylark-sim/planted,skylark/default").env_remove("SKYLARK_WWW");
+    cargo.arg("--features=skylark-sim/planted").env_remove("SKYLARK_WWW");
     cargo
 }
 

@@ -18,26 +18,9 @@ pub(crate) struct Args {}
 /// The maximum length of a source file, not counting its inline tests.
 const MAX_LINES: usize = 1000;
 
-/// The layer of each core module. A module may import from itself and from lower layers only. Unlisted modules (`time`,
-/// `ids`, ...) form the bottom layer: any module may import them, and they may not import a listed module.
-const LAYERS: &[(&str, u8)] = &[
-    ("wire", 1),
-    ("record", 2),
-    ("settings", 2),
-    ("auth", 3),
-    ("catalog", 4),
-    ("store", 3),
-    ("output", 4),
-    ("session", 5),
-    ("machine", 6),
-    ("broker", 7),
-    ("namesrv", 7),
-    ("client", 7),
-];
-
 /// The only files that may contain unsafe code: the store's memory mapping, and the test helper that simulates power
 /// failures.
-const UNSAFE_FILES: [&str; 2] = ["native/src/store/mmap.rs", "tests/src/disk.rs"];
+const UNSAFE_FILES: [&str; 2] = ["native/store/src/mmap.rs", "tests/src/disk.rs"];
 
 /// A rule violation. Line 0 refers to the whole file.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,18 +31,8 @@ pub(crate) struct Violation {
 
 type Rule = fn(path: &str, text: &str) -> Vec<Violation>;
 
-const RULES: &[Rule] = &[
-    header,
-    length,
-    layering,
-    unsafe_code,
-    crate_deps,
-    unfinished,
-    whitespace,
-    host_paths,
-    clone_paths,
-    terminology::check,
-];
+const RULES: &[Rule] =
+    &[header, length, unsafe_code, crate_deps, unfinished, whitespace, host_paths, clone_paths, terminology::check];
 
 pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
     check(project)?;
@@ -110,50 +83,6 @@ fn length(path: &str, text: &str) -> Vec<Violation> {
     file_violation(format!("file has {lines} lines without tests, over the limit of {MAX_LINES}; split it by job"))
 }
 
-fn layering(path: &str, text: &str) -> Vec<Violation> {
-    let Some(relative) = path.strip_prefix("core/src/").filter(|_| has_extension(path, "rs")) else {
-        return Vec::new();
-    };
-    let own = relative.split('/').next().unwrap_or_default().trim_end_matches(".rs");
-    if own == "lib" {
-        return Vec::new();
-    }
-    let layer = |module: &str| LAYERS.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer);
-    let own_layer = layer(own).unwrap_or(0);
-    let mut violations = Vec::new();
-    for (line, code) in code_lines(text) {
-        for (at, _) in code.match_indices("crate::") {
-            for module in imported_modules(&code[at + "crate::".len()..]) {
-                if module != own && layer(module).is_some_and(|other| other >= own_layer) {
-                    violations.push(Violation {
-                        line,
-                        message: format!("`{own}` must not import `{module}`, which is not in a lower layer of core"),
-                    });
-                }
-            }
-        }
-    }
-    violations
-}
-
-/// Returns the modules named at the start of `rest`, the text after `crate::`: one module, or several in braces on the
-/// same line.
-pub(crate) fn imported_modules(rest: &str) -> Vec<&str> {
-    let word = |text: &'_ str| text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len());
-    match rest.strip_prefix('{') {
-        None => vec![&rest[..word(rest)]],
-        Some(group) => {
-            // Split only at top-level commas: in `{a::{b, c}, d}`, the imported modules are `a` and `d`.
-            let mut depth = 0_i32;
-            let parts = group.split(|c: char| {
-                depth += i32::from(c == '{') - i32::from(c == '}');
-                c == ',' && depth == 0
-            });
-            parts.map(str::trim_start).map(|part| &part[..word(part)]).collect()
-        }
-    }
-}
-
 fn unsafe_code(path: &str, text: &str) -> Vec<Violation> {
     if !has_extension(path, "rs") || UNSAFE_FILES.contains(&path) {
         return Vec::new();
@@ -163,36 +92,20 @@ fn unsafe_code(path: &str, text: &str) -> Vec<Violation> {
     line_violations(text, is_match, &format!("unsafe code is allowed only in {}", UNSAFE_FILES.join(", ")))
 }
 
-/// Checks the direction of the dependencies between crates, and that the client needs nothing that only a server uses.
+/// Keeps the server out of the crates that run none, so that a change to the broker does not rebuild them. Cargo already
+/// rejects an import that a manifest does not declare. Tests may depend on anything.
 fn crate_deps(path: &str, text: &str) -> Vec<Violation> {
-    const DRIVERS: &str = "native and wasm must not depend on each other";
-    let (forbidden, message): (&[&str], &str) = match path.split('/').next() {
-        Some("core") => (&["skylark", "skylark_client", "skylark_wasm"], "core must not depend on a driver"),
-        Some("client") => (
-            &["skylark", "skylark_admin", "skylark_wasm", "clap", "raft", "rcgen"],
-            "the client must not depend on the server, the command line, Raft or wasm",
-        ),
-        Some("native") => (&["skylark_wasm"], DRIVERS),
-        Some("wasm") => (&["skylark", "skylark_client"], DRIVERS),
+    let forbidden: &[&str] = match path.strip_suffix("/Cargo.toml") {
+        Some("client" | "core/client" | "core/bridge" | "admin" | "core/namesrv") => {
+            &["skylark-broker", "skylark-store"]
+        }
+        Some("native/store" | "native/tools") => &["skylark-broker", "skylark-grpc", "skylark-http"],
+        Some("wasm") => &["skylark", "skylark-client", "skylark-file-store", "skylark-tools"],
         _ => return Vec::new(),
     };
-    if has_extension(path, "rs") {
-        let uses_forbidden = |code: &str| {
-            forbidden.iter().any(|name| {
-                code.match_indices(&format!("{name}::"))
-                    .any(|(at, _)| !code[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':'))
-            })
-        };
-        line_violations(text, uses_forbidden, message)
-    } else if path.ends_with("Cargo.toml") {
-        let depends = |line: &str| {
-            let key = line.split(['=', '.']).next().unwrap_or_default().trim().replace('-', "_");
-            line.contains(['=']) && forbidden.contains(&key.as_str())
-        };
-        line_violations(text, depends, message)
-    } else {
-        Vec::new()
-    }
+    let is_match = |line: &str| forbidden.contains(&line.split(['=', '.']).next().unwrap_or_default().trim());
+    let dependencies = text.split("[dev-dependencies]").next().unwrap_or_default();
+    line_violations(dependencies, is_match, "this dependency reverses a layer; see the crates in ARCHITECTURE.md")
 }
 
 fn unfinished(path: &str, text: &str) -> Vec<Violation> {
@@ -328,35 +241,6 @@ mod tests {
     }
 
     #[test]
-    fn core_modules_import_only_lower_layers() {
-        assert_eq!(
-            layering(
-                "core/src/broker/produce/send.rs",
-                "use crate::store::Store;\nuse crate::broker::topics;\nuse crate::time::Now;\n"
-            ),
-            []
-        );
-        assert_eq!(lines(&layering("core/src/wire/frame.rs", "use core::fmt;\nuse crate::store::Store;\n")), [2]);
-        assert_eq!(
-            lines(&layering("core/src/broker/mod.rs", "use crate::namesrv::Routes;\n")),
-            [1],
-            "modules in the same layer must not import each other"
-        );
-        assert_eq!(
-            lines(&layering("core/src/session.rs", "use crate::{ids::{ConnId, Call}, wire::Frame, client::Client};\n")),
-            [1]
-        );
-        assert_eq!(
-            lines(&layering("core/src/time.rs", "fn f() -> crate::wire::Frame {}\n")),
-            [1],
-            "the bottom layer must not import a listed module"
-        );
-        assert_eq!(layering("core/src/wire/frame.rs", "// as crate::store::Store does\n"), []);
-        assert_eq!(layering("core/src/lib.rs", "pub use crate::broker::Broker;\n"), []);
-        assert_eq!(layering("native/src/main.rs", "use crate::client::X;\n"), []);
-    }
-
-    #[test]
     fn unsafe_code_is_restricted_to_listed_files() {
         assert_eq!(lines(&unsafe_code("native/src/server/conn.rs", "let x = unsafe { *p };\n")), [1]);
         assert_eq!(unsafe_code(UNSAFE_FILES[0], "unsafe { *p }\n"), []);
@@ -367,24 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn native_and_wasm_are_independent() {
-        assert_eq!(lines(&crate_deps("wasm/src/lib.rs", "use skylark_core::X;\nuse skylark::Y;\n")), [2]);
-        assert_eq!(lines(&crate_deps("native/src/lib.rs", "use skylark_wasm::Y;\n")), [1]);
-        assert_eq!(crate_deps("native/src/main.rs", "use skylark::cli;\n"), []);
-        assert_eq!(
-            lines(&crate_deps(
-                "wasm/Cargo.toml",
-                "name = \"skylark-wasm\"\nskylark-core.workspace = true\nskylark.workspace = true\n"
-            )),
-            [3]
-        );
-    }
-
-    #[test]
     fn client_does_not_depend_on_the_server() {
-        let manifest = "skylark-core.workspace = true\nskylark-admin.workspace = true\nrcgen = \"1\"\n";
-        assert_eq!(lines(&crate_deps("client/Cargo.toml", manifest)), [2, 3]);
-        assert_eq!(crate_deps("native/src/lib.rs", "use skylark_client::Client;\n"), []);
+        let manifest = "skylark-core.workspace = true\nskylark-broker = { workspace = true }\n\
+                        [dev-dependencies]\nskylark-store.workspace = true\n";
+        assert_eq!(lines(&crate_deps("client/Cargo.toml", manifest)), [2]);
+        assert_eq!(crate_deps("native/Cargo.toml", manifest), []);
     }
 
     #[test]

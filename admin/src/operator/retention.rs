@@ -1,7 +1,7 @@
 //! Reads what brokers store of a topic, and warns if they cannot honor its retention.
 
 use serde_json::Value;
-use skylark_core::broker::TopicPolicy;
+use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::storage::{
     LOG_LIMIT, REPLICA_INCOMPLETE, REPLICA_UNSUPPORTED, SYSTEM_TOPIC, TopicStorage,
 };

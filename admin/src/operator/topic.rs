@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skylark_core::broker::TopicPolicy;
+use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::body::placement::{WRITE, is_absent, is_state_attribute, lite_broker, master_of};
 use skylark_core::wire::body::{

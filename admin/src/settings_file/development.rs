@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use skylark_core::broker::BrokerConfig;
-use skylark_core::broker::settings::SETTINGS;
+use skylark_core::config::BrokerConfig;
+use skylark_core::config::SETTINGS;
 use skylark_core::settings::{Property, find};
 use skylark_core::text_encoding::{decode_text, escape_line};
 

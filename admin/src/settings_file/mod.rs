@@ -10,8 +10,8 @@
 pub mod apache_keys;
 pub mod development;
 
+use skylark_core::retention::LIMITS;
 use skylark_core::settings::{Property, Setting, find, nearest, properties};
-use skylark_core::store::retention::LIMITS;
 use skylark_core::text_encoding::escape_line;
 
 /// Opening and closing quotes, including those that word processors insert.

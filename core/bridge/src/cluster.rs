@@ -13,8 +13,8 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::client::raw::RawBody;
-use skylark_core::client::{Client, ClientConfig, ClientError, ErrorKind, Event};
+use skylark_client_core::raw::RawBody;
+use skylark_client_core::{Client, ClientConfig, ClientError, ErrorKind, Event};
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::output::Output;

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use skylark_core::broker::view::BrokerView;
+use skylark_broker::view::BrokerView;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{ClusterInfo, TopicRoute};
 use skylark_core::wire::reply::{Refusal, Reply};

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use prost::Message;
-use skylark_core::broker::view::TopicView;
+use skylark_broker::view::TopicView;
 use skylark_core::wire::body::placement::{is_absent, key_queues, lite_broker};
 use skylark_core::wire::body::{BrokerData, QueueData, TopicRoute};
 

@@ -14,22 +14,23 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use skylark_broker::testing::TestBroker;
+use skylark_broker::view::BrokerView;
 use skylark_core::auth::{AccessControl, AuthConfig, Principal, Users};
-use skylark_core::broker::BrokerConfig;
-use skylark_core::broker::view::BrokerView;
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::machine::Machine;
 use skylark_core::output::ServerEvent;
 use skylark_core::record::Record;
-use skylark_core::store::memory::{ChunkSlice, MemoryStore};
-use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::testing::{self, TestBroker};
+use skylark_core::testing;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{PullMessage, Request};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::types::TopicConfig;
+use skylark_store::memory::{ChunkSlice, MemoryStore};
+use skylark_store::recovery::RecoveredStore;
 
 use crate::proto::{Message, Resource, SendMessageRequest, SendMessageResponse, SystemProperties};
 use crate::{ClientState, Code, Host, Metadata, Method, Status, frame};

@@ -170,7 +170,7 @@ fn a_body_that_cannot_be_decompressed_is_delivered_as_corrupt() {
 fn a_gzip_send_is_stored_uncompressed_within_the_body_limit() {
     let gzip = proto::SystemProperties { body_encoding: proto::Encoding::Gzip.into(), ..Default::default() };
     let size = |body: &[u8], max_body| {
-        let limits = skylark_core::broker::view::Limits { max_body, ..LIMITS };
+        let limits = skylark_broker::view::Limits { max_body, ..LIMITS };
         let draft = Draft::new(message(gzip.clone(), body.to_vec()), &limits, NOW);
         draft.map(|draft| draft.body.len()).map_err(|status| status.code())
     };

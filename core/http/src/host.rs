@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skylark_broker::Broker;
 use skylark_core::auth::AccessControl;
-use skylark_core::broker::Broker;
 use skylark_core::ids::ConnAddrs;
 use skylark_core::output::ServerEvent;
-use skylark_core::store::Store;
 use skylark_core::time::Now;
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::request::Request;
+use skylark_store::Store;
 use tokio::sync::watch;
 
 use crate::event::EventCache;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skylark_core::broker::Role;
+use skylark_core::config::Role;
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::body::placement::{master_of, queue_index};

@@ -12,10 +12,10 @@ use http::request::Parts;
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use skylark_core::auth::Subject;
-use skylark_core::client::is_reserved_property;
 use skylark_core::record::properties::{
     self, ASSIGN, DEDUP_KEY, KEYS, LITE_TOPIC, MAX_DEDUP_KEY, SEPARATOR, SHARDING_KEY, TAGS, TIMER_DELAY_MS,
 };
+use skylark_core::record::reserved::is_reserved_property;
 use skylark_core::record::{MAX_TOPIC, java_hash};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};

@@ -2,7 +2,7 @@
 //!
 //! `raft` imports these types from the `raft-proto` crate, whose build requires `protoc`. This crate replaces it
 //! (`[patch.crates-io]` in the workspace's `Cargo.toml`), so that `cargo build` needs only a Rust toolchain. `raft`
-//! dictates the public names. The encoding of messages between brokers is in core's `wire::raft_frame`.
+//! dictates the public names. The encoding of messages between brokers is in `skylark_broker::raft_frame`.
 //!
 //! The only type that `raft` encodes itself is a membership change, which becomes the data of a log entry. See
 //! `ConfChangeV2`.

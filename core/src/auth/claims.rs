@@ -158,7 +158,7 @@ pub struct Grants {
 }
 
 impl Grants {
-    pub(crate) fn parse(json: &str) -> Result<Self, String> {
+    pub fn parse(json: &str) -> Result<Self, String> {
         let (mut grants, mut is_valid) = (BTreeMap::<_, Actions>::new(), true);
         let parsed = Reader::new(json.as_bytes()).object(|r, key| {
             is_valid &= key == "read" || key == "write";

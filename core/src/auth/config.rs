@@ -102,7 +102,7 @@ impl TokenConfig {
     }
 
     /// Refuses a disconnect that could match no token. `subject` is an ID, or a subject name that starts with `_`.
-    pub(crate) fn check_disconnect(&self, user: &str, subject: &str) -> Result<(), String> {
+    pub fn check_disconnect(&self, user: &str, subject: &str) -> Result<(), String> {
         let Self { role, subject_claims, .. } = self;
         if !role.is_empty() && user != role {
             return Err(format!("the token role of this server is {role} (tokenRole); name that user"));

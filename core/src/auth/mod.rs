@@ -36,7 +36,7 @@ pub use config::{
     format_credentials, networks, token_secret, token_text,
 };
 use pattern::{Resource, ResourceKind};
-pub(crate) use policy::Actions;
+pub use policy::Actions;
 pub use policy::Cidr;
 pub use token::{MAX_READS, MAX_TOKEN_BYTES, Subject, Token, is_read_request, tokens_disabled};
 use users::User;
@@ -107,7 +107,7 @@ impl AccessControl {
         Self { config, cluster: cluster.into(), users, awaits_users: false }
     }
 
-    pub(crate) fn add_initial_user(&mut self, is_deleted: &dyn Fn(&str) -> bool) {
+    pub fn add_initial_user(&mut self, is_deleted: &dyn Fn(&str) -> bool) {
         if let Some(user) = self.config.initial_user.as_ref().filter(|user| !is_deleted(&user.access_key)) {
             self.users.ensure_super(user);
         }
@@ -250,7 +250,7 @@ impl AccessControl {
 
     /// Like [`Self::permit`], but also requires `Create` for each missing topic or consumer group that the broker would
     /// create automatically. `has_share` is whether the subject may create more.
-    pub(crate) fn permit_without_creating(
+    pub fn permit_without_creating(
         &self,
         (principal, peer_ip): &(Principal, IpAddr),
         request: &Request<'_>,
@@ -308,7 +308,7 @@ impl AccessControl {
 
     /// Checks that `principal` may perform at least one of `actions` on `topic`. The broker calls this for topics that
     /// the request does not name, such as the topic of a message that the response would reveal.
-    pub(crate) fn permit_topic(
+    pub fn permit_topic(
         &self,
         (principal, peer_ip): &(Principal, IpAddr),
         code: i32,
@@ -325,7 +325,7 @@ impl AccessControl {
 
     /// Checks that `sender` may end the transaction of the half message with the properties `half`, and receive its
     /// checks. The sender needs `Pub` on the message's destination, and a token holder must also have sent the message.
-    pub(crate) fn permit_transaction(&self, sender: &(Principal, IpAddr), half: &str) -> Result<(), Refusal> {
+    pub fn permit_transaction(&self, sender: &(Principal, IpAddr), half: &str) -> Result<(), Refusal> {
         let get = |name| properties::get(half, name);
         if sender.0.subject().is_some_and(|subject| get(properties::SUBJECT) != Some(&*subject.id)) {
             return Err(denied("permission denied: a token holder can end only the transactions of its own subject"));
@@ -338,7 +338,7 @@ impl AccessControl {
 
     /// Authorizes a request that identifies a message only by its physical offset. The user needs either `actions` on
     /// the message's `topic` or `cluster_actions` on the cluster. The error does not reveal the topic.
-    pub(crate) fn permit_message(
+    pub fn permit_message(
         &self,
         sender: &(Principal, IpAddr),
         code: i32,
@@ -354,7 +354,7 @@ impl AccessControl {
     }
 
     /// Returns whether a previously authenticated principal still exists and is enabled.
-    pub(crate) fn is_active(&self, principal: &Principal) -> bool {
+    pub fn is_active(&self, principal: &Principal) -> bool {
         *principal == Principal::Operator || self.user_of(principal).is_ok()
     }
 
@@ -364,12 +364,12 @@ impl AccessControl {
     }
 
     /// Returns whether token holders may be able to read messages of `topic`.
-    pub(crate) fn is_readable_with_token(&self, topic: &str) -> bool {
+    pub fn is_readable_with_token(&self, topic: &str) -> bool {
         self.users.find(&self.config.tokens.role).is_some_and(|(_, role)| role.policies.may_read(topic))
     }
 
     /// Returns whether token holders may have lost a permission that they had under `earlier`.
-    pub(crate) fn has_narrower_role_than(&self, earlier: &Self) -> bool {
+    pub fn has_narrower_role_than(&self, earlier: &Self) -> bool {
         let Ok((_, before)) = earlier.token_role() else { return false };
         self.token_role().map_or(true, |(_, role)| role.policies.is_narrower_than(&before.policies))
     }

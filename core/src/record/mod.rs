@@ -20,6 +20,7 @@ pub mod encode;
 pub mod failure;
 pub mod properties;
 pub mod raft_marker;
+pub mod reserved;
 pub mod unique_key;
 
 pub use crate::wire::id::{crc, extend_java_hash, java_hash, offset_id, parse_offset_id, write_offset_id};

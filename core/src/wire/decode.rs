@@ -13,8 +13,6 @@ use super::codes::{Code, VERSION_MAPPINGS, VERSION_MAX_RECONSUME, VERSION_STANDA
 use super::decimal::parse_i64;
 use super::frame::Frame;
 use super::id::crc;
-#[cfg(feature = "raft")]
-use super::raft_frame::{ADD_MEMBER, REMOVE_MEMBER};
 use super::reply::Refusal;
 use super::request::{
     Admin, Attempt, Auth, Body, Boundary, BridgeRequest, Claim, Group, Lane, LastRead, Lite, Namesrv, Pop,
@@ -23,6 +21,8 @@ use super::request::{
 use super::types::{RegisterBroker, TopicConfig};
 use crate::sorted;
 use crate::time::Unix;
+#[cfg(feature = "raft")]
+use crate::wire::ha::{ADD_MEMBER, REMOVE_MEMBER};
 
 impl Refusal {
     #[cold]

@@ -9,8 +9,6 @@ use alloc::vec::Vec;
 use super::codes::{Language, VERSION, request as rc};
 use super::frame::{Frame, MAX_HEADER};
 use super::id::{crc, write_offset_id};
-#[cfg(feature = "raft")]
-use super::raft_frame::{ADD_MEMBER, REMOVE_MEMBER};
 use super::reply::{GenericResponse, Positions, Reply, SendResponse};
 #[cfg(not(feature = "all-requests"))]
 use super::request::Group;
@@ -18,6 +16,8 @@ use super::request::{Admin, Boundary, LastRead, PullMessage, QueueRef, Request, 
 use super::types::{RegisterBroker, TopicConfig};
 use super::{body, json};
 use crate::ids::{Call, RequestId};
+#[cfg(feature = "raft")]
+use crate::wire::ha::{ADD_MEMBER, REMOVE_MEMBER};
 
 /// Maximum length of an offset message id plus a comma, in bytes.
 const ID_BYTES: usize = 57;

@@ -5,7 +5,7 @@
 //! number, checksum or version, so any peer that can reach the port is trusted.
 //!
 //! Raft nodes use the same kind of port. Each node sends on connections that it opened, in frames that do start with a
-//! magic number (see `wire::raft_frame`).
+//! magic number (see `skylark_broker::raft_frame`).
 
 use alloc::vec::Vec;
 
@@ -17,6 +17,11 @@ pub const HAS_REPLICATION: bool = cfg!(feature = "replication");
 
 /// Whether this build supports Raft. The single-node browser broker omits it to stay small.
 pub const HAS_RAFT: bool = cfg!(feature = "raft");
+
+/// Skylark's own request code for removing a node from a Raft group.
+pub const REMOVE_MEMBER: i32 = 190_001;
+/// Skylark's own request code for adding a node to a Raft group.
+pub const ADD_MEMBER: i32 = 190_002;
 
 /// Maximum size in bytes of a chunk of log data to send. Java: `haTransferBatchSize`.
 pub const TRANSFER_BYTES: usize = 32 << 10;

@@ -24,8 +24,6 @@ pub mod json;
 pub mod lane;
 pub mod light;
 pub mod names;
-#[cfg(feature = "raft")]
-pub mod raft_frame;
 #[cfg(feature = "grpc")]
 pub mod receipt_handle;
 pub mod reply;

@@ -181,7 +181,6 @@ impl Credentials {
 
 /// Encodes a request with a binary header if its code allows one, and signs it if `credentials` are given. `write_body`
 /// appends about `body_len` bytes to the request's body, directly in the frame.
-#[cfg(feature = "raw-requests")]
 pub fn request_with_body(
     request: &Request<'_>,
     request_id: RequestId,

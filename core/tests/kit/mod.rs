@@ -1,16 +1,8 @@
-//! The kit for in-process tests: a virtual clock, drivers for state machines on in-memory stores, and sample requests.
-//!
-//! [`TestBroker`] drives one broker and collects its outputs. [`World`] connects NameServers, brokers and clients. The
-//! kit is a module of core, so that unit tests can use it and still reach a state machine's private fields.
+//! Helpers for in-process tests: a virtual clock, framing, and sample requests.
 #![allow(clippy::missing_panics_doc, reason = "the kit fails a test by panicking")]
-
-mod broker;
-mod world;
 
 use alloc::vec::Vec;
 
-pub use self::broker::TestBroker;
-pub use self::world::{Node, TEST, World, address};
 use crate::ids::Call;
 use crate::machine::Machine;
 use crate::time::{Instant, Now, Unix};

@@ -7,7 +7,7 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::{ServerName, UnixTime};
 use skylark_client::internal::tls::{parse_chain, parse_roots, provider, read};
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use skylark_core::settings::{ClientAuth, TlsMode};
 
 use crate::server::http::host_name;

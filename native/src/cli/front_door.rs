@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use skylark_core::broker::{Broker, BrokerConfig};
+use skylark_broker::Broker;
+use skylark_core::config::BrokerConfig;
 use tokio::sync::watch;
 
+use super::cluster_access;
 use super::serve::{ServeArgs, connect_address};
-use super::{CommandError, cluster_access};
 use crate::server::budget::Budgets;
 use crate::server::forward::health::Health;
 use crate::server::forward::{self, Forwarder, FrontDoor};
@@ -19,6 +20,7 @@ use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
 use crate::startup::RunningBroker;
 use crate::tls::Acceptor;
+use skylark_tools::terminal::CommandError;
 
 /// Checks the settings with which a broker that has its own process reaches the other servers.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), String> {

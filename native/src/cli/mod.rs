@@ -8,34 +8,26 @@
 mod args;
 mod cluster_access;
 mod commands;
-mod confirm;
 mod front_door;
-mod hints;
-mod lines;
 mod peers;
 #[cfg(test)]
 mod reference;
 mod restart;
 mod serve;
 mod settings;
-mod table;
 mod token;
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::sync::OnceLock;
 
 use clap::error::ErrorKind;
-use clap::{Args, Parser, Subcommand, ValueEnum};
-use skylark_core::record::MAX_BODY;
-use skylark_core::settings::{TlsClient, is_address};
+use clap::{Parser, Subcommand, ValueEnum};
+use skylark_tools::eprint_line;
 use tracing::level_filters::LevelFilter;
 
-use crate::client::{self, Client, ClientConfig, Connector};
-use crate::terminal::{CommandError, escape, output};
+use skylark_tools::terminal::{CommandError, check_stdout, escape, hints, output};
 
 /// RocketMQ for the web and the edge: NameServer, broker, producer and consumer in one small binary.
 #[derive(Debug, Parser)]
@@ -76,54 +68,14 @@ enum Command {
     Gateway(commands::gateway::Gateway),
     /// Copy topics between a local and a remote cluster, which can each run Skylark or Apache RocketMQ.
     Bridge(commands::bridge::Bridge),
-    /// Move topics, consumer groups and offsets from an Apache RocketMQ or Skylark cluster.
-    Migrate(commands::migrate::Migrate),
     /// Run a local test cluster, with each server in its own process.
     Cluster(commands::cluster::LocalCluster),
-    /// Show the health of a whole cluster.
-    Status(commands::status::Status),
-    /// Show or manage the catalog, which gives all servers the same topics, groups, users and settings.
-    Catalog(commands::catalog::Catalog),
-    /// Empty a running broker without losing messages, and retire it.
-    Drain(commands::drain::Drain),
-    /// Declare that a broker will not return, and abandon its messages.
-    Retire(commands::retire::Retire),
-    /// Send messages to a topic.
-    Produce(commands::produce::Produce),
-    /// Consume messages from a topic and print them.
-    Consume(commands::consume::Consume),
-    /// Find messages by key or message ID.
-    Query(commands::query::Query),
-    /// Show the state of a message, and what each consumer group has done with it.
-    Where(commands::locate::Where),
-    /// List, create, describe, update and delete topics.
-    Topic(commands::topic::Topic),
-    /// Show consumer lag, reset offsets, and delete consumer groups.
-    Group(commands::group::Group),
-    /// List and resend dead letters.
-    Dlq(commands::dlq::Dlq),
-    /// Show the edges whose bridges connect to this cluster.
-    Edge(commands::edge::Edge),
-    /// Manage users and their permissions.
-    User(commands::user::User),
-    /// Create or update the topics, consumer groups and users that a file defines.
-    Apply(commands::apply::Apply),
+    #[command(flatten)]
+    Tool(skylark_tools::commands::Command),
     /// Issue a token (JWT) for an application user, for trials.
     Token(commands::token::Token),
-    /// Run mqadmin commands: show consumer lag, reset offsets, and manage brokers, topics, groups and users.
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  skylark admin clusterList\n  skylark admin consumerProgress -g billing -o json\n  skylark admin deleteTopic -c DefaultCluster -t orders --dry-run\n\n\
-        In commands that accept -b and -c, -b selects one broker and -c selects the masters of a cluster.\n\
-        With neither flag, the command applies to all masters, unless its help says that -b or -c is required."
-    )]
-    Admin(commands::admin::Admin),
     /// Write secure settings, validate a configuration file, or show the effective settings.
     Config(commands::config::Config),
-    /// Export, import or verify a broker's store.
-    Store(commands::store::StoreCommand),
-    /// Measure the throughput and latency of a Skylark or Apache RocketMQ cluster.
-    Bench(commands::bench::Bench),
     /// Print a shell completion script.
     Completions(commands::completions::Completions),
 }
@@ -137,111 +89,9 @@ impl Command {
     }
 }
 
-/// The NameServer address that servers and clients use by default.
-const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
-
-/// Help heading for the options that specify how to connect to a cluster.
-const CONNECTION_HEADING: &str = "Connection";
-
-/// Options shared by all commands that connect to a cluster.
-#[derive(Debug, Args)]
-struct ClusterArgs {
-    /// NameServer addresses, separated by `;`. The port defaults to 9876.
-    #[arg(long, short, value_name = "HOST:PORT", default_value = DEFAULT_NAMESRV, env = "NAMESRV_ADDR", value_parser = parse_namesrv_arg, help_heading = CONNECTION_HEADING)]
-    namesrv: String,
-    #[command(flatten)]
-    tls: TlsArgs,
-    #[command(flatten)]
-    auth: args::credentials::CredentialArgs,
-}
-
-impl ClusterArgs {
-    /// Returns the client configuration. The client accepts the largest body that any broker can store, so that the
-    /// broker's `maxMessageSize` is the effective limit.
-    fn client_config(&self) -> Result<ClientConfig, CommandError> {
-        let credentials = if self.auth.tokens().is_some() { None } else { self.auth.credentials()? };
-        Ok(ClientConfig { credentials, max_message_size: MAX_BODY, ..client::config(&self.namesrv) })
-    }
-
-    async fn connect(&self) -> Result<Client, CommandError> {
-        self.connect_with(self.client_config()?).await
-    }
-
-    async fn connect_with(&self, config: ClientConfig) -> Result<Client, CommandError> {
-        Ok(match self.auth.tokens() {
-            Some(tokens) => Client::connect_with_token(config, self.tls.connector()?, tokens).await?,
-            None => Client::connect_over(config, self.tls.connector()?).await?,
-        })
-    }
-}
-
-/// TLS options for client commands. The environment variables are the same as for a broker's TLS client settings.
-#[derive(Debug, Args)]
-struct TlsArgs {
-    /// Use TLS for all connections.
-    #[arg(long, env = "SKYLARK_TLS_ENABLE", global = true, help_heading = CONNECTION_HEADING)]
-    tls: bool,
-    /// CA certificates (PEM) used to verify servers when --tls is set. Without this option, servers are not verified.
-    #[arg(long, value_name = "FILE", env = "SKYLARK_TLS_CLIENT_TRUST_CERT_PATH", value_parser = args::paths::parse_string, global = true, help_heading = CONNECTION_HEADING)]
-    tls_ca: Option<String>,
-    /// Client certificate (PEM) for mutual TLS.
-    #[arg(long, value_name = "FILE", env = "SKYLARK_TLS_CLIENT_CERT_PATH", value_parser = args::paths::parse_string, requires = "tls_key", global = true, help_heading = CONNECTION_HEADING)]
-    tls_cert: Option<String>,
-    /// Private key (PEM) for --tls-cert.
-    #[arg(long, value_name = "FILE", env = "SKYLARK_TLS_CLIENT_KEY_PATH", value_parser = args::paths::parse_string, global = true, help_heading = CONNECTION_HEADING)]
-    tls_key: Option<String>,
-}
-
-impl TlsArgs {
-    fn connector(&self) -> Result<Option<Connector>, CommandError> {
-        if !self.tls && (self.tls_ca.is_some() || self.tls_cert.is_some()) {
-            let flag = if self.tls_ca.is_some() { "--tls-ca" } else { "--tls-cert" };
-            tracing::warn!("{flag} has no effect without --tls, so connections are not encrypted");
-        }
-        let path = |path: &Option<String>| path.clone().unwrap_or_default();
-        let (trust, cert, key) = (path(&self.tls_ca), path(&self.tls_cert), path(&self.tls_key));
-        Ok(Connector::new(&TlsClient { enable: self.tls, verify: false, trust, cert, key })?)
-    }
-}
-
-/// Formats a number with a singular or plural noun: `1 broker`, `3 brokers`.
-fn pluralize(number: impl TryInto<u64>, noun: &str) -> String {
-    match number.try_into().unwrap_or(u64::MAX) {
-        1 => format!("1 {noun}"),
-        number => format!("{number} {noun}s"),
-    }
-}
-
-/// The first error in writing to stdout, other than a closed pipe. It makes the command fail when it ends.
-static STDOUT_ERROR: OnceLock<std::io::Error> = OnceLock::new();
-
-/// Prints a line to stdout. Returns `false` instead of panicking if that fails, as with `| head` or a full disk.
-fn print_line(line: &str) -> bool {
-    let Err(error) = writeln!(std::io::stdout(), "{line}") else { return true };
-    if error.kind() != std::io::ErrorKind::BrokenPipe {
-        STDOUT_ERROR.get_or_init(|| error);
-    }
-    false
-}
-
-fn check_stdout() -> Result<(), CommandError> {
-    let failure =
-        |error| CommandError::Failed(format!("cannot write to standard output: {error}; the output is incomplete"));
-    STDOUT_ERROR.get().map(failure).map_or(Ok(()), Err)
-}
-
-/// Validates a non-empty list of NameServer addresses and returns it joined with `;`.
-fn parse_namesrv_arg(text: &str) -> Result<String, String> {
-    let list = parse_namesrvs(text)?;
-    if list.is_empty() {
-        return Err(format!("no NameServer address in {text:?}; expected HOST:PORT, such as 127.0.0.1:9876"));
-    }
-    Ok(list.join(";"))
-}
-
 /// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
-    let cli = parse_args(commands::admin::expand_output_flag(std::env::args_os()));
+    let cli = parse_args(skylark_tools::commands::admin::expand_output_flag(std::env::args_os()));
     let code = match run(cli.command, cli.log_format).and_then(|()| check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -288,7 +138,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
     raise_open_file_limit();
     if command.is_server() {
         output::start_writer_thread()?;
-        crate::startup::shutdown::enable_hangup_handling();
+        skylark_tools::shutdown::enable_hangup_handling();
     }
     let runtime = || {
         tokio::runtime::Builder::new_multi_thread()
@@ -310,27 +160,10 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Up(_) | Command::Broker(_) => Ok(()),
             Command::Gateway(gateway) => gateway.run().await,
             Command::Bridge(bridge) => bridge.run().await,
-            Command::Migrate(migrate) => Box::pin(migrate.run()).await,
-            Command::Catalog(catalog) => catalog.run().await,
             Command::Cluster(cluster) => cluster.run().await,
-            Command::Drain(drain) => Box::pin(drain.run()).await,
-            Command::Retire(retire) => retire.run().await,
-            Command::Status(status) => status.run().await,
-            Command::Produce(produce) => produce.run().await,
-            Command::Consume(consume) => consume.run().await,
-            Command::Query(query) => query.run().await,
-            Command::Where(locate) => locate.run().await,
-            Command::Topic(topic) => topic.run().await,
-            Command::Group(group) => group.run().await,
-            Command::Dlq(dlq) => dlq.run().await,
-            Command::Edge(edge) => edge.run().await,
-            Command::User(user) => user.run().await,
-            Command::Apply(apply) => apply.run().await,
+            Command::Tool(tool) => tool.run().await,
             Command::Token(token) => token.run(),
-            Command::Admin(admin) => admin.run().await,
             Command::Config(config) => config.run().await,
-            Command::Store(store) => store.run().await,
-            Command::Bench(bench) => bench.run().await,
             Command::Completions(completions) => completions.run(),
         }
     });
@@ -383,18 +216,6 @@ fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
         .ok_or_else(|| format!("cannot resolve host {host:?}; use an IP address, such as 127.0.0.1:{port}"))
 }
 
-/// Parses NameServer addresses separated by `;` or `,`. An address without a port gets the default port.
-fn parse_namesrvs(text: &str) -> Result<Vec<String>, String> {
-    let items = text.split([';', ',']).map(str::trim).filter(|item| !item.is_empty());
-    let address = |item: &str| {
-        let message = || format!("invalid address {item:?}; expected HOST:PORT, such as 127.0.0.1:9876");
-        let is_host = !item.bytes().all(|byte| byte.is_ascii_digit()) && (!item.contains(':') || item.ends_with(']'));
-        let address = if is_host { format!("{item}:9876") } else { item.to_owned() };
-        is_address(&address).then_some(address).ok_or_else(message)
-    };
-    items.map(address).collect()
-}
-
 /// Parses and normalizes a web origin, such as `http://host:port` or `https://host`.
 fn parse_origin(text: &str) -> Result<String, String> {
     let name = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
@@ -414,6 +235,7 @@ fn parse_origin(text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
     use clap::CommandFactory;
+    use skylark_tools::args::cluster::{parse_namesrv_arg, parse_namesrvs};
 
     #[test]
     fn cli_is_valid_and_every_command_has_an_example() {
@@ -423,14 +245,6 @@ mod tests {
             let help = command.clone().render_long_help().to_string();
             assert!(help.contains("Example"), "{}:\n{help}", command.get_name());
         }
-    }
-
-    #[test]
-    fn client_accepts_the_largest_message_that_a_broker_can() {
-        let Command::Produce(produce) = Cli::parse_from(["skylark", "produce", "orders"]).command else {
-            panic!("not the produce command")
-        };
-        assert_eq!(produce.cluster.client_config().expect("valid arguments").max_message_size, 15 << 20);
     }
 
     #[test]

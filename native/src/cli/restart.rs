@@ -8,10 +8,10 @@ use skylark_core::output::Resync;
 use tokio::runtime::Runtime;
 use tracing::warn;
 
-use super::CommandError;
 use crate::startup::RunningBroker;
-use crate::startup::shutdown::ShutdownSignal;
-use crate::store::{OsFileSystem, resync};
+use skylark_file_store::{OsFileSystem, resync};
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 
 /// Maximum wait for the old Tokio runtime to shut down.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,12 +4,11 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clap::Args;
 use skylark_core::auth::AuthConfig;
-use skylark_core::broker::{BrokerConfig, Role};
+use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::settings::{TlsMode, TlsServer};
 use tracing::warn;
 
-use super::CommandError;
-use crate::startup::random;
+use skylark_tools::terminal::CommandError;
 
 /// Options shared by all server commands.
 #[derive(Clone, Debug, Args)]
@@ -62,11 +61,6 @@ impl ServeArgs {
     }
 }
 
-/// Returns 128 random bits as 32 hex digits.
-pub(crate) fn random_hex() -> Result<String, CommandError> {
-    Ok(format!("{:032x}", u128::from_ne_bytes(random()?)))
-}
-
 /// Returns the address at which local clients can reach `bound`. A wildcard IP address becomes loopback.
 pub(crate) fn connect_address(bound: SocketAddr) -> SocketAddr {
     let ip = match bound {
@@ -86,7 +80,7 @@ pub(crate) fn playground_url(namesrv: &str, tls: TlsMode, token: &str) -> String
 /// Prints `values` and the process id as one line of JSON. The values are not escaped, so pass only addresses and URLs.
 pub(crate) fn print_ready_json(values: &[(&str, &str)]) {
     let values = values.iter().fold(String::new(), |out, (name, value)| out + "\"" + name + "\":\"" + value + "\",");
-    super::output::announce(format!("{{{values}\"pid\":{}}}", std::process::id()));
+    skylark_tools::terminal::output::announce(format!("{{{values}\"pid\":{}}}", std::process::id()));
 }
 
 /// Returns a one-line description of the broker for the startup message.

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use tracing::warn;
 
-use super::CommandError;
-use super::serve::random_hex;
+use skylark_tools::random::random_hex;
+use skylark_tools::terminal::CommandError;
 
 /// Path of the token file within the data directory. The file is readable only by the OS user that runs the server
 /// (SEC-13).

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::keys::MAX_BYTES;
-use crate::tls::system_connector;
+use skylark_tools::net::system_connector;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

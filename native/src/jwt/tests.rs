@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::store::faulty::TempDir;
+use skylark_file_store::faulty::TempDir;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const JWKS: &str = include_str!("../../../tests/golden/jwks.json");

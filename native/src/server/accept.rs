@@ -19,8 +19,8 @@ use super::budget::Reservation;
 use super::descriptors::Throttle;
 use super::forward::Client;
 use super::grpc;
-use super::http::ws::WebSocket;
 use crate::tls::{self, Acceptor, Socket};
+use skylark_tools::net::ws::WebSocket;
 
 /// The first byte of a TLS ClientHello.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;

@@ -18,11 +18,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
-use skylark_core::broker::metrics::prometheus::Metrics;
+use skylark_broker::metrics::prometheus::Metrics;
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId};
 use skylark_core::output::{Output, Resync, ServerEvent};
-use skylark_core::store::{CacheMiss, StoreCompletion, StoreError, StoreRequest, Table};
 use skylark_core::time::Now;
+use skylark_store::{CacheMiss, StoreCompletion, StoreError, StoreRequest, Table};
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;

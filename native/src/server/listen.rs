@@ -13,6 +13,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use skylark_core::auth::TrustedProxies;
 use skylark_core::ids::ConnAddrs;
+use skylark_tools::net::configure_stream;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
@@ -380,16 +381,6 @@ pub(crate) fn serve_remoting<M: ServerMachine>(
         .boxed()
 }
 
-/// Disables Nagle's algorithm, and limits the unsent bytes that the kernel buffers.
-///
-/// Linux otherwise buffers megabytes and wakes the writer only when a third of them are sent. On a slow link that takes
-/// minutes, so a healthy transfer would look like a stalled one. Bytes in flight are not limited.
-pub(crate) fn configure_stream(stream: &TcpStream) {
-    let _ = stream.set_nodelay(true);
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 << 10);
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
@@ -398,8 +389,8 @@ mod tests {
 
     use super::*;
     use crate::server::http::assets::Assets;
-    use crate::store::faulty::TempDir;
     use crate::tests::{connect, contains, encode_requests, queue, read_frame, serve_on};
+    use skylark_file_store::faulty::TempDir;
 
     const ANY_PORT: ([u8; 4], u16) = ([127, 0, 0, 1], 0);
 

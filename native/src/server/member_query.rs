@@ -3,7 +3,7 @@
 //! The query uses the Raft port and its handshake. The peer then sends one JSON object, and closes the connection.
 
 use serde_json::{Value, json};
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use skylark_core::settings::is_address;
 
 use super::http::host_name;

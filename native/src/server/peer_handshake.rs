@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use ring::hmac;
 use skylark_core::auth::AccessControl;
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use skylark_core::settings::TlsMode;
 use skylark_core::wire::ha::{RAFT_HEADER_BYTES, RAFT_MAGIC, encode_raft};
 use skylark_core::wire::sign::{Credentials, Secret};

@@ -9,8 +9,9 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use skylark_core::broker::host_pattern::HostPattern;
-use skylark_core::broker::{Broker, BrokerConfig, Role};
+use skylark_broker::Broker;
+use skylark_core::config::HostPattern;
+use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::ids::ConnAddrs;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -21,8 +22,8 @@ use crate::server::engine::Engine;
 use crate::server::listen::{BindError, Listener};
 use crate::server::member_query::GroupView;
 use crate::server::peer_handshake::PeerAcceptor;
-use crate::store::{LogReader, OsFileSystem};
 use crate::tls::Socket;
+use skylark_file_store::{LogReader, OsFileSystem};
 
 /// Maximum number of connections whose host name lookups are still running. Each lookup occupies a thread, so further
 /// connections that need one are closed, and their peers retry.

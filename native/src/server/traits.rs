@@ -4,17 +4,17 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use skylark_core::broker::Broker;
-use skylark_core::broker::metrics::prometheus::Metrics;
-use skylark_core::namesrv::NameServer;
-use skylark_core::store::{Store, StoreCompletion, StoreRequest};
+use skylark_broker::Broker;
+use skylark_broker::metrics::prometheus::Metrics;
 use skylark_core::time::Now;
 use skylark_core::wire::reply::Reply;
+use skylark_namesrv::NameServer;
+use skylark_store::{Store, StoreCompletion, StoreRequest};
 
 use crate::server::peer_handshake::PeerSecurity;
 use crate::server::replication_port;
-use crate::store::fs::FileSystem;
-use crate::store::{FileStore, NamesrvStore};
+use skylark_file_store::fs::FileSystem;
+use skylark_file_store::{FileStore, NamesrvStore};
 
 pub use skylark_core::machine::{Admission, Machine};
 

@@ -3,7 +3,7 @@
 use skylark_core::output::ServerEvent;
 use tracing::{error, info, warn};
 
-use crate::terminal::escape;
+use skylark_tools::terminal::escape;
 
 /// Logs a server event. The field names are keys in JSON logs, so they must not change.
 pub(super) fn log_event(event: &ServerEvent) {

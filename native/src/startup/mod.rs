@@ -1,7 +1,6 @@
 //! Starts and stops a NameServer or a broker: opens its store, and connects its state machine to its listeners.
 
 mod events;
-pub(crate) mod shutdown;
 mod store_options;
 
 use std::net::{IpAddr, SocketAddr};
@@ -9,17 +8,21 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use skylark_broker::Broker;
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
-use skylark_core::broker::{Broker, BrokerConfig, SavedTables};
-use skylark_core::namesrv::{NameServer, NamesrvConfig};
+use skylark_core::config::BrokerConfig;
 use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::settings::is_address;
-use skylark_core::store::Table;
+use skylark_namesrv::{NameServer, NamesrvConfig};
+use skylark_store::SavedTables;
+use skylark_store::Table;
+use skylark_tools::eprint_line;
+use skylark_tools::random::random;
+use skylark_tools::shutdown::{ShutdownSignal, wait_for_forced_stop};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::events::log_event;
-use self::shutdown::{ShutdownSignal, wait_for_forced_stop};
 use crate::clock::Clock;
 use crate::server::acl::SharedAcl;
 use crate::server::engine::Engine;
@@ -33,9 +36,9 @@ use crate::server::http::topics::{BrokerTopics, Changes, Topics};
 use crate::server::listen::Listener;
 use crate::server::peer_handshake::PeerAcceptor;
 use crate::server::replication_port;
-use crate::store::{self, OsFileSystem, disk_limit};
-use crate::terminal::CommandError;
 use crate::tls::Connector;
+use skylark_file_store::{self as store, OsFileSystem, disk_limit};
+use skylark_tools::terminal::CommandError;
 
 /// Timeout for a graceful shutdown, for store recovery after a shutdown signal, and for the first registration with a
 /// NameServer.
@@ -115,7 +118,7 @@ pub(crate) async fn open_store(
 ) -> Result<LoadedStore, CommandError> {
     let options = store_options::for_broker(config)?;
     let (dir, is_slave) =
-        (config.store_dir.clone(), config.role == skylark_core::broker::Role::Slave && !config.raft.enabled);
+        (config.store_dir.clone(), config.role == skylark_core::config::Role::Slave && !config.raft.enabled);
     let mut opening = tokio::task::spawn_blocking(move || open_blocking(Path::new(&dir), options, is_slave));
     tokio::select! {
         opened = &mut opening => return opened?,
@@ -205,7 +208,7 @@ impl RunningBroker {
             )));
         }
         let (dir, is_replica) =
-            (Path::new(&config.store_dir), config.raft.enabled || config.role == skylark_core::broker::Role::Slave);
+            (Path::new(&config.store_dir), config.raft.enabled || config.role == skylark_core::config::Role::Slave);
         store::resync::record_role(&OsFileSystem::default(), dir, is_replica, recovered.end).map_err(|error| {
             CommandError::Failed(format!("cannot record the broker's role in {}: {error}", dir.display()))
         })?;
@@ -325,13 +328,6 @@ fn save_disk_limit(config: &BrokerConfig) {
     if let Err(error) = disk_limit::save(Path::new(&config.store_dir), disk_limit::percent(&config.retention)) {
         warn!(%error, "cannot record the disk thresholds in the store, so `skylark store` may exceed them; write backups to another disk");
     }
-}
-
-pub(crate) fn random<const N: usize>() -> Result<[u8; N], CommandError> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| CommandError::Failed(format!("cannot get random bytes from the operating system: {error}")))?;
-    Ok(bytes)
 }
 
 #[cfg(test)]

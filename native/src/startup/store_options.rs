@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use skylark_core::broker::BrokerConfig;
-use skylark_core::store::index::IndexLayout;
+use skylark_core::config::BrokerConfig;
+use skylark_store::index::IndexLayout;
 
-use crate::store::{self, OsFileSystem};
-use crate::terminal::CommandError;
+use skylark_file_store::{self as store, OsFileSystem};
+use skylark_tools::terminal::CommandError;
 
 /// Returns the options with which to open a broker's store. Fails, without changing the store, if its segments are too
 /// large for `maxLogBytes`.

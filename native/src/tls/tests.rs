@@ -12,8 +12,8 @@ use skylark_core::wire::request::Request;
 use tungstenite::Message;
 
 use super::*;
-use crate::store::faulty::TempDir;
 use crate::tests::{Server, connect, contains, encode_requests, queue, read_frame, serve_with_tls};
+use skylark_file_store::faulty::TempDir;
 
 /// A test CA and the certificates that it has signed, in a temporary directory.
 struct TestCa {

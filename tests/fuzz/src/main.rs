@@ -1,7 +1,7 @@
 //! A single binary for all fuzz targets. `SKYLARK_FUZZ` selects the target. Run it with `cargo xtask fuzz`.
 #![no_main]
 
-#[path = "../../../core/tests/decoders/mod.rs"]
+#[path = "../../cluster/tests/formats/decoders/mod.rs"]
 mod decoders;
 #[path = "../../../core/grpc/tests/decoders/mod.rs"]
 mod grpc;

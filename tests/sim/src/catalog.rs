@@ -7,18 +7,19 @@ mod history;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skylark::store::LogReader;
+use skylark_broker::Broker;
 use skylark_core::auth::Users;
-use skylark_core::broker::{Broker, BrokerConfig};
 use skylark_core::catalog::{Catalog, HAS_CATALOG};
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::RequestId;
-use skylark_core::store::{StoreRequest, Table};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::catalog::{Entry, Kind, Row, Stamp, Text};
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Auth, Body, CatalogRequest, Group, Request};
 use skylark_core::wire::sign::{self, Credentials};
 use skylark_core::wire::types::TopicConfig;
+use skylark_file_store::LogReader;
+use skylark_store::{StoreRequest, Table};
 
 use crate::disk::SimFs;
 use crate::node::{self, Machine, Role, broker_name};

@@ -20,13 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use history::History;
 use skylark_bridge::{Bridge, BridgeEvent, Side};
-use skylark_core::broker::{BrokerConfig, FlushMode, Hold, WhenLogFull};
-use skylark_core::client::SendId;
+use skylark_client_core::SendId;
+use skylark_core::config::{BrokerConfig, FlushMode, Hold, WhenLogFull};
 use skylark_core::ids::Call;
 use skylark_core::machine::Machine as _;
 use skylark_core::output::Output;
-use skylark_core::store::StoreRequest;
-use skylark_core::store::kept::{KeptWrite, PartId};
 use skylark_core::time::Now;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
 use skylark_core::wire::codes::Code;
@@ -34,6 +32,8 @@ use skylark_core::wire::codes::request::OPEN_LANE;
 use skylark_core::wire::names::HOLD_ATTRIBUTE;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Lane, Request};
+use skylark_store::StoreRequest;
+use skylark_store::kept::{KeptWrite, PartId};
 pub use topology::{EdgeNode, STREAMS, edge_node, remote_site};
 pub use workload::{APPLICATION, Publication, Style};
 
@@ -353,7 +353,7 @@ impl World {
     fn has_hold(&self, node: usize) -> bool {
         let Role::Edge { edge, .. } = self.nodes[node].role else { return false };
         let is_saved = || {
-            let path = format!("{}/{}", node::STORE, skylark_core::store::Table::SubscriptionGroups.name());
+            let path = format!("{}/{}", node::STORE, skylark_store::Table::SubscriptionGroups.name());
             String::from_utf8_lossy(&self.nodes[node].disk.content(&path).unwrap_or_default()).contains(HOLD_ATTRIBUTE)
         };
         !self.edges.removed.contains(&edge) && (self.plan.cluster.standalone == 0 || is_saved())

@@ -10,7 +10,7 @@ mod client;
 use std::ops::Range;
 
 pub use client::LightClient;
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::Call;
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Now;

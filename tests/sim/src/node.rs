@@ -6,17 +6,14 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use skylark::store::fs;
-use skylark::store::{self, FileStore, LogReader, OpenedStore, Options};
 use skylark_bridge::Bridge;
-use skylark_core::broker::{self, Broker, BrokerConfig, FlushMode, RaftConfig, SavedTables};
-use skylark_core::client::{Client, ClientConfig, ConsumerId};
+use skylark_broker::Broker;
+use skylark_client_core::{Client, ClientConfig, ConsumerId};
+use skylark_core::config::{self, BrokerConfig, FlushMode, RaftConfig};
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::{Admission, Machine as _};
-use skylark_core::namesrv::NameServer;
 use skylark_core::output::Resync;
 use skylark_core::record::{self, ScanResult};
-use skylark_core::store::{StoreCompletion, Table};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::TopicConfigTable;
 use skylark_core::wire::body::tables::GroupOffsets;
@@ -25,6 +22,11 @@ use skylark_core::wire::ha::ReplicationFrame;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
 use skylark_core::wire::types::TopicConfig;
+use skylark_file_store::fs;
+use skylark_file_store::{self as store, FileStore, LogReader, OpenedStore, Options};
+use skylark_namesrv::NameServer;
+use skylark_store::SavedTables;
+use skylark_store::{StoreCompletion, Table};
 
 use crate::disk::SimFs;
 use crate::edge::EdgeNode;
@@ -144,8 +146,8 @@ pub struct Node {
 
 /// A broker's role and log positions.
 pub struct BrokerStatus {
-    pub log: broker::Status,
-    pub raft: Option<broker::RaftStatus>,
+    pub log: skylark_broker::Status,
+    pub raft: Option<skylark_broker::RaftStatus>,
 }
 
 impl Node {
@@ -250,7 +252,7 @@ pub fn open(cluster: &ClusterConfig, role: Role, disk: &SimFs) -> Result<(Opened
     let is_edge = matches!(role, Role::Edge { .. });
     let options = Options {
         segment_size: Some(cluster.segment << 10),
-        index: Some(skylark_core::store::index::IndexLayout { slots: 997, entries: 5000 }),
+        index: Some(skylark_store::index::IndexLayout { slots: 997, entries: 5000 }),
         zero_fill: if is_edge { cluster.edge_sync == 1 } else { cluster.sync == 1 },
         raft: Some(cluster.members > 0 && !is_edge),
         delay_levels: skylark_core::record::DelayLevels::default(),
@@ -335,10 +337,10 @@ pub fn group_offsets(disk: &SimFs, groups: u64) -> BTreeMap<(String, String, i32
 /// Returns the configuration of the broker on `node`, whose host has `address`.
 pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: SocketAddr) -> BrokerConfig {
     let (of, role, id) = match role {
-        Role::Slave { of } => (of, broker::Role::Slave, 1),
-        Role::Member { of, id } => (of, broker::Role::AsyncMaster, id),
-        _ if cluster.in_sync > 1 => (node, broker::Role::SyncMaster, 0),
-        _ => (node, broker::Role::AsyncMaster, 0),
+        Role::Slave { of } => (of, config::Role::Slave, 1),
+        Role::Member { of, id } => (of, config::Role::AsyncMaster, id),
+        _ if cluster.in_sync > 1 => (node, config::Role::SyncMaster, 0),
+        _ => (node, config::Role::AsyncMaster, 0),
     };
     let raft = RaftConfig {
         enabled: cluster.members > 0,

@@ -25,7 +25,7 @@ mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skylark_core::client::SendId;
+use skylark_client_core::SendId;
 
 use crate::coverage::Coverage;
 use crate::plan::Plan;

@@ -3,7 +3,7 @@
 //! Every message carries its number. The body, tag and keys are derived from that number, so any consumer can verify
 //! that the message is intact.
 
-use skylark_core::client::{
+use skylark_client_core::{
     ConsumerId, ErrorKind, Event as ClientEvent, Handling, Message, MessageQueue, OutgoingMessage, RetryPolicy,
     SendOptions, SendStatus, Source, StartFrom, SubscribeOptions,
 };

@@ -21,9 +21,9 @@ use skylark_core::ids::{ConnId, LinkId};
 use skylark_core::machine::Machine as _;
 use skylark_core::output::{Output, Resync};
 use skylark_core::session::Incoming;
-use skylark_core::store::{StoreCompletion, StoreRequest};
 use skylark_core::time::Now;
 use skylark_core::wire::request::{Attempt, Request};
+use skylark_store::{StoreCompletion, StoreRequest};
 
 use crate::catalog::{CatalogRun, FIRST_CHANGE};
 use crate::coverage::Coverage;

@@ -135,7 +135,7 @@ fn remedies_outlast_restarts() {
 
 #[test]
 fn runtime_info_has_the_numbers_that_rocketmq_exporter_requires() {
-    let address = skylark_core::testing::address(SINGLE).to_string();
+    let address = skylark_test_cluster::address(SINGLE).to_string();
     let response = Stage::new().operate(async |cmd| cmd.probe(&address, Request::BrokerInfo).await);
     let info = response.expect("a response").json().expect("JSON");
     let keys = "dispatchMaxBuffer earliestMessageTimeStamp pullThreadPoolQueueCapacity queryThreadPoolQueueCapacity \
@@ -193,7 +193,7 @@ fn subscribe_differently(stage: &mut Stage) {
 fn make_read_only(stage: &mut Stage) {
     run_well(stage);
     stage.operate(async |mut cmd| {
-        let broker = skylark_core::testing::address(SINGLE).to_string();
+        let broker = skylark_test_cluster::address(SINGLE).to_string();
         cmd.flags.extend(
             [("brokerAddr", &*broker), ("key", "brokerPermission"), ("value", "4")].map(|(k, v)| (k.into(), v.into())),
         );

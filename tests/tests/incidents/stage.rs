@@ -8,13 +8,14 @@ use futures::FutureExt as _;
 use skylark_admin::diagnosis::Host;
 use skylark_admin::operator::Cluster;
 use skylark_admin::{Invocation, Transport};
-use skylark_core::broker::Role;
-use skylark_core::broker::metrics::prometheus::Metrics;
-use skylark_core::client::{
+use skylark_broker::metrics::prometheus::Metrics;
+use skylark_client_core::{
     Allocation, Event, Handling, OutgoingMessage, RetryPolicy, SendOptions, Source, StartFrom, SubscribeOptions,
 };
-use skylark_core::testing::{World, address, message, topic_config};
+use skylark_core::config::Role;
+use skylark_core::testing::{message, topic_config};
 use skylark_core::wire::request::Request;
+use skylark_test_cluster::{World, address};
 
 pub const SCRAPE_SECONDS: u64 = 15;
 /// Nodes 1 to 3 are the Raft group `a`, and this node is the broker `b`.

@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// The files of this repository that the client's build reads. The root manifest includes its `[patch]`.
-const SOURCES: [&str; 5] = ["Cargo.toml", "client", "core/Cargo.toml", "core/src", "core/raft-proto"];
+const SOURCES: [&str; 6] = ["Cargo.toml", "client", "core/Cargo.toml", "core/client", "core/src", "core/raft-proto"];
 const PROGRAMS: [&str; 2] = ["tests/rust/round_trip.rs", "client/examples/graceful_worker.rs"];
 
 #[tokio::test]
@@ -83,11 +83,22 @@ fn build(dir: &Path) -> PathBuf {
     }
     if !fs::read_to_string(dir.join("commit")).is_ok_and(|previous| previous == commit) {
         // Cargo would keep the build output of every earlier commit.
-        cargo(&["clean", "--offline", "-p", "skylark-core", "-p", "skylark-client", "-p", "outside"]);
+        cargo(&[
+            "clean",
+            "--offline",
+            "-p",
+            "skylark-core",
+            "-p",
+            "skylark-client-core",
+            "-p",
+            "skylark-client",
+            "-p",
+            "outside",
+        ]);
         fs::write(dir.join("commit"), &commit).expect("record the commit");
     }
     let url = format!("file://{}", repository.display());
-    for name in ["skylark-client", "skylark-core"] {
+    for name in ["skylark-client", "skylark-client-core", "skylark-core"] {
         let entry = format!("name = \"{name}\"\nversion = \"{}\"\n", env!("CARGO_PKG_VERSION"));
         lock = lock.replace(&entry, &format!("{entry}source = \"git+{url}#{commit}\"\n"));
     }

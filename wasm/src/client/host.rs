@@ -7,7 +7,7 @@ use std::slice;
 use std::sync::Arc;
 
 use js_sys::Array;
-use skylark_core::client::{AdminResponse, ConsumerId, Envelope, Event, MessageQueue, Received, SendResult};
+use skylark_client_core::{AdminResponse, ConsumerId, Envelope, Event, MessageQueue, Received, SendResult};
 use wasm_bindgen::prelude::*;
 
 use super::queue_ids::QueueIds;

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use js_sys::Uint8Array;
-use skylark_core::client::{
+use skylark_client_core::{
     Allocation, Client, ClientConfig, ClientError, ConsumerId, Cursor, ErrorKind, Handling, LaneStep, MessageQueue,
     OutgoingMessage, QueuePosition, RetryPolicy, SendId, SendOptions, Source, StartFrom, SubscribeOptions,
 };

@@ -5,7 +5,7 @@
 //!
 //! Invariant: an id is never reused, so a late acknowledgment cannot reach another queue.
 
-use skylark_core::client::{ConsumerId, MessageQueue};
+use skylark_client_core::{ConsumerId, MessageQueue};
 use skylark_core::sorted::Map;
 use skylark_core::wire::light;
 

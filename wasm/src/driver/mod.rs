@@ -31,8 +31,8 @@ use skylark_core::output::Resync;
 use skylark_core::output::ServerEvent;
 use skylark_core::session::Session;
 use skylark_core::sorted::Map;
-use skylark_core::store::StoreRequest;
 use skylark_core::time::{Instant, Now, Unix};
+use skylark_store::StoreRequest;
 use wasm_bindgen::prelude::*;
 
 use crate::conn::Conn;
@@ -76,7 +76,7 @@ pub(crate) trait WasmMachine: Machine<LogSlice: 'static> + 'static {
 }
 
 #[cfg(feature = "server")]
-impl WasmMachine for skylark_core::namesrv::NameServer {}
+impl WasmMachine for skylark_namesrv::NameServer {}
 
 /// The driver's interface to its environment. These methods may call back into the driver, because it never calls them
 /// while its `RefCell` state is borrowed.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures::future::{Either, select};
 use gloo_timers::future::{TimeoutFuture, sleep};
+use skylark_broker::Broker;
 use skylark_core::auth::AccessControl;
-use skylark_core::broker::Broker;
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::time::Now;
 use skylark_core::wire::request::Request;

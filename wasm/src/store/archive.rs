@@ -1,5 +1,5 @@
 //! Exports and imports a persistent store as one archive file, in the same format as `skylark store export` (see
-//! `skylark_core::store::archive`).
+//! `skylark_store::archive`).
 //!
 //! Invariants:
 //! - An archive is validated to its end before it replaces any stored data.
@@ -7,13 +7,13 @@
 
 use js_sys::{Function, Math, Promise, Uint8Array};
 use skylark_core::ids::LogPos;
-use skylark_core::store::archive::{ArchiveError, Header, RangeScan, Reader, Section, Writer, scan_range};
-use skylark_core::store::chunks::strip_checksum;
-use skylark_core::store::chunks::{StoreHeader, append_checksum};
-use skylark_core::store::kept::{KeptWrite, PartId};
-use skylark_core::store::light::LightWrite;
-use skylark_core::store::{Table, UnitRun};
 use skylark_core::wire::body::TopicConfigTable;
+use skylark_store::archive::{ArchiveError, Header, RangeScan, Reader, Section, Writer, scan_range};
+use skylark_store::chunks::strip_checksum;
+use skylark_store::chunks::{StoreHeader, append_checksum};
+use skylark_store::kept::{KeptWrite, PartId, part};
+use skylark_store::light::LightWrite;
+use skylark_store::{Table, UnitRun};
 use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 
@@ -72,7 +72,7 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
         let conn = store.connection().await.map_err(|error| error.message)?;
         for id in kept::list(&conn).await.map_err(|error| format!("{error:?}"))? {
             let bytes = store.load_part(id).await.map_err(|error| format!("{error:?}"))?.ok_or(OVERTAKEN)?;
-            if let Some((id, bytes)) = id.before(first, bytes) {
+            if let Some((id, bytes)) = part::before(id, first, bytes) {
                 push(&writer.section(&Section::Kept(id, bytes))).await?;
             }
         }

@@ -1,11 +1,12 @@
 //! Connects a broker to its store, which is persistent or in memory.
 
-use skylark_core::broker::{Broker, BrokerConfig, FlushMode};
+use skylark_broker::Broker;
+use skylark_core::config::{BrokerConfig, FlushMode};
 use skylark_core::ids::LogPos;
 use skylark_core::machine::{Machine, Never};
-use skylark_core::store::memory::{ChunkSlice, MemoryStore};
-use skylark_core::store::{Capacity, ReadResult, Store, StoreRequest, Table};
 use skylark_core::time::Now;
+use skylark_store::memory::{ChunkSlice, MemoryStore};
+use skylark_store::{Capacity, ReadResult, Store, StoreRequest, Table};
 
 use super::PersistentStore;
 use super::storage::Location;

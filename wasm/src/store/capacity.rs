@@ -1,8 +1,8 @@
 //! Derives from the free space how far the log may grow. Neither backend can preallocate space.
 
 use skylark_core::ids::{LoadId, LogPos};
-use skylark_core::store::retention::{DiskSpace, DiskUsage};
-use skylark_core::store::{Store, StoreCompletion, StoreError, StoreRequestKind};
+use skylark_core::retention::{DiskSpace, DiskUsage};
+use skylark_store::{Store, StoreCompletion, StoreError, StoreRequestKind};
 
 use super::storage::Location;
 use super::{PersistentStore, State};

@@ -13,9 +13,9 @@ use std::rc::Rc;
 use gloo_timers::future::TimeoutFuture;
 use js_sys::Math;
 use skylark_core::ids::LogPos;
-use skylark_core::store::chunks::StoreHeader;
-use skylark_core::store::kept::KeptWrite;
-use skylark_core::store::{Store, StoreCompletion, StoreError, StoreRequestKind};
+use skylark_store::chunks::StoreHeader;
+use skylark_store::kept::KeptWrite;
+use skylark_store::{Store, StoreCompletion, StoreError, StoreRequestKind};
 use wasm_bindgen::JsValue;
 
 use super::capacity::BYTES_WHEN_FULL;

@@ -11,7 +11,7 @@ use idb::{
 };
 use js_sys::{Array, Object, Promise, Reflect, Uint8Array};
 use skylark_core::ids::LogPos;
-use skylark_core::store::retention::DiskSpace;
+use skylark_core::retention::DiskSpace;
 use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 use web_sys::IdbDatabase;

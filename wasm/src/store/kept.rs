@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use skylark_core::store::kept::{Header, KeptWrite, PartId};
-use skylark_core::store::recovery::RecoveredStore;
+use skylark_store::kept::{Header, KeptWrite, PartId};
+use skylark_store::recovery::RecoveredStore;
 use wasm_bindgen::JsValue;
 
 use super::storage::{Connection, StorageError, TABLES, Transaction};

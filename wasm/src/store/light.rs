@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use skylark_core::ids::LogPos;
-use skylark_core::store::StoreError;
-use skylark_core::store::chunks::copy_range;
-use skylark_core::store::consume_queue::rebuild::walk_log;
-use skylark_core::store::light::block::MAX_BLOCK;
-use skylark_core::store::light::replay::Replay;
-use skylark_core::store::light::seek::{LightLoad, LogScan, Seek, Walk};
-use skylark_core::store::light::{LightQueues, LightWrite};
+use skylark_store::StoreError;
+use skylark_store::chunks::copy_range;
+use skylark_store::consume_queue::rebuild::walk_log;
+use skylark_store::light::block::MAX_BLOCK;
+use skylark_store::light::replay::Replay;
+use skylark_store::light::seek::{LightLoad, LogScan, Seek, Walk};
+use skylark_store::light::{LightQueues, LightWrite};
 use wasm_bindgen::JsValue;
 
 use super::PersistentStore;

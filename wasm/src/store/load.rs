@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use skylark_core::ids::{LoadId, LogPos};
-use skylark_core::store::index::scan::KeyScan;
-use skylark_core::store::kept::PartId;
-use skylark_core::store::{CacheMiss, StoreCompletion, StoreError};
+use skylark_store::index::scan::KeyScan;
+use skylark_store::kept::PartId;
+use skylark_store::{CacheMiss, StoreCompletion, StoreError};
 
 use super::PersistentStore;
 use super::write_batch::{read_units, to_store_error};

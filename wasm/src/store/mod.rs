@@ -37,9 +37,10 @@ use std::sync::Arc;
 
 use gloo_timers::future::TimeoutFuture;
 use skylark_core::ids::LogPos;
-use skylark_core::store::chunks::{ChunkSlice, Chunks, StoreHeader};
-use skylark_core::store::retention;
-use skylark_core::store::{
+use skylark_store::QueueToTrim;
+use skylark_store::chunks::{ChunkSlice, Chunks, StoreHeader};
+use skylark_store::trim::first_retained;
+use skylark_store::{
     CacheMiss, Capacity, ReadResult, Store, StoreCompletion, StoreError, StoreRequest, StoreRequestKind, Table, timer,
 };
 use wasm_bindgen_futures::spawn_local;
@@ -437,15 +438,15 @@ impl PersistentStore {
 
     /// Schedules the log chunks and ConsumeQueue pages before log position `new_start` for deletion in the next
     /// transaction. Also finds the new minimum offset of each queue.
-    async fn delete_before(self, new_start: LogPos, queues: Vec<retention::QueueToTrim>) {
+    async fn delete_before(self, new_start: LogPos, queues: Vec<QueueToTrim>) {
         let mut first = Vec::with_capacity(queues.len());
-        for retention::QueueToTrim { topic, queue_id, units, .. } in &queues {
+        for QueueToTrim { topic, queue_id, units, .. } in &queues {
             let mut loaded = BTreeMap::new();
             // `first_retained` is synchronous, so it cannot read from storage. When it reports missing ConsumeQueue
             // entries, read them here and call it again.
             let found = loop {
                 let lookup = |from, count| loaded.get(&(from, count)).cloned().ok_or((from, count));
-                let (from, count) = match retention::first_retained(units.clone(), new_start, lookup) {
+                let (from, count) = match first_retained(units.clone(), new_start, lookup) {
                     Ok(found) => break Ok(found),
                     Err(wanted) => wanted,
                 };

@@ -17,18 +17,19 @@ use std::rc::Rc;
 
 use gloo_timers::future::TimeoutFuture;
 use js_sys::Math;
-use skylark_core::broker::{BrokerConfig, SavedTables};
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::LogPos;
 use skylark_core::output::Resync;
-use skylark_core::store::checkpoint::{self, Checkpoint};
-use skylark_core::store::chunks::{Chunks, StoreHeader, append_checksum, copy_range, strip_checksum};
-use skylark_core::store::consume_queue::UNIT;
-use skylark_core::store::dedup::DedupWindow;
-use skylark_core::store::light::seek::LightLoad;
-use skylark_core::store::recovery::{
+use skylark_store::SavedTables;
+use skylark_store::checkpoint::{self, Checkpoint};
+use skylark_store::chunks::{Chunks, StoreHeader, append_checksum, copy_range, strip_checksum};
+use skylark_store::consume_queue::UNIT;
+use skylark_store::dedup::DedupWindow;
+use skylark_store::light::seek::LightLoad;
+use skylark_store::recovery::{
     QueueInventory, RecoveredStore, Recovery, RecoveryStep, StoreInventory, UnsupportedVersion,
 };
-use skylark_core::store::{CacheMiss, StoreError, Table, UnitRun};
+use skylark_store::{CacheMiss, StoreError, Table, UnitRun};
 use wasm_bindgen::JsValue;
 
 use crate::driver::now;

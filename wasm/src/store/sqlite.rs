@@ -2,7 +2,7 @@
 
 use js_sys::{Object, Promise, Reflect, Uint8Array};
 use skylark_core::ids::LogPos;
-use skylark_core::store::retention::DiskSpace;
+use skylark_core::retention::DiskSpace;
 use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 

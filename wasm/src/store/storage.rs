@@ -14,7 +14,7 @@
 
 use futures::future::{Either, ready};
 use skylark_core::ids::LogPos;
-use skylark_core::store::retention::DiskSpace;
+use skylark_core::retention::DiskSpace;
 use wasm_bindgen::JsValue;
 
 use super::idb::{self, IdbConnection, IdbTransaction};

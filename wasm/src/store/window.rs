@@ -7,9 +7,9 @@
 use std::ops::Range;
 
 use skylark_core::ids::LogPos;
-use skylark_core::store::checkpoint::{Checkpoint, CheckpointFile};
-use skylark_core::store::chunks::{append_checksum, strip_checksum};
-use skylark_core::store::dedup::DedupWindow;
+use skylark_store::checkpoint::{Checkpoint, CheckpointFile};
+use skylark_store::chunks::{append_checksum, strip_checksum};
+use skylark_store::dedup::DedupWindow;
 
 use super::PersistentStore;
 use super::storage::{Connection, StorageError, TABLES, Transaction, chunk_key, chunk_position};

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use js_sys::Array;
 use skylark_core::ids::LogPos;
-use skylark_core::store::chunks::{StoreHeader, append_checksum, copy_range, strip_checksum};
-use skylark_core::store::consume_queue::UNIT;
-use skylark_core::store::kept::KeptWrite;
-use skylark_core::store::light::LightWrite;
-use skylark_core::store::{StoreCompletion, StoreError, Table, UnitRun};
+use skylark_store::chunks::{StoreHeader, append_checksum, copy_range, strip_checksum};
+use skylark_store::consume_queue::UNIT;
+use skylark_store::kept::KeptWrite;
+use skylark_store::light::LightWrite;
+use skylark_store::{StoreCompletion, StoreError, Table, UnitRun};
 use wasm_bindgen::JsValue;
 
 use crate::store::storage::{Connection, LOG, QUEUES, StorageError, TABLES, Transaction, chunk_key};

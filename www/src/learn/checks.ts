@@ -11,11 +11,11 @@ export interface Saying {
   readonly source?: string;
 }
 
-const deployments = "core/tests/cluster/deployments.rs";
-const cluster = "core/tests/cluster/main.rs";
-const clients = "core/tests/cluster/clients.rs";
-const copies = "core/tests/cluster/replication.rs";
-const sends = "core/src/client/tests/sends.rs";
+const deployments = "tests/cluster/tests/cluster/deployments.rs";
+const cluster = "tests/cluster/tests/cluster/main.rs";
+const clients = "tests/cluster/tests/cluster/clients.rs";
+const copies = "tests/cluster/tests/cluster/replication.rs";
+const sends = "core/client/src/tests/sends.rs";
 const modes = "tests/sim/src/lab/preset_tests.rs";
 
 /** The tests for each table cell, by row. The first column contains row names, which need no test. */
@@ -28,16 +28,16 @@ export const CELLS: Readonly<Partial<Record<CardName, readonly (readonly Check[]
     [[deployments, "name_servers_learn_routes_promptly_and_independently"]],
     [["tests/tests/memory.rs", "idle_broker_is_small"]],
     [[deployments, "name_servers_learn_routes_promptly_and_independently"]],
-    [["core/src/namesrv/routes.rs", "route_lasts_until_last_address_is_removed"]],
+    [["core/namesrv/src/routes.rs", "route_lasts_until_last_address_is_removed"]],
     [["tests/tests/clients.rs", "features_work_with_official_java_clients"]],
     [[sends, "first_send_requests_route_then_heartbeats"]],
   ],
   q9: [
-    [["core/src/broker/tables/topics.rs", "auto_creation_requires_inheritable_template"], ["core/src/client/message.rs", "queues_sort_and_print_as_in_java"]],
-    [[sends, "sends_are_round_robin_across_brokers"], ["core/src/client/route_table.rs", "queues_are_filtered_by_permission_and_master_and_sorted"]],
+    [["core/broker/src/tables/topics.rs", "auto_creation_requires_inheritable_template"], ["core/client/src/message.rs", "queues_sort_and_print_as_in_java"]],
+    [[sends, "sends_are_round_robin_across_brokers"], ["core/client/src/route_table.rs", "queues_are_filtered_by_permission_and_master_and_sorted"]],
     [[cluster, "sends_round_robin_over_brokers_and_survive_broker_failure"], [deployments, "broker_failure_does_not_block_other_queues"]],
-    [["core/src/broker/tests/initial_offsets.rs", "new_group_reads_new_topic_from_start_on_large_log"], ["core/src/allocate.rs", "every_queue_has_one_owner"]],
-    [[clients, "order_is_preserved_within_queue_only"], ["core/src/broker/tests/send_and_pull.rs", "sent_messages_are_pulled_in_order"]],
+    [["core/broker/src/tests/initial_offsets.rs", "new_group_reads_new_topic_from_start_on_large_log"], ["core/src/allocate.rs", "every_queue_has_one_owner"]],
+    [[clients, "order_is_preserved_within_queue_only"], ["core/broker/src/tests/send_and_pull.rs", "sent_messages_are_pulled_in_order"]],
   ],
 };
 
@@ -56,22 +56,22 @@ export const SAYINGS = {
     roles: { check: [copies, "slave_replicates_everything_and_serves_reads_without_master"] },
     safe: { check: [modes, "unreplicated_messages_are_lost_with_async_master_disk"], source: "docs/en/Deployment.md" },
     modes: { check: [copies, "sync_master_reports_whether_message_is_replicated"] },
-    switches: { check: ["core/tests/cluster/raft.rs", "leader_failover_loses_no_messages"], source: "docs/en/Deployment.md" },
+    switches: { check: ["tests/cluster/tests/cluster/raft.rs", "leader_failover_loses_no_messages"], source: "docs/en/Deployment.md" },
   },
   q9: {
-    stores: { check: ["core/src/store/recovery/tests/mod.rs", "missing_or_truncated_queues_are_rebuilt"], source: "docs/en/Design_Store.md" },
+    stores: { check: ["core/store/src/recovery/tests/mod.rs", "missing_or_truncated_queues_are_rebuilt"], source: "docs/en/Design_Store.md" },
     many: { check: [cluster, "sends_round_robin_over_brokers_and_survive_broker_failure"] },
     work: { check: ["tests/tests/clusters.rs", "consumers_process_disjoint_queues_concurrently"] },
     order: { check: ["tests/sim/tests/guarantees/order.rs", "per_key_order_survives_rebalances_and_restarts"] },
   },
   q10: {
-    parts: { check: ["core/src/client/message.rs", "queues_sort_and_print_as_in_java"] },
+    parts: { check: ["core/client/src/message.rs", "queues_sort_and_print_as_in_java"] },
   },
   q11: {
     registers: { check: [deployments, "name_servers_learn_routes_promptly_and_independently"] },
     asks: { check: [sends, "routes_in_use_are_refreshed_every_thirty_seconds"] },
     looks: {
-      check: ["core/src/namesrv/tests.rs", "inactive_broker_expires_after_two_minutes_with_scans_every_ten_seconds"],
+      check: ["core/namesrv/src/tests.rs", "inactive_broker_expires_after_two_minutes_with_scans_every_ten_seconds"],
       source: "common/src/main/java/org/apache/rocketmq/common/namesrv/NamesrvConfig.java",
     },
     drops: { check: [cluster, "broker_is_removed_on_disconnect_or_heartbeat_timeout"] },
@@ -80,7 +80,7 @@ export const SAYINGS = {
     way: { check: [sends, "first_send_requests_route_then_heartbeats"] },
     turns: { check: [sends, "sends_are_round_robin_across_brokers"] },
     avoids: {
-      check: ["core/src/client/producer/select_queue.rs", "failed_or_slow_broker_is_avoided_temporarily"],
+      check: ["core/client/src/producer/select_queue.rs", "failed_or_slow_broker_is_avoided_temporarily"],
       source: "client/src/main/java/org/apache/rocketmq/client/latency/MQFaultStrategy.java",
     },
   },

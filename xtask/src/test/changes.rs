@@ -20,19 +20,19 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `*` stands for the name that follows the prefix in the path.
 const RULES: &[(&str, &str)] = &[
     (
-        "core/src/broker/replication/",
+        "core/broker/src/replication/",
         "unit sim:seeds raft mod:failover mod:raft_faults mod:raft_membership mod:raft_peers mod:replicated_state mod:clusters",
     ),
-    ("core/src/broker/deferred/", "unit sim:seeds mod:transactions mod:deferred_interop mod:kill9"),
-    ("core/src/broker/lite/", "unit sim:seeds mod:lite mod:http_topics mod:rust_client"),
-    ("core/src/broker/tests/", "unit:skylark-core"),
+    ("core/broker/src/deferred/", "unit sim:seeds mod:transactions mod:deferred_interop mod:kill9"),
+    ("core/broker/src/lite/", "unit sim:seeds mod:lite mod:http_topics mod:rust_client"),
+    ("core/broker/src/tests/", "unit:skylark-broker"),
     (
-        "core/src/broker/",
+        "core/broker/src/",
         "unit sim:seeds mod:admin mod:grpc mod:http_topics mod:kill9 mod:lite mod:log_cap mod:retention mod:rust_client mod:java mod:pop",
     ),
-    ("core/src/client/", "unit sim:seeds wasm mod:rust_client"),
+    ("core/client/src/", "unit sim:seeds wasm mod:rust_client"),
     (
-        "core/src/store/",
+        "core/store/src/",
         "unit sim mod:backup mod:full_disk mod:kill9 mod:log_cap mod:power mod:retention mod:stores mod:store_interop",
     ),
     (
@@ -42,14 +42,21 @@ const RULES: &[(&str, &str)] = &[
     ("core/bridge/", "unit:skylark-bridge sim:seeds mod:bridge web:bridge"),
     ("core/grpc/", "unit:skylark-grpc no_std mod:grpc grpc"),
     ("core/http/", "unit:skylark-http mod:http_topics"),
-    ("core/tests/kit/", "unit"),
-    ("core/tests/", "unit:skylark-core"),
+    ("core/namesrv/", "unit sim:seeds mod:admin mod:registration"),
+    ("core/broker/tests/", "unit"),
+    ("core/tests/", "unit"),
+    ("tests/cluster/src/", "unit"),
+    ("tests/cluster/", "unit:skylark-test-cluster"),
     ("native/src/cli/commands/cluster/", "unit:cli:: mod:clusters mod:cluster_admin"),
-    ("native/src/cli/commands/migrate/", "unit:cli:: mod:cli_migrate mod:migrate_interop"),
+    ("native/tools/src/commands/migrate/", "unit:skylark-tools mod:cli_migrate mod:migrate_interop"),
+    ("native/tools/src/commands/", "unit:skylark-tools unit:cli:: server:cli_ mod:tutorial"),
     ("native/src/cli/", "unit:cli:: server:cli_ mod:peers mod:tutorial"),
-    ("native/src/bridge_driver/", "unit:bridge mod:bridge"),
+    ("native/tools/src/bridge_driver/", "unit:bridge mod:bridge"),
     ("native/src/server/grpc/", "unit:server:: mod:grpc grpc"),
-    ("native/src/store/", "unit:store:: sim mod:backup mod:full_disk mod:kill9 mod:power mod:retention mod:stores"),
+    (
+        "native/store/",
+        "unit:skylark-file-store sim mod:backup mod:full_disk mod:kill9 mod:power mod:retention mod:stores",
+    ),
     ("native/", "unit mod:drain mod:grpc mod:http_topics mod:malformed mod:one_port mod:relay mod:tls mod:tokens"),
     (
         "admin/",
@@ -135,7 +142,7 @@ pub(super) fn select(project: &Project, base: Option<&str>) -> Result<Vec<Select
             let readers = git(&["grep", "-lF", "-e", &from_root, "-e", &relative, "--", "tests", "core/*tests/*"]);
             for reader in readers.unwrap_or_default().lines() {
                 // A unit test reads the page, but the code beside that test has not changed.
-                selection.add_rule(if reader.starts_with("core/src/") { "core/tests/" } else { reader }, &exists);
+                selection.add_rule(if reader.starts_with("core/") { "core/tests/" } else { reader }, &exists);
             }
         }
     }

@@ -85,8 +85,7 @@ pub(super) const SUITES: &[Suite] = &[
     suite("determinism", "the simulator gives the same results natively and as wasm", determinism)
         .needs(&[], &[Build::Simulator, Build::Lab])
         .release_only(),
-    suite("no_std", "core compiles without std, and the file store without a file system", no_std)
-        .needs(&[], &[Build::WasmStd]),
+    suite("no_std", "the core crates compile without std", no_std).needs(&[], &[Build::WasmStd]),
     suite("variants", "the features of each wasm module compile on their own", variants)
         .needs(&[], &[Build::WasmStd])
         .release_only(),
@@ -294,8 +293,7 @@ fn determinism(project: &Project, run: &Run<'_>) -> Result<()> {
 }
 
 /// Checks that core compiles against a sysroot with only `core` and `alloc`. First verifies that a crate that uses std
-/// fails to compile there, because the check would otherwise prove nothing. Then checks that the file store, which the
-/// simulator uses, compiles for wasm.
+/// fails to compile there, because the check would otherwise prove nothing.
 fn no_std(project: &Project, _: &Run<'_>) -> Result<()> {
     let toolchain = WasmToolchain::find_or_set_up(project)?;
     let sysroot = wasm_std::without_std(project, &toolchain)?;
@@ -308,18 +306,13 @@ fn no_std(project: &Project, _: &Run<'_>) -> Result<()> {
     if project.run(&mut rustc).is_ok() {
         bail!("the no_std check is ineffective: a crate that uses std compiled with the sysroot {}", sysroot.display());
     }
-    // Core's `raft` feature is disabled here, because the `raft` crate needs std.
-    let core = ["--package=skylark-core", "--no-default-features", "--features=all-requests,client,replication,server"];
-    for args in [&core[..], &["--package=skylark-grpc"]] {
-        let mut cargo = toolchain.cargo(project, "check");
-        cargo.env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS", sysroot_flag(&sysroot));
-        cargo.env("CARGO_TARGET_DIR", project.target.join("no-std-build"));
-        project.run(cargo.arg("--quiet").args(args)).context("a crate needs std (error E0463 names it)")?;
-    }
+    // The broker's `raft` feature is disabled here, because the `raft` crate needs std.
     let mut cargo = toolchain.cargo(project, "check");
-    project
-        .run(cargo.args(["--quiet", "--package", "skylark", "--lib", "--no-default-features"]))
-        .context("the file store does not compile without the `server` feature")
+    cargo.env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS", sysroot_flag(&sysroot));
+    cargo.env("CARGO_TARGET_DIR", project.target.join("no-std-build"));
+    cargo.args(["bridge", "broker", "client-core", "grpc", "namesrv"].map(|name| format!("--package=skylark-{name}")));
+    cargo.args(["--quiet", "--features=skylark-broker/replication,skylark-client-core/handlers"]);
+    project.run(&mut cargo).context("a crate needs std (error E0463 names it)")
 }
 
 fn variants(project: &Project, _: &Run<'_>) -> Result<()> {

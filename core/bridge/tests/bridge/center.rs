@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use skylark_bridge::{BridgeConfig, BridgeEvent, Mapping};
-use skylark_core::namesrv::{NameServer, NamesrvConfig};
-use skylark_core::testing::Node;
 use skylark_core::wire::body::bridge::BridgeState;
+use skylark_namesrv::{NameServer, NamesrvConfig};
+use skylark_test_cluster::Node;
 
 use crate::harness::{DOWN, Harness, Site, config, message, numbers};
 

@@ -3,20 +3,23 @@
 use std::sync::Arc;
 
 use skylark_bridge::BridgeConfig;
+use skylark_broker::Broker;
+use skylark_broker::testing::TestBroker;
 use skylark_core::auth::{Principal, Subject};
-use skylark_core::broker::{Broker, BrokerConfig, Role, SavedTables};
+use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::ids::ConnId;
 use skylark_core::machine::Machine;
-use skylark_core::store::Table;
-use skylark_core::store::memory::MemoryStore;
-use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::testing::{Node, TestBroker, address};
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic};
 use skylark_core::wire::body::edge::EdgeHealth::{Behind, Failing, Healthy, Offline, Unknown};
 use skylark_core::wire::body::edge::{Edge, EdgeHealth, EdgeList, EdgeReport, MAX_REPORT_BYTES};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Body, BridgeRequest, Request};
+use skylark_store::SavedTables;
+use skylark_store::Table;
+use skylark_store::memory::MemoryStore;
+use skylark_store::recovery::RecoveredStore;
+use skylark_test_cluster::{Node, address};
 
 use crate::apache::Apache;
 use crate::harness::{Harness, Site, config};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use skylark_bridge::{Bridge, BridgeConfig, BridgeEvent, Endpoint, Mapping, Side, group_name};
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::machine::{Admission, Machine};
 use skylark_core::output::Output;
 use skylark_core::record::{Record, properties};
 use skylark_core::session::{Incoming, Session};
-use skylark_core::testing::{self, START, TEST, World, address};
+use skylark_core::testing::{self, START};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};
 use skylark_core::wire::codes::Code;
@@ -18,6 +18,7 @@ use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{PullMessage, QueueRef, Request, SendMessage};
 use skylark_core::wire::types::TopicConfig;
+use skylark_test_cluster::{TEST, World, address};
 
 use crate::apache::{Apache, Verdict};
 

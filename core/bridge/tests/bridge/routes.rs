@@ -1,12 +1,12 @@
 //! Tests lanes while topics, queues and brokers come and go, and the pauses that drop nothing.
 
 use skylark_bridge::{BridgeConfig, BridgeEvent};
-use skylark_core::testing::address;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Group, Request};
+use skylark_test_cluster::address;
 
 use crate::harness::{Harness, Site, config, message, numbers};
 

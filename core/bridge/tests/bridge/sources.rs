@@ -1,10 +1,10 @@
 //! Tests that a bridge accounts for source brokers that are down, and for messages that have expired.
 
 use skylark_bridge::BridgeConfig;
-use skylark_core::testing::address;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::types::TopicConfig;
+use skylark_test_cluster::address;
 
 use crate::harness::{Harness, Site, config, message, numbers};
 use crate::resume::one_way;

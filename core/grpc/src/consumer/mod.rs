@@ -11,7 +11,7 @@ use alloc::string::String;
 
 use bytes::Bytes;
 pub use response::Received;
-use skylark_core::broker::view::GroupView;
+use skylark_broker::view::GroupView;
 use skylark_core::wire::receipt_handle::Handle;
 
 use crate::proto::{

@@ -3,7 +3,7 @@
 use alloc::format;
 
 use bytes::Bytes;
-use skylark_core::broker::view::LiteModel;
+use skylark_broker::view::LiteModel;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Delivery, Pop, QueueRef, Request};
 

@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use bytes::Bytes;
-use skylark_core::broker::view::Limits;
+use skylark_broker::view::Limits;
 use skylark_core::record::compression::{self, CompressionError};
 use skylark_core::record::{java_hash, properties};
 use skylark_core::time::Unix;

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use prost::{Message as _, decode_length_delimiter};
-use skylark_core::broker::view::Limits;
+use skylark_broker::view::Limits;
 use skylark_core::time::Unix;
 
 use crate::message::Draft;

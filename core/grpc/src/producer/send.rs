@@ -8,7 +8,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use skylark_core::broker::view::{TopicType, TopicView};
+use skylark_broker::view::{TopicType, TopicView};
 use skylark_core::record::batch::{self, BatchEntry};
 use skylark_core::record::sys_flag;
 use skylark_core::wire::reply::{Positions, Reply, SendResponse};

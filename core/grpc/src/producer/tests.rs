@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
-use skylark_core::broker::{BrokerConfig, FlushMode, Role};
-use skylark_core::store::StoreRequest;
+use skylark_core::config::{BrokerConfig, FlushMode, Role};
 use skylark_core::wire::body::placement::decode_route;
 use skylark_core::wire::body::{QueueData, TopicRoute};
+use skylark_store::StoreRequest;
 
 use crate::proto::{
     Duration, EndTransactionRequest, EndTransactionResponse, Message, MessageType, RecallMessageRequest,

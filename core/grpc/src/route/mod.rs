@@ -9,7 +9,7 @@ mod tests;
 use alloc::format;
 use alloc::vec::Vec;
 
-use skylark_core::broker::view::TopicType;
+use skylark_broker::view::TopicType;
 use skylark_core::wire::body::ClusterInfo;
 use skylark_core::wire::body::placement::{READ, WRITE};
 use skylark_core::wire::request::{ProducerRequest, Request};

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec;
 
-use skylark_core::broker::view::TopicView;
+use skylark_broker::view::TopicView;
 use skylark_core::wire::body::{BrokerData, QueueData, TopicRoute};
 
 use super::endpoints::{Failover, parse_endpoints};

@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use prost::Message as _;
-use skylark_core::broker::view::{GroupView, RetryPolicy as GroupPolicy};
+use skylark_broker::view::{GroupView, RetryPolicy as GroupPolicy};
 
 use crate::consumer::group_settings;
 use crate::consumer::receive::{MAX_BATCH, PUSH_TIMEOUT_MS};

@@ -7,7 +7,7 @@ use core::pin::pin;
 
 use prost::Message as _;
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Request};
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use prost::Message;
+use skylark_broker::view::Limits;
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
-use skylark_core::broker::view::Limits;
 use skylark_core::ids::LogPos;
 use skylark_core::record::{NewRecord, Record, sys_flag};
 use skylark_core::time::Unix;

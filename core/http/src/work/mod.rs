@@ -9,7 +9,7 @@ mod params;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Value, json};
-use skylark_core::broker::view::BrokerView as _;
+use skylark_broker::view::BrokerView as _;
 use skylark_core::record::Record;
 use skylark_core::record::failure::{Cause, INTERRUPTIONS};
 use skylark_core::record::properties::{self, ORIGIN_GROUP};

@@ -53,6 +53,12 @@ pub struct RaftMeta {
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogKey(pub [u8; 32]);
 
+impl From<&(u64, String)> for RaftMember {
+    fn from((id, address): &(u64, String)) -> Self {
+        Self { id: *id, is_learner: false, address: address.clone() }
+    }
+}
+
 impl core::fmt::Debug for LogKey {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("LogKey(..)")

@@ -138,7 +138,7 @@ impl TopicRoute {
         self.encode_with_placement(standard, &[], None, None, "")
     }
 
-    pub(crate) fn encode_with_placement(
+    pub fn encode_with_placement(
         &self,
         standard: bool,
         absent: &[&str],

@@ -7,20 +7,22 @@ use clap::Args;
 use futures::future::BoxFuture;
 use skylark_bridge::{Endpoint, group_name};
 use skylark_core::wire::body::bridge::{BridgeStatus, BridgedTopic};
+use skylark_tools::eprint_line;
 
-use super::group;
-use super::scope::{Scope, check_complete};
-use crate::bridge_driver::{Access, Dialer, RunningBridge};
-use crate::cli::confirm::Confirmation;
 use crate::cli::serve::{self, connect_address};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::BridgeSchema;
-use crate::cli::{ClusterArgs, CommandError, pluralize, print_line};
 use crate::server::http::site::Monitored;
 use crate::server::listen::Listener;
 use crate::server::process_metrics;
 use crate::server::traits::Registration;
-use crate::startup::shutdown::ShutdownSignal;
+use skylark_tools::args::cluster::ClusterArgs;
+use skylark_tools::bridge_driver::{Access, Dialer, RunningBridge};
+use skylark_tools::commands::group;
+use skylark_tools::commands::scope::{Scope, check_complete};
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::confirm::Confirmation;
+use skylark_tools::terminal::{CommandError, pluralize, print_line};
 
 /// Options for `skylark bridge`.
 #[derive(Debug, Args)]
@@ -87,7 +89,9 @@ impl Bridge {
         } else {
             let metrics =
                 metrics.map(|address| format!(" Its metrics are at http://{address}/metrics.")).unwrap_or_default();
-            crate::cli::output::announce(format!("The bridge {summary} is running.{metrics} Press Ctrl-C to stop."));
+            skylark_tools::terminal::output::announce(format!(
+                "The bridge {summary} is running.{metrics} Press Ctrl-C to stop."
+            ));
         }
 
         let is_drained = tokio::select! {

@@ -7,20 +7,21 @@ use std::sync::Arc;
 use clap::Args;
 use tokio::runtime::Runtime;
 
+use crate::cli::front_door;
 use crate::cli::restart::Restart;
 use crate::cli::serve::{self, ServeArgs, connect_address};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::BrokerSchema;
 use crate::cli::token::load_token;
-use crate::cli::{CommandError, front_door};
 use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::listen::Listener;
 use crate::server::replication_port;
 use crate::server::reserved_port::ReservedPort;
-use crate::startup::shutdown::ShutdownSignal;
 use crate::startup::{self, RunningBroker};
 use crate::tls::{Acceptor, Connector};
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark broker`.
 #[derive(Clone, Debug, Args)]
@@ -34,7 +35,7 @@ pub(crate) struct Broker {
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::parse_listen_address)]
     listen: Option<SocketAddr>,
     /// Serve the front door's console from this directory instead of the embedded files.
-    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = crate::cli::args::paths::parser(), hide = true)]
+    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = skylark_tools::args::paths::parser(), hide = true)]
     www: Option<PathBuf>,
     #[command(flatten)]
     server: ServeArgs,
@@ -101,7 +102,7 @@ impl Broker {
             serve::print_ready_json(&[&[("broker", &*address)], door.as_slice()].concat());
         } else {
             let door = door.map(|door| format!(", and its front door on {door}")).unwrap_or_default();
-            crate::cli::output::announce(format!(
+            skylark_tools::terminal::output::announce(format!(
                 "The broker is listening on {address} ({summary}){door}. Press Ctrl-C to stop."
             ));
         }

@@ -11,15 +11,17 @@ use skylark_core::settings::{TlsMode, TlsServer};
 
 use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
 use crate::cli::token::load_token;
-use crate::cli::{ClusterArgs, CommandError};
 use crate::server::acl::SharedAcl;
 use crate::server::budget::Budgets;
 use crate::server::forward::directory::Directory;
-use crate::server::forward::{Forwarder, Relay, parse_network};
+use crate::server::forward::{Forwarder, Relay};
 use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::listen::Listener;
-use crate::startup::shutdown::ShutdownSignal;
+use skylark_tools::args::cluster::ClusterArgs;
+use skylark_tools::net::parse_network;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark gateway`.
 #[derive(Debug, Args)]
@@ -42,10 +44,10 @@ pub(crate) struct Gateway {
     #[arg(long)]
     users: bool,
     /// Directory in which to store the playground token. Without it, a new token is generated on every start.
-    #[arg(long, value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
+    #[arg(long, value_name = "DIR", value_parser = skylark_tools::args::paths::parser())]
     dir: Option<PathBuf>,
     /// Serve the playground from this directory instead of the embedded files.
-    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
+    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = skylark_tools::args::paths::parser())]
     www: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -89,7 +91,7 @@ impl Gateway {
         if self.server.json {
             serve::print_ready_json(&[("gateway", &connect_address(address).to_string()), ("playground", &url)]);
         } else {
-            crate::cli::output::announce(format!(
+            skylark_tools::terminal::output::announce(format!(
                 "The gateway is listening on {}. Press Ctrl-C to stop.\n  URL for browser clients and the playground: {url}",
                 connect_address(address)
             ));

@@ -8,7 +8,6 @@ use clap::Args;
 
 use skylark_core::auth::Users;
 
-use crate::cli::CommandError;
 use crate::cli::args::relay::RelayArgs;
 use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
 use crate::cli::settings::SettingsArgs;
@@ -22,10 +21,11 @@ use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
-use crate::startup::shutdown::ShutdownSignal;
 use crate::startup::{self, start_namesrv};
-use crate::store::NamesrvStore;
 use crate::tls::Acceptor;
+use skylark_file_store::NamesrvStore;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark namesrv`.
 #[derive(Debug, Args)]
@@ -38,11 +38,11 @@ pub(crate) struct Namesrv {
     listen: Option<SocketAddr>,
     /// Data directory for the KV config (`kvConfig.json`), users and the playground token. Without it, they are lost on
     /// exit.
-    #[arg(long, value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
+    #[arg(long, value_name = "DIR", value_parser = skylark_tools::args::paths::parser())]
     dir: Option<PathBuf>,
     /// Serve the playground from this directory instead of the embedded files. The directory can be populated after
     /// startup.
-    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
+    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = skylark_tools::args::paths::parser())]
     www: Option<PathBuf>,
     #[command(flatten)]
     relay: RelayArgs,
@@ -82,7 +82,7 @@ impl Namesrv {
         if self.server.json {
             serve::print_ready_json(&[("namesrv", &connect_address(address).to_string()), ("playground", &url)]);
         } else {
-            crate::cli::output::announce(format!(
+            skylark_tools::terminal::output::announce(format!(
                 "The NameServer is listening on {}. Press Ctrl-C to stop.\n  Playground  {url}",
                 connect_address(address)
             ));

@@ -6,11 +6,11 @@ use clap::Args;
 use serde_json::{Map, Value};
 use skylark_core::time::Unix;
 
-use crate::cli::args::{paths, time};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::AnyBrokerSchema;
-use crate::cli::{CommandError, print_line};
 use crate::jwt;
+use skylark_tools::args::{paths, time};
+use skylark_tools::terminal::{CommandError, print_line};
 
 /// Options for `skylark token`.
 #[derive(Debug, Args)]

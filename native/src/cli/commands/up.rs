@@ -11,14 +11,14 @@ use rustls::server::WebPkiClientVerifier;
 use skylark_bridge::Endpoint;
 use skylark_client::internal::tls::{connector, parse_chain, parse_roots, provider, read};
 use skylark_core::auth::AuthConfig;
-use skylark_core::broker::{BrokerConfig, Role};
-use skylark_core::namesrv::NamesrvConfig;
+use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::settings::{ClientAuth, TlsClient, TlsMode};
 use skylark_core::wire::sign::Credentials;
+use skylark_namesrv::NamesrvConfig;
+use skylark_tools::random::random_hex;
 use tokio::runtime::Runtime;
 use tracing::warn;
 
-use crate::bridge_driver::{Access, Dialer};
 use crate::cli::args::grpc_port::GrpcPortArgs;
 use crate::cli::args::relay::RelayArgs;
 use crate::cli::peers::Peers;
@@ -28,7 +28,7 @@ use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::bridge::PreparedBridge;
 use crate::cli::settings::schema::UpSchema;
 use crate::cli::token::load_token;
-use crate::cli::{CommandError, DEFAULT_NAMESRV, cluster_access, front_door};
+use crate::cli::{cluster_access, front_door};
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::Directory;
 use crate::server::forward::namesrv::NamesrvRelay;
@@ -38,10 +38,13 @@ use crate::server::http::assets::Assets;
 use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
 use crate::server::replication_port;
-use crate::startup::shutdown::ShutdownSignal;
 use crate::startup::{self, RunningBroker, start_namesrv};
-use crate::store::NamesrvStore;
 use crate::tls::{Acceptor, Connector};
+use skylark_file_store::NamesrvStore;
+use skylark_tools::args::cluster::DEFAULT_NAMESRV;
+use skylark_tools::bridge_driver::{Access, Dialer};
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark up`.
 #[derive(Clone, Debug, Args)]
@@ -61,7 +64,7 @@ pub(crate) struct Up {
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::parse_listen_address)]
     broker: Option<SocketAddr>,
     /// Serve the playground from this directory.
-    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = crate::cli::args::paths::parser())]
+    #[arg(long, env = "SKYLARK_WWW", value_name = "DIR", value_parser = skylark_tools::args::paths::parser())]
     www: Option<PathBuf>,
     #[command(flatten)]
     grpc: GrpcPortArgs,
@@ -240,7 +243,7 @@ fn pair_with_namesrv(
 ) -> Result<NamesrvConfig, CommandError> {
     if config.auth.authentication && config.auth.inner.is_none() {
         // The broker authenticates to the in-process NameServer with credentials generated for this run.
-        config.auth.inner = Some(Credentials::new(format!("skylark-{}", serve::random_hex()?), serve::random_hex()?));
+        config.auth.inner = Some(Credentials::new(format!("skylark-{}", random_hex()?), random_hex()?));
     }
     config.namesrvs = vec![connect_address(namesrv).to_string()];
     let is_wildcard = broker.ip().is_unspecified() && config.advertise.is_none();
@@ -291,7 +294,7 @@ impl Ready {
         let flags = namesrv_flag + &client_flags;
         lines.push(format!("  {program} produce{flags} hello 'one apple'"));
         lines.push(format!("  {program} consume{flags} hello --group demo --from earliest --count 1"));
-        crate::cli::output::announce(lines.join("\n"));
+        skylark_tools::terminal::output::announce(lines.join("\n"));
     }
 }
 

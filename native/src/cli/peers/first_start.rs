@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use skylark_core::auth::{AccessControl, Users};
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,11 +19,11 @@ use tracing::warn;
 
 use super::list::{Host, join};
 use super::{hosts_of, own_host};
-use crate::cli::CommandError;
 use crate::server::member_query::{GroupView, Members};
 use crate::server::peer_handshake::{PeerAcceptor, PeerSecurity};
 use crate::server::replication_port::{self, HANDSHAKE_TIMEOUT, MAX_HANDSHAKES};
 use crate::tls;
+use skylark_tools::terminal::CommandError;
 
 const QUERY_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between a conflict and the exit, in which the other hosts can see that conflict too.

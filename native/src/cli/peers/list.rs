@@ -3,8 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
-use crate::cli::parse_namesrvs;
 use crate::server::http::host_name;
+use skylark_tools::args::cluster::parse_namesrvs;
 
 /// Maximum number of hosts.
 const MAX_HOSTS: usize = 9;

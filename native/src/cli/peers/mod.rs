@@ -13,14 +13,15 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-use skylark_core::broker::{BrokerConfig, member_name};
+use skylark_core::config::BrokerConfig;
+use skylark_core::config::raft::member_name;
 use skylark_core::settings::TlsMode;
 
 use self::list::{Host, is_local, join};
 use self::stored::StoredNode;
-use super::CommandError;
 use super::settings::Resolved;
 use crate::server::member_query::{self, Members};
+use skylark_tools::terminal::CommandError;
 
 type Settings = Resolved<BrokerConfig>;
 

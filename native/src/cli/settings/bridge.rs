@@ -6,14 +6,14 @@ use skylark_bridge::{
     BridgeConfig, DEFAULT_KEEPALIVE_MS, DEFAULT_WINDOW_BYTES, Endpoint, KEEPALIVE_RANGE_MS, MIN_WINDOW_BYTES, Mapping,
     validate_name,
 };
-use skylark_core::broker::{BrokerConfig, Hold, WhenLogFull};
+use skylark_core::config::{BrokerConfig, Hold, WhenLogFull};
 use skylark_core::settings::{Setting, TlsClient, bytes, file, number};
 use skylark_core::wire::sign::{Credentials, Secret};
 
-use crate::bridge_driver::{Access, ClusterAddress, Dialer, Proxy, RunningBridge};
-use crate::cli::CommandError;
-use crate::cli::args::credentials::file_tokens;
 use crate::client::TokenProvider;
+use skylark_tools::args::credentials::file_tokens;
+use skylark_tools::bridge_driver::{Access, ClusterAddress, Dialer, Proxy, RunningBridge};
+use skylark_tools::terminal::CommandError;
 
 /// The remedy for a bridge setting that is given to another command. A bridge copies the topics of a whole cluster, so
 /// it cannot belong to one of several brokers or replicas.

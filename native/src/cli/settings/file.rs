@@ -8,7 +8,7 @@ pub(crate) use skylark_admin::settings_file::{ParsedFile, bare_value, invalid_va
 
 use super::bridge::{BridgeSettings, NOT_HERE};
 use super::schema::Schema;
-use crate::text_encoding;
+use skylark_core::text_encoding;
 
 /// Reads the file at `path` and parses it against the schema `T`.
 pub(crate) fn read<T: Schema>(path: &Path) -> ParsedFile {
@@ -53,7 +53,7 @@ mod tests {
 
     use super::*;
     use crate::cli::settings::schema::{BrokerSchema, NamesrvSchema, UpSchema};
-    use crate::store::faulty::TempDir;
+    use skylark_file_store::faulty::TempDir;
 
     fn parse_bytes<T: Schema>(bytes: &[u8]) -> ParsedFile {
         let dir = TempDir::new();

@@ -18,13 +18,13 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 pub(super) use skylark_admin::settings_file::{apache_keys, env_name, flag_name};
-use skylark_core::broker::{BrokerConfig, settings as broker};
+use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::settings::{Property, Setting, nearest};
 
-use super::CommandError;
-use super::args::paths;
 use bridge::BridgeSettings;
 use schema::Schema;
+use skylark_tools::args::paths;
+use skylark_tools::terminal::CommandError;
 
 /// `SKYLARK_*` environment variables that are not server settings.
 const NON_SETTING_VARIABLES: &[&str] =
@@ -82,12 +82,12 @@ impl Resolved<BrokerConfig> {
         let index = index_of(key);
         self.origins[index] = Origin::Peers;
         let invalid = |expected: String| CommandError::Usage(file::invalid_value(key, value, false, &expected));
-        (broker::SETTINGS[index].set)(&mut self.config, value).map_err(invalid)
+        (SETTINGS[index].set)(&mut self.config, value).map_err(invalid)
     }
 }
 
 fn index_of(key: &str) -> usize {
-    broker::SETTINGS.iter().position(|setting| setting.key == key).expect("the key of a broker setting")
+    SETTINGS.iter().position(|setting| setting.key == key).expect("the key of a broker setting")
 }
 
 /// A setting given on the command line.
@@ -110,7 +110,7 @@ pub(crate) struct SettingsArgs<T: Schema> {
 
 /// Returns whether the environment variable `name` is a broker setting.
 pub(super) fn is_broker_variable(name: &str) -> bool {
-    broker::SETTINGS.iter().any(|setting| env_name(setting.key) == name)
+    SETTINGS.iter().any(|setting| env_name(setting.key) == name)
 }
 
 /// Applies `text` to one setting in `config`, expanding it first if it is a path.
@@ -285,11 +285,11 @@ impl<T: Schema> SettingsArgs<T> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use skylark_core::broker::FlushMode;
+    use skylark_core::config::FlushMode;
 
     use super::schema::{BrokerSchema, NamesrvSchema, UpSchema};
     use super::*;
-    use crate::store::faulty::TempDir;
+    use skylark_file_store::faulty::TempDir;
 
     #[derive(Debug, Parser)]
     struct TestCli {

@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use skylark_core::broker::{BrokerConfig, settings as broker};
-use skylark_core::namesrv::{NamesrvConfig, config as namesrv};
+use skylark_core::config::{self, BrokerConfig};
 use skylark_core::settings::Setting;
+use skylark_namesrv::{NamesrvConfig, config as namesrv};
 
 use super::apache_keys;
 use super::bridge::{self, BridgeSettings};
-use crate::cli::DEFAULT_NAMESRV;
+use skylark_tools::args::cluster::DEFAULT_NAMESRV;
 
 /// Describes the settings of one kind of server.
 pub(crate) trait Schema: Clone + fmt::Debug + Send + Sync + 'static {
@@ -46,7 +46,7 @@ pub(crate) struct BrokerSchema;
 
 impl Schema for BrokerSchema {
     type Config = BrokerConfig;
-    const SETTINGS: &'static [Setting<BrokerConfig>] = broker::SETTINGS;
+    const SETTINGS: &'static [Setting<BrokerConfig>] = config::SETTINGS;
     const APACHE_KEYS: &'static [&'static str] = &[apache_keys::BROKER, apache_keys::NEVER_READ];
     const IGNORED: &'static [(&'static str, &'static str)] =
         &[("peers", "only `skylark up` forms a cluster from it; `skylark broker` uses namesrvAddr and dLegerPeers")];
@@ -55,7 +55,7 @@ impl Schema for BrokerSchema {
         // Apache RocketMQ's broker also takes its default from `NAMESRV_ADDR`.
         let namesrv = std::env::var("NAMESRV_ADDR").unwrap_or_else(|_| DEFAULT_NAMESRV.into());
         // An invalid value stays as it is, because a setting may override it. Otherwise, the broker's log names it.
-        let namesrvs = crate::cli::parse_namesrvs(&namesrv).unwrap_or_else(|_| vec![namesrv]);
+        let namesrvs = skylark_tools::args::cluster::parse_namesrvs(&namesrv).unwrap_or_else(|_| vec![namesrv]);
         BrokerConfig { namesrvs, ..BrokerConfig::default() }
     }
 }
@@ -66,7 +66,7 @@ pub(crate) struct UpSchema;
 
 impl Schema for UpSchema {
     type Config = BrokerConfig;
-    const SETTINGS: &'static [Setting<BrokerConfig>] = broker::SETTINGS;
+    const SETTINGS: &'static [Setting<BrokerConfig>] = config::SETTINGS;
     const BRIDGE: &'static [Setting<BridgeSettings>] = bridge::SETTINGS;
     const APACHE_KEYS: &'static [&'static str] = &[apache_keys::BROKER, apache_keys::NEVER_READ];
     const IGNORED: &'static [(&'static str, &'static str)] = &[(
@@ -85,7 +85,7 @@ pub(crate) struct AnyBrokerSchema;
 
 impl Schema for AnyBrokerSchema {
     type Config = BrokerConfig;
-    const SETTINGS: &'static [Setting<BrokerConfig>] = broker::SETTINGS;
+    const SETTINGS: &'static [Setting<BrokerConfig>] = config::SETTINGS;
     const BRIDGE: &'static [Setting<BridgeSettings>] = bridge::SETTINGS;
     const APACHE_KEYS: &'static [&'static str] = BrokerSchema::APACHE_KEYS;
 

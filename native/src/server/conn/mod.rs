@@ -22,10 +22,11 @@ use std::time::Duration;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
 use skylark_core::session::{Incoming, Session};
-use skylark_core::store::StoreRequest;
 use skylark_core::wire::encode;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Request;
+use skylark_store::StoreRequest;
+use skylark_tools::net::CLOSE_TIMEOUT;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep};
 use tracing::debug;
@@ -34,12 +35,12 @@ use crate::server::acl::ConnAcl;
 use crate::server::budget::{AUTH_TIMEOUT, Reservation, frame_timeout};
 use crate::server::engine::Engine;
 use crate::server::forward::leader::SendForwarder;
-use crate::server::http::ws::{self, CloseCode, WebSocket};
 use crate::server::mailbox::{Mailbox, Outbound, Signals};
 use crate::server::traits::{Admission, ServerMachine, take_log_slices};
 use crate::server::write_buffer::{MAX_IO_SLICES, WriteBuffer};
 use crate::tls::Socket;
 use read_buffer::ReadBuffer;
+use skylark_tools::net::ws::{self, CloseCode, WebSocket};
 use token::TokenState;
 
 /// Size of an idle connection's read buffer, in bytes.
@@ -57,9 +58,6 @@ const MAX_PREFLUSH_READS: u8 = 4;
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 /// A connection shrinks its buffers after being idle for this long.
 const SHRINK_DELAY: Duration = Duration::from_secs(5);
-/// Timeout for the final write and the shutdown of a closing connection.
-pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
 const BUDGET_EXCEEDED: &str = "the server has reached its memory limit for connection buffers";
 
 /// The reason a connection was closed, for logging.

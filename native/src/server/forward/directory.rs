@@ -12,9 +12,8 @@ use futures::stream::FuturesUnordered;
 use skylark_client::TokenProvider;
 use skylark_client::internal::token::fetch_token;
 use skylark_core::auth::Principal;
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{ConnAddrs, RequestId};
-use skylark_core::namesrv::NameServer;
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::{ClusterInfo, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
@@ -23,13 +22,14 @@ use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::sign::{self, Credentials};
 pub(crate) use skylark_http::placement::{DEFAULT_TOPIC, FRESH_ROUTE_TTL, ROUTE_TTL};
+use skylark_namesrv::NameServer;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use super::handshake::exchange;
 use crate::server::engine::Engine;
 use crate::server::session::Session;
 use crate::tls::{self, Connector};
+use skylark_tools::net::exchange::exchange;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of lookups in flight. gRPC clients that start together each need a lookup within their 3 s deadline.

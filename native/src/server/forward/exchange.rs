@@ -8,8 +8,9 @@ use skylark_core::wire::front_door;
 use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
 
 use super::Forwarder;
-use super::handshake::{Parsed, encode_reply};
+use super::handshake::encode_reply;
 use super::routing::{Quorum, can_tunnel, inferred_retry_group, unavailable};
+use skylark_tools::net::exchange::Parsed;
 
 /// A request that waits for its servers.
 pub(super) struct Exchange {

@@ -1,4 +1,4 @@
-//! The requests that precede a forwarded connection's own traffic, and single exchanges between servers.
+//! The requests that precede a forwarded connection's own traffic.
 
 use std::io;
 
@@ -6,48 +6,18 @@ use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::machine::NoSlice;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::frame::{Frame, Frames, MAX_FRAME};
+use skylark_core::wire::frame::Frame;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::sign::{ACCESS_KEY, Credentials};
 use skylark_core::wire::{encode, front_door};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 
 use super::Client;
 use crate::server::accept::Accepted;
 use crate::server::acl::SharedAcl;
 use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
-
-/// A parsed copy of a frame. Parsing changes the bytes, so only the original can be forwarded.
-#[derive(Default)]
-pub(crate) struct Parsed(Frames, Vec<u8>);
-
-impl Parsed {
-    pub(crate) fn new(bytes: &[u8]) -> io::Result<Self> {
-        let mut parsed = Self::default();
-        parsed.parse(bytes)?;
-        Ok(parsed)
-    }
-
-    /// Replaces the frame, and reuses its memory.
-    pub(super) fn parse(&mut self, bytes: &[u8]) -> io::Result<Frame<'_>> {
-        bytes.clone_into(&mut self.1);
-        self.0.split(&mut self.1, MAX_FRAME).map_err(|error| io::Error::other(error.to_string()))?;
-        self.0.get(0, &self.1).ok_or_else(|| io::Error::other("incomplete frame"))
-    }
-
-    pub(crate) fn frame(&self) -> Frame<'_> {
-        self.0.get(0, &self.1).expect("`new` found a frame")
-    }
-}
-
-/// Returns the length of the first frame in `bytes`, if it is complete.
-pub(super) fn frame_len(bytes: &[u8]) -> io::Result<Option<usize>> {
-    match bytes.first_chunk().map(|len| 4 + u32::from_be_bytes(*len) as usize) {
-        Some(len) if len > MAX_FRAME => Err(io::Error::other("the peer does not speak the RocketMQ protocol")),
-        len => Ok(len.filter(|len| *len <= bytes.len())),
-    }
-}
+use skylark_tools::net::exchange::{Parsed, exchange};
 
 /// Returns the value of a header field, unless it is missing or empty.
 pub(super) fn text<'a>(frame: &Frame<'a>, name: &str) -> Option<&'a str> {
@@ -58,19 +28,6 @@ pub(super) fn encode_reply(call: &Call, reply: &Reply<NoSlice>) -> Vec<u8> {
     let mut frame = Vec::new();
     encode::reply(call, reply, &mut frame);
     frame
-}
-
-/// Sends a request and reads its response.
-pub(crate) async fn exchange(socket: &mut Socket, request: &[u8]) -> io::Result<Parsed> {
-    socket.write_all(request).await?;
-    socket.flush().await?;
-    let mut bytes = Vec::with_capacity(1 << 10);
-    while frame_len(&bytes)?.is_none() {
-        if socket.read_buf(&mut bytes).await? == 0 {
-            return Err(io::Error::other("the server closed the connection; check that both sides agree on TLS"));
-        }
-    }
-    Parsed::new(&bytes)
 }
 
 /// Tells a server whose connection this is. Apache's NameServer does not know the request, and has no use for it.

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use skylark_core::broker::Broker;
+use skylark_broker::Broker;
 use skylark_core::ids::Call;
 use skylark_core::wire::codes::request as rc;
 use skylark_core::wire::encode;
@@ -22,13 +22,13 @@ use skylark_core::wire::frame::Frame;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::exchange::refuse;
-use super::handshake::{Parsed, frame_len};
 use super::remoting::{MAX_IN_FLIGHT, Upstream};
 use super::routing::{Server, can_tunnel, unavailable};
 use super::{Client, Forwarder};
 use crate::server::engine::Engine;
-use crate::store::{LogReader, OsFileSystem};
 use crate::tls::Socket;
+use skylark_file_store::{LogReader, OsFileSystem};
+use skylark_tools::net::exchange::{Parsed, frame_len};
 
 /// The requests that a producer addresses to the master in its route.
 const FORWARDED: [i32; 5] =

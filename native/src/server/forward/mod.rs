@@ -21,8 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skylark_core::auth::Cidr;
-use skylark_core::broker::BrokerConfig;
+use skylark_core::config::BrokerConfig;
 use skylark_core::wire::body::BrokerData;
+use skylark_core::wire::front_door::NOT_REGISTERED;
 use skylark_core::wire::sign::Credentials;
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::sync::watch;
@@ -33,17 +34,8 @@ use self::pipe::{Pipe, tunnel};
 use super::accept::Accepted;
 use crate::tls::{Connector, Socket};
 
-pub(crate) const NOT_REGISTERED: &str = "no broker with that address is registered with the NameServer";
 /// Timeout for all handshakes with a server. Clients wait for 3 s.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(2500);
-
-/// Parses a network such as `10.0.0.0/8`, or a single address. An IPv6 address may be in brackets.
-pub(crate) fn parse_network(text: &str) -> Result<Cidr, String> {
-    let (address, prefix) = text.split_at(text.find('/').unwrap_or(text.len()));
-    let address = address.trim_start_matches('[').trim_end_matches(']');
-    Cidr::parse(&format!("{address}{prefix}"))
-        .map_err(|_| format!("invalid network {text:?}: expected an IP address or CIDR notation, such as 10.0.0.0/8"))
-}
 
 /// The client for which a connection is opened.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -196,7 +188,7 @@ impl Forwarder {
         let connect = async {
             let stream = TcpStream::connect(target).await?;
             super::descriptors::check_unreserved(&stream)?;
-            super::listen::configure_stream(&stream);
+            skylark_tools::net::configure_stream(&stream);
             let mut socket = match self.tls() {
                 Some(tls) => tls.connect(address, stream).await?,
                 None => Socket::Plain(stream),
@@ -254,7 +246,7 @@ async fn refuse(accepted: Accepted, reason: &str) {
 mod tests {
     use std::net::IpAddr;
 
-    use super::*;
+    use skylark_tools::net::parse_network;
 
     #[test]
     fn cidr_parses_and_matches_by_prefix() {

@@ -6,16 +6,17 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use skylark_core::broker::Broker;
+use skylark_broker::Broker;
 use skylark_core::ids::ConnAddrs;
 use tokio::io::AsyncWriteExt as _;
 
 use super::{Forwarder, refuse};
 use crate::server::accept::Accepted;
 use crate::server::engine::Engine;
-use crate::server::http::{HttpRouter, ws};
+use crate::server::http::HttpRouter;
 use crate::server::listen::serve_remoting;
-use crate::store::{LogReader, OsFileSystem};
+use skylark_file_store::{LogReader, OsFileSystem};
+use skylark_tools::net::ws;
 
 /// Serves the WebSockets on a NameServer's port that name a broker.
 pub(crate) struct NamesrvRelay {

@@ -15,9 +15,10 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep, timeout};
 
 use crate::server::budget::Reservation;
-use crate::server::conn::{CLOSE_TIMEOUT, IDLE_TIMEOUT};
-use crate::server::http::ws::{self, CloseCode, WebSocket};
+use crate::server::conn::IDLE_TIMEOUT;
 use crate::tls::Socket;
+use skylark_tools::net::CLOSE_TIMEOUT;
+use skylark_tools::net::ws::{self, CloseCode, WebSocket};
 
 /// Reading pauses while this many bytes wait to be written.
 pub(super) const MAX_UNSENT_BYTES: usize = 256 << 10;

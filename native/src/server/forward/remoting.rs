@@ -25,7 +25,7 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use tokio::time::{Instant, Sleep, sleep, timeout_at};
 
 use super::exchange::{Exchange, refuse};
-use super::handshake::{Parsed, encode_reply, frame_len, text};
+use super::handshake::{encode_reply, text};
 use super::old_clients::{VipWatch, describe_ambiguous};
 use super::pipe::{MAX_UNSENT_BYTES, Pipe, tunnel};
 use super::routing::{Server, route, unavailable};
@@ -35,6 +35,7 @@ use crate::server::acl::SharedAcl;
 use crate::server::budget::{AUTH_TIMEOUT, Reservation, frame_timeout};
 use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
+use skylark_tools::net::exchange::{Parsed, frame_len};
 
 /// Reading pauses while a server has this many of the client's requests.
 pub(super) const MAX_IN_FLIGHT: usize = 16_384;

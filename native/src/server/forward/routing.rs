@@ -15,8 +15,9 @@ use skylark_core::wire::request::Request;
 
 use super::Forwarder;
 use super::directory::DEFAULT_TOPIC;
-use super::handshake::{Parsed, text};
+use super::handshake::text;
 use super::old_clients::{REMEDY, omits_brokers};
+use skylark_tools::net::exchange::Parsed;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Server {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use skylark_broker::view::BrokerView as _;
 use skylark_core::auth::Principal;
-use skylark_core::broker::view::BrokerView as _;
 use skylark_grpc::{GrpcCode, GrpcError, Host as _, Method, Status, identify};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;

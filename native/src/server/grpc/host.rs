@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use http::HeaderMap;
-use skylark_core::broker::view::BrokerView;
+use skylark_broker::view::BrokerView;
 use skylark_core::ids::Call;
 use skylark_core::session::{Incoming, Session as FrameDecoder};
 use skylark_core::time::Now;

@@ -26,19 +26,19 @@ mod tests;
 
 use std::sync::Arc;
 
-use skylark_core::broker::Broker;
+use skylark_broker::Broker;
 use tokio::sync::watch;
 
 pub(crate) use self::connection::serve;
 pub(crate) use self::proxy::GrpcNamesrv;
 use self::session::Sessions;
 use crate::server::acl::SharedAcl;
-use crate::server::conn::CLOSE_TIMEOUT;
 use crate::server::engine::Engine;
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::Directory;
 use crate::server::traits::Machine;
-use crate::store::{LogReader, OsFileSystem};
+use skylark_file_store::{LogReader, OsFileSystem};
+use skylark_tools::net::CLOSE_TIMEOUT;
 
 /// The first bytes of the HTTP/2 connection preface.
 pub(crate) const PREFACE: &[u8] = b"PRI ";

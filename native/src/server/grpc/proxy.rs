@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Response};
-use skylark_core::broker::view::BrokerView as _;
+use skylark_broker::view::BrokerView as _;
 use skylark_core::record::MAX_BODY;
 use skylark_core::wire::body::BrokerData;
 use skylark_grpc::{Code, GrpcCode, GrpcError, Method, Status, named_broker};

@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn directory_is_served_once_it_contains_the_playground() {
-        let dir = crate::store::faulty::TempDir::new();
+        let dir = skylark_file_store::faulty::TempDir::new();
         let assets = Assets::Dir(dir.0.join("page"));
         assert!(assets.find("/index.html").is_some_and(|file| file.bytes == PLACEHOLDER.as_bytes()));
         assert!(assets.find("/assets/a.js").is_none());

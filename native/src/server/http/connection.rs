@@ -24,11 +24,12 @@ use tracing::debug;
 
 use super::peer::{Charge, Peer};
 use super::site::Site;
-use super::ws::WebSocket;
 use crate::server::accept::Accepted;
 use crate::server::budget::frame_timeout;
-use crate::server::conn::{CLOSE_TIMEOUT, IDLE_TIMEOUT};
+use crate::server::conn::IDLE_TIMEOUT;
 use crate::tls::Socket;
+use skylark_tools::net::CLOSE_TIMEOUT;
+use skylark_tools::net::ws::WebSocket;
 
 const MAX_HEADERS: usize = 64;
 /// Initial size of hyper's read buffer, and of its buffer for response headers.

@@ -16,7 +16,6 @@ mod request;
 mod response;
 pub(crate) mod site;
 pub(crate) mod topics;
-pub(crate) mod ws;
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -26,6 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode, header};
 use skylark_core::auth::Cidr;
+use skylark_tools::net::ws;
 use subtle::ConstantTimeEq;
 
 use self::assets::{Asset, Assets};

@@ -1,10 +1,10 @@
 //! Compares the servers' copies and tables once per second, and checks their values whenever they have converged.
 
-use skylark_core::broker::BrokerConfig;
 use skylark_core::catalog::Catalog;
-use skylark_core::store::Table;
+use skylark_core::config::BrokerConfig;
 use skylark_core::wire::body::catalog::{CatalogFile, Kind, Row, Stamp, Text};
 use skylark_core::wire::request::Request;
+use skylark_store::Table;
 
 use super::history::Scope;
 use super::{ITEMS, READ_WRITE, SHARED_ITEMS, number_in};

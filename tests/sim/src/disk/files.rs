@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, MutexGuard};
 
-use skylark::store::fs::{DirEntry, File, FileSystem};
-use skylark_core::store::retention::DiskSpace;
+use skylark_core::retention::DiskSpace;
 use skylark_core::time::Unix;
+use skylark_file_store::fs::{DirEntry, File, FileSystem};
 
 use super::image::{DirChange, State, parent};
 use super::{PAGE, SimFs};

@@ -11,7 +11,7 @@
 //!
 //! ```
 //! use skylark_sim::disk::SimFs;
-//! # use skylark::store::fs::{File, FileSystem};
+//! # use skylark_file_store::fs::{File, FileSystem};
 //! # use std::path::Path;
 //! let disk = SimFs::new(7);
 //! disk.open(Path::new("a"), true)?.write_at(b"not flushed", 0)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use skylark::store::fs::{File, FileSystem};
+use skylark_file_store::fs::{File, FileSystem};
 
 use super::files::SimFile;
 use super::*;

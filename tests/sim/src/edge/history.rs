@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skylark_core::ids::LogPos;
 use skylark_core::record::{self, Record, ScanResult, properties, sys_flag};
-use skylark_core::store::kept::{Header, PartId};
 use skylark_core::wire::names::LANE_TOPIC;
+use skylark_store::kept::{Header, PartId};
 
 use super::topology::MOVER;
 use super::workload::NUMBER;
@@ -191,7 +191,7 @@ impl Stored {
 /// Returns the positions of the records in the stored parts, except those in `deleted`.
 pub(super) fn kept_positions(disk: &SimFs, deleted: &[PartId]) -> BTreeSet<u64> {
     let mut positions = BTreeSet::new();
-    for entry in skylark::store::fs::list(disk, &std::path::Path::new(STORE).join("kept")).unwrap_or_default() {
+    for entry in skylark_file_store::fs::list(disk, &std::path::Path::new(STORE).join("kept")).unwrap_or_default() {
         let id = PartId::parse(&entry.name).filter(|id| !deleted.contains(id));
         let part = id.and_then(|id| disk.content(&format!("{STORE}/kept/{id}"))).unwrap_or_default();
         let mut rest = Header::decode(&part).and_then(|header| part.get(header.index.end..)).unwrap_or_default();

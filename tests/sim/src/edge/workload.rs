@@ -6,7 +6,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use skylark_core::client::{Event, OutgoingMessage, SendOptions, SendStatus, StartFrom, SubscribeOptions};
+use skylark_client_core::{Event, OutgoingMessage, SendOptions, SendStatus, StartFrom, SubscribeOptions};
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::record::batch::{self, BatchEntry};
 use skylark_core::record::{MAX_PROPERTIES, properties, sys_flag};

@@ -13,7 +13,7 @@ fn start_raft_group() -> Lab {
     lab
 }
 
-fn raft_status(lab: &Lab, node: usize) -> skylark_core::broker::RaftStatus {
+fn raft_status(lab: &Lab, node: usize) -> skylark_broker::RaftStatus {
     world(lab).nodes[node].broker_status().and_then(|status| status.raft).expect("a Raft node is running")
 }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use raft::eraftpb::{Message, MessageType};
+use skylark_broker::raft_frame::{RaftEnvelope, RaftPayload};
 use skylark_core::ids::ConnId;
 use skylark_core::session::Incoming;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::ha::ReplicationFrame;
-use skylark_core::wire::raft_frame::{RaftEnvelope, RaftPayload};
 use skylark_core::wire::request::Request;
 
 use super::Socket;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use skylark_core::store::retention::RetentionPolicy;
-use skylark_core::store::{StoreCompletion, StoreError};
+use skylark_core::retention::RetentionPolicy;
+use skylark_store::{StoreCompletion, StoreError};
 
 use super::Oracle;
 

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC, properties};
-use skylark_core::store::kept::PartId;
-use skylark_core::store::kept::part::hash_topic;
 use skylark_core::wire::body::losses::Loss;
+use skylark_store::kept::PartId;
+use skylark_store::kept::part::hash_topic;
 
 use super::{Oracle, ReportedPosition};
 use crate::workload::{DISCARDED, group_name, subscribes_to, topic_name};

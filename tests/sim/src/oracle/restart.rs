@@ -1,9 +1,9 @@
 //! Checks that a broker's data survives restarts (DUR-1, DUR-2, STO-3). Tracks the broker's flushes to determine which
 //! data a crash may lose and which data recovery must restore.
 
-use skylark_core::store::recovery::RecoveredStore;
-use skylark_core::store::{StoreCompletion, StoreRequest, StoreRequestKind, Table};
 use skylark_core::wire::body::OffsetTable;
+use skylark_store::recovery::RecoveredStore;
+use skylark_store::{StoreCompletion, StoreRequest, StoreRequestKind, Table};
 
 use super::{BrokerModel, CheckResult, MAX_RECORD_BYTES, Offsets, Oracle, QueuePosition};
 use crate::light;

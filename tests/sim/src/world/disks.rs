@@ -1,8 +1,8 @@
 //! Executes the store requests of brokers, with simulated latency and crashes in the middle of an operation.
 
-use skylark_core::store::CacheMiss;
-use skylark_core::store::kept::{KeptWrite, Purpose};
-use skylark_core::store::{StoreCompletion, StoreError, StoreRequest, StoreRequestKind};
+use skylark_store::CacheMiss;
+use skylark_store::kept::{KeptWrite, Purpose};
+use skylark_store::{StoreCompletion, StoreError, StoreRequest, StoreRequestKind};
 
 use super::{Event, World};
 use crate::node::Machine;

@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use skylark::store::resync;
-use skylark_core::broker::Broker;
+use skylark_broker::Broker;
 use skylark_core::ids::LogPos;
-use skylark_core::namesrv::{NameServer, NamesrvConfig};
 use skylark_core::output::{Resync, ServerEvent};
-use skylark_core::store::{Capacity, Store};
 use skylark_core::time::Now;
 use skylark_core::wire::body::OffsetTable;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Positions, Reply};
 use skylark_core::wire::request::Request;
+use skylark_file_store::resync;
+use skylark_namesrv::{NameServer, NamesrvConfig};
+use skylark_store::{Capacity, Store};
 
 use super::{Event, World};
 use crate::disk::SimFs;

@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use skylark::store::fs;
 use skylark_core::ids::{Call, ConnAddrs};
 use skylark_core::wire::request::{Admin, Body, Group, Request};
 use skylark_core::wire::types::TopicConfig;
+use skylark_file_store::fs;
 
 use super::{OPERATOR, World};
 use crate::catalog::Action;

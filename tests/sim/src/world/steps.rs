@@ -1,6 +1,6 @@
 //! Executes the steps of a plan: starts the workload's actions and injects the faults.
 
-use skylark_core::store::trailer::TRAILER_LEN;
+use skylark_store::trailer::TRAILER_LEN;
 
 use super::lost_tail::TailLoss;
 use super::{Event, World};

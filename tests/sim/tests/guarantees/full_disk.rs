@@ -2,14 +2,16 @@
 //! messages, and must persist the queues once there is free space (STO-1, STO-4, DEL-1).
 
 use crate::history::{Expected, QUEUES, STORE, StoreWriter, TIME, open, read_all};
-use skylark_core::broker::{Broker, BrokerConfig, SavedTables};
+use skylark_broker::Broker;
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::LoadId;
 use skylark_core::machine::Machine;
 use skylark_core::output::Output;
-use skylark_core::store::retention::RetentionPolicy;
-use skylark_core::store::{StoreCompletion, StoreRequest, Table};
+use skylark_core::retention::RetentionPolicy;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_sim::disk::SimFs;
+use skylark_store::SavedTables;
+use skylark_store::{StoreCompletion, StoreRequest, Table};
 
 /// Returns a store whose process was killed, whose ConsumeQueue files are deleted, and whose disk is full.
 fn killed_on_full_disk() -> (SimFs, Expected) {
@@ -36,7 +38,7 @@ fn store_on_full_disk_serves_messages_and_persists_queues_later() {
         let store = open(&disk).expect("the store opens on a full disk");
         assert_eq!((store.recovered.report.rebuilt, store.recovered.queues.unsaved()), (true, count));
         assert!(read_all(&store, &expected, 1).missing.is_empty());
-        let report = skylark::store::recovery_warnings(&store.recovered).join("\n");
+        let report = skylark_file_store::recovery_warnings(&store.recovered).join("\n");
         assert!(report.contains(&format!("{count} consume queue entries could not be saved")), "{report}");
     }
 

@@ -3,17 +3,17 @@
 
 use std::path::Path;
 
-use skylark::store::{self, FileStore, LogReader, OpenError, OpenedStore, Options};
 use skylark_core::ids::{LoadId, LogPos};
 use skylark_core::record::NewRecord;
-use skylark_core::store::checkpoint::Checkpoint;
-use skylark_core::store::commit_log::CommitLog;
-use skylark_core::store::consume_queue::{ConsumeQueues, CqUnit};
-use skylark_core::store::index::{IndexLayout, IndexResult};
-use skylark_core::store::light::LightWrite;
-use skylark_core::store::{CacheMiss, Capacity, ReadResult, Store, StoreCompletion, StoreError, StoreRequest, Table};
 use skylark_core::time::Unix;
+use skylark_file_store::{self as store, FileStore, LogReader, OpenError, OpenedStore, Options};
 use skylark_sim::disk::SimFs;
+use skylark_store::checkpoint::Checkpoint;
+use skylark_store::commit_log::CommitLog;
+use skylark_store::consume_queue::{ConsumeQueues, CqUnit};
+use skylark_store::index::{IndexLayout, IndexResult};
+use skylark_store::light::LightWrite;
+use skylark_store::{CacheMiss, Capacity, ReadResult, Store, StoreCompletion, StoreError, StoreRequest, Table};
 
 pub const SEGMENT: u64 = 64 << 10;
 pub const STORE: &str = "store";

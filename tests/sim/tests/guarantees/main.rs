@@ -1,7 +1,7 @@
 //! Tests the store's guarantees on simulated disks, and replays simulator traces. These tests share one binary to keep
 //! the build time low.
 
-#[path = "../../../../core/tests/decoders/mod.rs"]
+#[path = "../../../cluster/tests/formats/decoders/mod.rs"]
 mod decoders;
 mod history;
 mod store_dirs;

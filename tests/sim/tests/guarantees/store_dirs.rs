@@ -5,15 +5,15 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use skylark::store::fs::{File, FileSystem};
-use skylark::store::{OpenedStore, Options, open};
-use skylark_core::broker::SavedTables;
 use skylark_core::ids::{LoadId, LogPos, QueueOffset};
 use skylark_core::record::{NewRecord, Record};
-use skylark_core::store::consume_queue::CqUnit;
-use skylark_core::store::{CacheMiss, ReadResult, Store, StoreCompletion, StoreRequest, Table};
 use skylark_core::time::Unix;
+use skylark_file_store::fs::{File, FileSystem};
+use skylark_file_store::{OpenedStore, Options, open};
 use skylark_sim::disk::SimFs;
+use skylark_store::SavedTables;
+use skylark_store::consume_queue::CqUnit;
+use skylark_store::{CacheMiss, ReadResult, Store, StoreCompletion, StoreRequest, Table};
 
 const STORE: &str = "store";
 const SEGMENT: u64 = 64 << 10;
@@ -199,7 +199,7 @@ fn open_and_read(disk: &SimFs) -> Option<Vec<(String, u32, u64, u64)>> {
 /// Checks that a ConsumeQueue entry yields either no data or exactly the valid record for that queue offset.
 fn check_entry<S: Store>(
     log: &S,
-    store: &skylark::store::FileStore<SimFs>,
+    store: &skylark_file_store::FileStore<SimFs>,
     unit: CqUnit,
     topic: &str,
     queue_id: u32,

@@ -20,12 +20,13 @@ use skylark_admin::send_request;
 use skylark_core::wire::body::ClusterInfo;
 use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::sign::Credentials;
+use skylark_tools::eprint_line;
 
-use super::admin::transport::Tcp;
-use crate::cli::{CommandError, print_line};
 use crate::server::listen::Listener;
-use crate::startup::shutdown::ShutdownSignal;
 use processes::{Endpoint, Processes};
+use skylark_tools::commands::admin::transport::Tcp;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::{CommandError, print_line};
 use topology::{Preset, Topology};
 
 /// Interval between checks of whether the cluster has formed.
@@ -40,20 +41,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 )]
 pub(crate) struct LocalCluster {
     /// Cluster file that overrides the preset.
-    #[arg(value_parser = crate::cli::args::paths::parser())]
+    #[arg(value_parser = skylark_tools::args::paths::parser())]
     file: Option<PathBuf>,
     /// Cluster topology.
     #[arg(long, value_enum, default_value_t)]
     preset: Preset,
     /// Directory for each server's store, configuration file and log.
-    #[arg(long, value_name = "DIR", default_value = "./cluster", value_parser = crate::cli::args::paths::parse_string)]
+    #[arg(long, value_name = "DIR", default_value = "./cluster", value_parser = skylark_tools::args::paths::parse_string)]
     dir: String,
     /// Listen address of the first NameServer; port 0 picks a free port. All other servers always use free ports.
-    #[arg(long, value_name = "HOST:PORT", default_value = crate::cli::DEFAULT_NAMESRV, value_parser = crate::cli::parse_listen_address)]
+    #[arg(long, value_name = "HOST:PORT", default_value = skylark_tools::args::cluster::DEFAULT_NAMESRV, value_parser = crate::cli::parse_listen_address)]
     namesrv: SocketAddr,
     /// Also relay the playground to brokers that join the cluster from this network (CIDR) or IP address; can be
     /// repeated.
-    #[arg(long, value_name = "NETWORK", value_parser = crate::server::forward::parse_network)]
+    #[arg(long, value_name = "NETWORK", value_parser = skylark_tools::net::parse_network)]
     allow: Vec<skylark_core::auth::Cidr>,
     /// Allow browser clients from this origin on every server. Can be repeated.
     #[arg(long, value_name = "URL", value_parser = crate::cli::parse_origin)]
@@ -172,7 +173,7 @@ impl LocalCluster {
         if !self.status && std::env::var_os("SKYLARK_WWW").is_none() {
             crate::server::http::assets::Assets::Embedded.warn_if_missing();
         }
-        crate::cli::output::flush();
+        skylark_tools::terminal::output::flush();
         if self.json {
             print_line(&state.to_string());
             let _ = std::io::stdout().flush();

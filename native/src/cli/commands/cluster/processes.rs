@@ -15,14 +15,16 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use skylark_core::settings::find;
 use skylark_core::wire::sign::Credentials;
+use skylark_tools::eprint_line;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::security;
 use super::topology::Topology;
+use crate::cli::settings;
 use crate::cli::token::load_token;
-use crate::cli::{CommandError, settings};
 use crate::server::reserved_port::ReservedPort;
+use skylark_tools::terminal::CommandError;
 
 /// Name of the file that lists the running processes.
 pub(crate) const STATE_FILE: &str = "cluster.json";
@@ -87,7 +89,7 @@ impl Processes {
     /// Writes the NameServers' configuration file, and returns the credentials that all servers accept, if they need any.
     pub(crate) fn configure_namesrvs(&self, topology: &Topology) -> Result<Option<Credentials>, CommandError> {
         let settings = topology.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        let shared = settings.filter(|(key, _)| find(skylark_core::namesrv::config::SETTINGS, key).is_some());
+        let shared = settings.filter(|(key, _)| find(skylark_namesrv::config::SETTINGS, key).is_some());
         security::write_config(&security::namesrv_file(&self.dir), "", shared)?;
         Ok(security::credentials(&self.dir))
     }

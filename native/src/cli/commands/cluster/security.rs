@@ -6,16 +6,16 @@ use std::io::Write as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use skylark_core::broker::{BrokerConfig, settings as broker};
+use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::settings::find;
 use skylark_core::wire::sign::Credentials;
 
 use super::topology::Topology;
-use crate::cli::CommandError;
-use crate::cli::serve::random_hex;
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::NamesrvSchema;
 use crate::jwt::Verifier;
+use skylark_tools::random::random_hex;
+use skylark_tools::terminal::CommandError;
 
 const INNER_CREDENTIALS: &str = "innerClientAuthenticationCredentials";
 
@@ -25,7 +25,7 @@ pub(super) fn prepare(topology: &mut Topology) -> Result<(), CommandError> {
     let mut config = BrokerConfig::default();
     for (key, value) in &topology.settings {
         // `Topology::read` has reported invalid values.
-        let _ = find(broker::SETTINGS, key).map(|setting| (setting.set)(&mut config, value));
+        let _ = find(SETTINGS, key).map(|setting| (setting.set)(&mut config, value));
     }
     config.auth.check(0).and_then(|()| Verifier::new(&config.auth.tokens)).map_err(CommandError::Usage)?;
     if config.auth.authentication && config.auth.inner.is_none() {

@@ -6,12 +6,12 @@
 use std::path::Path;
 
 use clap::ValueEnum;
-use skylark_core::broker::settings as broker;
+use skylark_core::config::SETTINGS;
 use skylark_core::settings::{nearest, properties};
 
 use crate::cli::settings::file::{self, ParsedFile};
 use crate::cli::settings::schema::BrokerSchema;
-use crate::text_encoding;
+use skylark_core::text_encoding;
 
 /// Built-in cluster topologies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -138,8 +138,8 @@ impl Topology {
             file::parse::<BrokerSchema>(&lines.join("\n"), path);
         errors.extend(broker_errors);
         for property in settings {
-            let mut config = skylark_core::broker::BrokerConfig::default();
-            let row = broker::SETTINGS.iter().find(|row| row.key == property.key);
+            let mut config = skylark_core::config::BrokerConfig::default();
+            let row = SETTINGS.iter().find(|row| row.key == property.key);
             if let Some(Err(expected)) = row.map(|row| (row.set)(&mut config, &property.value)) {
                 errors.push(format!(
                     "{}:{}: {} has invalid value [{}]; set it to {expected}",

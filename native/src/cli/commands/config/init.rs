@@ -15,10 +15,11 @@ use rcgen::{
 use skylark_client::internal::tls::read;
 use skylark_core::settings::is_host;
 
-use crate::cli::args::paths;
 use crate::cli::peers::list::{self, Host};
-use crate::cli::serve::random_hex;
-use crate::cli::{CommandError, DEFAULT_NAMESRV, print_line};
+use skylark_tools::args::cluster::DEFAULT_NAMESRV;
+use skylark_tools::args::paths;
+use skylark_tools::random::random_hex;
+use skylark_tools::terminal::{CommandError, print_line};
 
 const CA_DAYS: u32 = 3650;
 /// The longest validity that Apple's systems accept from a private CA.
@@ -176,7 +177,7 @@ fn issue(names: &[String], key: &KeyPair, ca_key: &KeyPair) -> Result<String, Co
     let mut params = valid_for(CertificateParams::new(names)?, CERTIFICATE_DAYS);
     params.distinguished_name.push(DnType::CommonName, "Skylark");
     // The default serial number depends only on the key, which a new certificate keeps.
-    params.serial_number = Some(crate::startup::random::<16>()?.to_vec().into());
+    params.serial_number = Some(skylark_tools::random::random::<16>()?.to_vec().into());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;

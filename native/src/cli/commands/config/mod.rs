@@ -7,18 +7,20 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use skylark_core::auth::AuthConfig;
-use skylark_core::broker::{BrokerConfig, Role};
-use skylark_core::namesrv::NamesrvConfig;
+use skylark_core::config::{BrokerConfig, Role};
+use skylark_namesrv::NamesrvConfig;
+use skylark_tools::eprint_line;
 
-use super::scope::{BrokerFilter, Scope, broker_names};
-use crate::cli::args::paths;
+use crate::cli::cluster_access;
 use crate::cli::peers::Peers;
 use crate::cli::settings::schema::{AnyBrokerSchema, NamesrvSchema, Schema};
 use crate::cli::settings::{Origin, Resolved, SettingsArgs};
-use crate::cli::table::Table;
-use crate::cli::{CommandError, cluster_access, print_line};
 use crate::server::replication_port::check_port_conflict;
 use crate::tls::{Acceptor, Connector};
+use skylark_tools::args::paths;
+use skylark_tools::commands::scope::{BrokerFilter, Scope, broker_names};
+use skylark_tools::terminal::table::Table;
+use skylark_tools::terminal::{CommandError, print_line};
 
 /// Options for `skylark config`.
 #[derive(Debug, Args)]
@@ -204,7 +206,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::store::faulty::TempDir;
+    use skylark_file_store::faulty::TempDir;
 
     const RAFT: &str = "enableDLegerCommitLog=true\ndLegerPeers=n0-127.0.0.1:1;n1-127.0.0.1:2";
 

@@ -20,7 +20,7 @@ use super::{BrokerTopics, FileBroker};
 use crate::server::acl::SharedAcl;
 use crate::server::http::peer::{Charge, Peer};
 use crate::server::session;
-use crate::store::{LogReader, OsFileSystem};
+use skylark_file_store::{LogReader, OsFileSystem};
 
 #[derive(Clone)]
 pub(in crate::server::http) struct Host {

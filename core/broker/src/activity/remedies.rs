@@ -1,0 +1,102 @@
+//! An operator's remedies for a consumer group: skipping a blocking message, and removing an unused subscription.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use crate::consume::failure::Failure;
+use crate::tables::deleted::MAX_DELETED;
+use crate::tables::offsets::in_flight::GroupQueue;
+use crate::{Broker, HandlerResult};
+use skylark_core::ids::Call;
+use skylark_core::record::Record;
+use skylark_core::record::failure::Cause;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
+use skylark_core::wire::reply::Refusal;
+use skylark_store::{Store, Table};
+
+impl<S: Store> Broker<S> {
+    /// Makes a group's first uncommitted message in a queue a dead letter, and moves the group past it.
+    pub(super) fn skip_message(
+        &mut self,
+        call: Call,
+        queue: &GroupQueue,
+        record: &Record<'_>,
+    ) -> HandlerResult<S::LogSlice> {
+        let ((group, topic, id), offset, now) = (queue, record.queue_offset, self.now);
+        let refuse =
+            |reason: &str| Err(Refusal::new(Code::ILLEGAL_OPERATION, format!("cannot skip the message: {reason}")));
+        let min = self.known_bounds(self.existing_topic(topic)?.key, *id).min as i64;
+        let first = self.tables.offsets.get(group, topic, *id).unwrap_or(0).max(min);
+        if self.tables.groups.get(group).is_none() {
+            return refuse("the group does not exist on this broker");
+        } else if self.is_broadcasting(group)
+            || self.lite_progress(group, topic).is_some()
+            || group.starts_with(BRIDGE_GROUP_PREFIX)
+        {
+            return refuse("bridges, lite groups and broadcasting groups keep their position elsewhere");
+        } else if first != offset {
+            return refuse(&format!("the group's next message is at offset {first}; check that one first"));
+        }
+        let popped = self.tables.offsets.in_flight_message(queue, offset).cloned();
+        let head = self.observations.heads.get(queue).filter(|head| head.offset == offset);
+        let last = popped.as_ref().and_then(|it| it.failure.clone()).unwrap_or_else(|| Failure::expired("").into());
+        let error = head.and_then(|head| head.retry.as_ref()).map_or(&last.error, |(_, error)| error);
+        let failure = last.with((Cause::Skipped, error));
+        if !self.append_dead_letter(now, group, record, 1, Some(&failure)) {
+            return refuse("the broker cannot store its dead letter now; check `skylark status`, and retry");
+        }
+        self.tables.offsets.count_reset();
+        if let Some(message) = popped {
+            self.tables.offsets.acknowledge(queue, offset, message.popped_at);
+        } else {
+            self.tables.offsets.reset(self.config.max_offsets, group, topic, *id, offset + 1)?;
+            // A blocked consumer with a full buffer does not pull. Apache's clients follow the request, and Skylark's
+            // start over when their next lock renewal fails.
+            _ = self.send_client_reset((group, topic), (now.wall.0, true), &[(*id, offset + 1)]);
+            self.observations.head(now.mono, queue.clone(), offset).is_skipped = true;
+            let queues = self.log.queues();
+            let pulls: Vec<_> = self.parked.pulls.take_selected(None, &|pull| {
+                *pull.group == **group && pull.source.topic_name(queues) == topic && pull.source.queue_id() == *id
+            });
+            self.wake_pulls(now, pulls);
+        }
+        self.on_queue_unblocked(now, queue);
+        self.save_offsets(call)
+    }
+
+    fn save_offsets(&mut self, call: Call) -> HandlerResult<S::LogSlice> {
+        self.sync_table_versions();
+        self.writer.save_now(&[Table::ConsumerOffsets]);
+        self.reply_when_durable(call, Table::ConsumerOffsets)
+    }
+
+    /// Returns `true` once if the holder of a queue's lock has not learned that an operator has skipped its message.
+    pub(crate) fn has_missed_skip(&mut self, group: &str, topic: &str, id: u32) -> bool {
+        self.tables.offsets.has_pending_reset(group, topic, id)
+            && self.observations.heads.remove(&(group.into(), topic.into(), id)).is_some_and(|head| head.is_skipped)
+    }
+
+    /// Removes a group's offsets and pop retries for one topic.
+    pub(crate) fn remove_subscription(&mut self, call: Call, group: &str, topic: &str) -> HandlerResult<S::LogSlice> {
+        let refuse =
+            |reason| Err(Refusal::new(Code::ILLEGAL_OPERATION, format!("cannot remove the offsets: {reason}")));
+        if self.clients.groups.consumers(group).is_some_and(|members| members.subscription(topic).is_some()) {
+            return refuse("a connected consumer subscribes to the topic; stop it first");
+        } else if self.holds(group, topic) {
+            return refuse("the group holds the topic; remove it from the attribute retention.hold first");
+        } else if self.lite_progress(group, topic).is_some() {
+            return refuse("they are in lite topics; delete the group instead");
+        }
+        let retries = self.owned_retry_topics([(group, topic)].into_iter());
+        self.tables.offsets.count_reset();
+        self.tables.offsets.remove_subscription(group, topic);
+        #[cfg(feature = "raft")]
+        self.replicate_row(crate::replication::raft::pending::Row::SubscriptionRemoved((group.into(), topic.into())));
+        if !retries.is_empty() && self.tables.deleted.len() + retries.len() <= MAX_DELETED {
+            self.drop_topics(self.now, &retries);
+        }
+        self.forget_losses(&|loss| loss.group == group && loss.topic == topic);
+        self.save_offsets(call)
+    }
+}

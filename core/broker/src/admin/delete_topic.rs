@@ -1,0 +1,149 @@
+//! Deletes a topic together with its pop retry topics. `tables::deleted` records the deletions.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+
+use crate::history::events::EventKind;
+#[cfg(feature = "raft")]
+use crate::replication::raft::pending::Row;
+use crate::tables::Tables;
+use crate::tables::deleted::MAX_DELETED;
+use crate::{Broker, HandlerResult};
+use skylark_core::ids::{Call, LogPos};
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::Refusal;
+use skylark_store::QueueToTrim;
+use skylark_store::consume_queue::{CqUnit, OffsetRange, TopicKey};
+use skylark_store::{CacheMiss, Store, Table};
+
+impl<S: Store> Broker<S> {
+    /// Deletes a topic, its pop retry topics and all consumer offsets in them. Deleting a topic that does not exist
+    /// succeeds.
+    pub(crate) fn delete_topic(&mut self, now: Now, call: Call, name: &str) -> HandlerResult<S::LogSlice> {
+        if name.is_empty() || self.is_system_topic(name) {
+            let reason = format!("cannot delete topic [{}]: it is a system topic", name.escape_debug());
+            return Err(Refusal::new(Code::INVALID_PARAMETER, reason));
+        }
+        let names = self.with_retry_topics(name);
+        let new = names.iter().filter(|name| !self.tables.deleted.contains(name)).count();
+        if self.tables.deleted.len() + new > MAX_DELETED {
+            let reason = format!(
+                "cannot delete the topic: the broker has reached its limit of {MAX_DELETED} deleted topics whose messages are still in the commit log; retry after retention removes those messages"
+            );
+            return Err(Refusal::new(Code::SYSTEM_BUSY, reason));
+        }
+        if !names.is_empty() {
+            self.drop_topics(now, &names);
+        }
+        if names.is_empty() || self.is_raft_node() {
+            self.wait_for_topic(now, call, false);
+        } else {
+            self.writer.wait(Table::DeletedTopics, call);
+        }
+        Ok(None)
+    }
+
+    /// Returns a topic and its pop retry topics, as far as they exist.
+    pub(crate) fn with_retry_topics(&self, name: &str) -> BTreeSet<String> {
+        let mut names = self.owned_retry_topics(self.tables.offsets.groups_of_topic(name).map(|group| (group, name)));
+        names.insert(name.into());
+        names.retain(|name| self.tables.topics.get(name).is_some());
+        names
+    }
+
+    /// Deletes a consumer group's offsets and its pop retry topics. Otherwise a new group with the same name would
+    /// receive the old retries.
+    pub(crate) fn delete_group_offsets(&mut self, now: Now, group: &str) {
+        let topics = self.tables.offsets.topics(group);
+        let names = self.owned_retry_topics(topics.into_iter().map(|topic| (group, topic)));
+        self.tables.offsets.remove_group(group);
+        #[cfg(feature = "raft")]
+        self.replicate_row(Row::GroupOffsetsRemoved(group.into()));
+        if !names.is_empty() && self.tables.deleted.len() + names.len() <= MAX_DELETED {
+            self.drop_topics(now, &names);
+        }
+    }
+
+    /// Removes the named topics and all consumer offsets in them. Skips names that do not exist.
+    pub(crate) fn drop_topics(&mut self, now: Now, names: &BTreeSet<String>) {
+        for name in names {
+            let Some(key) = self.tables.topics.remove(now.wall, name) else { continue };
+            // Use each queue's next offset, so that the deletion also covers messages that are in the log but not yet
+            // visible to consumers.
+            let queues = self.log.queues();
+            let next = (0..queues.queue_count(key)).map(|id| queues.next_offset(key, id));
+            self.tables.deleted.add(name, self.log.end(), next);
+            self.tables.offsets.remove_topic(name);
+            self.on_parent_deleted(name);
+            self.report_topic_removal(name);
+            self.forget_topic_metrics(name);
+            self.record_change(EventKind::TopicDeleted, name, "");
+            #[cfg(feature = "raft")]
+            if let Some(leader) = self.replication.raft.as_mut().and_then(|node| node.serving.as_mut()) {
+                leader.mark_deleted(&self.tables, name);
+                leader.mark(Row::TopicRemoved(name.clone()));
+            }
+        }
+        self.writer.mark_changed(Table::DeletedTopics);
+        self.trim_deleted();
+    }
+
+    /// Drops the statistics and the stored size of a topic that no longer exists.
+    pub(crate) fn forget_topic_metrics(&mut self, name: &str) {
+        if let Some(key) = self.log.queues().topic_key(name) {
+            self.statistics.remove_topic(key, name);
+            self.log.clear_topic_size(key);
+        }
+    }
+
+    /// Raises the minimum offset of each queue of a deleted topic to the offset recorded at deletion. This also hides
+    /// messages that were in the log at that time but not yet in their ConsumeQueue. Trimming cannot be undone, so a Raft
+    /// node considers only committed deletions.
+    pub(crate) fn trim_deleted(&mut self) {
+        let deleted = &self.replication.committed_tables().unwrap_or(&self.tables).deleted;
+        self.log.delete_lite_topics(deleted.positions());
+        for (topic, queue_id, min) in deleted.queues() {
+            let Some(key) = self.log.queues().topic_key(topic) else { continue };
+            self.log.trim(key, queue_id, min);
+        }
+    }
+
+    /// Marks the queues whose files the store may free once the log starts at `new_start`.
+    pub(crate) fn mark_deleted_queues(&self, new_start: LogPos, queues: &mut [QueueToTrim]) {
+        let Tables { topics, deleted, .. } = &self.tables;
+        for QueueToTrim { topic, is_deleted, .. } in queues {
+            *is_deleted = topics.get(topic).is_none()
+                && !self.is_system_topic(topic)
+                && !deleted.was_deleted_after(topic, new_start);
+        }
+    }
+
+    /// Forgets the deleted topics whose messages have left the log.
+    pub(crate) fn prune_deleted(&mut self) {
+        for Tables { deleted, topics, .. } in
+            self.replication.committed_tables_mut().into_iter().chain([&mut self.tables])
+        {
+            if deleted.prune(self.log.queues(), self.log.start(), |name| topics.get(name).is_some()) {
+                self.writer.mark_changed(Table::DeletedTopics);
+            }
+        }
+    }
+
+    /// Returns the offset at which a new consumer group starts in a queue. This is the offset of the queue's first
+    /// message since the topic was created or recreated.
+    ///
+    /// Returns `None` if that message has expired or is more than `hot_bytes` from the end of the log. The consumer
+    /// then chooses where to start.
+    pub(crate) fn initial_offset(&self, topic: TopicKey, queue_id: u32) -> Result<Option<i64>, CacheMiss> {
+        let first = self.tables.deleted.first_offset(self.log.queues().topic_name(topic), queue_id);
+        let OffsetRange { min, max } = self.known_bounds(topic, queue_id);
+        if (min..max).contains(&first) {
+            let is_near = |unit: &CqUnit| unit.size > 0 && self.log.end().0 - unit.at.0 <= self.config.hot_bytes;
+            let unit = self.log.queues().unit(topic, queue_id, first)?;
+            return Ok(unit.as_ref().is_some_and(is_near).then_some(first as i64));
+        }
+        Ok((min <= first).then_some(first as i64))
+    }
+}

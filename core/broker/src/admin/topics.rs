@@ -1,0 +1,213 @@
+//! Handles client and admin requests about topics and queues: topic configuration, topic statistics, and message lookup
+//! by physical offset.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::store_times::StoreTimes;
+use crate::history::events::EventKind;
+use crate::metrics::counters::rate;
+use crate::produce::moving_keys;
+use crate::replication::ha::divergence::RECORD_CORRUPT;
+use crate::tables::topics::{self, REPLY_TOPIC, Topic, plain_config};
+use crate::{Broker, HandlerResult};
+use skylark_core::auth::Actions;
+use skylark_core::ids::{Call, LogPos};
+use skylark_core::output::{Output, ServerEvent};
+use skylark_core::record::Record;
+use skylark_core::record::raft_marker::RAFT_TOPIC;
+use skylark_core::time::Now;
+use skylark_core::wire::body::{MessageQueue, QueueStats, TopicStats};
+use skylark_core::wire::codes::{Code, request};
+use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::request::QueueRef;
+use skylark_core::wire::types::TopicConfig;
+use skylark_store::Store;
+use skylark_store::consume_queue::OffsetRange;
+
+/// The number of queues that RocketMQ's producers request.
+const QUEUES: i32 = 4;
+
+impl<S: Store> Broker<S> {
+    /// Creates the system topics that clients and admin tools expect on every broker. Also recreates topics that have
+    /// messages in the log but are missing from the topic table.
+    pub(crate) fn create_system_topics(&mut self, now: Now) {
+        // A Raft follower leaves these topics to the leader, which replicates them.
+        let stored_topics = if self.is_raft_follower() { Vec::new() } else { self.unlisted_topics() };
+        let read_write = topics::READ | topics::WRITE;
+        let all = read_write | topics::INHERIT;
+        let (cluster, name) = (self.config.cluster.clone(), self.config.name.clone());
+        let replies = format!("{cluster}{REPLY_TOPIC}");
+        // A NameServer refuses a broker's first registration if it lists only one topic. The cluster topic and the
+        // broker topic can have the same name, so always create a third topic, as the Java broker does.
+        let (third, count, perm) = if self.config.auto_create_topic {
+            (topics::AUTO_CREATE, self.config.default_topic_queues, all)
+        } else {
+            (topics::SELF_TEST, 1, read_write)
+        };
+        let stored_topics = stored_topics.into_iter().map(|(topic, count)| (topic, count, read_write));
+        let system = [(cluster, 16, all), (name, 1, all), (third.into(), count, perm), (replies, 1, read_write)];
+        for (topic, count, perm) in stored_topics.chain(system) {
+            if self.tables.topics.get(&topic).is_none() {
+                let key = self.log.topic(&topic);
+                self.tables.topics.set(now.wall, plain_config(&topic, count, perm), key);
+            }
+        }
+    }
+
+    /// Returns the topics that have messages but are not in the table, each with its likely number of queues. The queues
+    /// of a deleted topic are empty.
+    pub(crate) fn unlisted_topics(&self) -> Vec<(String, i32)> {
+        let queues = self.log.queues();
+        let unlisted = queues.topics().filter(|(name, count)| {
+            let has_messages = |key| (0..*count).any(|id| !queues.range(key, id).is_empty());
+            *name != RAFT_TOPIC
+                && self.tables.topics.get(name).is_none()
+                && queues.topic_key(name).is_some_and(has_messages)
+        });
+        // The log shows only the queues that were used, and a crash can follow the send that created the topic.
+        let is_internal = |name: &str| name.starts_with('%') || self.is_system_topic(name);
+        let min = |name| if is_internal(name) { 1 } else { QUEUES.min(self.config.default_topic_queues) };
+        unlisted.map(|(name, count)| (name.into(), min(name).max(count as i32))).collect()
+    }
+
+    /// Creates or updates a topic and registers the change with the NameServers.
+    pub(crate) fn set_topic(&mut self, now: Now, config: TopicConfig) {
+        let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
+        self.report_unreadable_queues(&config);
+        let key = self.log.topic(&name);
+        if self.tables.topics.set(now.wall, config, key) {
+            self.record_topic_change(&name, is_new);
+            if is_new {
+                self.out.push_back(Output::Event(ServerEvent::TopicCreated { topic: name }));
+            }
+            self.poll_register();
+        }
+    }
+
+    /// Creates a missing topic under the same conditions, and with the same queues, as a producer's first send.
+    pub fn auto_create_topic(&mut self, now: Now, name: &str) -> Result<(), Refusal> {
+        self.set_time(now);
+        if self.tables.topics.get(name).is_none() {
+            if self.is_slave() {
+                return Err(crate::machine::not_master());
+            }
+            let config = self.auto_topic_config(name, topics::AUTO_CREATE, QUEUES)?;
+            self.set_topic(now, config);
+            self.advance();
+        }
+        Ok(())
+    }
+
+    /// Adds the creation or update of a topic to the history.
+    pub(crate) fn record_topic_change(&mut self, name: &str, is_new: bool) {
+        // Lag covers only the read queues, whose number may have changed.
+        self.tables.offsets.touch_topic(name);
+        self.record_change(if is_new { EventKind::TopicCreated } else { EventKind::TopicUpdated }, name, "");
+    }
+
+    pub(crate) fn update_topic(&mut self, now: Now, call: Call, config: TopicConfig) -> HandlerResult<S::LogSlice> {
+        let mut config = self.tables.topics.validate_update(&self.config, config)?;
+        moving_keys::set_deadline(&mut config, now.wall);
+        self.set_topic(now, config);
+        self.wait_for_topic(now, call, true);
+        Ok(None)
+    }
+
+    pub(crate) fn existing_topic(&self, name: &str) -> Result<&Topic, Refusal> {
+        self.tables.topics.get(name).ok_or_else(|| {
+            let name = name.escape_debug();
+            Refusal::new(
+                Code::TOPIC_NOT_EXIST,
+                format!("topic[{name}] not exist, apply first please! The topic does not exist on this broker; create it with: skylark topic create {name}"),
+            )
+        })
+    }
+
+    pub(crate) fn topic_configs(&self) -> HandlerResult<S::LogSlice> {
+        Ok(Some(Reply::Body(self.tables.topics.table().encode())))
+    }
+
+    /// Returns the message at a physical offset. The record must be valid and already visible to consumers (STO-2).
+    pub(crate) fn view_message(&mut self, call: Call, at: i64) -> HandlerResult<S::LogSlice> {
+        self.run_view(call, at, false)
+    }
+
+    fn run_view(&mut self, call: Call, at: i64, loaded: bool) -> HandlerResult<S::LogSlice> {
+        let not_found = || {
+            Refusal::new(
+                Code::SYSTEM_ERROR,
+                format!(
+                    "can not find message by the offset, {at}: no message starts at this commit log offset; the message ID may be wrong, or the message may have expired"
+                ),
+            )
+        };
+        let position = LogPos(u64::try_from(at).map_err(|_| not_found())?);
+        match self.log.record_at(position) {
+            Ok(Some(slice)) => {
+                let (record, _) = Record::parse(slice.as_ref()).map_err(|_| not_found())?;
+                let (caller, actions) = (self.conn_identity(call.conn), (Actions::GET, Actions::GET));
+                self.tables.access.permit_message(&caller, request::VIEW_MESSAGE_BY_ID, record.topic, actions)?;
+                self.check_group_topic(call, record.topic)?;
+                if self.is_past_reserve_time(&record) {
+                    return Err(not_found());
+                }
+                Ok(Some(Reply::Messages(alloc::vec![slice])))
+            }
+            // On a cache miss, load the data from storage and retry. A second miss in a segment means that no record
+            // starts at this offset.
+            Err(cache_miss) if !loaded || cache_miss.is_kept() => {
+                self.park_load(cache_miss, call, move |broker, _, _| broker.run_view(call, at, true));
+                Ok(None)
+            }
+            _ if self.log.is_corrupt_at(position) => Err(Refusal::new(
+                RECORD_CORRUPT,
+                format!("the message at physical offset {at} is corrupt on this broker; read it from a replica"),
+            )),
+            _ => Err(not_found()),
+        }
+    }
+
+    pub(crate) fn topic_stats(&mut self, call: Call, name: &str) -> HandlerResult<S::LogSlice> {
+        let owned = String::from(name);
+        if self.is_light_queue(name) {
+            return self.light_queue_stats(call, owned);
+        }
+        self.with_current_bounds(call, &|topic| topic == name, move |broker| {
+            broker.with_store_times(call, StoreTimes::default(), move |broker, times| broker.queue_stats(times, &owned))
+        })
+    }
+
+    fn light_queue_stats(&mut self, call: Call, name: String) -> HandlerResult<S::LogSlice> {
+        self.resolve_light(QueueRef { topic: &name, queue_id: 0 })?;
+        let OffsetRange { min, max } = match self.light_bounds(&name) {
+            Ok(bounds) => bounds,
+            Err(missing) => {
+                self.park_load(missing, call, move |broker, _, _| broker.light_queue_stats(call, name));
+                return Ok(None);
+            }
+        };
+        let last_update = self.live_light_state(&name).filter(|_| min < max).map_or(0, |state| state.last_stored.0);
+        let queue = (self.message_queue(&name, 0), QueueStats { min: min as i64, max: max as i64, last_update });
+        Ok(Some(Reply::Body(TopicStats { queues: alloc::vec![queue], put_tps: 0.0 }.encode())))
+    }
+
+    fn queue_stats(&mut self, times: &mut StoreTimes, name: &str) -> HandlerResult<S::LogSlice> {
+        let topic = self.existing_topic(name)?;
+        let (key, queues) = (topic.key, topic.config.read_queues.max(topic.config.write_queues) as u32);
+        let mut stats = Vec::with_capacity(queues as usize);
+        for id in 0..queues {
+            let OffsetRange { min, max } = self.known_bounds(key, id);
+            let last_update = self.store_time(times, key, id, max.checked_sub(1));
+            stats.push((self.message_queue(name, id), QueueStats { min: min as i64, max: max as i64, last_update }));
+        }
+        Ok(Some(Reply::Body(
+            TopicStats { queues: stats, put_tps: rate(self.statistics.topic_put_window(key, self.now.wall)) }.encode(),
+        )))
+    }
+
+    pub(crate) fn message_queue(&self, topic: &str, id: u32) -> MessageQueue {
+        MessageQueue { topic: topic.into(), broker: self.config.name.clone(), queue_id: id as i32 }
+    }
+}

@@ -1,0 +1,274 @@
+//! Exchanges the catalog with each NameServer, over the connection on which the broker registers.
+//!
+//! Each side gets the rows after its version. If the digests still differ, as after a restore of the owner, both sides send
+//! all their rows. A Raft follower only sends rows, because its own copy changes through the log.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::SyncLink;
+use crate::Broker;
+use skylark_core::catalog::{HAS_CATALOG, WATCH_MS, seal};
+use skylark_core::ids::{ConnId, RequestId};
+use skylark_core::output::{Output, ServerEvent};
+use skylark_core::wire::body::catalog::{Head, Kind, Report, SyncRequest, SyncResponse};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{Body, CatalogRequest, Request};
+use skylark_core::wire::response::Response;
+use skylark_store::Store;
+
+/// Time after which an unanswered exchange closes the connection, in ms.
+const SYNC_TIMEOUT_MS: u64 = 24_000;
+
+impl<S: Store> Broker<S> {
+    /// Returns whether this broker can follow a catalog. With authentication, that requires the inner credentials,
+    /// because the broker could not tell its cluster's rows from forged ones.
+    pub(crate) fn supports_catalog(&self) -> bool {
+        HAS_CATALOG && self.config.follows_catalog && (self.shares_users() || !self.config.auth.authentication)
+    }
+
+    pub(super) fn shares_users(&self) -> bool {
+        self.config.auth.inner.is_some()
+    }
+
+    /// Returns whether this broker may write the catalog. It must have compared its copy with that of a NameServer, which
+    /// would have told it of a later owner.
+    pub(super) fn is_catalog_owner(&self) -> bool {
+        self.tables.catalog.head().owner == self.config.name && self.is_current_master()
+    }
+
+    /// Returns whether this broker is the registered master of its name, and has a NameServer's rows.
+    pub(super) fn is_current_master(&self) -> bool {
+        let is_current = |link: &SyncLink| link.is_registered && link.is_settled && link.remote.is_some();
+        !self.is_slave() && self.catalog.links.iter().any(is_current)
+    }
+
+    /// Returns whether the registration with a NameServer must wait. A returning broker first applies what it has missed,
+    /// and a new NameServer first learns of the brokers that are down.
+    pub(crate) fn awaits_catalog(&self, namesrv: usize) -> bool {
+        let link = &self.links.namesrvs[namesrv];
+        self.supports_catalog()
+            && self.tables.catalog.exists()
+            && link.registered_version.is_none()
+            && !self.catalog.links.get(namesrv).is_some_and(|sync| sync.conn == link.conn() && sync.is_settled)
+    }
+
+    /// Returns why a registered broker is not ready.
+    pub(crate) fn catalog_unready_reason(&self) -> Option<&'static str> {
+        (!self.catalog.links.is_empty() && !self.catalog.has_settled)
+            .then_some("the broker is copying the cluster's catalog")
+    }
+
+    /// Applies deferred rows, reports this broker's own changes, and starts the exchanges that are due.
+    pub(crate) fn drive_catalog(&mut self) {
+        if !self.supports_catalog() {
+            return;
+        }
+        let role = Some((self.raft_term(), self.is_slave()));
+        if core::mem::replace(&mut self.catalog.role, role) != role {
+            let state = &mut self.catalog;
+            (state.compared, state.report, state.report_save) = (None, Report::default(), None);
+            state.has_reported = false;
+            state.deferred.clear();
+            state.unchecked.clear();
+            state.differing.clear();
+            state.links.resize_with(self.links.namesrvs.len(), SyncLink::default);
+            state.links.iter_mut().for_each(|link| (link.remote, link.repaired, link.is_due) = (None, 0, true));
+        }
+        (0..self.catalog.links.len()).for_each(|at| self.track_connection(at));
+        self.retry_deferred_rows();
+        if !self.stopping && self.catalog.deferred.is_empty() {
+            self.report_own_changes();
+            (0..self.catalog.links.len()).for_each(|at| self.start_exchange(at));
+        }
+        self.enforce_catalog_users(None);
+        self.finish_catalog_waiters();
+    }
+
+    fn track_connection(&mut self, at: usize) {
+        let (namesrv, link) = (&mut self.links.namesrvs[at], &mut self.catalog.links[at]);
+        if let Some(conn) = link.conn.filter(|conn| namesrv.conn() == Some(*conn))
+            && link.pending.is_some_and(|(_, deadline)| deadline <= self.now.mono)
+        {
+            namesrv.disconnect(self.now.mono);
+            self.out.push_back(Output::Close { conn });
+        }
+        if link.conn != namesrv.conn() {
+            *link = SyncLink { conn: namesrv.conn(), is_due: true, ..SyncLink::default() };
+        }
+        if namesrv.registered_version.is_some() && !link.is_registered {
+            (link.is_registered, link.is_due) = (true, true);
+        }
+    }
+
+    fn start_exchange(&mut self, at: usize) {
+        let link = &self.catalog.links[at];
+        // A new broker registers first, which proves that its name is not taken.
+        let can_start = link.is_due && link.pending.is_none() && (link.is_registered || self.tables.catalog.exists());
+        let Some(conn) = link.conn.filter(|_| can_start) else { return };
+        let (with_users, is_follower) = (self.shares_users(), self.is_raft_follower());
+        let mut request = SyncRequest {
+            cluster: self.config.cluster.clone(),
+            broker: self.config.name.clone(),
+            stamp: self.tables.catalog.stamp(with_users),
+            is_owner: self.is_catalog_owner(),
+            ..SyncRequest::default()
+        };
+        let link = &mut self.catalog.links[at];
+        request.after = (!is_follower).then(|| link.pull.take().unwrap_or(request.stamp.version));
+        if let Some(remote) = &link.remote {
+            (request.rows, link.push) = self.tables.catalog.page(link.push.unwrap_or(remote.version), with_users);
+            if self.catalog.report_save.is_none() && link.sent_report != self.catalog.report.number {
+                link.sent_report = self.catalog.report.number;
+                request.report = Some(self.catalog.report.clone());
+            }
+        }
+        link.is_due = false;
+        let inner = self.config.auth.inner.clone();
+        let body = seal::seal(inner.as_ref().map(|inner| &inner.secret), request.encode());
+        let sealed_by = inner.as_ref().map(|inner| &*inner.access_key);
+        let id = self.send_request(conn, &Request::Catalog(CatalogRequest::Sync { sealed_by, body: Body(&body) }));
+        self.catalog.links[at].pending = Some((id, self.now.mono.plus_ms(SYNC_TIMEOUT_MS)));
+    }
+
+    /// Handles a response if it belongs to the exchange with a NameServer, and returns whether it did.
+    pub(crate) fn on_catalog_response(&mut self, conn: ConnId, id: RequestId, response: &Response<'_>) -> bool {
+        let at = self.catalog.links.iter().position(|link| link.conn == Some(conn));
+        let Some(at) = at.filter(|_| HAS_CATALOG) else { return false };
+        let link = &mut self.catalog.links[at];
+        if link.watch.take_if(|watch| *watch == id).is_some() {
+            link.is_due |= response.is_success();
+        } else if link.pending.take_if(|(pending, _)| *pending == id).is_none() {
+            return false;
+        } else if !self.stopping {
+            let error = self.finish_exchange(at, response).err();
+            self.set_sync_error(at, error);
+            self.catalog.has_settled |= self.catalog.links[at].is_settled;
+            if self.catalog.links[at].watch.is_none() && response.code != Code::REQUEST_CODE_NOT_SUPPORTED {
+                let watch = Request::Catalog(CatalogRequest::Sync { sealed_by: None, body: Body(&[]) });
+                self.catalog.links[at].watch = Some(self.send_request(conn, &watch));
+            }
+        }
+        self.drive_catalog();
+        self.poll_register();
+        true
+    }
+
+    fn set_sync_error(&mut self, at: usize, error: Option<String>) {
+        let link = &mut self.catalog.links[at];
+        let error = error.map(|error| format!("NameServer {} {error}", self.links.namesrvs[at].name));
+        if let Some(reason) = error.clone() {
+            (link.remote, link.is_settled) = (None, true);
+            if error != link.error && (self.tables.catalog.exists() || self.config.creates_catalog) {
+                self.out.push_back(Output::Event(ServerEvent::CatalogFailed { reason }));
+            }
+        }
+        link.error = error;
+    }
+
+    fn finish_exchange(&mut self, at: usize, response: &Response<'_>) -> Result<(), String> {
+        match response.code {
+            Code::SUCCESS => {}
+            Code::REQUEST_CODE_NOT_SUPPORTED => return Err("does not support a catalog; upgrade or replace it".into()),
+            _ => return Err(format!("refused the catalog: {}", response.remark)),
+        }
+        let body = seal::open(self.config.auth.inner.as_ref().map(|inner| &inner.secret), response.body);
+        let response = body.and_then(|body| SyncResponse::decode(&body).ok());
+        let response = response.ok_or("sent a catalog that this broker cannot read; check its version")?;
+        if response.stamp.head.id.is_empty() {
+            self.catalog.links[at].is_settled = true;
+            // This store may be the replacement of a lost one, and any other NameServer may still have its catalog.
+            let is_new = self.catalog.links.iter().all(|link| link.is_settled && link.error.is_none());
+            let may_create = is_new && self.config.creates_catalog && !self.is_slave();
+            if let Some(brokers) = response.registered.filter(|_| may_create) {
+                self.create_catalog(brokers.iter().map(|name| &**name));
+            }
+            return Ok(());
+        }
+        self.check_membership(&response)?;
+        let was_owner = self.is_catalog_owner();
+        if !self.is_raft_follower() {
+            self.merge_catalog_head(&response.stamp.head);
+            response.rows.iter().for_each(|row| self.merge_catalog_row(row));
+        }
+        self.plan_next_exchange(at, &response);
+        if let Some(registered) = response.registered.filter(|_| self.is_current_master()) {
+            self.follow_rename(&registered);
+        }
+        if self.is_catalog_owner() {
+            if !was_owner {
+                self.catalog.wake_links();
+                self.adopt_own_report();
+            }
+            response.report.inspect(|report| self.adopt_report(report));
+        }
+        Ok(())
+    }
+
+    /// Checks that this broker may take a NameServer's catalog, whose definitions replace the broker's own.
+    fn check_membership(&self, response: &SyncResponse) -> Result<(), String> {
+        let (own, id, name) = (&self.tables.catalog.head().id, &response.stamp.head.id, &self.config.name);
+        let is_unused = || self.tables.access.users().len() <= 1 && self.local_names(Kind::Topic).is_empty();
+        if own == id || self.is_slave() && response.is_member && !self.tables.catalog.exists() {
+            Ok(())
+        } else if self.tables.catalog.exists() {
+            Err(format!(
+                "has the catalog of cluster ID {id}, but {name} has that of {own}; check namesrvAddr, then run \
+                 `skylark catalog join {name}`, or restart the NameServer if its cluster no longer exists"
+            ))
+        } else if response.is_member || is_unused() {
+            Ok(())
+        } else {
+            Err(format!("has a catalog, but {name} has its own topics or users; run `skylark catalog join {name}`"))
+        }
+    }
+
+    fn plan_next_exchange(&mut self, at: usize, response: &SyncResponse) {
+        let (now, is_follower) = (self.now.mono, self.is_raft_follower());
+        let difference = self.tables.catalog.stamp(self.shares_users()).digest ^ response.stamp.digest;
+        let link = &mut self.catalog.links[at];
+        link.is_due |= link.remote.replace(response.stamp.clone()).is_none();
+        link.pull = response.next;
+        if link.pull.is_some() || link.push.is_some() || !self.catalog.deferred.is_empty() {
+            link.is_due = true;
+            return;
+        }
+        // Further changes reach both copies and leave the difference as it is. Only missing rows make it persist.
+        match link.difference.filter(|(known, _)| *known == difference) {
+            _ if difference == 0 => (link.difference, link.repaired, link.is_settled) = (None, 0, true),
+            _ if difference == link.repaired => link.is_settled = true,
+            None => (link.difference, link.is_due) = (Some((difference, now)), true),
+            Some(_) if !is_follower => {
+                (link.pull, link.push, link.repaired, link.is_due) = (Some(0), Some(0), difference, true);
+            }
+            // An earlier release ignores the rows in the log, so a node that has run one needs a snapshot.
+            Some((_, since)) if now.ms_since(since) >= WATCH_MS => {
+                link.repaired = difference;
+                #[cfg(feature = "raft")]
+                self.distrust_tables();
+            }
+            Some(_) => link.is_settled = true,
+        }
+    }
+
+    /// Keeps the role of the owner with a store that was started under another name, unless the former name is in use.
+    fn follow_rename(&mut self, registered: &[String]) {
+        if self.tables.holder.name == self.config.name {
+            return;
+        }
+        let former = core::mem::replace(&mut self.tables.holder.name, self.config.name.clone());
+        self.mark_catalog_changed(None);
+        if self.tables.catalog.head().owner == former && !registered.contains(&former) {
+            self.take_ownership();
+            self.set_broker_state(&former, skylark_core::wire::body::catalog::RETIRED);
+        }
+    }
+
+    pub(super) fn take_ownership(&mut self) {
+        let head = self.tables.catalog.head().clone();
+        self.merge_catalog_head(&Head { epoch: head.epoch.saturating_add(1), owner: self.config.name.clone(), ..head });
+        // A new version lets a tool wait until the other servers know the owner.
+        self.set_broker_state(&self.config.name.clone(), self.broker_state());
+        self.adopt_own_report();
+    }
+}

@@ -1,0 +1,488 @@
+//! Tracks connected producers and consumers by group, based on their heartbeats.
+//!
+//! A member is removed when its connection closes, when it unregisters, or after 120 s without a heartbeat. A group's
+//! consumers are notified only when the membership or the set of topics changes. Clients raise their subscription
+//! version after each rebalance, so notifying on a version change would loop forever.
+//!
+//! Any user can join any producer group, so code that pushes data to a producer must check that producer's permissions.
+//! Consumers are authorized for their group. `memory_budget` limits the memory that this state uses.
+
+mod conflict;
+mod memory_budget;
+mod producer_clients;
+#[cfg(test)]
+mod tests;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Deref;
+
+use conflict::SubscriptionConflict;
+use memory_budget::{MemoryBudget, MemoryDelta, member_size, subscription_size};
+use producer_clients::ProducerClients;
+
+use super::filter::Filter;
+use skylark_core::auth::Principal;
+use skylark_core::ids::ConnId;
+use skylark_core::sorted::{Set, sort};
+use skylark_core::time::Instant;
+use skylark_core::wire::reply::Refusal;
+use skylark_core::wire::types::{ConsumerData, Heartbeat, Subscription};
+
+/// Time without a heartbeat after which a member is removed, in milliseconds. Java: `CHANNEL_EXPIRED_TIMEOUT`.
+const EXPIRY_MS: u64 = 120_000;
+/// The message model in which every consumer of a group reads every queue.
+pub const BROADCASTING: &str = "BROADCASTING";
+
+/// A connected client's membership in one group. All groups in a heartbeat share one [`ClientInfo`].
+#[derive(Clone, Debug)]
+pub struct Member {
+    info: Arc<ClientInfo>,
+    last_seen: Instant,
+}
+
+/// The identity that a client reports in its heartbeat.
+#[derive(Debug)]
+pub struct ClientInfo {
+    pub client_id: String,
+    /// The client's language, as named in the frame header.
+    pub language: String,
+    /// The client's version, as an `MQVersion` ordinal.
+    pub version: i32,
+}
+
+impl Deref for Member {
+    type Target = ClientInfo;
+
+    fn deref(&self) -> &ClientInfo {
+        &self.info
+    }
+}
+
+impl Member {
+    /// Returns the milliseconds since the member's last heartbeat.
+    pub fn idle_ms(&self, now: Instant) -> u64 {
+        now.ms_since(self.last_seen)
+    }
+}
+
+/// A consumer group's subscription to one topic, with its compiled filter.
+#[derive(Clone, Debug)]
+struct GroupSubscription {
+    data: Subscription,
+    /// The connection whose heartbeat set this subscription.
+    source: ConnId,
+    /// `None` if the filter failed to compile when the heartbeat arrived.
+    filter: Option<Filter>,
+}
+
+/// A consumer group with connected members.
+#[derive(Clone, Debug, Default)]
+pub struct ConsumerGroup {
+    members: BTreeMap<ConnId, Member>,
+    subscriptions: BTreeMap<String, Box<GroupSubscription>>,
+    broadcasting: bool,
+    consume_type: String,
+    consume_from: String,
+    /// The fingerprint (a client-computed hash of the subscriptions) of the last heartbeat that listed subscriptions.
+    /// Zero if there was no such heartbeat, or if it used the V1 format, which has no fingerprint.
+    fingerprint: i32,
+    /// Set while two members have different subscriptions.
+    pub conflict: Option<SubscriptionConflict>,
+    /// The time at which the broker last reported that this group's members have conflicting subscriptions.
+    conflict_reported_at: Option<Instant>,
+    /// The last time at which a pull returned unfiltered messages because the broker's subscription was outdated.
+    pub unfiltered_at: Option<Instant>,
+}
+
+impl ConsumerGroup {
+    /// Returns the group's subscription to a topic and the compiled filter, which is `None` if compilation failed.
+    pub fn filter(&self, topic: &str) -> Option<(&Subscription, Option<&Filter>)> {
+        self.subscriptions.get(topic).map(|current| (&current.data, current.filter.as_ref()))
+    }
+
+    pub fn is_broadcasting(&self) -> bool {
+        self.broadcasting
+    }
+
+    /// Returns the client id of the member on a connection.
+    pub fn client_of(&self, conn: ConnId) -> Option<&str> {
+        self.members.get(&conn).map(|member| &*member.client_id)
+    }
+
+    /// Returns the consume type, such as `CONSUME_PASSIVELY`, and the start position, such as
+    /// `CONSUME_FROM_LAST_OFFSET`.
+    pub fn consume_settings(&self) -> (&str, &str) {
+        (&self.consume_type, &self.consume_from)
+    }
+
+    pub fn subscription(&self, topic: &str) -> Option<&Subscription> {
+        self.subscriptions.get(topic).map(|subscribed| &subscribed.data)
+    }
+
+    /// Returns the group's subscriptions, ordered by topic.
+    pub fn subscriptions(&self) -> impl Iterator<Item = &Subscription> {
+        self.subscriptions.values().map(|subscribed| &subscribed.data)
+    }
+
+    pub fn members(&self) -> impl Iterator<Item = (ConnId, &Member)> {
+        self.members.iter().map(|(conn, member)| (*conn, member))
+    }
+
+    /// Returns the connection of the member with this client id.
+    pub fn conn_of(&self, client_id: &str) -> Option<ConnId> {
+        self.members().find(|(_, member)| member.client_id == client_id).map(|(conn, _)| conn)
+    }
+
+    /// Returns the members' client ids, sorted and deduplicated.
+    pub fn client_ids(&self) -> Vec<String> {
+        let mut ids: Vec<String> = self.members.values().map(|m| m.client_id.clone()).collect();
+        sort(&mut ids);
+        ids.dedup();
+        ids
+    }
+
+    /// Applies the subscriptions in a heartbeat. Returns whether the set of topics changed.
+    fn subscribe(&mut self, source: ConnId, data: &ConsumerData, compile: &mut CompileFilter<'_>) -> bool {
+        let before = self.subscriptions.len();
+        let topics = topics(data);
+        self.subscriptions.retain(|topic, _| topics.binary_search(&&**topic).is_ok());
+        let mut changed = self.subscriptions.len() != before;
+        for new in &data.subscriptions {
+            let mut subscribed = || Box::new(GroupSubscription { data: new.clone(), source, filter: compile(new) });
+            match self.subscriptions.get_mut(&new.topic) {
+                Some(old) if old.data.version < new.version => *old = subscribed(),
+                Some(_) => {}
+                None => {
+                    self.subscriptions.insert(new.topic.clone(), subscribed());
+                    changed = true;
+                }
+            }
+        }
+        changed
+    }
+
+    /// Returns the additional memory that applying the subscriptions in `data` would need. The result has two parts:
+    /// the growth of the total, and the growth of the share of connection `conn`.
+    fn memory_delta(&self, conn: ConnId, data: &ConsumerData) -> MemoryDelta {
+        let (mut new, mut old, topics) = (0, MemoryDelta::default(), topics(data));
+        let mut release = |current: &GroupSubscription| {
+            let size = subscription_size(&current.data);
+            old.total += size;
+            old.connection += if current.source == conn { size } else { 0 };
+        };
+        for incoming in &data.subscriptions {
+            let current = self.subscriptions.get(&incoming.topic);
+            if current.is_none_or(|current| current.data.version < incoming.version) {
+                new += subscription_size(incoming);
+                if let Some(current) = current {
+                    release(current);
+                }
+            }
+        }
+        let is_dropped = |topic: &str| topics.binary_search(&topic).is_err();
+        self.subscriptions.iter().filter(|(topic, _)| is_dropped(topic)).for_each(|(_, current)| release(current));
+        MemoryDelta { total: new.saturating_sub(old.total), connection: new.saturating_sub(old.connection) }
+    }
+}
+
+/// Returns the topics that a consumer subscribes to according to its heartbeat data, sorted.
+fn topics(data: &ConsumerData) -> Vec<&str> {
+    let mut topics: Vec<&str> = data.subscriptions.iter().map(|data| &*data.topic).collect();
+    sort(&mut topics);
+    topics
+}
+
+/// A callback that compiles a subscription's filter.
+pub type CompileFilter<'c> = dyn FnMut(&Subscription) -> Option<Filter> + 'c;
+
+/// A consumer group that changed, and the connections to notify.
+pub type GroupChange = (String, Vec<ConnId>);
+
+/// All producer and consumer groups that have connected members.
+#[derive(Debug, Default)]
+pub struct ConnectedGroups {
+    consumers: BTreeMap<String, ConsumerGroup>,
+    producers: BTreeMap<String, BTreeMap<ConnId, Member>>,
+    /// The names of the producer and consumer groups that each connection has joined. A group that it has left stays
+    /// listed until the next call to [`Self::expire`].
+    joined: BTreeSet<(ConnId, String)>,
+    clients: ProducerClients,
+    /// The memory that the members and subscriptions use. Removed members stay counted until the next call to
+    /// [`Self::expire`].
+    budget: MemoryBudget,
+    /// Subscription conflicts that have not been reported yet.
+    conflicts: Vec<(String, SubscriptionConflict)>,
+    /// A connection whose client id is the same as in the last heartbeat, if that has not been reported yet.
+    duplicate: Option<ConnId>,
+    /// Connections on which the broker has refused a consumer group in a heartbeat. The broker logs only the first such
+    /// refusal per connection.
+    refused: Set<ConnId>,
+}
+
+impl ConnectedGroups {
+    /// Checks that applying `heartbeat` would not exceed a memory limit: the total of `max` bytes, the per-connection
+    /// limit, or the per-user limit.
+    pub fn check_capacity(
+        &self,
+        (conn, principal): (ConnId, &Principal),
+        heartbeat: &Heartbeat,
+        max: usize,
+    ) -> Result<(), Refusal> {
+        self.budget.check((conn, principal), self.memory_delta(conn, heartbeat), max)
+    }
+
+    /// Applies a heartbeat. Returns the changed consumer groups, whose members must be notified. Also returns whether
+    /// the client must list its subscriptions in its next heartbeat.
+    pub fn apply_heartbeat(
+        &mut self,
+        now: Instant,
+        (conn, principal): (ConnId, &Principal),
+        heartbeat: &Heartbeat,
+        compile: &mut CompileFilter<'_>,
+    ) -> (Vec<GroupChange>, bool) {
+        self.budget.charge(conn, principal, self.memory_delta(conn, heartbeat));
+        let mut sub_changed = heartbeat.fingerprint == 0;
+        let (client_id, language) = (heartbeat.client_id.clone(), heartbeat.language.clone());
+        let info = Arc::new(ClientInfo { client_id, language, version: heartbeat.version });
+        let member = || Member { info: Arc::clone(&info), last_seen: now };
+        let names = heartbeat.producers.iter().chain(heartbeat.consumers.iter().map(|data| &data.group));
+        self.joined.extend(names.map(|name| (conn, name.clone())));
+        for group in &heartbeat.producers {
+            let old = self.producers.entry(group.clone()).or_default().insert(conn, member());
+            let joined = old.as_ref().is_none_or(|old| old.client_id != heartbeat.client_id);
+            if let Some(old) = old.filter(|_| joined) {
+                self.clients.release_id(&old.client_id, conn);
+            }
+            let duplicate = self.clients.on_heartbeat(now, &heartbeat.client_id, (conn, principal), joined);
+            self.duplicate = self.duplicate.or(duplicate);
+        }
+        let mut changed = Vec::new();
+        for data in &heartbeat.consumers {
+            let group = self.consumers.entry(data.group.clone()).or_default();
+            group.broadcasting = data.message_model == BROADCASTING;
+            group.consume_type.clone_from(&data.consume_type);
+            group.consume_from.clone_from(&data.from);
+            let joined = group.members.insert(conn, member()).is_none_or(|old| old.client_id != heartbeat.client_id);
+            let same_fingerprint = group.fingerprint == heartbeat.fingerprint;
+            sub_changed |= !same_fingerprint && (heartbeat.without_sub || !group.subscriptions.is_empty());
+            // A V2 heartbeat may omit the subscriptions, in which case the stored subscriptions stay unchanged.
+            let mut topics_changed = false;
+            if !heartbeat.without_sub {
+                group.fingerprint = heartbeat.fingerprint;
+                let unreported = group.update_conflict(now, conn, &heartbeat.client_id, data);
+                self.conflicts.extend(unreported.map(|conflict| (data.group.clone(), conflict)));
+                topics_changed = group.subscribe(conn, data, compile);
+            }
+            if (joined || topics_changed) && !group.broadcasting {
+                changed.push(group_change(&data.group, group));
+            }
+        }
+        (changed, sub_changed)
+    }
+
+    /// Drains the unreported subscription conflicts, each with its group name.
+    pub fn take_conflicts(&mut self) -> impl Iterator<Item = (String, SubscriptionConflict)> {
+        core::mem::take(&mut self.conflicts).into_iter()
+    }
+
+    /// Returns the connection of another running client that has the client id of the last heartbeat, once.
+    pub fn take_duplicate(&mut self) -> Option<ConnId> {
+        self.duplicate.take()
+    }
+
+    /// Records that the broker refused a consumer group in a heartbeat on `conn`. Returns `true` the first time for
+    /// each connection, so that the refusal is logged only once.
+    pub fn is_first_refusal(&mut self, conn: ConnId) -> bool {
+        self.refused.insert(conn)
+    }
+
+    /// Returns the additional memory that applying a heartbeat would use.
+    fn memory_delta(&self, conn: ConnId, heartbeat: &Heartbeat) -> MemoryDelta {
+        let new = |members: Option<&BTreeMap<ConnId, Member>>, name: &str| {
+            let is_member = members.is_some_and(|members| members.contains_key(&conn));
+            if is_member { 0 } else { member_size(name, &heartbeat.client_id) }
+        };
+        let members: usize = heartbeat.producers.iter().map(|name| new(self.producers.get(name), name)).sum();
+        let (mut delta, empty_group) = (MemoryDelta { total: members, connection: members }, ConsumerGroup::default());
+        for data in &heartbeat.consumers {
+            let group = self.consumers.get(&data.group).unwrap_or(&empty_group);
+            let member = new(Some(&group.members), &data.group);
+            let subs = if heartbeat.without_sub { MemoryDelta::default() } else { group.memory_delta(conn, data) };
+            delta = MemoryDelta {
+                total: delta.total + member + subs.total,
+                connection: delta.connection + member + subs.connection,
+            };
+        }
+        delta
+    }
+
+    /// Recomputes the memory budget's counts. A subscription is charged to the member that set it. If that member has
+    /// left, it is charged to another member of the consumer group.
+    fn recount(&mut self) {
+        let budget = &mut self.budget;
+        budget.start_recount();
+        let consumers = self.consumers.iter().map(|(name, group)| (name, &group.members));
+        for (name, members) in self.producers.iter().chain(consumers) {
+            for (conn, member) in members {
+                budget.count(*conn, member_size(name, &member.client_id));
+            }
+        }
+        for group in self.consumers.values() {
+            let Some(first) = group.members.keys().next() else { continue };
+            for subscription in group.subscriptions.values() {
+                let owner = if group.members.contains_key(&subscription.source) { &subscription.source } else { first };
+                budget.count(*owner, subscription_size(&subscription.data));
+            }
+        }
+        for (id, client) in self.clients.0.iter().filter(|(_, client)| client.conn.is_none()) {
+            budget.count_disconnected(&client.principal, member_size("", id));
+        }
+        budget.finish_recount();
+    }
+
+    /// Makes the broker request a consumer group's full subscriptions in its next response to a V2 heartbeat. Called
+    /// when a member has newer subscriptions than the broker. V2 heartbeats omit unchanged subscriptions, so a client
+    /// whose update was lost would otherwise never send them again.
+    pub fn request_full_heartbeat(&mut self, group: &str) {
+        if let Some(group) = self.consumers.get_mut(group) {
+            group.fingerprint = 0;
+        }
+    }
+
+    /// Records that a pull of `group` has returned messages that its subscription may not match.
+    pub fn record_unfiltered_pull(&mut self, group: &str, now: Instant) {
+        if let Some(group) = self.consumers.get_mut(group) {
+            group.unfiltered_at = Some(now);
+        }
+    }
+
+    /// Removes a connection from the given producer group and consumer group. Returns the consumer group if its
+    /// remaining members must be notified of the change.
+    pub fn unregister(&mut self, conn: ConnId, producer: Option<&str>, consumer: Option<&str>) -> Vec<GroupChange> {
+        if let Some(name) = producer {
+            self.remove_producer(name, conn);
+        }
+        consumer.and_then(|name| self.remove_consumer(name, conn)).into_iter().collect()
+    }
+
+    /// Removes all members on a closed connection. Returns the groups to notify. The work grows neither with the number
+    /// of other groups nor with the number of members in a broadcast or producer group.
+    pub fn on_closed(&mut self, conn: ConnId) -> Vec<GroupChange> {
+        self.refused.remove(&conn);
+        let mut changed = Vec::new();
+        while let Some(key) = self.joined.range((conn, String::new())..).next().filter(|key| key.0 == conn).cloned() {
+            self.joined.remove(&key);
+            if let Some(member) = self.take_producer(&key.1, conn) {
+                self.clients.leave(&member.client_id, conn);
+            }
+            changed.extend(self.remove_consumer(&key.1, conn));
+        }
+        changed
+    }
+
+    /// Removes the members whose heartbeat timed out. Returns the groups to notify.
+    pub fn expire(&mut self, now: Instant) -> Vec<GroupChange> {
+        let is_expired = |member: &Member| member.idle_ms(now) > EXPIRY_MS;
+        let mut expired = Vec::new();
+        for (name, members) in &self.producers {
+            let conns = members.iter().filter(|(_, member)| is_expired(member));
+            expired.extend(conns.map(|(conn, _)| (name.clone(), *conn)));
+        }
+        for (name, conn) in expired {
+            self.remove_producer(&name, conn);
+        }
+        let changed = self.drop_consumers(|members| members.retain(|_, member| !is_expired(member)));
+        self.joined.retain(|(conn, name)| {
+            let consumers = self.consumers.get(name).map(|group| &group.members);
+            consumers.into_iter().chain(self.producers.get(name)).any(|members| members.contains_key(conn))
+        });
+        self.clients.0.retain(|_, client| !client.is_expired(now));
+        self.recount();
+        changed
+    }
+
+    pub fn consumers(&self, group: &str) -> Option<&ConsumerGroup> {
+        self.consumers.get(group)
+    }
+
+    pub fn all_consumers(&self) -> impl Iterator<Item = (&str, &ConsumerGroup)> {
+        self.consumers.iter().map(|(name, group)| (name.as_str(), group))
+    }
+
+    /// Returns all producer groups with their connected members.
+    pub fn all_producers(&self) -> impl Iterator<Item = (&str, &BTreeMap<ConnId, Member>)> {
+        self.producers.iter().map(|(name, members)| (name.as_str(), members))
+    }
+
+    /// Returns the connections of a group's producers, rotated by `n` for round-robin selection.
+    pub fn producers(&self, group: &str, n: usize) -> impl Iterator<Item = ConnId> {
+        let members = self.producers.get(group);
+        members
+            .into_iter()
+            .flat_map(move |members| members.keys().cycle().skip(n % members.len()).take(members.len()))
+            .copied()
+    }
+
+    /// Returns the connection of the producer client with this id.
+    pub fn client(&self, client_id: &str) -> Option<ConnId> {
+        self.clients.0.get(client_id)?.conn
+    }
+
+    /// Returns the numbers of connected consumers and producers. A client counts once for each of its groups.
+    pub fn counts(&self) -> (usize, usize) {
+        (self.consumers.values().map(|g| g.members.len()).sum(), self.producers.values().map(BTreeMap::len).sum())
+    }
+
+    /// Calls `remove` on the members of each consumer group. Returns the groups to notify.
+    fn drop_consumers(&mut self, remove: impl Fn(&mut BTreeMap<ConnId, Member>)) -> Vec<GroupChange> {
+        let mut changed = Vec::new();
+        self.consumers.retain(|name, group| {
+            let before = group.members.len();
+            remove(&mut group.members);
+            if group.members.len() != before && !group.members.is_empty() {
+                group.clear_stale_conflict();
+                if !group.broadcasting {
+                    changed.push(group_change(name, group));
+                }
+            }
+            !group.members.is_empty()
+        });
+        changed
+    }
+
+    fn take_producer(&mut self, name: &str, conn: ConnId) -> Option<Member> {
+        let members = self.producers.get_mut(name)?;
+        let removed = members.remove(&conn);
+        if members.is_empty() {
+            self.producers.remove(name);
+        }
+        removed
+    }
+
+    fn remove_producer(&mut self, name: &str, conn: ConnId) {
+        let removed = self.take_producer(name, conn);
+        let mut others = self.producers.values().filter_map(|members| members.get(&conn));
+        if let Some(removed) = removed.filter(|removed| !others.any(|member| member.client_id == removed.client_id)) {
+            self.clients.leave(&removed.client_id, conn);
+        }
+    }
+
+    fn remove_consumer(&mut self, name: &str, conn: ConnId) -> Option<GroupChange> {
+        let group = self.consumers.get_mut(name)?;
+        group.members.remove(&conn)?;
+        if group.members.is_empty() {
+            self.consumers.remove(name);
+            return None;
+        }
+        group.clear_stale_conflict();
+        (!group.broadcasting).then(|| group_change(name, group))
+    }
+}
+
+fn group_change(name: &str, group: &ConsumerGroup) -> GroupChange {
+    (name.into(), group.members.keys().copied().collect())
+}

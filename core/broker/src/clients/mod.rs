@@ -1,0 +1,50 @@
+//! In-memory state of connected clients: group membership, subscriptions, queue locks, quotas and forwarded requests.
+//! Only the holders of queue locks are persisted.
+
+pub mod claims;
+pub mod filter;
+pub mod forwarded;
+pub mod groups;
+pub mod heartbeat;
+pub mod lock_requests;
+pub mod locks;
+pub mod persist_locks;
+pub mod quotas;
+pub mod subject_requests;
+pub mod subjects;
+pub mod throttle;
+pub mod unserved;
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use claims::QueueClaims;
+use filter::FilterCache;
+use forwarded::ForwardedRequest;
+use groups::ConnectedGroups;
+use locks::{PendingGrant, QueueLocks};
+use quotas::Quotas;
+use subjects::Subjects;
+
+use skylark_core::auth::Principal;
+use skylark_core::ids::{ConnAddrs, ConnId};
+
+/// The broker's state for all connected clients.
+#[derive(Debug, Default)]
+pub struct Clients {
+    /// The addresses of each connection.
+    pub addrs: BTreeMap<ConnId, ConnAddrs>,
+    /// The principal of each authenticated connection.
+    pub principals: BTreeMap<ConnId, Principal>,
+    pub groups: ConnectedGroups,
+    pub filters: FilterCache,
+    pub claims: QueueClaims,
+    pub locks: QueueLocks,
+    /// Lock requests that wait until their holder is saved, oldest first.
+    pub pending_grants: Vec<PendingGrant>,
+    pub quotas: Quotas,
+    pub subjects: Subjects,
+    pub unserved: unserved::Unserved,
+    /// Forwarded requests that are waiting for a response.
+    pub forwarded: Vec<ForwardedRequest>,
+}

@@ -1,0 +1,471 @@
+//! Pop consumption: a consumer receives messages from any queue of a topic, and must acknowledge each message before
+//! its invisible time expires.
+//!
+//! The broker represents each request as a [`HeldPop`], and scans the queues of the topic and its retry topic
+//! round-robin. If the queues are empty, it suspends the request in `parked::pops`. `tables::offsets::in_flight` tracks
+//! popped messages, and `consume::revive` redelivers those that are not acknowledged in time. A receipt handle is valid
+//! only if it carries the message's current pop time.
+//!
+//! Invariants:
+//! - A message is recorded as in flight before the response is sent, so it is never lost (DEL-1) and never held by two
+//!   consumers at once.
+//! - In-flight messages are limited per queue and in total. At the limit, requests wait until a message is acknowledged
+//!   or expires (SEC-10).
+
+use alloc::boxed::Box;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::batch::{PopResponse, pop_reply};
+use super::failure::Terms;
+use super::lease;
+use super::scan::{PullBatch, ScanLimits};
+use crate::clients::filter::Filter;
+use crate::clients::quotas::QuotaKey;
+use crate::machine::not_master;
+use crate::parked::loads::LoadWaiter;
+use crate::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
+use crate::tables::offsets::in_flight::GroupQueue;
+use crate::tables::topics::RETRY;
+use crate::{Broker, HandlerResult};
+use skylark_core::config::MAX_IN_FLIGHT_PER_QUEUE;
+use skylark_core::ids::ConnId;
+use skylark_core::record::properties::{self, RETRY_TOPIC};
+use skylark_core::record::{self, Record};
+use skylark_core::time::{Now, Unix};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::{Delivered, DeliveredMessage, Refusal};
+use skylark_store::consume_queue::{OffsetRange, TopicKey};
+use skylark_store::{CacheMiss, Store};
+
+/// A notification reports a queue with this many unread messages without filtering them. It moves no offset, so it would
+/// otherwise scan the same messages each time. Java: `maxMessageFilterNumForNotification`.
+const MAX_FILTERED_BACKLOG: i64 = 64;
+/// Maximum number of scans in which a pop's filter rejects every message, before other requests get their turn.
+const MAX_SCANS: usize = 8;
+
+/// The messages that a pop has collected so far.
+struct PopBatch<L> {
+    delivered: Delivered<L>,
+    bytes: usize,
+    /// Number of messages left in the scanned queues.
+    remaining: i64,
+    /// Number of stored messages that a new group has skipped.
+    skipped: i64,
+    /// Whether some queue has unscanned messages left after its scan found nothing that passes the filter.
+    has_more: bool,
+    /// Whether the remaining queues must wait, for a queue of higher priority or for another response.
+    is_closed: bool,
+    missing: Option<CacheMiss>,
+}
+
+impl<S: Store> Broker<S> {
+    /// Responds to a pop, peek or notification request, or suspends it until a message arrives or data is loaded from
+    /// storage.
+    pub(crate) fn run_pop(&mut self, now: Now, mut pop: HeldPop) -> HandlerResult<S::LogSlice> {
+        // The broker may have lost the leadership while the request waited for storage.
+        if self.is_raft_follower() && pop.kind != PopKind::Peek {
+            return Err(not_master());
+        }
+        pop.retry = self.open_retry_topic(now, &pop)?;
+        if let Some(retry) = pop.retry {
+            self.restore_retry_queues(now, &pop.group, retry);
+        }
+        let mut batch = self.scan_queues(now, &pop)?;
+        for _ in 1..MAX_SCANS {
+            if !batch.has_more
+                || batch.missing.is_some()
+                || !batch.delivered.slices.is_empty()
+                || pop.kind == PopKind::Peek
+            {
+                break;
+            }
+            batch = self.scan_queues(now, &pop)?;
+        }
+        self.finish_pop(now, pop, batch)
+    }
+
+    /// Returns the retry topic that a pop also reads. In an ordered gRPC group, it brings resent dead letters and retries
+    /// from the time before the group became ordered, and delivery works without it.
+    fn open_retry_topic(&mut self, now: Now, pop: &HeldPop) -> Result<Option<TopicKey>, Refusal> {
+        let topic = String::from(self.log.queues().topic_name(pop.topic));
+        let is_unused = topic.starts_with(RETRY) || pop.order.is_some() && matches!(pop.protocol, Protocol::Remoting);
+        // A parked pop must not restore the retry topic of a deleted topic or group.
+        if is_unused || self.tables.topics.get(&topic).is_none() || self.tables.groups.get(&pop.group).is_none() {
+            return Ok(None);
+        }
+        let is_pop = matches!(pop.kind, PopKind::Pop(_));
+        let name = if is_pop {
+            self.claim_retry_topic(now, &pop.group, &topic)
+        } else {
+            Ok(self.pop_retry_topic(&pop.group, &topic))
+        };
+        let name = if pop.order.is_some() { name.unwrap_or_default() } else { name? };
+        let retry = self.tables.topics.get(&name).map(|topic| topic.key);
+        if let Some(retry) = retry.filter(|_| is_pop) {
+            self.on_retry_reader(pop.call.conn, &pop.group, retry);
+        }
+        Ok(retry)
+    }
+
+    fn scan_queues(&mut self, now: Now, pop: &HeldPop) -> Result<PopBatch<S::LogSlice>, Refusal> {
+        let mut batch = PopBatch {
+            delivered: Delivered::empty(now.wall),
+            bytes: 0,
+            remaining: 0,
+            skipped: 0,
+            has_more: false,
+            is_closed: false,
+            missing: None,
+        };
+        let queues = |key: TopicKey| {
+            let topic = self.tables.topics.get(self.log.queues().topic_name(key));
+            topic.map_or(0, |topic| topic.config.read_queues as u32)
+        };
+        let topic_queues = Some((pop.topic, pop.queue.map_or_else(|| 0..queues(pop.topic), |id| id..id + 1)));
+        let retry_queues = pop.retry.map(|key| (key, 0..queues(key)));
+        let (order, retries_first) = self.next_queue_order(pop);
+        let parts = if retries_first { [retry_queues, topic_queues] } else { [topic_queues, retry_queues] };
+        for (key, ids) in parts.into_iter().flatten() {
+            let mut group_queue = (pop.group.clone(), self.log.queues().topic_name(key).into(), 0);
+            let count = ids.len() as u32;
+            for step in 0..count {
+                group_queue.2 = ids.start + order.index(step, count);
+                match self.pop_queue(now, pop, key, &group_queue, &mut batch) {
+                    Err(refusal) if batch.delivered.slices.is_empty() => return Err(refusal),
+                    _ => {}
+                }
+                batch.is_closed = order.is_by_priority() && (batch.remaining > 0 || batch.missing.is_some())
+                    || pop.takes_one_queue() && !batch.delivered.slices.is_empty();
+            }
+        }
+        Ok(batch)
+    }
+
+    /// Returns the offsets that a pop may read from a queue. Returns `None` if the queue is empty or blocked, or after
+    /// recording a cache miss in `batch`.
+    fn poppable_range(
+        &mut self,
+        now: Now,
+        pop: &HeldPop,
+        key: TopicKey,
+        group_queue: &GroupQueue,
+        batch: &mut PopBatch<S::LogSlice>,
+    ) -> Result<Option<Range<i64>>, Refusal> {
+        let (group, topic, id) = (&*group_queue.0, &*group_queue.1, group_queue.2);
+        let is_pop = matches!(pop.kind, PopKind::Pop(_));
+        let committed = self.tables.offsets.get(group, topic, id);
+        let OffsetRange { min, max } = match self.bounds_for_read(key, id, committed.unwrap_or(0)) {
+            Ok(bounds) => bounds,
+            Err(missing) => {
+                batch.missing = Some(missing);
+                return Ok(None);
+            }
+        };
+        let (min, max) = (min as i64, max as i64);
+        if is_pop {
+            self.tables.offsets.take_reset(group, topic, id);
+        }
+        let start = if committed.is_some() {
+            let limit = self.config.limit_in_flight.then_some(self.config.max_in_flight_per_queue);
+            let limits = limit.unwrap_or(MAX_IN_FLIGHT_PER_QUEUE as usize);
+            self.tables.offsets.next_pop_offset(now.mono, group_queue, pop.order.as_deref(), limits)
+        } else {
+            let first = match if topic.starts_with(RETRY) { PopStart::First } else { pop.start } {
+                // A Raft leader trims the queues of a deleted topic only once the deletion is committed.
+                PopStart::First => min.max(self.tables.deleted.first_offset(topic, id) as i64),
+                PopStart::End => max,
+                PopStart::Recent => match self.initial_offset(key, id) {
+                    Ok(first) => first.unwrap_or((max - 1).max(min)),
+                    Err(missing) => {
+                        batch.missing = Some(missing);
+                        return Ok(None);
+                    }
+                },
+            };
+            if is_pop {
+                self.tables.offsets.try_commit(self.config.max_offsets, group, topic, id, first)?;
+                batch.skipped += first - min;
+                if first > 0 && self.tracks_subscription(group, topic) {
+                    self.tables.offsets.expect_start(now.wall, group, topic, id);
+                }
+            }
+            Some(first)
+        };
+        if let Some(start) = start.filter(|_| is_pop) {
+            self.tables.offsets.record_start(group, topic, id, start);
+        }
+        let full = is_pop && self.tables.offsets.is_in_flight_full(self.config.max_in_flight);
+        let Some(mut start) = start.filter(|start| *start < max && !full) else { return Ok(None) };
+        if start < min {
+            start = min;
+            if is_pop {
+                self.tables.offsets.commit(group, topic, id, min);
+            }
+        }
+        Ok(Some(start..max))
+    }
+
+    /// Adds the next messages of a queue to a pop's batch, and records them as in flight.
+    fn pop_queue(
+        &mut self,
+        now: Now,
+        pop: &HeldPop,
+        key: TopicKey,
+        group_queue: &GroupQueue,
+        batch: &mut PopBatch<S::LogSlice>,
+    ) -> Result<(), Refusal> {
+        let (group, topic, id) = (&*group_queue.0, &*group_queue.1, group_queue.2);
+        let Some(Range { start, end: max }) = self.poppable_range(now, pop, key, group_queue, batch)? else {
+            return Ok(());
+        };
+        let is_notification = pop.kind == PopKind::Notification;
+        if is_notification && self.is_filtered_out(pop, (key, id), start..max) {
+            return Ok(());
+        }
+        batch.remaining += max - start;
+        let count = batch.delivered.slices.len();
+        let is_full = batch.is_closed || count >= pop.max || batch.bytes >= self.config.max_transfer_bytes;
+        if is_full || is_notification {
+            return Ok(());
+        }
+        if pop.kind != PopKind::Peek {
+            // If the pop timed out, its messages would expire undelivered, and their retry copies would delay the next
+            // pop in turn.
+            self.check_commit_delay()?;
+        }
+        let limits = ScanLimits { messages: pop.max - count, bytes: self.config.max_transfer_bytes - batch.bytes };
+        let mut scanned = match self.scan_queue((key, id), start as u64, limits, &pop.filter) {
+            Ok(scanned) => scanned,
+            Err(missing) => {
+                batch.missing = Some(missing);
+                return Ok(());
+            }
+        };
+        self.log.record_corruption(core::mem::take(&mut scanned.corrupt));
+        if pop.retry == Some(key) {
+            let requested_topic = self.log.queues().topic_name(pop.topic);
+            // The requested topic may have been deleted and recreated. Its retry topic survives the deletion if several
+            // groups share it, so skip the retry messages that are older than the deletion.
+            let is_deleted = |slice: &[u8]| {
+                Record::parse(slice)
+                    .is_ok_and(|(item, _)| self.tables.deleted.was_deleted_after(requested_topic, item.position))
+            };
+            scanned.slices.retain(|item| {
+                !is_other_groups_retry(topic, requested_topic, item.as_ref()) && !is_deleted(item.as_ref())
+            });
+        }
+        let mut messages = self.select_messages(now, pop, key, group_queue, &mut scanned);
+        let next = scanned.next as i64;
+        if next <= start {
+            return Ok(());
+        }
+        batch.remaining -= next - start;
+        batch.has_more |= messages.is_empty() && next < max;
+        let bytes: usize = scanned.slices.iter().map(|slice| slice.as_ref().len()).sum();
+        batch.bytes += bytes;
+        batch.delivered.slices.append(&mut scanned.slices);
+        if let PopKind::Pop(ms) = pop.kind {
+            // An orderly pop delivers an expired message again in place.
+            let expired = self
+                .tables
+                .offsets
+                .in_flight_message(group_queue, start)
+                .filter(|it| !it.is_suspended && it.expires_at <= now.mono);
+            self.count_expiry(group, expired.and_then(|it| it.failure.clone()).as_deref());
+            let (terms, ms) = lease::grant(now, pop.call.conn, pop.lease_ms, ms);
+            let (until, offsets) = (now.mono.plus_ms(ms), messages.iter().map(|it| it.offset).collect::<Vec<_>>());
+            let times =
+                self.tables.offsets.record_pop(group_queue, next, &offsets, (now.wall, until), pop.order.as_deref());
+            if !messages.is_empty() {
+                self.record_attempts(pop, terms, group_queue, &mut messages, &times);
+                self.deferred.wake_at(until);
+                let (count, bytes) = (messages.len() as u64, bytes as u64);
+                self.statistics.record_get(key, group, count, bytes);
+                let quota_key = QuotaKey::Consumer(pop.call.conn);
+                self.clients.quotas.charge(now.mono, quota_key, self.config.client_quota, count, bytes);
+            }
+        }
+        batch.delivered.messages.append(&mut messages);
+        Ok(())
+    }
+
+    /// Reduces a scan to the messages that the consumer gets, and describes them.
+    #[cfg_attr(not(feature = "grpc"), expect(unused_variables, clippy::unused_self, reason = "only gRPC selects"))]
+    fn select_messages(
+        &mut self,
+        now: Now,
+        pop: &HeldPop,
+        key: TopicKey,
+        group_queue: &GroupQueue,
+        scanned: &mut PullBatch<S::LogSlice>,
+    ) -> Vec<DeliveredMessage> {
+        let is_retry_topic = pop.retry == Some(key);
+        #[cfg(feature = "grpc")]
+        if let Protocol::Grpc(receiver) = &pop.protocol {
+            return self.select_for_receiver(now, receiver, pop.order.as_deref(), group_queue, is_retry_topic, scanned);
+        }
+        let describe = |slice: &S::LogSlice| {
+            let (queue_id, offset) = (group_queue.2 as i32, record::queue_offset(slice.as_ref()));
+            DeliveredMessage { attempt: 1, queue_id, offset, is_retry_topic, lite: None }
+        };
+        scanned.slices.iter().map(describe).collect()
+    }
+
+    /// Records the consumer of newly popped messages. A remoting consumer gets the estimated numbers of earlier orderly
+    /// deliveries in `times`, whereas the attempts of a gRPC consumer are exact and replace them.
+    fn record_attempts(
+        &mut self,
+        pop: &HeldPop,
+        terms: Terms,
+        queue: &GroupQueue,
+        messages: &mut [DeliveredMessage],
+        times: &[i32],
+    ) {
+        let mut failure = match &pop.protocol {
+            Protocol::Remoting => self.expiry_on(pop.call.conn, &pop.group),
+            #[cfg(feature = "grpc")]
+            Protocol::Grpc(receiver) => super::failure::Failure::expired(&receiver.client),
+        };
+        failure.terms = terms;
+        let failure = Arc::new(failure);
+        for (message, times) in messages.iter_mut().zip(times) {
+            let Some(state) = self.tables.offsets.in_flight_message_mut(queue, message.offset) else { continue };
+            state.failure = Some(Arc::clone(&failure));
+            if matches!(pop.protocol, Protocol::Remoting) {
+                message.attempt = times.saturating_add(1);
+                state.redeliveries += i32::from(terms.lease.is_some());
+            } else if pop.order.is_some() {
+                state.redeliveries = message.attempt - 1;
+            }
+        }
+    }
+
+    /// Returns whether a notification's filter is known to reject all of a queue's messages at `offsets`. As in Apache's
+    /// broker, retries are not filtered.
+    fn is_filtered_out(&self, pop: &HeldPop, queue: (TopicKey, u32), offsets: Range<i64>) -> bool {
+        !matches!(pop.filter, Filter::All)
+            && pop.retry != Some(queue.0)
+            && offsets.end - offsets.start < MAX_FILTERED_BACKLOG
+            && self
+                .scan_queue(queue, offsets.start as u64, ScanLimits::ONE, &pop.filter)
+                .is_ok_and(|scanned| scanned.slices.is_empty() && scanned.next as i64 == offsets.end)
+    }
+
+    /// Builds the response for a pop, or suspends the request if there is nothing to return yet.
+    fn finish_pop(&mut self, now: Now, pop: HeldPop, batch: PopBatch<S::LogSlice>) -> HandlerResult<S::LogSlice> {
+        let is_notification = pop.kind == PopKind::Notification;
+        let has_messages = !batch.delivered.slices.is_empty() || is_notification && batch.remaining > 0;
+        let code = match batch.missing {
+            Some(missing) if !has_messages => {
+                let (call, pop_group) = (pop.call, Some(pop.group.clone()));
+                let resume = Box::new(move |broker: &mut Self, now, _: &[u8]| broker.run_pop(now, pop));
+                self.start_load(missing, Some(LoadWaiter { call, pop_group, resume }));
+                return Ok(None);
+            }
+            Some(missing) => {
+                self.load_ahead(missing);
+                Code::SUCCESS
+            }
+            None if has_messages => Code::SUCCESS,
+            None if pop.kind == PopKind::Peek => Code::PULL_NOT_FOUND,
+            None if pop.deadline <= now.mono => Code::POLLING_TIMEOUT,
+            None if self.parked.pops.len() >= self.config.max_held_pulls => {
+                if batch.has_more {
+                    Code::POLLING_TIMEOUT
+                } else {
+                    Code::POLLING_FULL
+                }
+            }
+            None => {
+                self.parked.pops.park(if batch.has_more { now.mono.plus_ms(1) } else { pop.deadline }, pop);
+                return Ok(None);
+            }
+        };
+        if is_notification {
+            let full = code == Code::POLLING_FULL;
+            let fields =
+                [("hasMsg", has_messages), ("pollingFull", full)].map(|(name, value)| (name, value.to_string()));
+            return Ok(Some(pop_reply(Code::SUCCESS, fields, Vec::new())));
+        }
+        self.statistics.record_read(&pop.group, has_messages, now.mono.ms_since(pop.started_at));
+        let (remaining, is_ordered) = (batch.remaining, pop.order.is_some());
+        let is_retry_topic = self.log.queues().topic_name(pop.topic).starts_with(RETRY);
+        let skipped = pop.lease_ms.map(|_| batch.skipped);
+        let response = match pop.kind {
+            PopKind::Pop(invisible_ms) => {
+                PopResponse::Pop { invisible_ms, remaining, is_ordered, is_retry_topic, skipped }
+            }
+            _ => PopResponse::Peek { remaining },
+        };
+        self.deliver_batch(pop.call, pop.protocol, response, code, batch.delivered)
+    }
+
+    /// Acknowledges a popped message. Returns `false` if the message is not in flight under this receipt, which is the
+    /// case for both a duplicate and a late ack.
+    pub(super) fn ack_popped(&mut self, now: Now, group_queue: &GroupQueue, offset: i64, at: Unix) -> bool {
+        if !self.tables.offsets.acknowledge(group_queue, offset, at) {
+            return false;
+        }
+        if let Some(due) = self.tables.offsets.next_expiry(group_queue).filter(|due| *due > now.mono) {
+            self.deferred.wake_at(due);
+        }
+        if self.parked.pops.len() == 0 {
+            return true;
+        }
+        // A pop can be suspended even though the queue has unread messages, because it must wait for earlier messages
+        // to be acked. Wake such pops, since this ack may let them proceed.
+        let (group, topic, id) = group_queue;
+        // If the rest of an orderly batch has expired, the next pop starts again at the committed offset.
+        let restart = self.tables.offsets.next_pop_offset(now.mono, group_queue, Some(""), 0);
+        let next = restart.or_else(|| self.tables.offsets.in_flight_stats(group, topic, *id).map(|(_, next)| next));
+        let next = next.unwrap_or(0);
+        if self.log.queues().topic_key(topic).is_some_and(|key| self.log.queues().bounds(key, *id).max as i64 > next) {
+            self.on_queue_unblocked(now, group_queue);
+        }
+        true
+    }
+
+    /// Wakes a consumer group's suspended pop requests once in-flight messages no longer block the given queue.
+    pub(crate) fn on_queue_unblocked(&mut self, now: Now, (group, topic, id): &GroupQueue) {
+        if let Some(key) = self.log.queues().topic_key(topic) {
+            let woken = self.parked.pops.take_matching((key, *id), Some(group), None);
+            self.wake_pops(now, woken);
+        }
+    }
+
+    /// Runs suspended pops again.
+    pub(crate) fn wake_pops(&mut self, now: Now, woken: Vec<HeldPop>) {
+        for mut pop in woken {
+            let call = pop.call;
+            pop.started_at = now.mono;
+            let result = self.run_pop(now, pop);
+            self.finish(call, result);
+        }
+    }
+
+    /// Drops the suspended pops of a connection, or only those for `group`, so that no message is popped for a consumer
+    /// that has left.
+    pub(crate) fn cancel_pops(&mut self, conn: ConnId, group: Option<&str>) {
+        #[cfg(feature = "grpc")]
+        self.end_deliveries(conn, group);
+        self.parked.pops.take_selected(Some(conn), &|pop| group.is_none_or(|group| pop.group == group));
+        self.parked.loads.cancel(|parked| {
+            let pop_group = parked.pop_group.as_deref().filter(|_| parked.call.conn == conn);
+            pop_group.is_some_and(|pop_group| group.is_none_or(|group| pop_group == group))
+        });
+        self.release_lite_clients(conn, group);
+    }
+}
+
+/// Returns whether a record in a pop retry topic belongs to another consumer group. Earlier releases let (group `a`,
+/// topic `b_c`) and (group `a_b`, topic `c`) share `%RETRY%a_b_c`.
+fn is_other_groups_retry(retry: &str, requested_topic: &str, record: &[u8]) -> bool {
+    let record = Record::parse(record).ok();
+    let from = record.and_then(|(record, _)| properties::get(record.properties, RETRY_TOPIC));
+    from.is_some_and(|from| {
+        from != requested_topic && retry.strip_suffix(from).is_some_and(|group| group.ends_with('_'))
+    })
+}

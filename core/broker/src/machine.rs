@@ -1,0 +1,851 @@
+//! The [`Broker`] state machine, which routes each input to its handler.
+//!
+//! The broker performs no I/O. The caller passes in requests, storage completions and the time, then drains the
+//! outputs.
+//!
+//! Invariants:
+//! - A request that is refused or would block has no visible effect.
+//! - Every suspended request has a deadline or waits for a storage request in flight.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use core::net::SocketAddr;
+
+use super::activity::state::Observations;
+use super::bridge_status::reports::BridgeReports;
+use super::catalog::CatalogState;
+use super::clients::Clients;
+use super::consume::failure::ErrorSlots;
+use super::consume::restart::Restart;
+use super::consume::retry_topics::RetryTopics;
+use super::consume::send_back::SendBack;
+use super::deferred::Deferred;
+use super::deferred::progress::DeliveryProgress;
+use super::deferred::timer::TimerWheel;
+use super::deferred::transaction::Transactions;
+use super::edges::contacts::Contacts;
+use super::expiry::Expiry;
+use super::history::samples::History;
+use super::lanes::Lanes;
+use super::lite::LiteState;
+use super::log::{Log, Watermark};
+use super::losses::list::Losses;
+use super::metrics::counters::Statistics;
+use super::parked::ParkedRequests;
+use super::produce::light::LightBuffers;
+use super::produce::types::unavailable;
+use super::registration::NamesrvLinks;
+use super::replication::Replication;
+use super::replication::ha::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
+use super::replication::ha::slaves::Slaves;
+#[cfg(feature = "raft")]
+use super::replication::raft::{connections::restore_empty_queues, node::RaftNode};
+use super::retention::RetentionState;
+use super::saved_settings::RuntimeSettings;
+use super::tables::Tables;
+use super::tables::deleted::DeletedTopics;
+use super::tables::edges::Edges;
+use super::tables::offsets::ConsumerOffsets;
+use super::tables::recent_topics::RecentTopics;
+use super::tables::request_modes::RequestModes;
+use super::tables::subscription_groups::SubscriptionGroups;
+use super::tables::topics::Topics;
+use skylark_core::auth::{AccessControl, Principal};
+use skylark_core::backend::table_writer::{TableVersions, TableWriter};
+use skylark_core::catalog::Catalog;
+use skylark_core::config::{BrokerConfig, Role};
+use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
+use skylark_core::machine::{Admission, Machine, Never};
+use skylark_core::output::Output;
+use skylark_core::record::failure::Cause;
+use skylark_core::record::unique_key::UniqueKeys;
+use skylark_core::record::{TIMER_TOPIC, properties};
+use skylark_core::time::{Instant, Now, earliest};
+use skylark_core::wire::WireError;
+use skylark_core::wire::body::catalog::Holder;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::ha::{HAS_REPLICATION, ReplicationFrame};
+use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::request::Request;
+use skylark_core::wire::response::Response;
+use skylark_core::wire::types::TopicConfig;
+use skylark_store::SavedTables;
+use skylark_store::recovery::RecoveredStore;
+use skylark_store::{Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
+
+/// Interval between scans for expired clients, locks and quotas, in ms.
+const SCAN_MS: u64 = 10_000;
+
+/// The result of a request handler: a response, `Ok(None)` if the broker will respond later, or an error response.
+pub(super) type HandlerResult<L> = Result<Option<Reply<L>>, Refusal>;
+
+/// A callback that resumes a suspended request once the data that it needs has been loaded from storage.
+pub(super) type Continuation<S> =
+    Box<dyn FnOnce(&mut Broker<S>, Now, &[u8]) -> HandlerResult<<S as Store>::LogSlice> + Send>;
+
+/// The response to a write. The broker holds it until the data is durable enough, for example flushed or replicated.
+#[derive(Debug)]
+pub(super) struct PendingAck<L> {
+    pub call: Call,
+    pub reply: Reply<L>,
+    pub started_at: Instant,
+}
+
+/// Values that the broker fills in for incoming messages.
+#[derive(Debug)]
+pub(super) struct MessageDefaults {
+    /// Encoded properties that the broker adds to every message. The send path temporarily takes this string, so that
+    /// it can borrow the broker mutably without a copy.
+    pub default_properties: String,
+    pub unique_keys: UniqueKeys,
+    /// The last queue chosen round-robin for a send that named no queue.
+    pub last_queue: u32,
+    /// The number of pops from priority topics, from which `consume::priority` derives its random choices.
+    pub priority_pops: u32,
+    pub light: LightBuffers,
+}
+
+/// The sans-I/O state machine of one broker.
+pub struct Broker<S: Store> {
+    pub(super) config: BrokerConfig,
+    pub(super) settings: RuntimeSettings,
+    /// The current time, as passed in with the most recent request, timeout or other event.
+    pub(super) now: Now,
+    pub(super) log: Log<S, PendingAck<S::LogSlice>>,
+    pub(super) tables: Tables,
+    /// Schedules the saving of changed tables, and tracks which changes are on disk.
+    pub(super) writer: TableWriter,
+    pub(super) recent_topics: RecentTopics,
+    /// The write of a checkpoint, and the table versions that must be saved first.
+    pub(super) held_checkpoint: Option<(TableVersions, StoreRequest)>,
+    /// On a Raft leader, the responses whose table changes are not yet in an entry.
+    #[cfg(feature = "raft")]
+    pub(super) commit_waiters: alloc::vec::Vec<PendingAck<S::LogSlice>>,
+    pub(super) deferred: Deferred,
+    pub(super) expiry: Expiry,
+    pub(super) retention: RetentionState,
+    pub(super) losses: Losses,
+    /// `None` if this broker copies records from another one.
+    pub(super) restart: Option<Restart>,
+    pub(super) clients: Clients,
+    pub(super) lite: LiteState,
+    pub(super) lanes: Lanes,
+    pub(super) error_slots: ErrorSlots,
+    pub(super) retry_topics: RetryTopics,
+    #[cfg(feature = "grpc")]
+    pub(super) deliveries: super::consume::delivery::GrpcDeliveries,
+    pub(super) parked: ParkedRequests<Continuation<S>>,
+    pub(super) links: NamesrvLinks,
+    pub(super) catalog: CatalogState,
+    pub(super) replication: Replication,
+    pub(super) defaults: MessageDefaults,
+    pub(super) statistics: Statistics,
+    pub(super) history: History,
+    pub(super) observations: Observations,
+    pub(super) bridges: BridgeReports,
+    pub(super) edges: Contacts,
+    scan_at: Instant,
+    pub(super) stopping: bool,
+    pub(super) out: VecDeque<Output<S::LogSlice>>,
+}
+
+/// A snapshot of a broker's role and log positions, for in-process monitoring.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// One of `ASYNC_MASTER`, `SYNC_MASTER`, `SLAVE`, `LEADER` or `FOLLOWER`.
+    pub role: &'static str,
+    /// End of the log.
+    pub end: LogPos,
+    /// Position below which the log survives a power failure.
+    pub flushed: LogPos,
+    /// Position below which messages are visible to consumers.
+    pub visible: LogPos,
+}
+
+impl<S: Store> Broker<S> {
+    /// Creates a broker on a recovered store. All randomness derives from `seed`.
+    pub fn new(
+        mut config: BrokerConfig,
+        store: S,
+        mut recovered: RecoveredStore,
+        mut saved: SavedTables,
+        seed: u64,
+        now: Now,
+    ) -> Self {
+        let (settings, settings_changed) = RuntimeSettings::restore(&mut saved, &mut config);
+        config.segment_size = Some(recovered.segment);
+        recovered.light.set_seed(seed);
+        (recovered.dedup.seed, recovered.dedup.evicted) = (seed, 0);
+        let (queues, log_start) = (&mut recovered.queues, recovered.first);
+        #[cfg(feature = "raft")]
+        restore_empty_queues(queues, &mut recovered.light, saved.replica.as_ref(), now);
+        let recent_topics = RecentTopics::restore(&mut saved.topics, saved.recent_topics);
+        let existing_topics = saved.topics.topics.iter().map(|topic| &*topic.name).collect();
+        let (deleted, deleted_changed) =
+            DeletedTopics::restore(saved.deleted, queues, log_start..recovered.end, &existing_topics);
+        deleted.positions().for_each(|(topic, at)| recovered.light.delete_parent(topic, at));
+        recovered.light.sweep();
+        let saved_user_count = saved.users.len();
+        let access = AccessControl::with_users(config.auth.clone(), &config.cluster, saved.users);
+        let timer_cursor = saved.timer.map_or(0, |checkpoint| checkpoint.queue_offset);
+        let mut progress = DeliveryProgress::restore(&saved.delays);
+        if !recovered.report.corrupt.is_empty() && config.role != Role::Slave && !config.raft.enabled {
+            recovered.deliveries.iter().for_each(|(_, delivery)| progress.record(*delivery));
+            progress.reserve_offsets(queues, timer_cursor);
+        }
+        let timer_topic = queues.topic_key(TIMER_TOPIC);
+        let mut timer_checkpoint = saved.timer;
+        // The timer files can be newer than a restored log.
+        if let Some(checkpoint) =
+            timer_checkpoint.as_mut().filter(|_| config.role != Role::Slave && !config.raft.enabled)
+        {
+            checkpoint.queue_offset = timer_cursor.min(timer_topic.map_or(0, |key| queues.next_offset(key, 0)));
+        }
+        let timer = TimerWheel::new(timer_topic, timer_checkpoint);
+        progress.add_mark(timer.saved_mark());
+        let deferred = Deferred::new(progress, timer, Transactions::new(queues, &saved.offsets));
+        let topics = Topics::restore(saved.topics, |name| queues.intern(name));
+        let queue_end = |topic: &str, id| {
+            queues
+                .topic_key(topic)
+                .map_or_else(|| recovered.light.next_offset(topic), |key| queues.next_offset(key, id))
+                as i64
+        };
+        let offsets = ConsumerOffsets::restore(saved.offsets, now, queue_end);
+        let is_writer = config.role != Role::Slave;
+        // A Raft node that has a log but no Raft state founds a group from that log.
+        #[cfg(feature = "raft")]
+        let is_writer =
+            if config.raft.enabled { saved.replica.is_none() && recovered.end > log_start } else { is_writer };
+        #[cfg(feature = "raft")]
+        let node =
+            config.raft.enabled.then(|| RaftNode::new(&config, saved.replica, &recovered.report, seed, now.mono));
+        let mut broker = Self {
+            defaults: MessageDefaults {
+                default_properties: properties::encode([
+                    (properties::MSG_REGION, "DefaultRegion"),
+                    (properties::TRACE_ON, "true"),
+                    (properties::CLUSTER, &*config.cluster),
+                ]),
+                unique_keys: UniqueKeys::new(config.host.ip(), config.host.port(), (seed >> 32) as u32, seed as u16),
+                last_queue: seed as u32,
+                priority_pops: 0,
+                light: LightBuffers::default(),
+            },
+            links: NamesrvLinks::new(&config.namesrvs, now),
+            catalog: CatalogState::new(seed),
+            replication: Replication {
+                slaves: Slaves::default(),
+                #[cfg(feature = "replication")]
+                mirror: super::replication::mirror::Mirror::default(),
+                master: (HAS_REPLICATION && config.role == Role::Slave && !config.raft.enabled)
+                    .then(|| MasterLink::new(now.mono)),
+                #[cfg(feature = "raft")]
+                raft: node,
+            },
+            history: History::new(now, recovered.end),
+            restart: is_writer.then(|| Restart::new(now, recovered.end)),
+            losses: Losses::default(),
+            retention: RetentionState::new(recovered.end.0.saturating_sub(log_start.0)),
+            log: Log::new(&config, store, recovered, now),
+            config,
+            settings,
+            now,
+            tables: Tables {
+                topics,
+                groups: SubscriptionGroups::restore(saved.groups),
+                offsets,
+                modes: RequestModes::restore(saved.modes),
+                edges: Edges::restore(saved.edges),
+                deleted,
+                access: Arc::new(access),
+                catalog: Catalog::default(),
+                holder: Holder::default(),
+            },
+            writer: TableWriter::default(),
+            recent_topics,
+            held_checkpoint: None,
+            #[cfg(feature = "raft")]
+            commit_waiters: alloc::vec::Vec::new(),
+            deferred,
+            expiry: Expiry::default(),
+            clients: Clients::default(),
+            lite: LiteState::default(),
+            lanes: Lanes::default(),
+            error_slots: ErrorSlots::default(),
+            retry_topics: RetryTopics::default(),
+            #[cfg(feature = "grpc")]
+            deliveries: super::consume::delivery::GrpcDeliveries::default(),
+            parked: ParkedRequests::default(),
+            statistics: Statistics::new(now),
+            observations: Observations::default(),
+            bridges: BridgeReports::default(),
+            edges: Contacts::default(),
+            scan_at: now.mono.plus_ms(SCAN_MS),
+            stopping: false,
+            out: VecDeque::new(),
+        };
+        broker.restore_catalog(&saved.catalog, saved.is_outdated);
+        broker.publish_access_control();
+        if broker.tables.access.users().len() != saved_user_count {
+            broker.writer.mark_changed(Table::Users);
+        }
+        if broker.recent_topics.is_used {
+            broker.writer.mark_changed(Table::Topics);
+        }
+        if settings_changed {
+            broker.writer.mark_changed(Table::Settings);
+        }
+        broker.announce_settings(broker.settings.keys_in_force());
+        if deleted_changed {
+            broker.writer.mark_changed(Table::DeletedTopics);
+        }
+        #[cfg(feature = "replication")]
+        if broker.replication.master.is_some() || broker.config.raft.enabled {
+            broker.log.enable_repairs();
+        }
+        broker.log.awaits_offsets = broker.tables.offsets.is_dirty() && is_writer && !broker.config.raft.enabled;
+        broker.restore_locks(saved.locks);
+        broker.restore_losses(saved.losses);
+        broker.record_synced_offsets();
+        broker.sync_table_versions();
+        broker.init_raft();
+        broker.reset_edge_contacts();
+        #[cfg(feature = "raft")]
+        if saved.is_outdated {
+            broker.distrust_tables();
+        }
+        broker.reload_lite_groups();
+        // A Raft node saves only committed progress, and gets the same records back from its peers if it has lost some.
+        if !broker.config.raft.enabled || broker.config.raft.members.len() == 1 {
+            broker.record_deliveries();
+            broker.deferred.progress.clamp(broker.log.queues());
+        }
+        broker.resume_delay_levels();
+        broker.create_system_topics(now);
+        broker.poll_register();
+        broker.advance();
+        broker
+    }
+
+    /// Returns the store, on which the driver executes storage requests.
+    pub fn store_mut(&mut self) -> &mut S {
+        self.log.store_mut()
+    }
+
+    /// Returns the broker's current configuration.
+    #[must_use]
+    pub fn config(&self) -> &BrokerConfig {
+        &self.config
+    }
+
+    /// Requests a disk usage measurement without running retention, so that the broker's runtime info includes disk
+    /// usage right after startup.
+    pub fn measure_disk_usage(&mut self) {
+        self.log.measure_disk_usage();
+    }
+
+    pub fn dedup_window(&self) -> &skylark_store::dedup::DedupWindow {
+        &self.log.dedup
+    }
+
+    /// Runs retention within `cleanResourceInterval` instead of a minute after startup.
+    pub fn skip_retention_delay(&mut self, now: Now) {
+        self.log.keep_retention_active(now.mono, &self.config);
+    }
+
+    /// Returns whether this broker is a slave or Raft follower, which appends only replicated data.
+    pub(super) fn is_slave(&self) -> bool {
+        HAS_REPLICATION && self.config.role == Role::Slave
+    }
+
+    pub(super) fn peer(&self, conn: ConnId) -> SocketAddr {
+        self.clients.addrs.get(&conn).map_or(self.config.host, |addrs| addrs.peer)
+    }
+
+    /// Returns the class and the name of the principal that owns a connection's lanes and deduplication keys.
+    pub(super) fn owner_of(&self, conn: ConnId) -> (&str, &str) {
+        match self.clients.principals.get(&conn) {
+            Some(Principal::User(name)) => ("user", name),
+            Some(Principal::Token(subject)) => ("subject", &subject.id),
+            // The operator keeps the lanes that were opened before authentication was enabled.
+            Some(Principal::Operator | Principal::Anonymous) | None => ("", ""),
+        }
+    }
+
+    /// Sends the reply or refusal that a handler returned. Does nothing if the request is parked.
+    pub(super) fn finish(&mut self, call: Call, result: HandlerResult<S::LogSlice>) {
+        let reply = match result {
+            Ok(Some(reply)) => reply,
+            Ok(None) => return,
+            Err(refusal) => Reply::Refused(refusal),
+        };
+        self.queue_reply(call, reply);
+    }
+
+    #[inline]
+    pub(super) fn queue_reply(&mut self, call: Call, mut reply: Reply<S::LogSlice>) {
+        if self.config.auth.tokens.is_enabled() {
+            self.charge_subject_read(call.conn, &mut reply);
+        }
+        #[cfg(feature = "grpc")]
+        self.on_response(call, &reply);
+        self.statistics.record_response(self.now.mono, call, reply.code());
+        self.out.push_back(Output::Reply { call, reply });
+    }
+
+    /// Begins the shutdown: no new messages are accepted, and everything in memory is flushed and saved.
+    pub(super) fn stop(&mut self, now: Now) {
+        if !core::mem::replace(&mut self.stopping, true) {
+            self.log.stop();
+            if !self.is_slave() && !self.is_raft_node() {
+                self.deferred.timer.prepare_shutdown(now);
+            }
+            self.unregister();
+        }
+    }
+
+    /// Runs everything that follows from a change of the log, in a fixed order: Raft, the dispatch to consumers and
+    /// producers, master-slave replication, the delivery of deferred messages, lane renewal, retention and the catalog. Every
+    /// input that can move a watermark ends with this call. A request that only appends does not: its write is pending.
+    pub(super) fn advance(&mut self) {
+        let now = self.now;
+        self.drive_raft();
+        #[cfg(feature = "grpc")]
+        self.renew_deliveries(now);
+        self.dispatch_and_ack(now);
+        self.send_log_to_slaves(now);
+        self.resume_fetch(now);
+        while HAS_REPLICATION && let Some(at) = self.log.unindexed.pop() {
+            self.skip_undeliverable(at);
+        }
+        self.deliver_due(now);
+        self.drive_lanes(now);
+        self.drive_retention(now);
+        #[cfg(feature = "replication")]
+        self.drive_mirror();
+        self.drive_catalog();
+    }
+
+    /// Queues the next event or storage request, if any. This function is not inlined, so that `poll_output` stays
+    /// cheap when an output is already queued.
+    #[inline(never)]
+    fn refill_outputs(&mut self) {
+        if let Some(event) = self.next_log_event() {
+            self.out.push_front(Output::Event(event));
+        } else if let Some(request) = self.poll_store_request() {
+            self.out.push_front(Output::Store(request));
+        } else if self.out.is_empty() {
+            let event = self.next_log_event();
+            self.out.extend(event.map(Output::Event));
+        }
+    }
+
+    /// Returns the next storage request that is due. Called when the output queue is empty.
+    fn poll_store_request(&mut self) -> Option<StoreRequest> {
+        #[cfg(feature = "replication")]
+        self.request_repairs();
+        if self.propose_pending() {
+            self.drive_raft();
+        }
+        self.check_blocker();
+        if let Some(write) = self.poll_tables() {
+            return Some(write);
+        }
+        match self.log.poll(self.now, &self.config) {
+            Some(write @ StoreRequest::WriteTable { table: Table::Checkpoint, .. }) => {
+                self.hold_checkpoint(write);
+                self.poll_store_request()
+            }
+            Some(StoreRequest::DeleteSegments { new_start, mut queues }) => {
+                self.mark_deleted_queues(new_start, &mut queues);
+                Some(StoreRequest::DeleteSegments { new_start, queues })
+            }
+            Some(StoreRequest::Preallocate { end, .. }) => {
+                Some(StoreRequest::Preallocate { end, spare: self.space_for_copy() })
+            }
+            None if self.has_timer_wheel() => {
+                let end = if self.is_slave() { self.derived_end() } else { self.log.end() };
+                self.deferred.timer.poll(self.now, self.stopping, (self.durable_offset(), end))
+            }
+            request => request,
+        }
+    }
+
+    /// Returns the configuration of a topic on this broker.
+    pub fn topic_config(&self, name: &str) -> Option<&TopicConfig> {
+        self.tables.topics.get(name).map(|topic| &topic.config)
+    }
+
+    /// Returns whether any popped message is unacknowledged.
+    pub fn has_popped_messages(&self) -> bool {
+        self.tables.offsets.is_in_flight_full(1)
+    }
+
+    /// Returns when the broker must next run to deliver a delayed message, check a transaction or redeliver a popped
+    /// message, or `None` if none is pending. A host that stops an idle broker must start it again by then.
+    pub fn deferred_deadline(&self) -> Option<Instant> {
+        let is_busy = self.log.visible() < self.log.end() || self.deferred.awaits_storage;
+        if is_busy { Some(self.now.mono) } else { self.deferred.deadline() }
+    }
+
+    /// Returns the broker's current role and log positions.
+    pub fn status(&self) -> Status {
+        let role = match (self.config.role, self.is_raft_node()) {
+            (Role::Slave, true) => "FOLLOWER",
+            (_, true) => "LEADER",
+            (Role::Slave, false) => "SLAVE",
+            (Role::SyncMaster, false) => "SYNC_MASTER",
+            (Role::AsyncMaster, false) => "ASYNC_MASTER",
+        };
+        Status {
+            role,
+            end: self.log.end(),
+            flushed: self.log.watermark(Watermark::Flushed),
+            visible: self.log.visible(),
+        }
+    }
+}
+
+impl<S: Store> Machine for Broker<S> {
+    type LogSlice = S::LogSlice;
+    type Event = Never;
+
+    fn handle_connected(&mut self, now: Now, conn: ConnId, addrs: ConnAddrs) {
+        self.set_time(now);
+        self.clients.addrs.insert(conn, addrs);
+    }
+
+    fn handle_authenticated(&mut self, conn: ConnId, principal: &Principal) {
+        self.set_principal(conn, principal);
+    }
+
+    fn handle_closed(&mut self, now: Now, conn: ConnId) {
+        self.set_time(now);
+        self.clients.addrs.remove(&conn);
+        self.clients.principals.remove(&conn);
+        self.clients.subjects.revoked.remove(&conn);
+        self.parked.pulls.take_selected(Some(conn), &|_| true);
+        self.cancel_pops(conn, None);
+        self.clients.claims.on_closed(conn);
+        self.on_bridge_closed(conn);
+        self.edges.on_closed(now.mono, conn);
+        self.lanes.on_closed(conn);
+        let changed = self.clients.groups.on_closed(conn);
+        self.notify_group_changes(changed);
+        self.remove_slave(conn);
+        self.on_master_closed(now, conn);
+        self.fail_forwarded_requests(conn);
+        self.on_peer_closed(now, conn);
+        self.on_namesrv_closed(now, conn);
+        self.advance();
+    }
+
+    fn handle_request(&mut self, now: Now, mut call: Call, request: Request<'_>) -> Admission {
+        self.set_time(now);
+        call.received_at = now.mono;
+        self.edges.on_request(now.mono, call.conn);
+        if let Some(subject) = self.subject_of(call.conn).cloned() {
+            return self.handle_subject_request(now, call, request, &subject);
+        }
+        self.route_request(now, call, request)
+    }
+
+    fn handle_store_completion(&mut self, now: Now, completion: StoreCompletion) {
+        self.set_time(now);
+        match completion {
+            StoreCompletion::Stored {
+                kind: StoreRequestKind::Timer | StoreRequestKind::WriteTable(Table::TimerCheck),
+                result,
+            } => {
+                self.on_timer_saved(now, result.is_ok());
+            }
+            StoreCompletion::Stored { kind: StoreRequestKind::WriteTable(table), result }
+                if table != Table::Checkpoint =>
+            {
+                self.on_table_written(now, table, &result);
+            }
+            StoreCompletion::Stored { kind, result } => {
+                if let StoreRequestKind::Preallocate | StoreRequestKind::Truncate = kind {
+                    self.deferred.request_rescan();
+                }
+                self.log.handle_stored(now, &self.config, kind, result);
+                #[cfg(feature = "replication")]
+                if kind == StoreRequestKind::Repair {
+                    self.resume_repair_waiters(now);
+                }
+            }
+            StoreCompletion::Loaded { id, result } => self.handle_loaded(now, id, result),
+            StoreCompletion::Measured { id, usage } => self.log.handle_measured(now, &self.config, id, &usage),
+            StoreCompletion::SegmentsDeleted { result } => {
+                self.log.handle_segments_deleted(result);
+                self.prune_deleted();
+            }
+        }
+        self.advance();
+    }
+
+    fn handle_flush_started(&mut self) {
+        self.log.handle_flush_started();
+    }
+
+    fn handle_response(&mut self, now: Now, conn: ConnId, request_id: RequestId, response: &Response<'_>) {
+        self.set_time(now);
+        self.dispatch_response(now, conn, request_id, response);
+    }
+
+    fn handle_replication(&mut self, now: Now, conn: ConnId, frame: ReplicationFrame<'_>) -> Admission {
+        self.set_time(now);
+        let admission = match frame {
+            ReplicationFrame::SlaveOffset(end) => {
+                self.on_slave_offset(now, conn, end);
+                Admission::Accepted
+            }
+            ReplicationFrame::LogData { at, bytes } => self.on_master_data(now, conn, at, bytes),
+            ReplicationFrame::Raft(bytes) => self.on_peer_frame(now, conn, bytes),
+        };
+        self.advance();
+        admission
+    }
+
+    fn handle_linked(&mut self, now: Now, link: LinkId, conn: ConnId, addrs: ConnAddrs) {
+        self.set_time(now);
+        match link {
+            _ if self.on_peer_linked(link, conn) => {}
+            MASTER_LINK | LOG_LINK if HAS_REPLICATION => self.on_master_linked(now, link, conn),
+            _ => self.on_namesrv_linked(now, link, conn, addrs),
+        }
+        self.advance();
+    }
+
+    fn handle_link_failed(&mut self, now: Now, link: LinkId, reason: &str) {
+        self.set_time(now);
+        match link {
+            _ if self.on_peer_link_failed(now, link, reason) => {}
+            MASTER_LINK | LOG_LINK if HAS_REPLICATION => self.on_master_link_failed(now, link, reason),
+            _ => self.on_namesrv_link_failed(now, link, reason),
+        }
+        self.advance();
+    }
+
+    fn handle_timeout(&mut self, now: Now) {
+        self.set_time(now);
+        self.deferred.on_timeout();
+        while let Some(pull) = self.parked.pulls.take_due(now.mono) {
+            self.wake_pulls(now, alloc::vec![pull]);
+        }
+        while let Some(pop) = self.parked.pops.take_due(now.mono) {
+            self.wake_pops(now, alloc::vec![pop]);
+        }
+        #[cfg(feature = "replication")]
+        self.resume_repair_waiters(now);
+        self.expire_forwarded(now);
+        if self.scan_at <= now.mono {
+            self.scan_at = now.mono.plus_ms(SCAN_MS);
+            self.expire_locks();
+            self.expire_losses();
+            self.observe_groups();
+            self.log.dedup.expire(now.wall + -(self.config.dedup_window_ms as i64));
+            drop(core::mem::take(&mut self.parked.dedup_loads));
+            self.scan_lite_groups(now);
+            self.scan_retry_topics();
+            self.clients.quotas.expire(now.mono);
+            self.clients.subjects.expire(now.mono, |group| self.tables.offsets.group_in_flight(group) > 0);
+            self.clients.filters.evict_unused();
+            self.statistics.sample(now.wall);
+            let changed = self.clients.groups.expire(now.mono);
+            self.notify_group_changes(changed);
+            // The wall clock may have changed, so check the deferred messages again.
+            self.deferred.request_rescan();
+            self.release_readers_if_unready(now);
+            self.start_sweep(now);
+            self.log.refresh_high_usage(self.scan_at, &self.config);
+            if self.has_holds() {
+                self.log.keep_retention_active(now.mono, &self.config);
+            }
+            self.start_lane_scan(now);
+        }
+        self.sweep(now);
+        self.sweep_edges();
+        self.finish_topic_waiters(now);
+        self.expire_and_ping_slaves(now);
+        self.drive_slave(now);
+        self.tick_raft(now);
+        self.advance();
+        self.poll_register();
+    }
+
+    fn handle_stop(&mut self, now: Now) {
+        self.set_time(now);
+        self.flush_edges(true);
+        // Transfer leadership first, so that the Raft group does not wait for an election timeout.
+        if !self.transfer_leadership(now) {
+            self.stop(now);
+        }
+        self.advance();
+    }
+
+    fn is_stopped(&self) -> bool {
+        // A slave rebuilds its timer wheel if it becomes master. A Raft node may be unable to commit what its wheel depends
+        // on, so it only finishes the write in progress.
+        let timer = &self.deferred.timer;
+        let is_timer_saved =
+            if self.is_raft_node() { !timer.is_writing() } else { self.is_slave() || timer.is_flushed() };
+        let saved = self.log.is_quiescent() && self.are_tables_saved() && is_timer_saved;
+        self.stopping && (self.log.has_failed() || saved) && self.is_unregistered()
+    }
+
+    #[inline]
+    fn poll_output(&mut self) -> Option<Output<S::LogSlice>> {
+        if self.out.is_empty() {
+            self.refill_outputs();
+        }
+        self.out.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let can_deliver = self.has_timer_wheel();
+        let delivery_deadline = self.deferred.deadline().filter(|_| can_deliver && !self.stopping);
+        let deadlines = [
+            Some(self.scan_at),
+            self.expiry.deadline,
+            self.retention.deadline,
+            self.parked.pulls.next_deadline(),
+            self.parked.pops.next_deadline(),
+            self.lite.next_deadline(),
+            self.lanes.deadline(),
+            self.edges.sweep_at,
+            #[cfg(feature = "grpc")]
+            self.deliveries.next_deadline(),
+            self.log.deadline(),
+            self.writer.deadline(self.stopping),
+            self.deferred.timer.flush_deadline().filter(|_| can_deliver),
+            delivery_deadline,
+            self.register_deadline(),
+            self.catalog.deadline(),
+            self.forwarded_deadline(),
+            self.slaves_deadline(),
+            self.fetch_deadline(),
+            self.raft_deadline(),
+        ];
+        earliest(&deadlines)
+    }
+}
+
+impl<S: Store> Broker<S> {
+    /// Passes a request to its handler.
+    #[inline]
+    pub(super) fn route_request(&mut self, now: Now, call: Call, request: Request<'_>) -> Admission {
+        if let Err(refusal) =
+            self.check_slave_allows(&request).and_then(|()| self.check_group_topic_request(call, &request))
+        {
+            self.finish(call, Err(refusal));
+            return Admission::Accepted;
+        }
+        let response = match request {
+            Request::Send(send) => return self.send(now, call, &send),
+            Request::SendBack { position, group, delay_level, max_reconsume_times, origin_topic, failure, .. } => {
+                let request = SendBack {
+                    call,
+                    at: position,
+                    group: group.into(),
+                    authorized_topic: self.tables.access.is_authorization_enabled().then(|| origin_topic.into()),
+                    level: delay_level,
+                    max_retries: max_reconsume_times,
+                    failure: self.expiry_on(call.conn, group).with(Cause::parse_report(failure)),
+                };
+                let result = self.send_back(now, request, false);
+                return self.finish_put(call, result);
+            }
+            Request::SendReply(send) => return self.send_reply(now, call, &send),
+            Request::Producer(request) => return self.handle_producer_request(now, call, &request),
+            Request::Lane(request) => return self.handle_lane_request(now, call, request),
+            Request::Pull(pull) => self.pull(now, call, &pull),
+            Request::QueryMessage(query) => self.query(call, &query),
+            Request::QueryOffset { group, queue, zero_if_none } => self.query_offset(call, group, queue, zero_if_none),
+            Request::ClaimQueue { group, queue, claim } => self.claim_queue(call, group, queue, claim),
+            Request::ReportFailure { group, queue, offset, delay_ms, failure } => {
+                self.report_failure(call.conn, group, (queue, offset), (failure, delay_ms))
+            }
+            Request::UpdateOffset { group, queue, offset, last_read } => {
+                self.update_offset(call, group, queue, offset, last_read)
+            }
+            Request::SearchOffset { queue, timestamp, boundary, lite } => {
+                self.search_offset(call, queue, lite, timestamp, boundary)
+            }
+            Request::MaxOffset(queue) => self.max_offset(queue),
+            Request::MinOffset(queue) => self.min_offset(call, queue),
+            Request::EarliestStoreTime(queue) => self.earliest_time(call, queue),
+            Request::ViewMessage { position } => self.view_message(call, position),
+            Request::Heartbeat(heartbeat) => self.heartbeat(now, call, &heartbeat),
+            Request::UnregisterClient { producer_group: None, consumer_group: None, .. }
+                if self.edges.conns.contains_key(&call.conn) =>
+            {
+                self.confirm_edge(call.conn)
+            }
+            Request::UnregisterClient { producer_group, consumer_group, .. } => {
+                self.unregister_client(call.conn, producer_group, consumer_group)
+            }
+            Request::ConsumerList { group } => self.consumer_list(group),
+            Request::UpdateTopic { config } => self.update_topic(now, call, config),
+            Request::TopicConfigs => self.topic_configs(),
+            #[cfg(not(target_family = "wasm"))]
+            Request::ConfigPage { groups, from, max } => Ok(Some(self.config_page(groups, from, max))),
+            Request::BrokerInfo => self.broker_info(now),
+            Request::DeleteExpired => {
+                self.log.delete_expired(now.mono);
+                Ok(Some(Reply::Done))
+            }
+            Request::TopicStats { topic } => self.topic_stats(call, topic),
+            Request::ConsumeStats { group, topic, topics } => self.consume_stats(call, group, topic, topics),
+            #[cfg(not(target_family = "wasm"))]
+            Request::Admin(skylark_core::wire::request::Admin::ImportRecords { source, drain, records }) => {
+                let result = self.import_records(now, call, (source, drain), records.0);
+                return self.finish_put(call, result);
+            }
+            #[cfg(not(target_family = "wasm"))]
+            Request::Admin(skylark_core::wire::request::Admin::StartQueue { topic, queue_id, offset }) => {
+                let result =
+                    self.start_queue(now, call, skylark_core::wire::request::QueueRef { topic, queue_id }, offset);
+                return self.finish_put(call, result);
+            }
+            Request::Admin(request) => self.handle_admin_request(now, call, request),
+            Request::Group(group) => self.handle_group_request(now, call, group),
+            Request::Pop(pop) => self.handle_pop_request(now, call, pop),
+            Request::Lite(request) => self.handle_lite_request(now, call, request),
+            #[cfg(feature = "grpc")]
+            Request::Delivery(request) => self.handle_delivery_request(now, call, request),
+            Request::Bridge(request) => self.handle_bridge_request(call, request),
+            Request::Catalog(request) => self.handle_catalog_request(call, request),
+            Request::Auth(request) => self.handle_auth_request(call, &request),
+            #[cfg(feature = "raft")]
+            Request::RemoveMember { member } => self.remove_member(call, member),
+            #[cfg(feature = "raft")]
+            Request::AddMember { member } => self.add_member(call, member),
+            Request::Unknown { code } => Err(not_supported(code)),
+            other => Err(not_supported(other.code())),
+        };
+        self.finish(call, response);
+        Admission::Accepted
+    }
+}
+
+/// Returns the refusal for a request whose body cannot be decoded.
+pub(super) fn bad_body(name: &str, reason: &WireError) -> Refusal {
+    Refusal::new(Code::SYSTEM_ERROR, format!("invalid {name} request body: {reason}"))
+}
+
+/// Returns the refusal for an unsupported request code.
+pub(super) fn not_supported(code: i32) -> Refusal {
+    Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, format!(" request type {code} not supported"))
+}
+
+/// Returns the refusal for a write on a slave or a Raft follower.
+pub(super) fn not_master() -> Refusal {
+    unavailable(
+        "this broker is a read-only slave or Raft follower; retry, so that the request reaches the master or leader",
+    )
+}

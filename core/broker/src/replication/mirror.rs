@@ -1,0 +1,148 @@
+//! A replica's progress in copying the [kept records](skylark_store::kept) of its master or leader, the *source*.
+//!
+//! Invariant: a replica moves the start of its log only up to a position for which it has the source's parts.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::log::Log;
+use skylark_core::ids::LogPos;
+use skylark_core::time::Instant;
+use skylark_store::Store;
+use skylark_store::kept::transfer::{MAX_CHUNK, Transfer};
+use skylark_store::kept::{MAX_NESTED, PartId};
+
+const RETRY_MS: u64 = 3000;
+/// The size of the first request for a part. It doubles with each fast response, so that a slow link causes no timeout.
+const MIN_CHUNK: usize = 32 << 10;
+
+/// The differences from one list of the source's parts.
+#[derive(Debug)]
+struct Round {
+    start: LogPos,
+    /// The parts to fetch, last one first, so that the parts of a topic always reach the log.
+    missing: Vec<PartId>,
+    /// The local parts that the missing ones replace.
+    replaced: Vec<PartId>,
+}
+
+#[derive(Debug, Default)]
+pub struct Mirror {
+    /// The start of the source's log, as of the last complete round.
+    pub start: LogPos,
+    /// Whether the source has parts, or may write some.
+    pub is_source_keeping: bool,
+    /// Whether a new round must start.
+    pub is_stale: bool,
+    round: Option<Round>,
+    received: Vec<u8>,
+    chunk_len: usize,
+    /// The time of the request that has no usable response yet.
+    requested_at: Option<Instant>,
+}
+
+impl Mirror {
+    /// Forgets the source, because this broker changes its parts by itself.
+    pub fn reset(&mut self) {
+        *self = Self { is_source_keeping: self.is_source_keeping, ..Self::default() };
+    }
+
+    /// Returns whether the replica is changing its parts.
+    pub fn is_copying(&self) -> bool {
+        self.round.is_some()
+    }
+
+    /// Returns the bytes that the current round has yet to fetch.
+    pub fn missing_bytes(&self) -> u64 {
+        let missing: u64 = self.round.iter().flat_map(|round| &round.missing).map(|part| u64::from(part.len)).sum();
+        missing.saturating_sub(self.received.len() as u64)
+    }
+
+    /// Returns the next request for the source, if one is due.
+    pub fn poll<S: Store, A>(&mut self, now: Instant, log: &mut Log<S, A>) -> Option<Transfer<'static>> {
+        if !self.is_stale && self.round.is_none() || self.requested_at.is_some_and(|at| now.ms_since(at) < RETRY_MS) {
+            return None;
+        }
+        if self.requested_at.take().is_some() {
+            self.chunk_len = 0;
+        }
+        let request = loop {
+            match log.sync_parts() {
+                Ok(true) => {}
+                Ok(false) => return None,
+                Err(_) => {
+                    (self.round, self.is_stale, self.requested_at) = (None, true, Some(now));
+                    return None;
+                }
+            }
+            let Some(round) = &mut self.round else { break Transfer::List { digest: log.kept().digest() } };
+            match round.missing.last().copied() {
+                Some(part) if self.received.len() < part.len as usize => {
+                    break Transfer::Read { part, offset: self.received.len(), len: self.chunk_len.max(MIN_CHUNK) };
+                }
+                Some(part) => {
+                    round.missing.pop();
+                    log.put_parts([(part, mem::take(&mut self.received))].into());
+                }
+                None if round.replaced.is_empty() => {
+                    (self.start, self.round) = (round.start, None);
+                    return None;
+                }
+                None => round.replaced.drain(..).for_each(|id| log.remove_part(id)),
+            }
+        };
+        self.requested_at = Some(now);
+        Some(request)
+    }
+
+    pub fn on_response<S: Store, A>(&mut self, now: Instant, log: &mut Log<S, A>, response: &Transfer<'_>) {
+        let Some(requested_at) = self.requested_at else { return };
+        match (response, &self.round) {
+            (Transfer::Parts { start, is_keeping, digest, parts }, None) => {
+                (self.is_source_keeping, self.is_stale, self.requested_at) = (*is_keeping, false, None);
+                // A source that has deleted less has some of this replica's kept records only in its log.
+                if *digest == log.kept().digest() {
+                    self.round = Some(Round { start: *start, missing: Vec::new(), replaced: Vec::new() });
+                } else if *start >= log.released() && (*digest == 0 || !parts.is_empty()) {
+                    self.start_round(log, *start, parts);
+                }
+            }
+            (Transfer::Chunk { part, offset, bytes }, Some(round))
+                if round.missing.last() == Some(part) && *offset == self.received.len() =>
+            {
+                self.requested_at = None;
+                self.received.extend_from_slice(bytes);
+                if bytes.is_empty() {
+                    (self.round, self.is_stale) = (None, true);
+                } else if now.ms_since(requested_at) < RETRY_MS / 8 {
+                    self.chunk_len = self.chunk_len.max(2 * bytes.len()).min(MAX_CHUNK);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn start_round<S: Store, A>(&mut self, log: &mut Log<S, A>, start: LogPos, parts: &[PartId]) {
+        let missing: Vec<PartId> = parts.iter().copied().filter(|id| !log.kept().contains(*id)).collect();
+        let extra = log.kept().parts().map(|part| part.id).filter(|id| parts.binary_search(id).is_err());
+        // The parts before the source's first one go at once, because the new ones may need their space.
+        let (mut replaced, deleted): (Vec<PartId>, Vec<PartId>) = extra.partition(|id| {
+            let same_topic = parts[parts.partition_point(|part| part.topic_hash < id.topic_hash)..].iter();
+            same_topic
+                .take_while(|part| part.topic_hash == id.topic_hash)
+                .take(MAX_NESTED)
+                .any(|part| part.from < id.to)
+        });
+        // Retention leaves no gap, so a source with one has lost a file, and this replica may have the only copy.
+        replaced.retain(|id| {
+            let later =
+                parts[parts.partition_point(|part| (part.topic_hash, part.to) <= (id.topic_hash, id.from))..].iter();
+            id.from >= start || later.take(MAX_NESTED).any(|part| part.topic_hash == id.topic_hash && part.from < id.to)
+        });
+        for id in deleted {
+            log.remove_part(id);
+        }
+        self.received.clear();
+        (self.start, self.round) = (self.start.min(start), Some(Round { start, missing, replaced }));
+    }
+}

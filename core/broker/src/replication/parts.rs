@@ -1,0 +1,135 @@
+//! Transfers the parts of kept records between replicas, over a slave's request connection or between Raft peers.
+
+use alloc::vec::Vec;
+
+use super::ha::master_link::FetchState;
+use crate::log::PlannedDeletion;
+use crate::{Broker, HandlerResult};
+use skylark_core::ids::{Call, LogPos};
+use skylark_core::retention::Reason;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::response::Response;
+use skylark_store::kept::transfer::{MAX_CHUNK, Transfer};
+use skylark_store::kept::{KeptLoad, Purpose};
+use skylark_store::{CacheMiss, Store};
+
+impl<S: Store> Broker<S> {
+    /// Returns the encoded response to a replica's request, or the load that it needs. Returns `None` for a response.
+    pub(super) fn serve_parts(&self, request: &Transfer<'_>, peer: Option<u64>) -> Option<Result<Vec<u8>, KeptLoad>> {
+        let kept = self.log.kept();
+        Some(match *request {
+            Transfer::List { digest } => {
+                let parts = kept.parts().take_while(|_| digest != kept.digest()).map(|part| part.id).collect();
+                let is_keeping = !kept.is_empty() || self.tables.topics.has_retentions();
+                Ok(Transfer::Parts { start: self.log.start(), is_keeping, digest: kept.digest(), parts }.encode())
+            }
+            Transfer::Read { part, offset, len } if kept.contains(part) && offset < part.len as usize => {
+                let len = len.min(MAX_CHUNK).min(part.len as usize - offset);
+                Err(KeptLoad { part, offset, len, purpose: Purpose::Transfer(peer) })
+            }
+            Transfer::Read { part, offset, .. } => Ok(Transfer::Chunk { part, offset, bytes: &[] }.encode()),
+            Transfer::Parts { .. } | Transfer::Chunk { .. } => return None,
+        })
+    }
+
+    /// Handles a slave's request.
+    pub(crate) fn send_parts(&mut self, call: Call, body: &[u8]) -> HandlerResult<S::LogSlice> {
+        let response = Transfer::decode(body).and_then(|request| self.serve_parts(&request, None));
+        let response =
+            response.ok_or_else(|| Refusal::new(Code::INVALID_PARAMETER, "invalid request for kept records"))?;
+
+        self.replication.slaves.on_parts_requested(call.conn);
+        match response {
+            Ok(body) => return Ok(Some(Reply::Body(body))),
+            Err(load) => self.park_load(CacheMiss::Kept(load), call, move |broker, _, bytes| {
+                Ok(Some(Reply::Body(broker.encode_chunk(load, bytes))))
+            }),
+        }
+        Ok(None)
+    }
+
+    /// Returns a replica's next request, and resumes what has waited for a round to complete.
+    pub(super) fn poll_mirror(&mut self) -> Option<Vec<u8>> {
+        if self.stopping || self.retention.is_changing_parts() {
+            return None;
+        }
+        let (mirror, now) = (&mut self.replication.mirror, self.now.mono);
+        let (before, request) = (mirror.start, mirror.poll(now, &mut self.log));
+        if mirror.start > before.max(self.log.start()) {
+            if mirror.is_source_keeping {
+                self.log.rerun_retention();
+            }
+            if let Some(master) = self.replication.master.as_mut().filter(|master| master.awaits_parts)
+                && let FetchState::Down(at) = &mut master.fetch
+            {
+                *at = now;
+            }
+            #[cfg(feature = "raft")]
+            self.retry_catch_up();
+        }
+        request.map(|request| request.encode())
+    }
+
+    pub(super) fn on_master_parts(&mut self, response: &Response<'_>) {
+        let Some(master) = &mut self.replication.master else { return };
+        // The first request only tells the master that this slave can copy parts. The logs may have diverged.
+        if master.serves_parts.is_none() {
+            master.serves_parts = Some(response.is_success());
+        } else if let Some(message) = Transfer::decode(response.body).filter(|_| response.is_success()) {
+            self.replication.mirror.on_response(self.now.mono, &mut self.log, &message);
+        }
+    }
+
+    /// Lowers a replica's deletion to the start for which it has its source's parts. Returns `false` if this broker decides
+    /// by itself what to keep.
+    pub(crate) fn limit_to_mirror(&mut self, plan: &PlannedDeletion, limit: &mut LogPos) -> bool {
+        let (start, has_parts) = (self.log.start(), !self.log.kept().is_empty());
+        let (mirror, master) = (&mut self.replication.mirror, self.replication.master.as_ref());
+        let is_mirrored = match master {
+            Some(master) if master.serves_parts == Some(false) => false,
+            // A slave that cannot append stops replicating.
+            Some(_) if plan.needed_to_append > start && mirror.start <= start => false,
+            Some(_) if mirror.is_source_keeping || mirror.is_copying() || has_parts => {
+                mirror.is_stale |= *limit > mirror.start.max(start);
+                *limit = mirror.start.min(*limit);
+                true
+            }
+            Some(_) => false,
+            None => plan.disk_reason == Reason::Leader || self.is_slave() && plan.target() <= start,
+        };
+        if is_mirrored {
+            self.log.release(*limit);
+        }
+        is_mirrored
+    }
+
+    /// Returns whether this replica has everything that its source has kept from before the start of the local log.
+    pub(crate) fn has_source_parts(&self) -> bool {
+        self.replication.mirror.start >= self.log.start()
+    }
+
+    /// Returns whether every replica can copy kept records.
+    pub(crate) fn replicas_can_keep(&self) -> bool {
+        #[cfg(feature = "raft")]
+        if let Some(node) = &self.replication.raft {
+            return node.can_keep();
+        }
+        self.replication.slaves.iter().all(|(_, slave)| slave.copies_parts)
+    }
+
+    /// Continues a replica's copy of the parts.
+    #[inline]
+    pub(crate) fn drive_mirror(&mut self) {
+        if self.replication.mirror.is_stale || self.replication.mirror.is_copying() {
+            self.drive_slave(self.now);
+            #[cfg(feature = "raft")]
+            self.request_parts();
+        }
+    }
+
+    /// Encodes loaded bytes for a replica. A part that was deleted during the load has read as zeros.
+    pub(super) fn encode_chunk(&self, KeptLoad { part, offset, .. }: KeptLoad, bytes: &[u8]) -> Vec<u8> {
+        Transfer::Chunk { part, offset, bytes: if self.log.kept().contains(part) { bytes } else { &[] } }.encode()
+    }
+}

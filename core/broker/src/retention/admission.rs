@@ -1,0 +1,244 @@
+//! Decides whether a client's message is appended when the log is near `maxLogBytes` or held messages fill the disk.
+//!
+//! A send that does not fit waits while retention deletes segments. It is refused if a claim prevents the deletion.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::bridges::BridgeSend;
+use super::{Blocker, Claim};
+use crate::Broker;
+use crate::history::events::EventKind;
+use crate::log::AppendError;
+use crate::produce::types::{PutError, unavailable};
+use crate::tables::topics::DLQ;
+use skylark_core::output::{Output, ServerEvent};
+use skylark_core::record::TIMER_TOPIC;
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE};
+use skylark_core::wire::request::SendMessage;
+use skylark_store::Store;
+
+/// An upper bound on the bytes of a record besides its body and the producer's properties, unless its names are
+/// unusually long.
+const RECORD_OVERHEAD: usize = 512;
+/// Preallocated log space that sends leave unused while a hold exists, in bytes. If another program fills the disk, a
+/// bridge can still write the lane markers that it needs to start, and a Raft leader can still record commits.
+const RESERVED_BYTES: usize = 64 << 10;
+/// Maximum number of topics for which the broker lists a paused bridge.
+const MAX_PAUSED_TOPICS: usize = 64;
+
+/// The resource that has run out.
+#[derive(Clone, Copy)]
+enum Shortage<'a> {
+    Cap,
+    /// The part of the disk that bridges may fill. Other sends continue.
+    BridgeSpace,
+    /// The disk or the browser's quota, with the message to use if no hold is the cause.
+    Storage(&'a str),
+}
+
+fn bridge_send<'a>(send: &SendMessage<'a>) -> Option<BridgeSend<'a>> {
+    Some(BridgeSend { name: send.group.strip_prefix(BRIDGE_GROUP_PREFIX)?, topic: send.topic })
+}
+
+impl<S: Store> Broker<S> {
+    /// Like [`Self::check_writable`], but names the hold that has filled the disk, and accepts its dead letters.
+    #[inline]
+    pub(crate) fn check_writable_for(&mut self, send: &SendMessage<'_>) -> Result<(), PutError> {
+        if self.log.disk_full_state().is_none() || !self.has_holds() && self.retention.blocker.is_none() {
+            return self.check_writable();
+        }
+        self.check_accepts_writes()?;
+        match self.check_writable() {
+            _ if self.is_dead_letter_of_hold(send) => Ok(()),
+            Err(PutError::Refused(refusal)) => Err(self.refuse_send(send, Shortage::Storage(&refusal.remark))),
+            other => other,
+        }
+    }
+
+    /// Checks that the log may grow by the `count` messages of a send.
+    #[inline]
+    pub(crate) fn check_log_space(&mut self, send: &SendMessage<'_>, count: usize) -> Result<(), PutError> {
+        let is_limited = self.config.max_log_bytes > 0 || send.group.starts_with(BRIDGE_GROUP_PREFIX);
+        if !is_limited && !self.has_holds() && self.retention.blocker.is_none() && !self.log.store().is_over_quota() {
+            return Ok(());
+        }
+        self.check_limited_space(send, send.body.len() + send.properties.len() + count * RECORD_OVERHEAD)
+    }
+
+    #[inline(never)]
+    fn check_limited_space(&mut self, send: &SendMessage<'_>, len: usize) -> Result<(), PutError> {
+        // The append refuses an oversized message, and no segment must be deleted for it.
+        if send.body.len() > self.log.max_append_len() {
+            return Ok(());
+        }
+        // A bridge commits a rejected message only after it has stored the dead letter.
+        if self.is_dead_letter_of_hold(send) && self.check_reserved_space().is_ok() {
+            return Ok(());
+        }
+        let bridge = bridge_send(send);
+        if bridge.is_some() {
+            self.retention.read_ends.get_or_insert_default();
+        }
+        if !self.log.fits_cap(len) {
+            self.make_space(send, len, Shortage::Cap)?;
+        } else if bridge.is_some() && !self.log.admit_bridged(len) {
+            self.make_space(send, len, Shortage::BridgeSpace)?;
+        }
+        // The deliveries that free space need what is left of the preallocated log.
+        if self.retention.is_blocked_by_deferred() && self.log.is_storage_full() {
+            return Err(self.refuse_send(send, Shortage::Storage("")));
+        }
+        if !self.has_holds() && !self.log.store().is_over_quota() {
+            return Ok(());
+        }
+        match self.log.check_reserve(len + RESERVED_BYTES) {
+            Err(AppendError::Full(reason)) => Err(self.refuse_send(send, Shortage::Storage(reason))),
+            other => Ok(other?),
+        }
+    }
+
+    /// Makes a send of `len` bytes wait for a deletion, or refuses it. Returns `Ok` if it may proceed without one.
+    fn make_space(&mut self, send: &SendMessage<'_>, len: usize, shortage: Shortage<'_>) -> Result<(), PutError> {
+        let (needed, is_at_cap) = (self.log.start_for_append(len), matches!(shortage, Shortage::Cap));
+        if self.config.retention.clean_forcibly && bridge_send(send).is_none_or(|it| self.may_bridge_pass(it, needed)) {
+            // The unread messages of other topics stay until disk usage forces their deletion.
+            if !is_at_cap {
+                self.log.restart_wait();
+                return Ok(());
+            }
+            self.log.force_space(len);
+        }
+        self.check_blocker();
+        let may_wait = self.log.request_space(self.now.mono, len);
+        let is_held = self.retention.blocker.as_ref().is_some_and(|it| !it.is_released && it.at < needed);
+        Err(if may_wait && !is_held { PutError::WouldBlock } else { self.refuse_send(send, shortage) })
+    }
+
+    /// Refuses a message for the holding topic `topic` if its pending messages take half of the log's disk. Each delivery
+    /// is another append, which must fit before retention can delete the original.
+    pub(crate) fn check_delay_space(&mut self, topic: &str) -> Result<(), PutError> {
+        let limit = self.log.max_size().map_or(u64::MAX, |size| size / 2);
+        if self.log.size() <= limit {
+            return Ok(());
+        }
+        self.log.enable_topic_sizes();
+        let queues = self.log.queues();
+        let Some(key) = queues.topic_key(topic) else { return Ok(()) };
+        let Some(bytes) = self.log.topic_size(key).filter(|bytes| *bytes > limit) else { return Ok(()) };
+        let (mut stored, mut pending) = (0, 0);
+        for id in 0..queues.queue_count(key) {
+            let range = queues.range(key, id);
+            stored += range.end - range.start;
+            pending += match topic {
+                TIMER_TOPIC => self.deferred.timer.pending(range.end),
+                _ => {
+                    range.end.saturating_sub(self.deferred.levels.next_offset(id as usize, queues).unwrap_or(range.end))
+                }
+            };
+        }
+        if bytes / stored.max(1) * pending <= limit {
+            return Ok(());
+        }
+        let reason = "delayed messages take half of the broker's storage, and their delivery needs the rest; wait for their delivery, or free up space";
+        Err(unavailable(reason).into())
+    }
+
+    /// Checks that the log may grow by a record that a bridge needs to make progress: a dead letter or a lane marker.
+    /// These may exceed `maxLogBytes`, because the dead letters of one backlog can double the log.
+    pub(crate) fn check_reserved_space(&self) -> Result<(), PutError> {
+        let cap = self.config.max_log_bytes;
+        if cap == 0 || self.log.size() < cap + cap.max(self.retention.initial_size) {
+            return Ok(());
+        }
+        Err(unavailable(&self.describe_shortage(Shortage::Cap, self.retention.blocker.as_ref())).into())
+    }
+
+    fn is_dead_letter_of_hold(&self, send: &SendMessage<'_>) -> bool {
+        send.topic.strip_prefix(DLQ).is_some_and(|group| self.active_holds().any(|hold| hold.group == group))
+    }
+
+    /// Counts a refused send, and returns its error.
+    #[cold]
+    fn refuse_send(&mut self, send: &SendMessage<'_>, shortage: Shortage<'_>) -> PutError {
+        let topic = self.held_topic(send.topic, send.properties).cloned().unwrap_or_default();
+        self.retention.counts.refused += 1;
+        self.retention.counts.topics.entry(topic).or_default().refused += 1;
+        let pause = bridge_send(send).and_then(|bridge| Some((bridge.name, self.obstacle_of(bridge)?)));
+        let reason = self.describe_shortage(shortage, pause.map(|(_, it)| it).or(self.retention.blocker.as_ref()));
+        if let Some((name, _)) = pause.filter(|_| self.retention.paused.len() < MAX_PAUSED_TOPICS) {
+            self.retention.paused.insert(send.topic.into(), name.into());
+        }
+        if let Some(blocker @ Blocker { claim, .. }) = &self.retention.blocker
+            && !self.retention.is_refusing
+            && !matches!(shortage, Shortage::BridgeSpace)
+            && blocker.stops_producers(self.config.retention.clean_forcibly)
+        {
+            self.history.events.push(self.now.wall, EventKind::LogFull, &claim.group, &claim.topic);
+            self.out.push_back(Output::Event(ServerEvent::LogFull { reason: reason.clone() }));
+            self.retention.is_refusing = true;
+        }
+        unavailable(&reason).into()
+    }
+
+    /// Adds the reasons for refused sends and paused bridges to the runtime info.
+    pub(crate) fn describe_refusals(&self, add: &mut dyn FnMut(&str, String)) {
+        let cap = self.log.is_at_cap().then_some(Shortage::Cap);
+        if self.retention.is_refusing {
+            let shortage = cap.unwrap_or(Shortage::Storage(""));
+            return add("logFullReason", self.describe_shortage(shortage, self.retention.blocker.as_ref()));
+        }
+        for (topic, name) in self.retention.paused.iter().filter(|_| !self.is_slave()) {
+            if let obstacle @ Some(_) = self.obstacle_of(BridgeSend { name, topic }) {
+                let reason = self.describe_shortage(cap.unwrap_or(Shortage::BridgeSpace), obstacle);
+                add(&format!("bridgeBlocked, {topic}"), reason);
+            }
+        }
+    }
+
+    /// Returns the cause and the remedy, separated by a semicolon.
+    fn describe_shortage(&self, shortage: Shortage<'_>, blocker: Option<&Blocker>) -> String {
+        let (what, add_space) = match (shortage, blocker) {
+            (Shortage::BridgeSpace, None) => return "the disk is nearly full; free up disk space".into(),
+            (Shortage::BridgeSpace, Some(_)) => ("the disk is nearly full".into(), "free up disk space"),
+            (Shortage::Storage(reason), None) => return reason.into(),
+            (Shortage::Storage(_), Some(_)) => ("the broker's storage is full".into(), "free up space"),
+            (Shortage::Cap, _) => {
+                (format!("the log has reached maxLogBytes ({} bytes)", self.config.max_log_bytes), "raise maxLogBytes")
+            }
+        };
+        let Some(blocker) = blocker else {
+            return format!("{what}, and its oldest segment cannot be deleted yet; retry, and see the broker's log");
+        };
+        let Claim { group, topic, is_hold, .. } = &blocker.claim;
+        let (cause, release) = match (group.strip_prefix(BRIDGE_GROUP_PREFIX), &blocker.queue) {
+            (Some(name), Some(_)) => (
+                format!("bridge [{name}] has not yet copied the oldest messages of topic [{topic}]"),
+                "restore or remove the bridge".into(),
+            ),
+            (None, Some(_)) if group.is_empty() => {
+                (format!("no consumer has read the oldest messages of topic [{topic}]"), "consume them".into())
+            }
+            (None, Some(_)) => (
+                format!("consumer group [{group}] has not yet committed the oldest messages of topic [{topic}]"),
+                if *is_hold {
+                    format!(
+                        "consume them, remove the hold (`skylark group update '{group}' --attribute {HOLD_ATTRIBUTE}=`)"
+                    )
+                } else {
+                    format!("consume them, delete the group (`skylark group delete '{group}'`)")
+                },
+            ),
+            (_, None) => (
+                format!(
+                    "no space is left to move a delayed or transactional message of topic [{topic}] that is not yet delivered"
+                ),
+                "wait for its delivery".into(),
+            ),
+        };
+        if self.config.in_browser && matches!(shortage, Shortage::Storage(_)) {
+            return format!("{cause}, and {}", self.log.store().full_message());
+        }
+        format!("{what}: {cause}; {release}, {add_space}, or set whenLogFull=dropOldest to discard them")
+    }
+}

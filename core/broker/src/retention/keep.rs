@@ -1,0 +1,199 @@
+//! Copies the surviving records of the due segments into parts. It follows their queues, so it reads no other records.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use super::Run;
+use super::scan::{Budget, Pause};
+use crate::Broker;
+use crate::consume::source::Source;
+use crate::log::READ_AHEAD_RECORDS;
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::record::Record;
+use skylark_core::time::{Instant, Now};
+use skylark_store::consume_queue::CqUnit;
+use skylark_store::corruption::CorruptRange;
+use skylark_store::kept::{Builder, PartId, queue_name};
+use skylark_store::{ReadResult, Store, StoreError};
+
+/// A smaller part is merged into the next one once that adds half of its size. A quiet topic then needs few files, and
+/// its records are copied about ten times at most.
+const SMALL_PART_BYTES: u32 = 64 << 10;
+/// The parts of one write, in bytes.
+const BATCH_BYTES: u64 = 4 << 20;
+/// Time after which a run gives up waiting for a checkpoint, in ms.
+const CHECKPOINT_TIMEOUT_MS: u64 = 5000;
+/// A completed write continues the run, so this interval only keeps the run marked as waiting.
+const WRITE_POLL_MS: u64 = 1000;
+
+/// The progress of a run's copy.
+#[derive(Debug, Default)]
+pub(super) struct Copier {
+    /// The topics to copy, last one first, each with the position to start at.
+    topics: Vec<(String, LogPos)>,
+    current: (String, LogPos),
+    /// The queues of the current topic whose next entry is unknown, and the next entries of the others.
+    unread: Vec<(Source, QueueOffset)>,
+    heads: BTreeMap<LogPos, (Source, QueueOffset, CqUnit)>,
+    builder: Builder,
+    batch: Vec<(PartId, Vec<u8>)>,
+    batch_bytes: u64,
+    written_bytes: u64,
+    started_at: Instant,
+}
+
+impl Copier {
+    fn finish_part(&mut self) {
+        if let Some(part) = mem::take(&mut self.builder).finish(&self.current.0) {
+            self.batch_bytes += part.0.disk_bytes();
+            self.batch.push(part);
+        }
+    }
+}
+
+impl<S: Store> Broker<S> {
+    /// Drops the parts that do not survive, and lists the topics to copy.
+    pub(super) fn start_copy(&mut self, run: &Run) -> Copier {
+        #[cfg(feature = "replication")]
+        self.replication.mirror.reset();
+        for id in self.dropped_parts(run).map(|part| part.id).collect::<Vec<_>>() {
+            self.log.remove_part(id);
+        }
+        let mut topics = Vec::new();
+        for (topic, share) in &run.shares {
+            let mut parts = self.log.kept().parts_of(topic).rev().map(|part| part.id).peekable();
+            let (mut from, mut bytes) = (parts.peek().map_or(share.floor, |last| last.to), share.due);
+            if from.max(run.old_start) >= run.limit {
+                continue;
+            }
+            while let Some(last) = parts.next_if(|last| last.len < SMALL_PART_BYTES && u64::from(last.len) <= 2 * bytes)
+            {
+                (from, bytes) = (from.min(last.from), bytes + u64::from(last.len));
+            }
+            topics.push((topic.clone(), from));
+        }
+        Copier { topics, started_at: self.now.mono, ..Copier::default() }
+    }
+
+    /// Runs one step of the copy. When it has ended, returns whether the segments may be deleted.
+    pub(super) fn continue_copy(&mut self, now: Now, run: &mut Run, copier: &mut Copier) -> Result<bool, Pause> {
+        let mut budget = Budget::new();
+        loop {
+            match self.log.sync_parts() {
+                Ok(true) => {}
+                Ok(false) => return Err(Pause::For(WRITE_POLL_MS)),
+                Err(error) => {
+                    if error == StoreError::Full && copier.written_bytes > 0 {
+                        self.on_copy_too_large(copier.written_bytes);
+                    }
+                    return Ok(false);
+                }
+            }
+            let is_topic_done = copier.unread.is_empty() && copier.heads.is_empty();
+            if is_topic_done || copier.builder.is_full(self.log.segment_size()) {
+                copier.finish_part();
+            }
+            if copier.batch_bytes >= BATCH_BYTES || is_topic_done && copier.topics.is_empty() {
+                if copier.batch.is_empty() {
+                    return Ok(true);
+                }
+                copier.written_bytes = mem::take(&mut copier.batch_bytes);
+                self.log.put_parts(mem::take(&mut copier.batch));
+            } else if !is_topic_done {
+                self.copy_next(run, copier, &mut budget)?;
+            } else {
+                // A part must not have a record that a power failure can remove from the log.
+                match self.log.prepare_deletion(now, run.limit) {
+                    Some(limit) => run.limit = limit,
+                    None if now.mono.ms_since(copier.started_at) < CHECKPOINT_TIMEOUT_MS => {
+                        return Err(Pause::For(100));
+                    }
+                    None => return Ok(false),
+                }
+                budget.spend(1)?;
+                copier.current = copier.topics.pop().unwrap_or_default();
+                copier.unread = self.queues_to_copy(&copier.current.0, copier.current.1);
+            }
+        }
+    }
+
+    /// Returns the disk space that the log must leave for a copy: a segment, or the part in which sends are refused anyway.
+    pub(crate) fn space_for_copy(&self) -> u64 {
+        let is_keeping = self.tables.topics.has_retentions() || !self.log.kept().is_empty();
+        // A deferred message releases its segment only with an append.
+        let is_needed =
+            is_keeping && self.log.size() > self.log.segment_size() && !self.retention.is_waiting_for_deferred();
+        self.log.disk_space()[0].filter(|_| is_needed).map_or(0, |disk| self.log.segment_size().min(disk.total / 10))
+    }
+
+    /// Forgets a failed copy once the disk has gained the space for it.
+    pub(super) fn check_copy_space(&mut self) {
+        let (bytes, free) = (self.retention.missing_bytes, self.log.disk_space()[0].map_or(u64::MAX, |disk| disk.free));
+        let has_space = !self.log.is_storage_full() && !self.log.store().is_over_quota() && free / 2 >= bytes;
+        if has_space || free.saturating_sub(self.retention.free_at_failure) >= bytes {
+            self.retention.missing_bytes = 0;
+        }
+    }
+
+    /// Makes the next run copy less, or delete parts first.
+    fn on_copy_too_large(&mut self, bytes: u64) {
+        let before = self.retention.missing_bytes;
+        self.retention.free_at_failure = self.log.disk_space()[0].map_or(u64::MAX, |disk| disk.free);
+        self.retention.missing_bytes = bytes.max(before.saturating_mul(2));
+        if before == 0 || self.config.retention.clean_forcibly && before < u64::MAX {
+            self.log.rerun_retention();
+        }
+    }
+
+    fn queues_to_copy(&self, topic: &str, from: LogPos) -> Vec<(Source, QueueOffset)> {
+        let (queues, kept) = (self.log.queues(), self.log.kept());
+        let Some(key) = queues.topic_key(topic) else {
+            let start = |source: &Source| kept.offset_before(source.topic_name(queues), from);
+            return self.held_queues(topic).into_iter().map(|(source, _)| (source.clone(), start(&source))).collect();
+        };
+        (0..queues.queue_count(key))
+            .map(|id| (Source::Queue(key, id), kept.offset_before(&queue_name(topic, id), from)))
+            .collect()
+    }
+
+    /// Reads the next entry of a queue or, once all are known, copies the oldest record.
+    fn copy_next(&mut self, run: &Run, copier: &mut Copier, budget: &mut Budget) -> Result<(), Pause> {
+        if let Some((source, next)) = copier.unread.last_mut() {
+            budget.spend(1)?;
+            match self.first_retained_from(source, *next)? {
+                (offset, Some(unit)) if unit.size == 0 => {
+                    *next = self.log.repair_blocking_gap().map_or(Ok(offset + 1), Err)?;
+                }
+                (offset, Some(unit)) if unit.at < copier.current.1 => *next = offset + 1,
+                (offset, unit) => {
+                    let head = copier.unread.pop().zip(unit.filter(|unit| unit.at < run.limit));
+                    copier.heads.extend(head.map(|((source, _), unit)| (unit.at, (source, offset, unit))));
+                }
+            }
+            return Ok(());
+        }
+        let Some(head) = copier.heads.first_entry() else { return Ok(()) };
+        let (source, offset, unit) = head.get();
+        budget.spend(unit.size as usize / 2048)?;
+        let slice = match self.log.read(unit.at, unit.size as usize) {
+            ReadResult::Ready(slice) => Some(slice),
+            ReadResult::Missing(missing) => {
+                let next =
+                    (*offset..).take(READ_AHEAD_RECORDS).map_while(|at| self.first_retained_from(source, at).ok()?.1);
+                return Err(self.log.read_ahead(missing, next.take_while(|unit| unit.at < run.limit)).into());
+            }
+            ReadResult::Corrupt | ReadResult::Trimmed => None,
+        };
+        match slice.as_ref().map(|slice| Record::parse(slice.as_ref())) {
+            Some(Ok((record, _))) if record.position == unit.at && record.verify().is_ok() => {
+                copier.builder.add(&copier.current.0, &record);
+            }
+            _ => self.log.record_corruption([CorruptRange { at: unit.at, len: unit.size.into() }].into()),
+        }
+        let (source, offset, _) = head.remove();
+        copier.unread.push((source, offset + 1));
+        Ok(())
+    }
+}

@@ -1,0 +1,69 @@
+//! The settings that were changed at runtime, and their precedence over the startup configuration.
+//!
+//! A runtime value is in force until the broker starts with a configuration in which that setting has been edited.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use skylark_core::config::BrokerConfig;
+use skylark_core::config::SETTINGS;
+use skylark_core::settings::{self, Setting};
+use skylark_core::wire::body::settings::{SettingOverride, SettingTable};
+use skylark_store::SavedTables;
+
+#[derive(Debug)]
+pub struct RuntimeSettings {
+    /// On a Raft node, the table has only committed changes.
+    pub table: SettingTable,
+    /// The configuration before any change at runtime.
+    pub startup: Box<BrokerConfig>,
+}
+
+impl RuntimeSettings {
+    /// Applies the saved values to the startup configuration. Also returns whether the table must be saved again.
+    pub fn restore(saved: &mut SavedTables, config: &mut BrokerConfig) -> (Self, bool) {
+        let (mut table, startup) = (core::mem::take(&mut saved.settings), Box::new(config.clone()));
+        let mut is_changed = false;
+        #[cfg(feature = "raft")]
+        if let Some(meta) = &saved.replica {
+            is_changed = table.merge(&meta.settings);
+        }
+        for change in table.settings.iter_mut().filter(|change| change.is_in_force()) {
+            let Some(setting) = live_setting(&change.key) else { continue };
+            if (setting.get)(&startup) != change.configured || (setting.set)(config, &change.value).is_err() {
+                change.configured.clear();
+                is_changed = true;
+            }
+        }
+        (Self { table, startup }, is_changed)
+    }
+
+    /// Returns the keys of the settings whose runtime value is in force.
+    pub fn keys_in_force(&self) -> Vec<&'static str> {
+        SETTINGS.iter().map(|setting| setting.key).filter(|key| self.is_in_force(key)).collect()
+    }
+
+    /// Returns properties text with the source, `runtime` or `configuration`, of each value that is not a default.
+    pub fn sources(&self) -> String {
+        let defaults = BrokerConfig::default();
+        SETTINGS.iter().fold(String::new(), |text, setting| {
+            if self.is_in_force(setting.key) {
+                text + setting.key + "=runtime\n"
+            } else if (setting.get)(&self.startup) == (setting.get)(&defaults) {
+                text
+            } else {
+                text + setting.key + "=configuration\n"
+            }
+        })
+    }
+
+    fn is_in_force(&self, key: &str) -> bool {
+        self.table.get(key).is_some_and(SettingOverride::is_in_force)
+    }
+}
+
+/// Returns the setting with this key if it can change at runtime.
+pub fn live_setting(key: &str) -> Option<&'static Setting<BrokerConfig>> {
+    settings::find(SETTINGS, key).filter(|setting| setting.live)
+}

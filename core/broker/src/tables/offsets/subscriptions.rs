@@ -1,0 +1,116 @@
+//! Remembers when, from where and with which filter each group has read each topic. Only diagnoses depend on this.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::ConsumerOffsets;
+use crate::tables::change_set::ChangeSet;
+use skylark_core::time::Unix;
+use skylark_core::wire::body::activity::SavedSubscription;
+
+const MAX_SUBSCRIPTIONS: usize = 20_000;
+/// The number of a topic's queues for which a subscription has offsets.
+pub const MAX_QUEUES: u32 = 128;
+const MAX_FILTER_BYTES: usize = 1024;
+const USE_PRECISION_MS: u64 = 3_600_000;
+const UNDECIDED: i64 = -1;
+
+#[derive(Clone, Debug, Default)]
+pub struct Subscriptions {
+    /// By group and topic.
+    table: BTreeMap<String, BTreeMap<String, SavedSubscription>>,
+    count: usize,
+    pub changes: ChangeSet<(String, String)>,
+}
+
+impl Subscriptions {
+    pub fn get(&self, group: &str, topic: &str) -> Option<&SavedSubscription> {
+        self.table.get(group)?.get(topic)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &SavedSubscription> {
+        self.table.values().flat_map(BTreeMap::values)
+    }
+
+    /// Removes the subscriptions of one group or of all, to one topic or to all.
+    pub(super) fn remove(&mut self, group: Option<&str>, topic: Option<&str>) {
+        self.table.retain(|name, topics| {
+            if group.is_none_or(|group| group == name) {
+                self.count -= topics.len();
+                topics.retain(|name, _| topic.is_some_and(|topic| topic != name));
+                self.count += topics.len();
+            }
+            !topics.is_empty()
+        });
+    }
+}
+
+impl ConsumerOffsets {
+    pub fn put_subscription(&mut self, mut row: SavedSubscription) {
+        let all = &mut self.subscriptions;
+        if all.count >= MAX_SUBSCRIPTIONS && all.get(&row.group, &row.topic).is_none() {
+            return;
+        }
+        for offsets in [&mut row.starts, &mut row.filter_from] {
+            while offsets.pop_if(|offset| *offset == 0).is_some() {}
+        }
+        all.changes.mark(|| (row.group.clone(), row.topic.clone()));
+        all.count +=
+            usize::from(all.table.entry(row.group.clone()).or_default().insert(row.topic.clone(), row).is_none());
+        self.dirty = true;
+    }
+
+    /// Returns a copy of a subscription, or a new one that was last used at `at`.
+    pub fn subscription_or_new(&self, at: Unix, group: &str, topic: &str) -> SavedSubscription {
+        let new = || SavedSubscription {
+            group: group.into(),
+            topic: topic.into(),
+            used_at: at.0,
+            ..SavedSubscription::default()
+        };
+        self.subscriptions.get(group, topic).cloned().unwrap_or_else(new)
+    }
+
+    /// Records that a group reads a topic with a filter expression.
+    pub fn record_use(&mut self, now: Unix, (group, topic): (&str, &str), is_sql: bool, expression: &str) {
+        let filter = Some(expression).filter(|text| text.len() <= MAX_FILTER_BYTES);
+        let has_filter = |row: &SavedSubscription| (row.is_sql, row.filter.as_deref()) == (is_sql, filter);
+        let is_current = |row: &SavedSubscription| has_filter(row) && row.used_at.abs_diff(now.0) < USE_PRECISION_MS;
+        if self.subscriptions.get(group, topic).map_or(self.subscriptions.count >= MAX_SUBSCRIPTIONS, is_current) {
+            return;
+        }
+        let mut row = SavedSubscription { used_at: now.0, ..self.subscription_or_new(now, group, topic) };
+        if !has_filter(&row) {
+            let from: Vec<_> = (0..MAX_QUEUES).map(|id| self.fetched(group, topic, id)).collect();
+            (row.is_sql, row.filter, row.filter_from) = (is_sql, filter.map(String::from), from);
+        }
+        self.put_subscription(row);
+    }
+
+    /// Returns the offset after the last message that a group is known to have fetched.
+    pub fn fetched(&self, group: &str, topic: &str, id: u32) -> i64 {
+        let popped = self.in_flight_stats(group, topic, id).map(|(_, next)| next);
+        popped.or(self.pull_offset(group, topic, id)).max(self.get(group, topic, id)).unwrap_or(0)
+    }
+
+    /// Records that a consumer has found no committed offset, so that its next read is the group's start.
+    pub fn expect_start(&mut self, now: Unix, group: &str, topic: &str, id: u32) {
+        if id < MAX_QUEUES && self.pull_offset(group, topic, id).is_none() {
+            let mut row = self.subscription_or_new(now, group, topic);
+            row.starts.resize(row.starts.len().max(id as usize + 1), 0);
+            row.starts[id as usize] = UNDECIDED;
+            self.put_subscription(row);
+        }
+    }
+
+    /// Records that a group reads a queue from `offset`.
+    pub fn record_start(&mut self, group: &str, topic: &str, id: u32, offset: i64) {
+        let moves = |start: &i64| *start == UNDECIDED || *start > offset.max(0);
+        let row = self.subscriptions.get(group, topic).filter(|row| row.starts.get(id as usize).is_some_and(moves));
+        if let Some(mut row) = row.cloned() {
+            row.starts[id as usize] = offset.max(0);
+            self.put_subscription(row);
+        }
+    }
+}

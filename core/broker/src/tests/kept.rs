@@ -1,0 +1,273 @@
+//! Tests of retention per topic (DUR-13). A segment is 1 MiB and takes 20 of the large test messages.
+
+use super::light::{ANN, BOB, MINUTE, queue, set_topic};
+use super::*;
+use skylark_core::ids::LogPos;
+use skylark_core::wire::body::GroupConfig;
+use skylark_core::wire::request::{Admin, Body, Group, QueryMessage};
+use skylark_store::StoreError;
+use skylark_store::kept::{Header, KeptWrite};
+
+const CAP: u64 = 6 << 20;
+const MONTH: (&str, &str) = ("reserve.time", "720");
+
+fn capped(attributes: &[(&str, &str)]) -> World {
+    World::with_topic(BrokerConfig { max_log_bytes: CAP, ..BrokerConfig::default() }, attributes)
+}
+
+impl World {
+    /// Turns the log over once.
+    fn flood(&mut self) {
+        self.send_large("clicks", 130);
+        assert!(self.broker.log.size() + self.broker.log.kept().disk_bytes() <= CAP);
+    }
+
+    /// Starts a broker with only this one's tables and parts, like a replica that has never had the segments.
+    fn with_parts_only(&self, edit: impl Fn(&mut Vec<u8>)) -> Self {
+        let (start, mut store) = (self.broker.log.start(), MemoryStore::new(1 << 30));
+        let mut recovered = RecoveredStore::empty_from(start, 1 << 20, false);
+        store.execute(StoreRequest::DeleteSegments { new_start: start, queues: Vec::new() });
+        for (id, mut bytes) in self.broker.log.store().parts.clone() {
+            edit(&mut bytes);
+            recovered.restore_part(id, &Header::recover(id, &bytes));
+            store.parts.insert(id, bytes);
+        }
+        let mut world = Self::undrained(Broker::new(
+            self.broker.config.clone(),
+            store,
+            recovered,
+            self.saved_tables(),
+            7,
+            self.now,
+        ));
+        world.now = self.now;
+        world
+    }
+
+    fn count_keyed(&mut self, key: &str) -> usize {
+        let query = QueryMessage {
+            topic: "T",
+            key,
+            max: 64,
+            start: Unix(0),
+            end: Unix(i64::MAX),
+            unique: false,
+            by_tag: false,
+        };
+        match self.request(Request::QueryMessage(query)) {
+            Some(Reply::Queried { slices, .. }) => slices.len(),
+            _ => 0,
+        }
+    }
+
+    fn commit_in(&mut self, topic: &str, offset: i64) {
+        self.request(Request::UpdateOffset { group: "G", queue: queue(topic), offset, last_read: None });
+    }
+}
+
+#[test]
+fn quiet_topics_outlive_a_flood_at_their_offsets_positions_and_keys() {
+    let mut world = capped(&[MONTH]);
+    for body in ["a", "b", "c"] {
+        world.send_with("T", body, &[("KEYS", "order-1")]);
+        world.send_with("plain", body, &[]);
+        world.flood();
+    }
+    for world in [&mut world.with_parts_only(|_| ()), &mut world] {
+        assert!(matches!(world.request(Request::ViewMessage { position: 1 }), Some(Reply::Refused(_))));
+        assert!(!matches!(world.request(Request::ViewMessage { position: 0 }), Some(Reply::Refused(_)) | None));
+        assert_eq!((world.count_keyed("order-1"), world.count_keyed("order-2")), (3, 0));
+        world.send_with("T", "d", &[]);
+        assert_eq!(world.read("T", 0), "0:a 1:b 2:c 3:d");
+        assert_eq!((world.min_max("plain"), world.losses()), ((0, 3), vec![]));
+    }
+}
+
+#[test]
+fn a_broker_without_a_retention_or_a_hold_keeps_nothing() {
+    let mut world = capped(&[]);
+    world.send_with("T", "a", &[]);
+    world.flood();
+    assert_eq!((world.min_max("T"), world.broker.log.store().parts.len()), ((1, 1), 0));
+}
+
+#[test]
+fn lite_topics_keep_their_history_and_continue_it() {
+    let mut world = capped(&[MONTH]);
+    for (name, body) in [("ann", "a"), ("bob", "x"), ("ann", "b")] {
+        world.send_lite(name, body);
+    }
+    world.flood();
+    for world in [&mut world.with_parts_only(|_| ()), &mut world] {
+        world.send_lite("ann", "c");
+        assert_eq!([world.read(ANN, 0), world.read(BOB, 0)], ["0:a 1:b 2:c", "0:x"]);
+        assert_eq!(world.min_max(ANN), (0, 3));
+    }
+}
+
+#[test]
+fn a_retention_outlasts_the_age_of_the_log_and_then_frees_its_space() {
+    let mut world = World::with_topic(BrokerConfig::default(), &[MONTH]);
+    world.send_with("T", "a", &[]);
+    world.send_with("plain", "a", &[]);
+    world.send_large("clicks", 50);
+    world.skip_wall(100 * 60 * MINUTE);
+    world.run_retention(100, 80);
+    assert_eq!((world.first_segment(), world.min_max("T"), world.min_max("plain")), (2, (0, 1), (1, 1)));
+    world.skip_wall(620 * 60 * MINUTE);
+    world.run_retention(720, 10);
+    assert_eq!((world.min_max("T"), world.broker.log.store().parts.len()), ((1, 1), 0));
+}
+
+#[test]
+fn a_size_limit_keeps_the_newest_messages() {
+    let mut world = capped(&[("reserve.bytes", "1000000")]);
+    world.send_large("T", 50);
+    world.flood();
+    world.flood();
+    let (min, max) = world.min_max("T");
+    assert!((20..=26).contains(&(max - min)), "{min}..{max}");
+}
+
+#[test]
+fn the_largest_topic_loses_its_oldest_messages_and_the_loss_is_reported() {
+    let mut world = capped(&[MONTH]);
+    world.send_with("plain", "a", &[]);
+    world.send_large("T", 30);
+    world.commit_in("T", 0);
+    world.flood();
+    assert_eq!(world.min_max("T"), (0, 30));
+    world.send_large("T", 150);
+    let lost = world.min_max("T").0;
+    assert!(lost > 30);
+    let reported: Vec<_> = world.broker.losses.table.losses.iter().map(|loss| (&*loss.group, loss.messages)).collect();
+    assert_eq!(reported, [("", lost), ("G", lost)]);
+    assert_eq!(world.read("plain", 0), "0:a");
+}
+
+#[test]
+fn a_nearly_full_disk_takes_kept_records_when_no_segment_is_left() {
+    let mut world = World::with_topic(BrokerConfig::default(), &[MONTH]);
+    world.send_large("T", 30);
+    world.run_retention(100, 80);
+    assert_eq!((world.first_segment(), world.min_max("T")), (1, (0, 30)));
+    world.run_retention(0, 89);
+    assert_eq!((world.min_max("T"), world.losses().len()), ((20, 30), 1));
+}
+
+#[test]
+fn a_hold_keeps_only_its_own_messages_until_they_are_committed() {
+    for (held, name) in [("T", "T"), ("T/ann", ANN)] {
+        let mut world = capped(&[]);
+        let config = GroupConfig { attributes: vec![("+retention.hold".into(), held.into())], ..GroupConfig::new("G") };
+        world.request(Request::Group(Group::Update { config: Body(&config.encode()) }));
+        world.send_lite("ann", "a");
+        world.flood();
+        assert_eq!(world.read(name, 0), "0:a");
+        world.commit_in(name, 1);
+        world.flood();
+        assert_eq!((world.broker.log.store().parts.len(), world.losses()), (0, vec![]));
+    }
+}
+
+#[test]
+fn a_deleted_topic_does_not_return_with_its_name() {
+    let mut world = capped(&[MONTH]);
+    world.send_lite("ann", "old");
+    world.flood();
+    world.request(Request::Admin(Admin::DeleteTopic { topic: "T" }));
+    world.request(set_topic("T", &[MONTH]));
+    world.send_lite("ann", "new");
+    for _ in 0..2 {
+        assert_eq!((world.min_max("T"), world.read(ANN, 0)), ((1, 2), "1:new".into()));
+        world.flood();
+    }
+}
+
+#[test]
+fn a_trickle_needs_few_parts_and_large_parts_are_written_once() {
+    let mut world = capped(&[MONTH]);
+    world.send_large("T", 3);
+    world.flood();
+    let first = world.broker.log.store().parts.keys().next().copied().expect("a part");
+    for _ in 0..40 {
+        world.send_with("T", "a", &[]);
+        world.send_large("clicks", 20);
+    }
+    let parts = &world.broker.log.store().parts;
+    assert!(parts.contains_key(&first) && parts.len() <= 6, "{:?}", parts.keys());
+}
+
+#[test]
+fn a_failed_copy_deletes_no_segment() {
+    let mut world = World::with_topic(BrokerConfig::default(), &[MONTH]);
+    world.send_large("T", 30);
+    world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. } | StoreRequest::Kept(KeptWrite::Put(_)));
+    world.advance(MINUTE);
+    while let Some(request) = world.held.first().cloned() {
+        if matches!(request, StoreRequest::Kept(_)) {
+            world.held.remove(0);
+            world.broker.handle_store_completion(world.now, request.fail_with(StoreError::Failed("I/O error".into())));
+            world.drain();
+        } else {
+            world.complete_measurement(100, 80);
+        }
+    }
+    assert_eq!(world.broker.log.start(), LogPos(0));
+    world.run_retention(100, 80);
+    assert_eq!((world.first_segment(), world.min_max("T")), (1, (0, 30)));
+}
+
+#[test]
+fn a_flipped_bit_in_a_part_costs_one_message_at_most() {
+    let mut world = capped(&[MONTH]);
+    for body in ["a", "b", "c"] {
+        world.send_with("T", body, &[]);
+    }
+    world.flood();
+    let part = world.broker.log.store().parts.values().next().expect("a part");
+    let first_record = Header::decode(part).expect("a header").index.end;
+    for at in 0..part.len() {
+        let mut damaged = world.with_parts_only(|bytes| bytes[at] ^= 4);
+        let read = damaged.read("T", 0);
+        let is_reported = at >= first_record && !damaged.broker.log.corrupt_ranges().is_empty();
+        assert!(
+            read == "0:a 1:b 2:c" || is_reported && ["1:b 2:c", "0:a 2:c", "0:a 1:b"].contains(&&*read),
+            "byte {at}: {read}"
+        );
+    }
+}
+
+#[test]
+fn history_without_a_group_is_reported_when_it_fills_the_log_itself() {
+    let mut world = capped(&[MONTH]);
+    world.send_large("T", 200);
+    let reported: i64 = world.broker.losses.table.losses.iter().map(|loss| loss.messages).sum();
+    assert_eq!((reported, world.min_max("T").0), (80, 80));
+}
+
+#[test]
+fn consumed_history_is_reported_unless_its_retention_has_ended() {
+    let text = "lost 80 messages of topic T before the end of its retention, because the log reached maxLogBytes";
+    for (attribute, reports) in [(MONTH, 1), (("reserve.bytes", "1000000"), 0)] {
+        let mut world = capped(&[attribute]);
+        for sent in (10..=200).step_by(10) {
+            world.send_large("T", 10);
+            world.commit_in("T", sent);
+        }
+        let losses = world.losses();
+        assert!(losses.len() == reports && losses.iter().all(|loss| loss.starts_with(text)), "{losses:?}");
+    }
+}
+
+#[test]
+fn a_growing_hold_refuses_sends_before_it_displaces_a_quiet_topic() {
+    let mut world = World::with_topic(BrokerConfig { max_log_bytes: 4 << 20, ..BrokerConfig::default() }, &[MONTH]);
+    let config = GroupConfig { attributes: vec![("+retention.hold".into(), "held".into())], ..GroupConfig::new("G") };
+    world.request(Request::Group(Group::Update { config: Body(&config.encode()) }));
+    world.send_large("T", 2);
+    let refusal =
+        ["held", "clicks", "clicks"].iter().cycle().take(1000).find_map(|topic| world.offer_message(topic, &[]).err());
+    assert!(refusal.is_some_and(|refusal| refusal.remark.contains("topic [held]")));
+    assert_eq!((world.min_max("T"), world.min_max("held").0), ((0, 2), 0));
+}

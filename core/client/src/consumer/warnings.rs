@@ -1,0 +1,62 @@
+//! Tells the application, once per consumer and kind, about settings that take effect other than as written.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::pop::MAX_UNACKED;
+use crate::{Allocation, Client, ConsumerId, Event, GroupId};
+
+#[derive(Clone, Copy)]
+pub(super) enum Warning {
+    Skipped,
+    MissingTopic,
+    IdleMember,
+    CappedConcurrency,
+    ShortenedDelay,
+    NoLeases,
+    Refused,
+}
+
+impl Client {
+    /// Warns the consumer of `topic`. `text` follows the consumer's name.
+    pub(super) fn warn(&mut self, id: GroupId, topic: &str, warning: Warning, text: &str) {
+        let Some(group) = self.consumers.groups.get_mut(&id) else { return };
+        let name = if group.is_member() { format!(" in group '{}'", group.name) } else { String::new() };
+        let Some(sub) = group.subs.get_mut(topic).filter(|sub| sub.warned & 1 << warning as u8 == 0) else { return };
+        sub.warned |= 1 << warning as u8;
+        let text = format!("the consumer of topic '{topic}'{name} {text}");
+        self.events.extend(sub.consumer.map(|consumer| Event::Warning { consumer, text }));
+    }
+
+    /// Checks a consumer whose queues have all started.
+    pub(super) fn check_assignment(&mut self, id: GroupId, topic: &str) {
+        let Some(sub) = self.consumers.sub(id, topic).filter(|sub| !sub.is_worker() && sub.lite.is_none()) else {
+            return;
+        };
+        let (options, skipped, concurrency) = (&sub.options, sub.skipped, sub.handling.concurrency);
+        let (per_queue, remedy) = match options.allocation {
+            Allocation::Pop => (options.prefetch.min(MAX_UNACKED), "use a worker"),
+            _ if options.ordered => (1, "add queues to the topic"),
+            _ => (options.prefetch, "raise `prefetch`"),
+        };
+        let limit = per_queue.saturating_mul(sub.assigned.len());
+        if skipped > 0 && sub.handling.has_default_start && !options.broadcast {
+            let text = format!(
+                "skips up to {skipped} stored messages, because a new group starts at the end; run `skylark group reset` to receive them, and set `from` or use a worker"
+            );
+            self.warn(id, topic, Warning::Skipped, &text);
+        }
+        if (1..concurrency).contains(&limit) {
+            let text = format!("has a concurrency of {concurrency}, but can process only {limit} at a time; {remedy}");
+            self.warn(id, topic, Warning::CappedConcurrency, &text);
+        }
+    }
+
+    /// Warns if a delay of `requested_ms` ends after `max_ms`.
+    pub(super) fn check_delay(&mut self, consumer: ConsumerId, requested_ms: u64, max_ms: u64, remedy: &str) {
+        if let Some((group, topic)) = self.consumers.by_id.get(&consumer).cloned().filter(|_| requested_ms > max_ms) {
+            let text = format!("retries after {max_ms} ms instead of the requested {requested_ms} ms; {remedy}");
+            self.warn(group, &topic, Warning::ShortenedDelay, &text);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Keeps the order of the sends to one lite topic or with one sharding key, which form a *sequence*.
+//!
+//! The sends of a sequence are pipelined, and each names its unacknowledged predecessor. A Skylark broker stores a send
+//! only after that one, and recognizes a repeated send, so the client can repeat the whole pipeline.
+//!
+//! Invariants:
+//! - An attempt starts only while all earlier sends of the sequence are in flight, and no later one is.
+//! - Behind a send that a rate quota has delayed, sends go one at a time, because the quota could admit a later one first.
+//! - A send is not retried once a later one may have been stored without it.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::{PendingSend, Producers};
+use crate::SendId;
+use crate::error::{ClientError, ErrorKind};
+use crate::message::OutgoingMessage;
+use crate::timers::{Timer, Timers};
+use skylark_core::record::{java_hash, properties};
+use skylark_core::time::Instant;
+
+/// The number of refusals for a missing predecessor after which a send waits for the results of all earlier ones.
+const MAX_OUT_OF_TURN: u8 = 2;
+
+/// The lite topic of a send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct LiteTarget {
+    /// The hash of `name`, which selects the queue in the parent topic. It comes first, to speed up comparisons.
+    pub(super) hash: i32,
+    name: String,
+}
+
+impl LiteTarget {
+    pub(super) fn of(message: &OutgoingMessage) -> Option<Self> {
+        message.properties.get(properties::LITE_TOPIC).map(|name| Self { hash: java_hash(name), name: name.clone() })
+    }
+}
+
+impl PendingSend {
+    pub(super) fn is_in_sequence(&self) -> bool {
+        self.lite.is_some() || self.hash.is_some() && self.step.is_none() && self.fixed_queue.is_none()
+    }
+
+    /// Returns whether the send names its predecessor, and can be one.
+    pub(super) fn is_chained(&self) -> bool {
+        self.is_in_sequence() && self.step.is_none() && !self.oneway
+    }
+
+    fn shares_sequence(&self, other: &Self) -> bool {
+        self.hash == other.hash && self.lite == other.lite && self.topic == other.topic && self.is_in_sequence()
+    }
+}
+
+impl Producers {
+    /// Returns whether the broker of a send's last attempt is known to check predecessors and to drop repeats.
+    pub(super) fn keeps_order(&self, send: &PendingSend) -> bool {
+        send.is_chained()
+            && send.queue.as_ref().is_some_and(|queue| self.ordering_brokers.get(&queue.broker) == Some(&true))
+    }
+
+    /// Returns `true` if an attempt of this send could be stored out of order. The send then waits for
+    /// [`Self::wake_next`].
+    pub(super) fn wait_for_turn(&mut self, id: SendId) -> bool {
+        let Some(send) = self.sends.get(&id).filter(|send| send.is_in_sequence()) else { return false };
+        let (mut predecessor, mut blocker) = (None, None);
+        for (other_id, other) in
+            self.sends.iter().filter(|(other_id, other)| **other_id != id && other.shares_sequence(send))
+        {
+            let is_blocking = if *other_id > id {
+                other.in_flight.is_some()
+            } else {
+                predecessor = Some(other).filter(|other| other.is_chained()).or(predecessor);
+                other.in_flight.is_none() || other.throttled_until.is_some() || send.out_of_turn >= MAX_OUT_OF_TURN
+            };
+            if is_blocking {
+                blocker = Some(other);
+                break;
+            }
+        }
+        let after = predecessor.and_then(|it| it.keys.first()).cloned().unwrap_or_default();
+        let throttled_until = blocker.and_then(|blocker| blocker.throttled_until).map(|_| Instant(0));
+        let cause = blocker.map(|blocker| blocker.error.clone());
+        let Some(send) = self.sends.get_mut(&id) else { return false };
+        (send.awaits_turn, send.throttled_until) = (cause.is_some(), send.throttled_until.or(throttled_until));
+        (send.error, send.after) = (send.error.take().or(cause.flatten()), after);
+        self.may_have_waiters |= send.awaits_turn;
+        send.awaits_turn
+    }
+
+    /// Wakes the first send that waits for its turn in the sequence of the send `id`. Call this when that send starts
+    /// or ends an attempt, and before it is removed.
+    pub(super) fn wake_next(&mut self, timers: &mut Timers, id: SendId) {
+        self.may_have_waiters = self.may_have_waiters && self.sends.values().any(|send| send.awaits_turn);
+        if !self.may_have_waiters {
+            return;
+        }
+        let Some(send) = self.sends.get(&id).filter(|send| send.is_in_sequence()) else { return };
+        let mut others = self.sends.iter().filter(|(other_id, other)| **other_id != id && other.awaits_turn);
+        if let Some((next, _)) = others.find(|(_, other)| other.shares_sequence(send)) {
+            timers.set(Instant(0), Timer::Send(*next));
+        }
+    }
+
+    /// Ends the retries of the earlier sends of the same sequence, because the send `id` may have been stored without them.
+    pub(super) fn overtake(&mut self, timers: &mut Timers, id: SendId) {
+        let Some(send) = self.sends.get(&id).filter(|send| send.is_in_sequence()) else { return };
+        if self.keeps_order(send) {
+            return;
+        }
+        let (hash, lite, topic) = (send.hash, send.lite.clone(), send.topic.clone());
+        for (earlier_id, earlier) in self.sends.iter_mut().take_while(|(earlier_id, _)| **earlier_id < id) {
+            if earlier.is_in_sequence() && earlier.hash == hash && earlier.lite == lite && earlier.topic == topic {
+                earlier.deadline = Instant(0);
+                timers.set(Instant(0), Timer::Send(*earlier_id));
+            }
+        }
+    }
+}
+
+pub(super) fn unavailable(topic: &str, broker: &str) -> ClientError {
+    let description = format!(
+        "broker '{broker}', which holds the lite topics of '{topic}', has no writable master; start or repair it"
+    );
+    ClientError::new(ErrorKind::NoBroker, description)
+}

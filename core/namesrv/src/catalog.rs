@@ -1,0 +1,296 @@
+//! A NameServer's copies of its clusters' catalogs, which it keeps only in memory.
+//!
+//! The NameServer takes rows from any broker and passes them to the others. It also passes each broker's report to the
+//! owner. From the rows, it learns the users, the homes of lite topics, and the topics of the brokers that are down.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::{HandlerResult, NameServer};
+use skylark_core::auth::{AccessControl, Users};
+use skylark_core::backend::Table;
+use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STATUS_WAIT_MS, WATCH_MS, seal};
+use skylark_core::ids::{Call, ConnId};
+use skylark_core::output::Output;
+use skylark_core::time::Instant;
+use skylark_core::wire::body::catalog::{CatalogStatus, Kind, Report, Row, SyncRequest, SyncResponse};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::request::CatalogRequest;
+use skylark_core::wire::sign::Secret;
+use skylark_core::wire::types::RegisterBroker;
+
+/// Maximum number of clusters with a catalog (SEC-10).
+const MAX_CATALOGS: usize = 256;
+/// Maximum length of a cluster name, a cluster ID or an owner's name, in bytes.
+const MAX_NAME_BYTES: usize = 1024;
+
+/// The copies, and the brokers that exchange them.
+#[derive(Debug, Default)]
+pub(super) struct Catalogs {
+    /// By cluster name.
+    copies: BTreeMap<String, Catalog>,
+    followers: BTreeMap<ConnId, Follower>,
+    /// The number of reports received so far.
+    report_count: u64,
+    /// The status requests that wait for a cluster's version, each with its deadline.
+    waiters: Vec<(Call, String, i64, Instant)>,
+}
+
+#[derive(Debug, Default)]
+struct Follower {
+    /// Empty until the first successful exchange.
+    cluster: String,
+    /// The request that waits for news, and its deadline.
+    watch: Option<(Call, Instant)>,
+    has_news: bool,
+    /// Whether the broker had rows at its last exchange.
+    has_rows: bool,
+    /// The broker's report, with its serial number on this NameServer and the size of its message.
+    report: Option<(u64, usize, Report)>,
+    /// If the broker is the owner, the serial number of the last report that it has received.
+    adopted: Option<u64>,
+}
+
+impl Catalogs {
+    pub fn exists(&self) -> bool {
+        HAS_CATALOG && !self.copies.is_empty()
+    }
+
+    pub fn on_closed(&mut self, conn: ConnId) {
+        if HAS_CATALOG {
+            self.followers.remove(&conn);
+        }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let watches = self.followers.values().filter_map(|follower| follower.watch).map(|(_, at)| at);
+        watches.chain(self.waiters.first().map(|(.., at)| *at)).min()
+    }
+
+    /// Returns the size of all rows and reports.
+    fn bytes(&self) -> usize {
+        let reports = self.followers.values().flat_map(|follower| &follower.report).map(|(_, bytes, _)| *bytes);
+        reports.chain(self.copies.values().map(Catalog::bytes)).sum()
+    }
+
+    fn announce(&mut self, cluster: &str, to: impl Fn(&Follower) -> bool) {
+        for follower in self.followers.values_mut().filter(|follower| follower.cluster == cluster) {
+            follower.has_news |= to(follower);
+        }
+    }
+}
+
+impl NameServer {
+    /// Returns this NameServer's copy of a cluster's catalog.
+    pub fn catalog(&self, cluster: &str) -> Option<&Catalog> {
+        self.catalogs.copies.get(cluster)
+    }
+
+    pub(super) fn handle_catalog_request(&mut self, call: Call, request: CatalogRequest<'_>) -> HandlerResult {
+        let now = self.now.mono;
+        let reply = match request {
+            CatalogRequest::Sync { body, .. } if body.0.is_empty() => {
+                let warm_at = self.started_at.plus_ms(self.config.warm_up_ms);
+                let deadline = if now < warm_at { warm_at } else { now.plus_ms(WATCH_MS) };
+                self.catalogs.followers.entry(call.conn).or_default().watch = Some((call, deadline));
+                None
+            }
+            CatalogRequest::Sync { sealed_by, body } => Some(self.exchange_catalog(call.conn, sealed_by, body.0)?),
+            CatalogRequest::Status { cluster, min_version: Some(version) }
+                if self.catalogs.waiters.len() < MAX_STATUS_WAITERS && cluster.len() <= MAX_NAME_BYTES =>
+            {
+                self.catalogs.waiters.push((call, cluster.into(), version, now.plus_ms(STATUS_WAIT_MS)));
+                None
+            }
+            CatalogRequest::Status { cluster, .. } => Some(self.catalog_status(cluster).encode()),
+            _ => return Err(Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, "only brokers accept this request")),
+        };
+        self.finish_catalog_waiters();
+        Ok(reply.map(Reply::Body))
+    }
+
+    /// Refuses a replica that missed its broker's retirement. In the routes, it would take keys that no master serves.
+    pub(super) fn check_not_retired(&self, broker: &RegisterBroker) -> Result<(), Refusal> {
+        let state = self.catalog(&broker.cluster).and_then(|copy| copy.get(Kind::Broker, &broker.name));
+        if broker.id == 0
+            || !state.is_some_and(|row| catalog::is_retirement(row))
+            || self.routes.has_broker(&broker.name)
+        {
+            return Ok(());
+        }
+        let reason = "this broker name is retired; stop this replica, or to use the name again, start its master or a majority of its Raft group";
+        Err(Refusal::new(Code::ILLEGAL_OPERATION, reason))
+    }
+
+    fn catalog_status(&self, cluster: &str) -> CatalogStatus {
+        self.catalog(cluster).unwrap_or(&Catalog::default()).status(self.requires_sealing())
+    }
+
+    fn requires_sealing(&self) -> bool {
+        self.config.auth.authentication || self.config.auth.inner.is_some()
+    }
+
+    pub(super) fn finish_catalog_waiters(&mut self) {
+        let now = self.now.mono;
+        for follower in self.catalogs.followers.values_mut() {
+            if let Some((call, _)) = follower.watch.take_if(|(_, deadline)| follower.has_news || *deadline <= now) {
+                follower.has_news = false;
+                self.out.push_back(Output::Reply { call, reply: Reply::Done });
+            }
+        }
+        for (call, cluster, version, deadline) in core::mem::take(&mut self.catalogs.waiters) {
+            if deadline <= now || self.catalog(&cluster).map_or(0, Catalog::version) >= version {
+                self.out.push_back(Output::Reply { call, reply: Reply::Body(self.catalog_status(&cluster).encode()) });
+            } else {
+                self.catalogs.waiters.push((call, cluster, version, deadline));
+            }
+        }
+    }
+
+    /// Offers the reports to the owner again, because one may have arrived before the rows that it is based on.
+    pub(super) fn repeat_reports(&mut self) {
+        let has_reports = self.catalogs.followers.values().any(|follower| follower.report.is_some());
+        for owner in self.catalogs.followers.values_mut().filter(|follower| has_reports && follower.adopted.is_some()) {
+            (owner.adopted, owner.has_news) = (Some(0), true);
+        }
+    }
+
+    fn exchange_catalog(&mut self, conn: ConnId, sealed_by: Option<&str>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let secret: Option<Secret> = sealed_by.and_then(|key| self.access.peer_secret(key)).cloned();
+        let with_users = self.requires_sealing();
+        let is_trusted = secret.is_some() == with_users && sealed_by.is_some() == with_users;
+        let body = seal::open(secret.as_ref(), body).filter(|_| is_trusted).ok_or_else(|| {
+            let reason = "the two servers have different innerClientAuthenticationCredentials; set the same on both";
+            Refusal::new(Code::NO_PERMISSION, reason)
+        })?;
+        let mut request = SyncRequest::decode(&body).map_err(|error| super::admin::invalid_body("catalog", &error))?;
+        request.rows.retain(|row| with_users || row.kind != Kind::User);
+        let (cluster, head) = (&request.cluster, &request.stamp.head);
+        if [cluster, &head.id, &head.owner].iter().any(|name| name.len() > MAX_NAME_BYTES)
+            || self.catalog(cluster).is_none() && self.catalogs.copies.len() >= MAX_CATALOGS
+            || self.catalogs.bytes() > 2 * catalog::MAX_BYTES
+        {
+            let reason = "the NameServer has reached its limit of 256 catalogs or 512 MiB; restart it";
+            return Err(Refusal::new(Code::SYSTEM_BUSY, reason));
+        }
+        let follower = self.catalogs.followers.entry(conn).or_default();
+        follower.has_rows = request.stamp.version > 0;
+        if core::mem::replace(&mut follower.cluster, cluster.clone()).is_empty() {
+            // A broker may be waiting to create the catalog until all others support one.
+            self.catalogs.announce(cluster, |_| true);
+        }
+        let mut response = SyncResponse { registered: self.following_brokers(cluster), ..SyncResponse::default() };
+        let is_foreign = !head.id.is_empty() && self.catalog(cluster).is_some_and(|copy| copy.head().id != head.id);
+        if let Some((copy, after)) = self.catalog(cluster).zip(request.after).filter(|_| !is_foreign) {
+            (response.rows, response.next) = copy.page(after, with_users);
+        }
+        if self.catalog(cluster).is_none() && request.rows.is_empty() {
+            // A copy starts with its first rows. A broker with an empty store would take a bare head for the whole catalog.
+            response.stamp.head = head.clone();
+            if self.catalogs.followers.values().any(|follower| follower.cluster == *cluster && follower.has_rows) {
+                response.registered = None;
+            }
+        } else if !is_foreign && !head.id.is_empty() {
+            self.merge_catalog(&request);
+            response.report = self.exchange_reports(conn, &request, body.len());
+        }
+        if let Some(copy) = self.catalog(cluster) {
+            response.stamp = copy.stamp(with_users);
+            response.is_member = copy.get(Kind::Broker, &request.broker).is_some();
+        }
+        Ok(seal::seal(secret.as_ref(), response.encode()))
+    }
+
+    /// Returns the cluster's registered broker names, if all have had time to register and exchange the catalog.
+    fn following_brokers(&self, cluster: &str) -> Option<Vec<String>> {
+        if self.now.mono.ms_since(self.started_at) < self.config.warm_up_ms {
+            return None;
+        }
+        let follows = |conn| self.catalogs.followers.get(conn).is_some_and(|follower| follower.cluster == cluster);
+        let brokers = self.live.values().filter(|live| live.identity.cluster == cluster);
+        brokers.map(|live| follows(&live.conn).then(|| live.identity.name.clone())).collect()
+    }
+
+    /// Stores the sender's report. If the sender is the owner, returns the next report that it has not received.
+    fn exchange_reports(&mut self, conn: ConnId, request: &SyncRequest, bytes: usize) -> Option<Report> {
+        let catalogs = &mut self.catalogs;
+        if let Some(report) = &request.report {
+            catalogs.report_count += 1;
+            let report = (!report.items.is_empty()).then(|| (catalogs.report_count, bytes, report.clone()));
+            catalogs.followers.get_mut(&conn)?.report = report;
+            catalogs.announce(&request.cluster, |follower| follower.adopted.is_some());
+        }
+        let sender = catalogs.followers.get_mut(&conn)?;
+        (sender.adopted, sender.has_news) = (request.is_owner.then(|| sender.adopted.unwrap_or(0)), false);
+        let adopted = sender.adopted?;
+        let followers = catalogs.followers.values().filter(|follower| follower.cluster == request.cluster);
+        let reports = followers.flat_map(|follower| &follower.report).filter(|(serial, ..)| *serial > adopted);
+        let (serial, _, report) = reports.min_by_key(|(serial, ..)| *serial)?.clone();
+        let sender = catalogs.followers.get_mut(&conn)?;
+        (sender.adopted, sender.has_news) = (Some(serial), true);
+        Some(report)
+    }
+
+    fn merge_catalog(&mut self, request: &SyncRequest) {
+        let copy = self.catalogs.copies.entry(request.cluster.clone()).or_default();
+        let has_new_head = copy.merge_head(&request.stamp.head);
+        let merged: Vec<&Arc<Row>> = request.rows.iter().filter(|row| copy.merge(row)).collect();
+        if has_new_head || !merged.is_empty() {
+            self.catalogs.announce(&request.cluster, |_| true);
+        }
+        for row in &merged {
+            match row.kind {
+                Kind::User => self.copy_user(&row.name),
+                Kind::Topic => {
+                    for (broker, _) in row.hosts() {
+                        let state = self.catalog(&request.cluster).and_then(|copy| copy.get(Kind::Broker, broker));
+                        self.routes.set_member(broker, state.is_none_or(|state| !catalog::is_retirement(state)));
+                    }
+                    self.routes.apply_topic(row);
+                }
+                Kind::Home => self.apply_homes(row),
+                Kind::Broker if catalog::is_retirement(row) && self.routes.has_broker(&row.name) => {
+                    self.routes.set_member(&row.name, false);
+                }
+                Kind::Broker if catalog::is_retirement(row) => self.forget_broker(&row.name),
+                _ => {}
+            }
+        }
+        if merged.iter().any(|row| row.kind == Kind::Topic) {
+            self.expect_topics(&request.cluster);
+        }
+        // In `skylark up`, the users file belongs to the broker, and this NameServer has no authentication of its own.
+        if self.access.is_authentication_enabled() && merged.iter().any(|row| row.kind == Kind::User) {
+            self.table_writer.mark_changed(Table::Users);
+            self.publish_access();
+        }
+    }
+
+    /// Keeps the queues of a master that has lost its store, and so registers before it has its topics back. Otherwise
+    /// clients would move its keys (ORD-6).
+    pub(super) fn expect_topics(&mut self, cluster: &str) {
+        let Some(copy) = self.catalogs.copies.get(cluster).filter(|_| HAS_CATALOG) else { return };
+        for live in self.live.values().filter(|live| live.identity.cluster == cluster && live.identity.id == 0) {
+            if !self.catalogs.followers.get(&live.conn).is_some_and(|follower| follower.has_rows) {
+                copy.rows(Kind::Topic).for_each(|row| self.routes.expect_topic(&live.identity.name, row));
+            }
+        }
+    }
+
+    /// Takes a user's definition. A user that only some brokers have also needs routes, but must not become a super user here.
+    fn copy_user(&mut self, name: &str) {
+        let rows = || self.catalogs.copies.values().filter_map(|copy| copy.get(Kind::User, name));
+        let is_super = |users: &Users| users.is_super(name);
+        let overrides = rows().flat_map(|row| row.hosts()).map(|(_, value)| Users::from_value(Some(value)));
+        let definitions = rows().flat_map(|row| &row.definition).map(|value| Users::from_value(Some(value)));
+        let user = definitions.chain(overrides.filter(|user| !is_super(user) || is_super(self.access.users()))).next();
+        // A cluster without a catalog can have a user with the same name.
+        let is_shared = self.live.values().any(|live| self.catalog(&live.identity.cluster).is_none());
+        if user.is_some() || !is_shared {
+            AccessControl::copy_user(&mut self.access, name, &user.unwrap_or_default());
+        }
+    }
+}

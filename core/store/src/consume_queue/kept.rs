@@ -1,0 +1,58 @@
+//! Extends the queues backward over the kept records.
+
+use super::{ConsumeQueues, MAX_QUEUES, TopicKey};
+use crate::is_valid_topic;
+use crate::kept::{Header, KeptLoad, Part, PartId};
+use crate::recovery::RecoveredStore;
+
+impl ConsumeQueues {
+    pub fn add_part(&mut self, id: PartId, header: &Header) {
+        for part in self.kept.insert(id, header) {
+            self.update_minimums(&part);
+        }
+    }
+
+    /// Stops serving a part, and schedules its deletion.
+    pub fn remove_part(&mut self, id: PartId) {
+        if let Some(part) = self.kept.remove(id) {
+            self.update_minimums(&part);
+        }
+    }
+
+    /// Caches the result of a load. Returns whether the part has lost records to corruption.
+    pub fn on_part_loaded(&mut self, load: KeptLoad, bytes: &[u8]) -> bool {
+        let Some(header) = self.kept.on_loaded(load, bytes) else { return false };
+        self.add_part(load.part, &header);
+        self.kept.on_loaded(load, bytes);
+        bytes.get(header.index.end..).map(crc32fast::hash) != Some(load.part.checksum)
+    }
+
+    fn update_minimums(&mut self, part: &Part) {
+        for name in &part.queues {
+            if let Some((topic, id)) = self.parse_queue(name) {
+                self.queue(topic, id).kept_min = self.kept.first_from(name, 0);
+            }
+        }
+    }
+
+    fn parse_queue(&mut self, name: &str) -> Option<(TopicKey, u32)> {
+        let (topic, id) = name.split_once(':').filter(|(topic, _)| is_valid_topic(topic))?;
+        let id = id.parse().ok().filter(|id| *id < MAX_QUEUES)?;
+        Some((self.intern(topic), id))
+    }
+}
+
+impl RecoveredStore {
+    /// Adds a stored part. Call this in the order of the IDs.
+    ///
+    /// A replica that has never had the segments also learns from the parts where their queues end.
+    pub fn restore_part(&mut self, id: PartId, header: &Header) {
+        self.queues.add_part(id, header);
+        for run in header.runs.iter().filter(|run| run.last_at < self.first) {
+            match self.queues.parse_queue(&run.queue) {
+                Some((topic, id)) => self.queues.advance_empty(topic, id, run.offsets.end),
+                None => self.light.restore_run(run),
+            }
+        }
+    }
+}

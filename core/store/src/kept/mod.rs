@@ -1,0 +1,209 @@
+//! The *kept records*: those that retention has copied out of a segment before it deleted that segment.
+//!
+//! They are stored in [parts](part), and keep their log positions and offsets. A part has its own index, so the
+//! ConsumeQueues, the light index and the key index cover only the log. Memory holds each part's header, and a bounded
+//! cache. A storage backend only writes, reads and deletes parts.
+//!
+//! Invariant: the parts of a topic have all its records from the first part up to the start of the log. They may overlap
+//! each other and the log, after a crash or a change of leader.
+
+pub mod part;
+mod read;
+#[cfg(test)]
+mod tests;
+#[cfg(feature = "replication")]
+pub mod transfer;
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+pub use part::{Builder, Header, PartId, queue_name};
+pub use skylark_core::backend::{KeptLoad, KeptWrite, Purpose};
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::time::Unix;
+
+/// A stored part.
+#[derive(Debug)]
+pub struct Part {
+    pub id: PartId,
+    pub topic: String,
+    pub oldest: Unix,
+    pub newest: Unix,
+    index: Range<usize>,
+    /// The queue of each run.
+    pub(super) queues: Vec<Arc<str>>,
+}
+
+impl Part {
+    pub fn record_bytes(&self) -> u64 {
+        u64::from(self.id.len).saturating_sub(self.index.end as u64)
+    }
+}
+
+/// A run in a stored part.
+#[derive(Debug)]
+struct Span {
+    first: QueueOffset,
+    count: u32,
+    /// The start of the run in the index's slots.
+    slot: u32,
+    /// The offset of the latest record, up to this run, that created the lite topic. It is 0 if there is none.
+    base: QueueOffset,
+    part: Arc<Part>,
+}
+
+impl Span {
+    fn end(&self) -> QueueOffset {
+        self.first + u64::from(self.count)
+    }
+}
+
+/// All parts of a store.
+#[derive(Debug, Default)]
+pub struct Kept {
+    parts: BTreeMap<PartId, Arc<Part>>,
+    /// The runs of each queue, ordered by their ends.
+    queues: BTreeMap<Arc<str>, VecDeque<Span>>,
+    disk_bytes: u64,
+    digest: u64,
+    cache: read::Cache,
+    /// The parts that are no longer served, but may still be stored.
+    pub garbage: Vec<PartId>,
+}
+
+impl Kept {
+    pub fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    pub fn contains(&self, id: PartId) -> bool {
+        self.parts.contains_key(&id)
+    }
+
+    pub fn disk_bytes(&self) -> u64 {
+        self.disk_bytes
+    }
+
+    /// Returns a hash of the set of parts, which is 0 for none.
+    pub fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    pub fn parts(&self) -> impl ExactSizeIterator<Item = &Part> {
+        self.parts.values().map(|part| &**part)
+    }
+
+    /// Returns the parts of a topic, oldest first.
+    pub fn parts_of<'a>(&'a self, topic: &'a str) -> impl DoubleEndedIterator<Item = &'a Part> {
+        self.ending_in(part::hash_topic(topic), LogPos(0)..LogPos(u64::MAX)).filter(move |part| part.topic == topic)
+    }
+
+    fn ending_in(&self, topic_hash: u32, range: Range<LogPos>) -> impl DoubleEndedIterator<Item = &Part> {
+        let bound = |to| PartId { topic_hash, to, ..PartId::default() };
+        self.parts.range(bound(range.start)..bound(range.end.max(range.start))).map(|(_, part)| &**part)
+    }
+
+    /// Adds a part. Returns it with the parts that it replaces.
+    pub(super) fn insert(&mut self, id: PartId, header: &Header) -> Vec<Arc<Part>> {
+        let older = self.ending_in(id.topic_hash, id.from..LogPos(id.to.0.saturating_add(1)));
+        let covered = older.filter(|old| old.id == id || old.id.from >= id.from && old.topic == header.topic);
+        let covered: Vec<PartId> = covered.map(|old| old.id).collect();
+        let mut changed: Vec<_> = covered.into_iter().filter_map(|old| self.remove(old)).collect();
+        self.garbage.retain(|old| *old != id);
+        let intern = |name: &str| self.queues.get_key_value(name).map_or_else(|| name.into(), |(name, _)| name.clone());
+        let queues = header.runs.iter().map(|run| intern(&run.queue)).collect();
+        let (topic, index) = (header.topic.clone(), header.index.clone());
+        let part = Arc::new(Part { id, topic, oldest: header.oldest, newest: header.newest, index, queues });
+        let mut slot = 0_u32;
+        for (name, run) in part.queues.iter().zip(&header.runs) {
+            let (spans, count) =
+                (self.queues.entry(name.clone()).or_default(), (run.offsets.end - run.offsets.start) as u32);
+            let (first, at) = (run.offsets.start, spans.partition_point(|old| old.end() <= run.offsets.end));
+            let base = at.checked_sub(1).map_or(0, |previous| spans[previous].base);
+            spans.insert(at, Span { first, count, slot, base, part: part.clone() });
+            if run.is_first {
+                spans.iter_mut().skip(at).for_each(|span| span.base = span.base.max(first));
+            }
+            slot = slot.saturating_add(count);
+        }
+        self.disk_bytes += id.disk_bytes();
+        self.digest = self.digest.wrapping_add(digest_term(id));
+        self.parts.insert(id, part.clone());
+        changed.push(part);
+        changed
+    }
+
+    pub(super) fn remove(&mut self, id: PartId) -> Option<Arc<Part>> {
+        let part = self.parts.remove(&id)?;
+        for name in &part.queues {
+            let Some(spans) = self.queues.get_mut(name) else { continue };
+            // Retention removes the oldest part, and a merge the newest ones.
+            let is_own = |span: &Span| Arc::ptr_eq(&span.part, &part);
+            let index = if spans.front().is_some_and(is_own) { Some(0) } else { spans.iter().rposition(is_own) };
+            spans.remove(index.unwrap_or(usize::MAX));
+            if spans.is_empty() {
+                self.queues.remove(name);
+            }
+        }
+        self.disk_bytes -= id.disk_bytes();
+        self.digest = self.digest.wrapping_sub(digest_term(id));
+        self.cache.forget(id);
+        self.garbage.push(id);
+        Some(part)
+    }
+
+    /// Returns the run that has the first kept offset of a queue at or after `offset`.
+    fn span_from(&self, queue: &str, offset: QueueOffset) -> Option<&Span> {
+        let spans = self.queues.get(queue)?;
+        let mut later = spans.range(spans.partition_point(|span| span.end() <= offset)..);
+        let next = later.next()?;
+        if next.first <= offset {
+            return Some(next);
+        }
+        // A longer run can contain shorter ones.
+        let near = later.take_while(|span| span.end() <= next.first + part::MAX_RECORDS as u64).take(MAX_NESTED);
+        Some(near.fold(next, |best, span| if span.first < best.first { span } else { best }))
+    }
+
+    /// Returns the first kept offset of a queue at or after `offset`.
+    pub fn first_from(&self, queue: &str, offset: QueueOffset) -> Option<QueueOffset> {
+        self.span_from(queue, offset).map(|span| span.first.max(offset))
+    }
+
+    /// Returns the offset at which the parts show that a lite topic was last created, or 0. Records before it belong to
+    /// an expired lite topic of the same name.
+    pub fn base(&self, queue: &str) -> QueueOffset {
+        self.queues.get(queue).and_then(VecDeque::back).map_or(0, |span| span.base)
+    }
+
+    /// Returns the number of messages of ordinary queues in the parts before the position `start`.
+    pub fn count_messages(&self, start: LogPos) -> u64 {
+        let spans = self.queues.iter().filter(|(name, _)| name.contains(':')).flat_map(|(_, spans)| spans);
+        spans.filter(|span| span.part.id.to <= start).map(|span| u64::from(span.count)).sum()
+    }
+
+    /// Returns the offsets of ordinary queues that are missing between two parts before the position `start`.
+    pub fn gaps(&self, start: LogPos) -> impl Iterator<Item = (&str, Range<QueueOffset>)> {
+        self.queues.iter().filter(|(name, _)| name.contains(':')).flat_map(move |(name, spans)| {
+            let pairs = spans.iter().zip(spans.iter().skip(1)).filter(move |(_, next)| next.part.id.from < start);
+            pairs.map(|(span, next)| (&**name, span.end()..next.first)).filter(|(_, gap)| !gap.is_empty())
+        })
+    }
+
+    /// Returns an offset of a queue below which all records are before the position `at`.
+    pub fn offset_before(&self, queue: &str, at: LogPos) -> QueueOffset {
+        self.queues.get(queue).and_then(|spans| spans.iter().rfind(|span| span.part.id.to <= at)).map_or(0, Span::end)
+    }
+}
+
+/// Maximum number of parts that one part can contain. Small parts merge as they double, so there are far fewer.
+pub const MAX_NESTED: usize = 64;
+
+fn digest_term(id: PartId) -> u64 {
+    id.numbers()
+        .into_iter()
+        .fold(1, |hash: u64, number| (hash ^ number).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29))
+}

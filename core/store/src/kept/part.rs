@@ -1,0 +1,255 @@
+//! The format of a *part*: an immutable file with consecutive records of one topic.
+//!
+//! ```text
+//! length u32 | header | CRC u32   topic, range of store times, index length, and the runs
+//! index | CRC u32                 an entry for each record, the record numbers of each run, and the key hashes
+//! records                         as they were in the log
+//! ```
+//!
+//! A *run* is a range of consecutive offsets in one queue. Numbers are LEB128, as in the light index. The header and the
+//! index follow from the records, so a reader can replace them.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::chunks::{append_checksum, strip_checksum};
+use crate::consume_queue::CqUnit;
+use crate::index::keys;
+use crate::light::block::{Fields, put_all, put_entries};
+use crate::light::{LightEntry, memberships};
+use skylark_core::backend::MAX_PART_BYTES;
+pub use skylark_core::backend::PartId;
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::record::{self, Record, properties};
+use skylark_core::time::Unix;
+use skylark_core::wire::light::LiteTopic;
+
+pub(super) const MAX_RECORDS: usize = 4096;
+
+/// Returns the checksum of a part's records.
+fn checksum(part: &[u8]) -> Option<u32> {
+    part.get(Header::decode(part)?.index.end..).map(crc32fast::hash)
+}
+
+pub fn hash_topic(topic: &str) -> u32 {
+    crc32fast::hash(topic.as_bytes())
+}
+
+/// Returns the name under which parts list an ordinary queue. A lite topic has the name of its light queue.
+pub fn queue_name(topic: &str, queue_id: u32) -> String {
+    format!("{topic}:{queue_id}")
+}
+
+/// Consecutive offsets of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Run {
+    pub queue: String,
+    pub offsets: Range<QueueOffset>,
+    /// Whether the first record created its lite topic.
+    pub is_first: bool,
+    pub last_at: LogPos,
+    pub last_stored: Unix,
+}
+
+/// The summary of a part, which a broker reads at startup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Header {
+    /// A topic, or `parent/name` for a lite topic that is kept on its own.
+    pub topic: String,
+    pub oldest: Unix,
+    pub newest: Unix,
+    /// The bytes of the index. The records follow them.
+    pub index: Range<usize>,
+    pub runs: Vec<Run>,
+}
+
+impl Header {
+    /// Returns the length of the header, given the first bytes of a part.
+    pub fn encoded_len(start: &[u8]) -> usize {
+        start.first_chunk().map_or(0, |len| u32::from_be_bytes(*len).min(MAX_PART_BYTES) as usize + 4)
+    }
+
+    pub fn decode(start: &[u8]) -> Option<Self> {
+        let len = Self::encoded_len(start);
+        let fields = &mut Fields(strip_checksum(start.get(4..len)?)?);
+        let (topic, oldest, newest) = (text(fields)?, time(fields)?, time(fields)?);
+        let (index, mut runs) = (len..len + fields.number()?.min(MAX_PART_BYTES.into()) as usize, Vec::new());
+        while !fields.0.is_empty() {
+            let (queue, first) = (text(fields)?, fields.offset()?);
+            let offsets = first..first + fields.number().filter(|count| (1..=MAX_RECORDS as u64).contains(count))?;
+            let (is_first, last_at) = (fields.number()? == 1, LogPos(fields.number()?));
+            runs.push(Run { queue, offsets, is_first, last_at, last_stored: time(fields)? });
+        }
+        Some(Self { topic, oldest, newest, index, runs })
+    }
+
+    /// Returns the header of a whole part, even if it is corrupt. A part without a valid record belongs to no topic.
+    pub fn recover(id: PartId, part: &[u8]) -> Self {
+        Self::decode(part).or_else(|| Self::decode(&rebuild(id, part)?.1)).unwrap_or_default()
+    }
+}
+
+fn text(fields: &mut Fields<'_>) -> Option<String> {
+    let len = fields.number()? as usize;
+    Some(str::from_utf8(fields.0.split_off(..len)?).ok()?.into())
+}
+
+fn time(fields: &mut Fields<'_>) -> Option<Unix> {
+    Some(Unix(fields.number()? as i64))
+}
+
+fn put_text(out: &mut Vec<u8>, text: &str) {
+    put_all(out, &[text.len() as u64]);
+    out.extend_from_slice(text.as_bytes());
+}
+
+/// The decoded index of a part.
+#[derive(Debug, Default)]
+pub struct Index {
+    pub entries: Vec<LightEntry>,
+    /// The offset of each record in the part.
+    pub starts: Vec<u32>,
+    /// The record numbers of all runs, in the order of the header.
+    pub slots: Vec<u32>,
+    /// Each key's hash and record number.
+    pub keys: Vec<(u32, u32)>,
+}
+
+impl Index {
+    pub fn decode(bytes: &[u8], first_record: usize) -> Option<Self> {
+        let mut fields = Fields(strip_checksum(bytes)?);
+        let mut index = Self { entries: fields.entries((LogPos(0), Unix(0)))?, ..Self::default() };
+        let mut next = first_record as u32;
+        for entry in &index.entries {
+            index.starts.push(next);
+            next = next.checked_add(entry.unit.size).filter(|end| *end <= MAX_PART_BYTES)?;
+        }
+        for _ in 0..fields.number()? {
+            index.slots.push(fields.number()? as u32);
+        }
+        while !fields.0.is_empty() {
+            index.keys.push((fields.number()? as u32, fields.number()? as u32));
+        }
+        Some(index)
+    }
+}
+
+/// Collects the records of a new part.
+#[derive(Debug, Default)]
+pub struct Builder {
+    entries: Vec<LightEntry>,
+    /// Each run with its record numbers, and the index of each queue's last run.
+    runs: Vec<(Run, Vec<u64>)>,
+    last_runs: BTreeMap<String, usize>,
+    keys: Vec<u8>,
+    records: Vec<u8>,
+}
+
+impl Builder {
+    /// Returns whether the part has reached the size for a log with segments of `segment` bytes.
+    pub fn is_full(&self, segment: u64) -> bool {
+        self.entries.len() == MAX_RECORDS || self.records.len() as u64 >= (segment / 64).clamp(256 << 10, 4 << 20)
+    }
+
+    /// Adds the next record of `topic`.
+    pub fn add(&mut self, topic: &str, record: &Record<'_>) {
+        if topic == record.topic {
+            self.add_offset(queue_name(topic, record.queue_id as u32), record.queue_offset as u64, false, record);
+        }
+        for place in memberships(record.topic, &[record.properties]) {
+            if LiteTopic::from_queue(place.name).is_some_and(|lite| lite.parent == record.topic) {
+                self.add_offset(place.name.into(), place.offset, place.is_first, record);
+            }
+        }
+        let mut found = Vec::new();
+        keys::push(record, &mut found);
+        for key in found {
+            put_all(&mut self.keys, &[key.hash.into(), self.entries.len() as u64]);
+        }
+        let tags = record::tag_code(properties::get(record.properties, properties::TAGS));
+        let unit = CqUnit { at: record.position, size: record.size() as u32, tags };
+        self.entries.push(LightEntry { unit, stored: record.stored_at });
+        self.records.extend_from_slice(record.bytes);
+    }
+
+    fn add_offset(&mut self, queue: String, offset: QueueOffset, is_first: bool, record: &Record<'_>) {
+        let (number, last_at, last_stored) = (self.entries.len() as u64, record.position, record.stored_at);
+        match self.last_runs.get(&queue).map(|index| &mut self.runs[*index]) {
+            Some((run, numbers)) if run.offsets.end == offset && !is_first => {
+                (run.offsets.end, run.last_at, run.last_stored) = (offset.saturating_add(1), last_at, last_stored);
+                numbers.push(number);
+            }
+            _ => {
+                self.last_runs.insert(queue.clone(), self.runs.len());
+                self.runs.push((
+                    Run { queue, offsets: offset..offset.saturating_add(1), is_first, last_at, last_stored },
+                    [number].into(),
+                ));
+            }
+        }
+    }
+
+    /// Encodes the part, unless it has no record.
+    pub fn finish(self, topic: &str) -> Option<(PartId, Vec<u8>)> {
+        let (from, to) = (self.entries.first()?.unit.at, self.entries.last()?.unit.end());
+        let (mut header, mut index) = (Vec::new(), Vec::new());
+        put_entries(&mut index, (LogPos(0), Unix(0)), &self.entries);
+        put_all(&mut index, &[self.runs.iter().map(|(_, numbers)| numbers.len() as u64).sum()]);
+        self.runs.iter().for_each(|(_, numbers)| put_all(&mut index, numbers));
+        index.extend_from_slice(&self.keys);
+        let (index, times) = (append_checksum(index), || self.entries.iter().map(|entry| entry.stored.0));
+        put_text(&mut header, topic);
+        put_all(&mut header, &[times().min()? as u64, times().max()? as u64, index.len() as u64]);
+        for (run, numbers) in &self.runs {
+            put_text(&mut header, &run.queue);
+            put_all(
+                &mut header,
+                &[
+                    run.offsets.start,
+                    numbers.len() as u64,
+                    run.is_first.into(),
+                    run.last_at.0,
+                    run.last_stored.0 as u64,
+                ],
+            );
+        }
+        let header = append_checksum(header);
+        let part = [&(header.len() as u32).to_be_bytes()[..], &header, &index, &self.records].concat();
+        let checksum = crc32fast::hash(&self.records);
+        Some((PartId { topic_hash: hash_topic(topic), from, to, len: part.len() as u32, checksum }, part))
+    }
+}
+
+pub fn is_intact(id: PartId, bytes: &[u8]) -> bool {
+    checksum(bytes) == Some(id.checksum)
+        && Header::decode(bytes).is_some_and(|header| bytes.get(header.index).and_then(strip_checksum).is_some())
+}
+
+/// Returns the part with only its records before the position `end`.
+pub fn before(id: PartId, end: LogPos, bytes: Vec<u8>) -> Option<(PartId, Vec<u8>)> {
+    if id.to <= end { Some((id, bytes)) } else { rebuild(PartId { to: end, ..id }, &bytes) }
+}
+
+/// Builds a part again from its valid records.
+pub(super) fn rebuild(id: PartId, mut bytes: &[u8]) -> Option<(PartId, Vec<u8>)> {
+    let (mut builder, mut topic, mut next) = (Builder::default(), None, id.from);
+    while !bytes.is_empty() {
+        let record = Record::parse(bytes).ok().map(|(record, _)| record);
+        let Some(record) = record.filter(|record| (next..id.to).contains(&record.position) && record.verify().is_ok())
+        else {
+            bytes = &bytes[1..];
+            continue;
+        };
+        let topic: &String =
+            topic.get_or_insert_with(|| match properties::get(record.properties, properties::LITE_TOPIC) {
+                Some(name) if hash_topic(record.topic) != id.topic_hash => format!("{}/{name}", record.topic),
+                _ => record.topic.into(),
+            });
+        builder.add(topic, &record);
+        (next, bytes) = (record.position.plus(1), &bytes[record.size()..]);
+    }
+    builder.finish(&topic?)
+}

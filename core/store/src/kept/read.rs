@@ -1,0 +1,258 @@
+//! Reads kept records by offset, position, time and key, through a cache of indexes and record bytes.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::{Range, RangeInclusive};
+
+use super::part::{self, Header, Index};
+use super::{Kept, KeptLoad, MAX_NESTED, Part, PartId, Purpose, Span};
+use crate::consume_queue::CqUnit;
+use crate::index::keys;
+use crate::light::LightEntry;
+use crate::{CacheMiss, ReadResult};
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::record::Record;
+use skylark_core::time::Unix;
+
+/// The default and maximum size of the cache.
+const CACHE_BYTES: usize = if cfg!(target_family = "wasm") { 16 << 20 } else { 64 << 20 };
+/// The minimum size of the cache, which holds two reads of a sequential reader.
+const MIN_CACHE_BYTES: usize = 2 * READ_BYTES.1;
+/// The number of bytes to read at a record, for a random reader and for a sequential one.
+const READ_BYTES: (usize, usize) = (16 << 10, 512 << 10);
+/// The memory that a part takes in the cache besides its index and records.
+const PART_OVERHEAD: usize = 8 << 10;
+/// Maximum number of concurrent searches for a position whose progress survives an eviction.
+const MAX_SEARCHES: usize = 1024;
+
+#[derive(Debug, Default)]
+struct Loaded {
+    id: PartId,
+    /// `None` if the stored index is corrupt.
+    index: Option<Index>,
+    /// Ranges of the part, each with its offset.
+    windows: Vec<(usize, Vec<u8>)>,
+    bytes: usize,
+}
+
+/// The loaded parts, ordered by their last load.
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    parts: VecDeque<Loaded>,
+    bytes: usize,
+    /// The size limit, if it is not the default.
+    max_bytes: Option<usize>,
+    /// Positions that readers look for, each with the last part that did not have it.
+    searches: VecDeque<(LogPos, PartId)>,
+}
+
+impl Cache {
+    fn take(&mut self, id: PartId) -> Option<Loaded> {
+        let index = self.parts.iter().rposition(|loaded| loaded.id == id)?;
+        self.parts.remove(index).inspect(|loaded| self.bytes -= loaded.bytes)
+    }
+
+    pub fn forget(&mut self, id: PartId) {
+        self.take(id);
+        self.searches.retain(|(at, _)| !(id.from..id.to).contains(at));
+    }
+
+    fn put(&mut self, mut loaded: Loaded) {
+        let index = loaded.index.as_ref().map_or(0, |index| index.entries.len() * 48 + index.keys.len() * 8);
+        loaded.bytes = PART_OVERHEAD + index + loaded.windows.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
+        self.bytes += loaded.bytes;
+        while self.bytes > self.max_bytes.unwrap_or(CACHE_BYTES)
+            && let Some(oldest) = self.parts.pop_front()
+        {
+            self.bytes -= oldest.bytes;
+        }
+        self.parts.push_back(loaded);
+    }
+}
+
+impl Loaded {
+    /// Returns the bytes of the part that the record at `at` takes.
+    fn locate(&self, at: LogPos) -> Option<Range<usize>> {
+        let index = self.index.as_ref().filter(|_| (self.id.from..self.id.to).contains(&at))?;
+        let number = index.entries.binary_search_by_key(&at, |entry| entry.unit.at).ok()?;
+        let start = index.starts[number] as usize;
+        Some(start..start + index.entries[number].unit.size as usize)
+    }
+
+    fn read(&self, record: Range<usize>) -> Result<&[u8], CacheMiss> {
+        let windows = || self.windows.iter().rev().filter(|(start, _)| *start <= record.start);
+        windows().find_map(|(start, bytes)| bytes.get(record.start - start..record.end - start)).ok_or_else(|| {
+            let is_sequential = windows().any(|(start, bytes)| record.start <= start + bytes.len() + READ_BYTES.0);
+            let len = if is_sequential { READ_BYTES.1 } else { READ_BYTES.0 };
+            let later = self.windows.iter().map(|(start, _)| *start).filter(|start| *start > record.start);
+            let end = later.fold(self.id.len as usize, usize::min).min(record.start + len).max(record.end);
+            miss(self.id, record.start..end, Purpose::Records)
+        })
+    }
+}
+
+fn miss(part: PartId, range: Range<usize>, purpose: Purpose) -> CacheMiss {
+    CacheMiss::Kept(KeptLoad { part, offset: range.start, len: range.len(), purpose })
+}
+
+impl Kept {
+    /// Shrinks the cache to `bytes`, but not below 1 MiB. The part that was loaded last stays cached even if it is larger.
+    pub fn limit_cache(&mut self, bytes: usize) {
+        self.cache.max_bytes = Some(bytes.clamp(MIN_CACHE_BYTES, CACHE_BYTES));
+    }
+
+    fn index(&self, part: &Part, search: Option<LogPos>) -> Result<&Index, CacheMiss> {
+        let loaded = self.cache.parts.iter().rfind(|loaded| loaded.id == part.id);
+        let loaded = loaded.ok_or_else(|| miss(part.id, part.index.clone(), Purpose::Index(search)))?;
+        loaded.index.as_ref().ok_or_else(|| miss(part.id, 0..part.id.len as usize, Purpose::Rebuild))
+    }
+
+    /// Caches the result of a load. If the part was corrupt, returns a header with its remaining records, which the caller
+    /// must insert before it calls this method again.
+    pub(crate) fn on_loaded(&mut self, load: KeptLoad, bytes: &[u8]) -> Option<Header> {
+        let (id, mut rebuilt) = (load.part, None);
+        let part = self.parts.get(&id).filter(|_| !matches!(load.purpose, Purpose::Transfer(_)))?;
+        let loaded = match (load.purpose, self.cache.take(id)) {
+            (Purpose::Rebuild, _) => {
+                let (_, bytes) = part::rebuild(id, bytes).unwrap_or_default();
+                let header = Header::decode(&bytes).unwrap_or_default();
+                let index = bytes.get(header.index.clone()).and_then(|bytes| Index::decode(bytes, header.index.end));
+                rebuilt = Some(header);
+                Loaded { id, index: Some(index.unwrap_or_default()), windows: [(0, bytes)].into(), bytes: 0 }
+            }
+            (Purpose::Records, loaded) => {
+                let mut loaded = loaded?;
+                loaded.windows.insert(0, (load.offset, bytes.into()));
+                loaded
+            }
+            (_, loaded) => loaded.unwrap_or_else(|| Loaded {
+                id,
+                index: Index::decode(bytes, part.index.end),
+                ..Loaded::default()
+            }),
+        };
+        if let Purpose::Index(Some(at)) = load.purpose
+            && loaded.index.is_some()
+            && loaded.locate(at).is_none()
+        {
+            self.cache.searches.retain(|(other, _)| *other != at);
+            self.cache.searches.push_front((at, id));
+            self.cache.searches.truncate(MAX_SEARCHES);
+        }
+        self.cache.put(loaded);
+        rebuilt
+    }
+
+    /// Reads the first `len` bytes of the record at `at`.
+    #[cold]
+    pub fn read<L: From<Vec<u8>>>(&self, at: LogPos, len: usize) -> ReadResult<L> {
+        let Some(read) = self.cache.parts.iter().rev().find_map(|loaded| Some(loaded.read(loaded.locate(at)?))) else {
+            return self.search(at).map_or(ReadResult::Trimmed, ReadResult::Missing);
+        };
+        let is_intact =
+            |bytes| Record::parse(bytes).is_ok_and(|(record, _)| record.position == at && record.verify().is_ok());
+        match read {
+            Ok(bytes) if len <= bytes.len() && is_intact(bytes) => ReadResult::Ready(bytes[..len].to_vec().into()),
+            Ok(_) => ReadResult::Corrupt,
+            Err(missing) => ReadResult::Missing(missing),
+        }
+    }
+
+    /// Returns the load of the next index that may have a record at `at`.
+    fn search(&self, at: LogPos) -> Option<CacheMiss> {
+        let done = self.cache.searches.iter().find(|(other, _)| *other == at).map(|(_, id)| *id).unwrap_or_default();
+        let mut topic_hash = done.topic_hash;
+        loop {
+            topic_hash = self.parts.range(PartId { topic_hash, ..PartId::default() }..).next()?.0.topic_hash;
+            for part in self.ending_in(topic_hash, at.plus(1)..LogPos(u64::MAX)).take(MAX_NESTED) {
+                if part.id.from <= at
+                    && part.id > done
+                    && let Err(missing) = self.index(part, Some(at))
+                {
+                    return Some(missing);
+                }
+            }
+            topic_hash = topic_hash.checked_add(1)?;
+        }
+    }
+
+    fn entries_of(&self, span: &Span, from: QueueOffset) -> Result<impl Iterator<Item = LightEntry>, CacheMiss> {
+        let (index, slot) = (self.index(&span.part, None)?, span.slot as usize);
+        Ok((slot + (from - span.first) as usize..slot + span.count as usize).map(|slot| {
+            let entry = index.slots.get(slot).and_then(|number| index.entries.get(*number as usize));
+            entry.copied().unwrap_or(LightEntry { unit: CqUnit::GAP, stored: Unix(0) })
+        }))
+    }
+
+    /// Returns the entries of a queue from offset `from` to the end of a part, or `None` if no part has that offset.
+    pub fn entries<'a>(
+        &'a self,
+        queue: &str,
+        from: QueueOffset,
+    ) -> Result<Option<impl Iterator<Item = LightEntry> + use<'a>>, CacheMiss> {
+        self.span_from(queue, from)
+            .filter(|span| span.first <= from)
+            .map(|span| self.entries_of(span, from))
+            .transpose()
+    }
+
+    /// Returns the first kept offset from `from` on whose message was stored at or after `at`.
+    pub fn offset_at(&self, queue: &str, mut from: QueueOffset, at: Unix) -> Result<Option<QueueOffset>, CacheMiss> {
+        while let Some(span) = self.span_from(queue, from) {
+            from = from.max(span.first);
+            if span.part.oldest >= at {
+                return Ok(Some(from));
+            }
+            if span.part.newest >= at
+                && let Some(skip) = self.entries_of(span, from)?.position(|entry| entry.stored >= at)
+            {
+                return Ok(Some(from + skip as u64));
+            }
+            from = span.end();
+        }
+        Ok(None)
+    }
+
+    /// Returns the position of the newest record of `topic` that is before `before` and may have `key`. Lowers `before`
+    /// as it proceeds, so that the search continues after a cache miss.
+    pub fn find_key(
+        &self,
+        (topic, key): (&str, &str),
+        stored: &RangeInclusive<Unix>,
+        before: &mut LogPos,
+    ) -> Result<Option<LogPos>, CacheMiss> {
+        let (hash, topic_hash) = (keys::hash(topic, key), part::hash_topic(topic));
+        let last = self.ending_in(topic_hash, *before..LogPos(u64::MAX)).take(MAX_NESTED).last();
+        let parts = self.ending_in(topic_hash, LogPos(0)..last.map_or(*before, |part| part.id.to.plus(1)));
+        for part in parts.rev().filter(|part| part.topic == topic) {
+            if part.id.from < *before && part.oldest <= *stored.end() && part.newest >= *stored.start() {
+                let index = self.index(part, None)?;
+                let numbers = index.keys.iter().rev().filter(|(other, _)| *other == hash);
+                let mut entries = numbers.filter_map(|(_, number)| index.entries.get(*number as usize));
+                if let Some(entry) = entries.find(|entry| entry.unit.at < *before && stored.contains(&entry.stored)) {
+                    return Ok(Some(entry.unit.at));
+                }
+            }
+            *before = part.id.from.min(*before);
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_stays_within_its_limit() {
+        for (limit, expected) in [(0, MIN_CACHE_BYTES), (4 << 20, 4 << 20), (usize::MAX, CACHE_BYTES)] {
+            let mut kept = Kept::default();
+            kept.limit_cache(limit);
+            for _ in 0..2 * CACHE_BYTES / READ_BYTES.1 {
+                let windows = [(0, alloc::vec![0; READ_BYTES.1 - PART_OVERHEAD])].into();
+                kept.cache.put(Loaded { windows, ..Loaded::default() });
+            }
+            assert_eq!(kept.cache.bytes, expected);
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Tests the files of kept records, and reads of pages that are not in memory.
+
+use skylark_core::record::Record;
+use skylark_store::kept::{Builder, KeptWrite, PartId};
+
+use super::*;
+
+fn part(offset: u64) -> (PartId, Vec<u8>) {
+    let (mut builder, bytes) =
+        (Builder::default(), conformance::keyed(LogPos(offset * 1000), "K", 0, offset, "key", b"body"));
+    builder.add("K", &Record::parse(&bytes).expect("a record").0);
+    builder.finish("K").expect("a part")
+}
+
+/// Creates a store whose first segment has been replaced by three parts.
+fn store_with_parts() -> TempDir {
+    let dir = TempDir::new();
+    let store = open_with(&dir.0, SIZE);
+    append(&store, 0..200, 1000);
+    stored(store.backend.execute(StoreRequest::Kept(KeptWrite::Put((0..3).map(part).collect())))).expect("written");
+    store.backend.execute(StoreRequest::DeleteSegments { new_start: LogPos(SIZE), queues: Vec::new() });
+    dir
+}
+
+#[test]
+fn the_format_of_a_part_is_stable() {
+    let (id, bytes) = part(7);
+    let records = skylark_store::kept::Header::decode(&bytes).expect("a header").index.end;
+    assert_eq!(
+        format!("{id} {}", bytes[..records].escape_ascii()),
+        r#"330c7795-0000000000001b58-0000000000001bdc-c2-f9a882d1 \x00\x00\x00\"\x01K\xd8\x86\x96\xff\xbc1\xd8\x86\x96\xff\xbc1\x18\x03K:0\x07\x01\x00\xd86\xd8\x86\x96\xff\xbc1\xf2\x95y\x84\x01\xd86\x84\x01\xe8\x01\xd8\x86\x96\xff\xbc1\x01\x00\xa7\xd4\xc9!\x00wnV<"#
+    );
+}
+
+#[test]
+fn a_store_opens_after_retention_has_deleted_a_part_but_not_after_a_loss() {
+    for lost in [1, 2] {
+        let dir = store_with_parts();
+        let deletion = StoreRequest::Kept(KeptWrite::Delete(vec![part(0).0]));
+        stored(open_with(&dir.0, SIZE).backend.execute(deletion)).expect("deleted");
+        let path = dir.0.join("kept").join(part(lost).0.to_string());
+        fs::remove_file(&path).expect("removed");
+        assert!(open_error(&dir.0).contains("only 1 of its 2 files of kept messages"));
+        let problems = verify::verify(OsFileSystem { read_only: true }, &dir.0, |_| ()).expect("verified").problems;
+        assert_eq!(problems.len(), 1, "{problems:?}");
+
+        fs::write(path, part(lost).1).expect("restored");
+        assert_eq!(open_with(&dir.0, SIZE).recovered.queues.kept.parts().len(), 2);
+    }
+}
+
+#[test]
+fn lost_and_corrupt_parts_are_reported() {
+    let dir = store_with_parts();
+    let path = |offset| dir.0.join("kept").join(part(offset).0.to_string());
+    fs::remove_file(path(1)).expect("removed");
+    fs::write(dir.0.join("kept/used"), []).expect("the operator accepts the loss");
+    let warnings = recovery_warnings(&open_with(&dir.0, SIZE).recovered).join("\n");
+    assert!(warnings.contains("lacks the offsets 1-1 of queue K:0"), "{warnings}");
+
+    fs::write(path(2), &part(2).1[1..]).expect("written");
+    let problems = verify::verify(OsFileSystem { read_only: true }, &dir.0, |_| ()).expect("verified").problems;
+    assert!(problems.len() == 2 && problems[0].starts_with(&format!("kept/{}", part(2).0)), "{problems:?}");
+
+    fs::remove_dir_all(dir.0.join("kept")).expect("removed");
+    assert!(open_error(&dir.0).contains("the directory of kept messages is missing"));
+}
+
+#[test]
+fn an_empty_queue_file_gets_its_length_although_it_was_read_first() {
+    let dir = TempDir::new();
+    let path = dir.0.join("consumequeue/T/0").join(segments::segment_name(0));
+    fs::create_dir_all(path.parent().expect("a directory")).expect("created");
+    fs::write(&path, []).expect("written");
+    let store = open_with(&dir.0, SIZE);
+    let (mut units, bytes) = (store.backend.0.units.lock().expect("locked"), CqUnit::GAP.encode().into());
+    units.read("T", 0, 0, 1).expect("read");
+    units.write(&[UnitRun { topic: "T".into(), queue_id: 0, from: 0, bytes, checksums: Vec::new() }]).expect("written");
+    assert_eq!(fs::metadata(path).expect("a file").len(), 6_000_000);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn an_evicted_record_is_a_cache_miss_whose_load_skips_other_records() {
+    use nix::fcntl::{PosixFadviseAdvice::POSIX_FADV_DONTNEED, posix_fadvise};
+
+    // The temporary directory may be in memory.
+    let dir = TempDir::within(std::env::current_exe().expect("a path").parent().expect("a directory"));
+    let at = append(&open_with(&dir.0, 16 << 20), 0..3000, 4000);
+    let store = open(OsFileSystem::default(), &dir.0, options(16 << 20), |_| ()).expect("the store opens");
+    let file = fs::File::open(dir.0.join("commitlog").join(segments::segment_name(0))).expect("a segment");
+    posix_fadvise(&file, 0, 0, POSIX_FADV_DONTNEED).expect("evicted");
+    let len = (at[1].0 - at[0].0) as usize;
+    let ready = || [100, 150, 200].map(|index| matches!(store.log.read(at[index], len), ReadResult::Ready(_)));
+    assert_eq!((ready(), store.log.verified_len(at[100], len)), ([false; 3], 0));
+    store
+        .backend
+        .execute(StoreRequest::Load { id: LoadId(1), miss: CacheMiss::Records(vec![(at[100], len), (at[200], len)]) });
+    assert_eq!(ready(), [true, false, true]);
+}
+
+#[test]
+fn preallocation_leaves_the_space_for_a_copy() {
+    let dir = TempDir::new();
+    let store = open_with(&dir.0, SIZE);
+    let preallocate = |spare| stored(store.backend.execute(StoreRequest::Preallocate { end: LogPos(3 * SIZE), spare }));
+    assert_eq!([preallocate(1 << 60), preallocate(1)], [Err(StoreError::Full), Ok(None)]);
+}

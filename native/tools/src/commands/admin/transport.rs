@@ -1,0 +1,144 @@
+//! The transports for admin requests: [`Tcp`] opens a connection for each request, and [`KeepAlive`] reuses them.
+
+use std::cell::RefCell;
+use std::io;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use skylark_admin::Transport;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::frame::MAX_FRAME;
+use skylark_core::wire::front_door::{TUNNELED, tunnel_request};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::net::exchange::Parsed;
+use skylark_client::Connector;
+use skylark_client::internal::socket;
+use skylark_client::internal::socket::Socket;
+use skylark_core::wire::front_door::NOT_REGISTERED;
+
+/// The time for which a request may make no progress. It exceeds the 10 s for which a broker waits when it forwards a
+/// request to a consumer, so that the broker's response arrives first.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The maximum idle time of a connection that is reused. A server may have closed a connection that was idle for longer,
+/// for example during a confirmation prompt.
+const MAX_IDLE: Duration = Duration::from_secs(1);
+
+/// The path to the cluster that the connection options name.
+static DEFAULT_PATH: NetworkPath = NetworkPath { tls: OnceLock::new(), front_doors: Mutex::new(Vec::new()) };
+
+/// The means to reach the servers of one cluster.
+struct NetworkPath {
+    /// Unset means plaintext.
+    tls: OnceLock<Connector>,
+    /// The NameServer addresses that have turned out to be front doors, the latest one last.
+    front_doors: Mutex<Vec<String>>,
+}
+
+/// Connects to a server, through the front door if the cluster is behind one.
+async fn dial(path: &NetworkPath, address: &str) -> io::Result<Socket> {
+    let doors = path.front_doors.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    if let Some(door) = doors.last().filter(|_| doors.iter().all(|door| door != address)) {
+        let (mut socket, _) = socket::dial(door, path.tls.get()).await?;
+        let response = crate::net::exchange::exchange(&mut socket, &tunnel_request(address)).await?;
+        match Code(response.frame().code()) {
+            Code::SUCCESS => return Ok(socket),
+            // The address may be that of another front door.
+            _ if response.frame().remark().ends_with(NOT_REGISTERED) => {}
+            _ => return Err(io::Error::other(response.frame().remark())),
+        }
+    }
+    Ok(socket::dial(address, path.tls.get()).await?.0)
+}
+
+/// Returns whether brokers are reached through a front door.
+pub fn is_tunneled() -> bool {
+    !DEFAULT_PATH.front_doors.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+}
+
+/// Enables TLS for all later requests if `tls` is `Some`.
+pub fn set_tls(tls: Option<Connector>) {
+    if let Some(tls) = tls {
+        let _ = DEFAULT_PATH.tls.set(tls);
+    }
+}
+
+/// Sends admin requests over TCP.
+pub struct Tcp;
+
+impl Transport for Tcp {
+    async fn exchange(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
+        KeepAlive::default().exchange(address, frame).await
+    }
+}
+
+/// Sends admin requests over TCP, for commands that send many requests with the same credentials.
+#[derive(Default)]
+pub struct KeepAlive {
+    /// Each idle connection, with its address and the time of its last response.
+    idle: RefCell<Vec<(String, Instant, Socket)>>,
+    /// Replaces [`DEFAULT_PATH`].
+    path: Option<NetworkPath>,
+}
+
+impl KeepAlive {
+    /// Returns a transport with its own TLS settings and front doors, for a command that uses several clusters.
+    pub fn with_tls(tls: Option<Connector>) -> Self {
+        let path = NetworkPath { tls: tls.map(OnceLock::from).unwrap_or_default(), front_doors: Mutex::default() };
+        Self { path: Some(path), ..Self::default() }
+    }
+
+    fn take_idle(&self, address: &str) -> Option<Socket> {
+        let mut idle = self.idle.borrow_mut();
+        idle.retain(|(_, since, _)| since.elapsed() < MAX_IDLE);
+        let index = idle.iter().position(|(known, ..)| known == address)?;
+        Some(idle.swap_remove(index).2)
+    }
+}
+
+impl Transport for KeepAlive {
+    async fn exchange(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
+        let path = self.path.as_ref().unwrap_or(&DEFAULT_PATH);
+        let idle = self.take_idle(address);
+        let hint = if idle.is_none() { " (if it requires TLS, pass --tls)" } else { "" };
+        let describe = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => format!("the server closed the connection{hint}"),
+            _ => error.to_string(),
+        };
+        let mut socket = match idle {
+            Some(socket) => socket,
+            None => timed(Box::pin(dial(path, address))).await.map_err(describe)?,
+        };
+        let response = exchange(&mut socket, &frame).await.map_err(describe)?;
+        if Parsed::new(&response).is_ok_and(|parsed| parsed.frame().field(TUNNELED).is_some()) {
+            let mut doors = path.front_doors.lock().unwrap_or_else(PoisonError::into_inner);
+            doors.retain(|door| door != address);
+            doors.push(address.into());
+        }
+        self.idle.borrow_mut().push((address.into(), Instant::now(), socket));
+        Ok(response)
+    }
+}
+
+async fn exchange(socket: &mut Socket, frame: &[u8]) -> io::Result<Vec<u8>> {
+    timed(socket.write_all(frame)).await?;
+    timed(socket.flush()).await?;
+    let mut response = vec![0; 4];
+    timed(socket.read_exact(&mut response)).await?;
+    let len = u32::from_be_bytes([response[0], response[1], response[2], response[3]]) as usize;
+    if len > MAX_FRAME {
+        return Err(io::Error::other("the server does not speak the RocketMQ protocol"));
+    }
+    response.resize(4 + len, 0);
+    // The timeout applies to each part, so that a large response can arrive over a slow link.
+    for part in response[4..].chunks_mut(16 << 10) {
+        timed(socket.read_exact(part)).await?;
+    }
+    Ok(response)
+}
+
+async fn timed<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let timed_out = |_| io::Error::other(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()));
+    tokio::time::timeout(REQUEST_TIMEOUT, step).await.map_err(timed_out)?
+}

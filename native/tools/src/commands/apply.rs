@@ -1,0 +1,43 @@
+//! `skylark apply`: sets up topics, consumer groups and users from a file.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+use skylark_admin::operator::Definitions;
+
+use super::scope::{Scope, print_sentence};
+use crate::random::random_hex;
+use crate::terminal::CommandError;
+
+/// Options for `skylark apply`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  skylark apply skylark.json\n\n\
+    The command is safe to repeat, and deletes nothing. docs/operate/administration.md describes the file.")]
+pub struct Apply {
+    /// JSON file with the fields `topics`, `groups` and `users`.
+    #[arg(value_parser = crate::args::paths::parser())]
+    file: PathBuf,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+impl Apply {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
+        let bytes = std::fs::read(&self.file).map_err(|error| {
+            CommandError::Usage(format!("cannot read {}: {error}; check the path", self.file.display()))
+        })?;
+        let definitions = Definitions::parse(&bytes, &|name| std::env::var(name).ok())
+            .map_err(|error| CommandError::Usage(error.to_string()))?;
+        let mut cluster = self.scope.discover(&[], None).await?;
+        let changes = cluster.apply(&definitions, &random_hex()?).await?;
+        self.scope.report(&cluster, json!({ "changes": changes }), || {
+            for change in &changes {
+                print_sentence(change);
+            }
+            if changes.is_empty() {
+                print_sentence("no changes");
+            }
+        })
+    }
+}

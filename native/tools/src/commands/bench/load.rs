@@ -1,0 +1,322 @@
+//! Runs the benchmark's producers and consumers.
+//!
+//! Each in-flight send has its own task. A message carries the time at which it was due, and both latencies run from
+//! that time. Producers and consumers share one monotonic clock, so clock skew cannot affect a latency.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::future::{join_all, try_join_all};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use super::Bench;
+use super::report::{Ending, Progress, Report};
+use super::resources::Resources;
+use crate::bench::Schedule;
+use crate::shutdown::ShutdownSignal;
+use crate::terminal::{CommandError, escape, pluralize};
+use skylark_client::{
+    Client, ClientError, Code, Consumer, ConsumerEvent, ErrorKind, MessageQueue, OutgoingMessage, Producer,
+};
+
+/// The message property that holds the due time, in nanoseconds since the start of the run.
+const DUE_PROPERTY: &str = "BENCH_DUE";
+/// Maximum time to wait for the topic's route, and for the consumers to join their group.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which the setup and the end of the run are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Extra time for a fixed-rate run to send the messages that were due before its end.
+const SCHEDULE_GRACE: Duration = Duration::from_secs(1);
+/// A run ends if its sends keep failing for this long without any success.
+const MAX_OUTAGE: Duration = Duration::from_secs(30);
+
+/// The clients of a run.
+#[derive(Default)]
+pub(super) struct Load {
+    clients: Vec<Client>,
+    producers: Vec<Producer>,
+    consumers: Vec<Consumer>,
+}
+
+/// The state that the tasks of a run share.
+struct Run {
+    template: OutgoingMessage,
+    start: Instant,
+    /// The end of the warm-up.
+    measure_from: Instant,
+    /// The end of a run that is limited by time.
+    end: Option<Instant>,
+    count: Option<u64>,
+    schedule: Option<Schedule>,
+    /// At a fixed rate, holds one permit for each message that is due. Closing it ends the senders.
+    permits: Semaphore,
+    /// The number of scheduled messages that senders have taken.
+    taken: AtomicU64,
+    /// The number of measured messages that senders have taken.
+    measured: AtomicU64,
+    report: Mutex<Report>,
+}
+
+impl Load {
+    /// Connects all clients, and waits until the consumers receive new messages.
+    pub(super) async fn prepare(&mut self, options: &Bench, resources: &Resources) -> Result<(), CommandError> {
+        self.clients = try_join_all((0..options.producers + options.consumers).map(|_| options.connect())).await?;
+        let (producers, consumers) = self.clients.split_at(options.producers as usize);
+        let deadline = Instant::now() + SETUP_TIMEOUT;
+        let mut queues = Vec::new();
+        for client in &self.clients {
+            queues = wait_for_route(client, resources, options.topic.is_none(), deadline).await?;
+        }
+        self.producers = producers.iter().map(|client| client.producer("skylark-bench")).collect::<Result<_, _>>()?;
+        let Some(group) = &resources.group else { return Ok(()) };
+        for (index, client) in consumers.iter().enumerate() {
+            // A fixed assignment keeps rebalances out of the measurement.
+            let (queues, members) = (queues.clone(), consumers.len());
+            let is_own = move |queue: &MessageQueue| queues.binary_search(queue).unwrap_or(0) % members == index;
+            let builder = client.consumer(group, &resources.topic).tags(&resources.run_name);
+            let builder =
+                builder.allocate(move |all, _, _| all.iter().filter(|queue| is_own(queue)).cloned().collect());
+            self.consumers.push(builder.prefetch_bytes((256 << 20) / members).start()?);
+        }
+        try_join_all(self.consumers.iter().map(|consumer| wait_for_assignment(consumer, deadline))).await.map(drop)
+    }
+
+    /// Sends until the time or count is reached, then waits for the outstanding messages.
+    pub(super) async fn run(&mut self, options: &Bench, resources: &Resources, stop: &mut ShutdownSignal) -> Report {
+        let run = Arc::new(Run::new(options, resources));
+        let (size, brokers) = (pluralize(options.size, "byte"), pluralize(resources.broker_count(), "broker"));
+        eprint_line!("sending messages of {size} to topic {} on {brokers}", escape::line(&resources.topic));
+        let (mut senders, mut receivers) = (JoinSet::new(), JoinSet::new());
+        for consumer in self.consumers.drain(..) {
+            receivers.spawn(receive(run.clone(), consumer));
+        }
+        for producer in self.producers.iter().cycle().take(options.in_flight as usize) {
+            senders.spawn(send(run.clone(), producer.clone()));
+        }
+        if let Some(schedule) = run.schedule {
+            let run = run.clone();
+            std::thread::spawn(move || pace(&run, schedule));
+        }
+        let finish = async {
+            while senders.join_next().await.is_some() {}
+            run.finish_sending();
+            if !receivers.is_empty() {
+                run.drain(options.timeout).await;
+            }
+        };
+        let ending = tokio::select! {
+            () = finish => Ending::Completed,
+            reason = run.supervise(options) => Ending::Aborted(reason),
+            reason = resources.wait_for_disk_limit() => Ending::Aborted(reason),
+            () = stop.wait() => Ending::Interrupted,
+        };
+        run.report().stop_sending(run.measure_from.elapsed());
+        run.permits.close();
+        tokio::join!(senders.shutdown(), receivers.shutdown());
+        let mut report = std::mem::take(&mut *run.report());
+        report.ending = ending;
+        report
+    }
+
+    pub(super) async fn close(mut self) {
+        self.consumers.clear();
+        join_all(self.clients.iter().map(Client::close)).await;
+    }
+}
+
+/// Returns the topic's readable queues, sorted. For a new topic, first waits until every master has registered it.
+async fn wait_for_route(
+    client: &Client,
+    resources: &Resources,
+    is_new: bool,
+    deadline: Instant,
+) -> Result<Vec<MessageQueue>, CommandError> {
+    let topic = &*resources.topic;
+    let route = loop {
+        let route = client.admin().route(topic).await;
+        let is_pending = match &route {
+            Ok(route) => route.queues.len() < resources.broker_count(),
+            Err(error) => error.kind == ErrorKind::Refused(Code::TOPIC_NOT_EXIST),
+        };
+        if !is_new || !is_pending || Instant::now() >= deadline {
+            break route?;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    let queues = route.queues.iter().flat_map(|data| {
+        (0..data.read_queues).map(|id| MessageQueue { topic: topic.into(), broker: data.broker.as_str().into(), id })
+    });
+    let mut queues: Vec<_> = queues.collect();
+    queues.sort();
+    Ok(queues)
+}
+
+async fn wait_for_assignment(consumer: &Consumer, deadline: Instant) -> Result<(), CommandError> {
+    loop {
+        if let Ok(ready) = tokio::time::timeout(POLL_INTERVAL, consumer.ready()).await {
+            return Ok(ready?);
+        }
+        let reason = match consumer.trouble() {
+            Some(error) if is_permanent(&error) || Instant::now() >= deadline => error.to_string(),
+            None if Instant::now() >= deadline => format!("no queues were assigned within {SETUP_TIMEOUT:?}"),
+            _ => continue,
+        };
+        let message = format!("cannot start a consumer (to measure only sends, pass --consumers 0): {reason}");
+        return Err(CommandError::Failed(escape::line(&message)));
+    }
+}
+
+/// Returns whether every further request would fail in the same way.
+fn is_permanent(error: &ClientError) -> bool {
+    matches!(
+        error.kind,
+        ErrorKind::Refused(Code::NO_PERMISSION | Code::MESSAGE_ILLEGAL) | ErrorKind::TooLarge | ErrorKind::Usage
+    )
+}
+
+/// Releases a permit whenever a message becomes due, until the senders end.
+fn pace(run: &Run, schedule: Schedule) {
+    let total = run.scheduled_total().unwrap_or(u64::MAX);
+    let mut released = 0;
+    while released < total && !run.permits.is_closed() {
+        schedule.sleep_until_due(released);
+        let due = schedule.requests_in(run.start.elapsed()).clamp(released + 1, total);
+        let capacity = Semaphore::MAX_PERMITS - run.permits.available_permits();
+        let permits = usize::try_from(due - released).unwrap_or(usize::MAX).min(capacity);
+        run.permits.add_permits(permits);
+        released += permits as u64;
+    }
+}
+
+async fn send(run: Arc<Run>, producer: Producer) {
+    while let Some(due) = run.next_due().await {
+        let message = run.template.clone().property(DUE_PROPERTY, (due - run.start).as_nanos().to_string());
+        let result = producer.send(message).await;
+        let now = Instant::now();
+        let measured = (due >= run.measure_from).then(|| (now - due, now - run.measure_from));
+        match result {
+            Ok(sent) => run.report().record_send(sent.status, measured),
+            Err(error) => {
+                run.report().record_error("send", &error, is_permanent(&error));
+                // An error can be immediate, and must not turn this loop into a busy loop.
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
+    }
+}
+
+async fn receive(run: Arc<Run>, mut consumer: Consumer) {
+    while let Some(event) = consumer.next_event().await {
+        match event {
+            ConsumerEvent::Message(message) => {
+                let now = Instant::now();
+                let due = message.properties.get(DUE_PROPERTY).and_then(|due| due.parse().ok());
+                let due = due.and_then(|due| run.start.checked_add(Duration::from_nanos(due)));
+                if let Some(due) = due.filter(|due| *due >= run.measure_from) {
+                    run.report().received.record(now - due, now - run.measure_from);
+                }
+                message.ack();
+            }
+            ConsumerEvent::Trouble(error) => run.report().record_error("receive", &error, is_permanent(&error)),
+            ConsumerEvent::Assigned(_) => {}
+        }
+    }
+}
+
+impl Run {
+    fn new(options: &Bench, resources: &Resources) -> Self {
+        // Random text keeps compression in a file system or a tunnel from inflating the result. Without a random
+        // source, the body is uniform.
+        let mut body = vec![0; options.size];
+        let _ = getrandom::fill(&mut body);
+        let body: Vec<u8> = body.into_iter().map(|byte| b'a' + byte % 26).collect();
+        let (report, start) = (Mutex::default(), Instant::now());
+        let measure_from = start + options.warm_up;
+        Self {
+            template: OutgoingMessage::new(&resources.topic, body).tag(&resources.run_name),
+            start,
+            measure_from,
+            end: options.time_limit().map(|limit| measure_from + limit),
+            count: options.count,
+            schedule: options.rate.map(|rate| Schedule { start, rate }),
+            permits: Semaphore::new(0),
+            taken: AtomicU64::new(0),
+            measured: AtomicU64::new(0),
+            report,
+        }
+    }
+
+    fn report(&self) -> MutexGuard<'_, Report> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the number of messages in a fixed-rate run, including its warm-up.
+    fn scheduled_total(&self) -> Option<u64> {
+        let until = self.end.unwrap_or(self.measure_from);
+        Some(self.schedule?.requests_in(until - self.start).saturating_add(self.count.unwrap_or(0)))
+    }
+
+    /// Waits until the next message is due and returns its due time, or returns `None` at the end of the run.
+    async fn next_due(&self) -> Option<Instant> {
+        let Some(schedule) = self.schedule else {
+            let now = Instant::now();
+            let is_counted_out =
+                |count| now >= self.measure_from && self.measured.fetch_add(1, Ordering::Relaxed) >= count;
+            let is_over = self.end.is_some_and(|end| now >= end) || self.count.is_some_and(is_counted_out);
+            return (!is_over).then_some(now);
+        };
+        self.permits.acquire().await.ok()?.forget();
+        if self.end.is_some_and(|end| Instant::now() >= end + SCHEDULE_GRACE) {
+            self.permits.close();
+            return None;
+        }
+        let number = self.taken.fetch_add(1, Ordering::Relaxed);
+        if Some(number + 1) == self.scheduled_total() {
+            self.permits.close();
+        }
+        Some(schedule.due(number))
+    }
+
+    fn finish_sending(&self) {
+        let taken = self.taken.load(Ordering::Relaxed);
+        self.report().stop_sending(self.measure_from.elapsed());
+        self.report().unsent = self.scheduled_total().map_or(0, |total| total - taken);
+    }
+
+    /// Waits until the consumers have every stored message, or have received nothing for `timeout`.
+    async fn drain(&self, timeout: Duration) {
+        let (mut outstanding, mut progress_at) = (u64::MAX, Instant::now());
+        while outstanding > 0 && progress_at.elapsed() < timeout {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let remaining = self.report().outstanding();
+            if remaining < outstanding {
+                (outstanding, progress_at) = (remaining, Instant::now());
+            }
+        }
+        self.report().missing = outstanding;
+    }
+
+    /// Prints the progress every second. Returns the reason if the run cannot continue.
+    async fn supervise(&self, options: &Bench) -> String {
+        let mut progress = Progress::new(self.start, self.measure_from, options.consumers > 0);
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let line = {
+                let mut report = self.report();
+                if let Some(error) = report.permanent_error.take() {
+                    return error;
+                }
+                if report.failing.is_some_and(|(first, last)| last - first >= MAX_OUTAGE) {
+                    return format!("every send failed for {MAX_OUTAGE:?}; run `skylark status` to see why");
+                }
+                progress.next_line(&mut report)
+            };
+            // Printing can block, so the report must be unlocked.
+            if let Some(line) = line {
+                eprint_line!("{line}");
+            }
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! `skylark catalog`: shows the cluster's catalog, and chooses its owner.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use skylark_admin::CatalogView;
+use skylark_admin::diagnosis::{OVERRIDE_REMEDY, describe_override};
+use skylark_admin::operator::{CatalogCopy, Difference};
+use skylark_core::wire::body::catalog::Row;
+
+use super::scope::{Cluster, Scope, broker_names, check_plan, print_sentence};
+use crate::terminal::CommandError;
+use crate::terminal::confirm::Confirmation;
+use crate::terminal::table::{Cell, Table, Tone};
+
+/// Options for `skylark catalog`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    skylark catalog show\n  \
+    skylark catalog create broker-a\n  \
+    skylark catalog unify user alice --from broker-b\n\n\
+    One broker name owns the catalog, and every other server copies it. Changing its owner or members\n\
+    requires a super user. See docs/operate/catalog.md.")]
+pub struct Catalog {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show the owner, each server's version, and the items that differ between brokers.
+    Show(Scope),
+    /// Give a cluster a catalog. Items that differ between brokers stay as they are.
+    Create {
+        /// Broker name that will own the catalog, preferably a Raft group. Required if there are several.
+        broker: Option<String>,
+        /// Show the differences between the servers without changing anything.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Make another broker the owner, even if the current one is lost.
+    Move {
+        /// Broker name of the new owner.
+        broker: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Make a broker that has its own topics, users or catalog follow the cluster's catalog.
+    Join {
+        /// Broker name.
+        broker: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Give all brokers the user, group or setting that one of them has.
+    Unify {
+        /// Kind of the item.
+        #[arg(value_parser = ["user", "group", "setting"])]
+        kind: String,
+        /// Name of the item.
+        name: String,
+        /// Broker name whose value all brokers get.
+        #[arg(long, value_name = "BROKER")]
+        from: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
+}
+
+impl Catalog {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
+        let (Action::Show(scope)
+        | Action::Create { scope, .. }
+        | Action::Move { scope, .. }
+        | Action::Join { scope, .. }
+        | Action::Unify { scope, .. }) = &self.action;
+        let cluster = scope.discover(&[], None).await?;
+        match &self.action {
+            Action::Show(_) => {}
+            Action::Create { broker, dry_run, .. } => {
+                return create(scope, &cluster, broker.as_deref(), *dry_run).await;
+            }
+            Action::Move { broker, .. } => {
+                find(&cluster).await?;
+                cluster.assign_catalog(broker).await?;
+            }
+            Action::Join { broker, confirmation, .. } => {
+                let view = find(&cluster).await?;
+                let effect = format!(
+                    "{broker} gets the cluster's users, groups and runtime settings, which replace its own with the same names."
+                );
+                confirmation.ask(&effect, broker)?;
+                if confirmation.dry_run {
+                    let json = json!({ "broker": broker, "dryRun": true });
+                    return scope.report(&cluster, json, || print_sentence(&format!("Dry run: {effect}")));
+                }
+                cluster.join_catalog(&view, broker).await?;
+            }
+            Action::Unify { kind, name, from, .. } => cluster.unify(&find(&cluster).await?, kind, name, from).await?,
+        }
+        cluster.skip_brokers_without_master();
+        show(scope, &cluster).await
+    }
+}
+
+async fn create(scope: &Scope, cluster: &Cluster, broker: Option<&str>, dry_run: bool) -> Result<(), CommandError> {
+    if let Some(view) = cluster.catalog().await {
+        let Some(broker) = broker.filter(|broker| *broker != view.owner()) else { return show(scope, cluster).await };
+        return Err(CommandError::Failed(format!(
+            "the cluster already has a catalog, which {} owns; to change that, run `skylark catalog move {broker}`",
+            view.owner()
+        )));
+    }
+    check_plan(cluster, false)?;
+    cluster.check_catalog_support().await?;
+    let names = broker_names(cluster);
+    let sole = names.first().copied().filter(|_| names.len() == 1);
+    let owner = broker.or(sole).filter(|name| names.contains(name)).ok_or_else(|| {
+        CommandError::Usage(format!("name the broker that will own the catalog: one of {}", names.join(", ")))
+    })?;
+    let differences = cluster.compare().await?.differences;
+    for difference in differences.iter().filter(|_| !scope.json) {
+        print_sentence(&format!("Difference: {difference}"));
+    }
+    if dry_run {
+        let differences: Value = differences.iter().map(Difference::to_json).collect();
+        let json = json!({ "owner": owner, "dryRun": true, "differences": differences });
+        return scope.report(cluster, json, || print_sentence(&format!("Dry run: {owner} would own the catalog.")));
+    }
+    cluster.assign_catalog(owner).await?;
+    show(scope, cluster).await
+}
+
+async fn find(cluster: &Cluster) -> Result<CatalogView, CommandError> {
+    if let Some(view) = cluster.catalog().await {
+        return Ok(view);
+    }
+    let copies = cluster.catalog_copies(None).await?;
+    let mut holders = copies.iter().flat_map(|copy| &copy.status).filter(|status| !status.stamp.head.id.is_empty());
+    let missing = || "the cluster has no catalog; create one with `skylark catalog create`".into();
+    Err(CommandError::Failed(holders.find_map(|status| status.error.clone()).unwrap_or_else(missing)))
+}
+
+async fn show(scope: &Scope, cluster: &Cluster) -> Result<(), CommandError> {
+    let view = find(cluster).await?;
+    let (stamp, overrides) = (&view.status.stamp, cluster.catalog_overrides(&view).await?);
+    let copies = cluster.catalog_copies(Some(stamp.version)).await?;
+    let server = |copy: &CatalogCopy| {
+        json!({
+            "server": copy.server.name,
+            "version": copy.status.as_ref().ok().map(|status| status.stamp.version),
+            "pending": copy.status.as_ref().ok().map(|status| status.pending),
+            "problem": copy.problem(&view.status),
+        })
+    };
+    let item = |row: &Row| {
+        let brokers: Value = row.overrides().map(|entry| &*entry.broker).collect();
+        json!({ "kind": row.kind.name(), "name": row.name, "brokers": brokers })
+    };
+    let json = json!({
+        "clusterId": stamp.head.id,
+        "epoch": stamp.head.epoch,
+        "owner": stamp.head.owner,
+        "version": stamp.version,
+        "brokers": view.status.brokers.iter().cloned().collect::<Value>(),
+        "servers": copies.iter().map(server).collect::<Value>(),
+        "overrides": overrides.iter().map(|row| item(row)).collect::<Value>(),
+    });
+    scope.report(cluster, json, || {
+        let head = &stamp.head;
+        print_sentence(&format!("{} owns the catalog (cluster ID {}, epoch {}).", head.owner, head.id, head.epoch));
+        let mut table = Table::new(&["SERVER", "VERSION", "STATE"]);
+        for copy in &copies {
+            let version = copy.status.as_ref().map_or("unknown".into(), |status| status.stamp.version.to_string());
+            let state =
+                copy.problem(&view.status).map_or("current".into(), |text| Cell::from(text).tone(Tone::Warning));
+            table.row([(&copy.server.name).into(), version.into(), state]);
+        }
+        for name in view.absent() {
+            table.row([name.into(), "unknown".into(), Cell::from("down").tone(Tone::Warning)]);
+        }
+        table.print();
+        for row in &overrides {
+            print_sentence(&format!("Override: {}", describe_override(row)));
+        }
+        if !overrides.is_empty() {
+            print_sentence(&format!("Remedy: {OVERRIDE_REMEDY}"));
+        }
+    })
+}

@@ -1,0 +1,211 @@
+//! `skylark migrate`: moves topics, consumer groups and consumer offsets from another cluster.
+//!
+//! A run reads both clusters ([`inventory`]), checks and creates what the destination needs ([`plan`]), copies with a
+//! bridge ([`copy`]) and finds the copies ([`index`]). A cutover also sets the consumer offsets ([`offsets`]), and
+//! moves the [`pending`] messages.
+//!
+//! Invariants:
+//! - The command changes no topic, message or offset of the source.
+//! - All progress is stored at the destination, so a run can be interrupted at any point and repeated.
+//! - A cutover succeeds only if it leaves nothing behind, except what `--allow` accepts.
+
+mod copy;
+mod index;
+mod inventory;
+mod offsets;
+mod pending;
+mod plan;
+mod report;
+mod settings;
+
+use clap::Args;
+use futures::{StreamExt as _, TryStreamExt as _};
+use skylark_bridge::{Endpoint, group_name, validate_name};
+use skylark_core::record::crc;
+use skylark_core::wire::sign::Credentials;
+
+use self::index::TopicIndex;
+use self::inventory::{Connection, Inventory};
+use self::pending::{Moved, Pending};
+use self::plan::Plan;
+use self::report::{Report, Risk};
+use crate::args::cluster::{ClusterArgs, TlsArgs, parse_namesrv_arg};
+use crate::args::paths;
+use crate::shutdown::ShutdownSignal;
+use crate::terminal::CommandError;
+
+/// The number of topics, queues or groups that are processed concurrently.
+const CONCURRENCY: usize = 16;
+
+type Result<T> = std::result::Result<T, CommandError>;
+
+/// Options for `skylark migrate`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  skylark migrate --from old:9876 -n new:9876 --dry-run\n  \
+    skylark migrate --from old:9876 -n new:9876\n  \
+    skylark migrate --from old:9876 -n new:9876 --expect broker-a,broker-b --cutover\n\n\
+    Each run copies the messages that the destination lacks, and exits. The connection options are\n\
+    for the destination. See docs/operate/migrate-from-apache.md.")]
+pub struct Migrate {
+    /// Migrate only these topics and their consumer groups, instead of all.
+    #[arg(long = "topic", short, value_name = "TOPIC,...", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Fail unless the source has these brokers. A cutover from Apache RocketMQ requires this option.
+    #[arg(long, value_name = "BROKER,...", value_delimiter = ',')]
+    expect: Vec<String>,
+    /// Check the plan without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    /// Copy the remaining messages, the consumer offsets, and the delayed messages, retries, dead letters and open transactions. Stop the applications first.
+    #[arg(long)]
+    cutover: bool,
+    /// Turn these failed checks into warnings, or leave these kinds of pending messages at the source.
+    #[arg(long, value_name = "CHECK,...", value_delimiter = ',')]
+    allow: Vec<Risk>,
+    /// Name under which the destination stores the progress. The default depends on --from and --access-key.
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    destination: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Source")]
+struct SourceArgs {
+    /// NameServer addresses of the source, separated by `;`. The port defaults to 9876.
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_namesrv_arg)]
+    from: String,
+    /// Access key (username) for the source.
+    #[arg(long, value_name = "NAME", env = "ROCKETMQ_FROM_ACCESS_KEY", requires = "from_secret_key")]
+    from_access_key: Option<String>,
+    /// Secret key (password) for the source. Prefer the environment variable.
+    #[arg(
+        long,
+        value_name = "SECRET",
+        env = "ROCKETMQ_FROM_SECRET_KEY",
+        hide_env_values = true,
+        requires = "from_access_key"
+    )]
+    from_secret_key: Option<String>,
+    /// Use TLS for the source.
+    #[arg(long)]
+    from_tls: bool,
+    /// CA certificates (PEM) that verify the source's servers. Without this option, they are not verified.
+    #[arg(long, value_name = "FILE", value_parser = paths::parse_string, requires = "from_tls")]
+    from_tls_ca: Option<String>,
+    /// Client certificate (PEM) for mutual TLS with the source.
+    #[arg(long, value_name = "FILE", value_parser = paths::parse_string, requires_all = ["from_tls", "from_tls_key"])]
+    from_tls_cert: Option<String>,
+    /// Private key (PEM) for --from-tls-cert.
+    #[arg(long, value_name = "FILE", value_parser = paths::parse_string, requires = "from_tls_cert")]
+    from_tls_key: Option<String>,
+}
+
+/// The two clusters, as they were at the start of the run.
+struct Migration {
+    /// The name of the bridge.
+    name: String,
+    source: Inventory,
+    destination: Inventory,
+    is_cutover: bool,
+}
+
+impl Migrate {
+    pub(crate) async fn run(self) -> Result<()> {
+        let ClusterArgs { namesrv, tls, auth } = &self.destination;
+        let (source, destination) = (self.source.connection()?, connection(namesrv, auth.credentials()?, tls)?);
+        // Lanes belong to a user, and a bridge skips the copies that an earlier migration made under its name.
+        let user = destination.endpoint.credentials.as_ref().map_or("", |credentials| &credentials.access_key);
+        let default_name = format!("migrate-{:08x}", crc(format!("{} {user}", self.source.from).as_bytes()));
+        let name = self.name.clone().unwrap_or(default_name);
+        validate_name(&name).map_err(|error| CommandError::Usage(error.0))?;
+
+        let (mut report, mut shutdown) = (Report::new(&self, &name), ShutdownSignal::install()?);
+        let result = tokio::select! {
+            result = Box::pin(self.migrate(name, source, destination, &mut report)) => result,
+            () = shutdown.wait() => Err(CommandError::Failed("interrupted; repeat the command to continue".into())),
+        };
+        report.finish(result)
+    }
+
+    async fn migrate(&self, name: String, from: Connection, to: Connection, report: &mut Report<'_>) -> Result<()> {
+        let source = Inventory::read(from).await.map_err(|error| {
+            CommandError::Failed(format!("cannot read the source, whose options start with --from: {error}"))
+        })?;
+        let destination = Inventory::read(to).await;
+        let destination =
+            destination.map_err(|error| CommandError::Failed(format!("cannot read the destination: {error}")))?;
+        let migration = Migration { name, source, destination, is_cutover: self.cutover };
+
+        let (names, mut pending) = (Plan::select(&migration, self, report)?, Pending::default());
+        pending.read(&migration.source).await?;
+        let plan = Plan::new(&migration, self, names, report).await?;
+        pending.report(&migration.source, &plan, report).await?;
+        let moved = Moved::read(&migration, &plan, &pending, report).await?;
+        if self.dry_run || report.has_errors() {
+            return Ok(());
+        }
+        plan.create(&migration).await?;
+        plan.replace_brokers(&migration).await?;
+        plan.start_queues(&migration.destination).await?;
+
+        let lanes = copy::run(&migration, &plan, &moved, report).await?;
+        eprint_line!("Comparing the copies with the source.");
+        let indexes =
+            concurrently(plan.topics.iter().map(|topic| TopicIndex::read(&migration, topic, &lanes, &moved))).await?;
+        for index in &indexes {
+            index.compare(&migration, &plan, report);
+        }
+        if self.cutover && !report.has_errors() {
+            offsets::carry(&migration, &plan, &indexes, report).await?;
+            plan.restore_write_queues(&migration).await?;
+            plan.check_offsets(&migration.source, report).await?;
+            pending.check_producers(&migration.source, &plan, &moved, report).await?;
+            pending.report_unknown(report);
+        }
+        // The destination delivers these messages by itself, so they move only when nothing else can fail the cutover.
+        if self.cutover && !report.has_errors() {
+            pending.transfer(&migration, &plan, &lanes, moved, report).await?;
+        }
+        migration.remove_bridge().await
+    }
+}
+
+impl Migration {
+    /// Deletes the bridge's consumer group, unless it has dead letters. The lanes remain for the next run.
+    async fn remove_bridge(&self) -> Result<()> {
+        let (cluster, group) = (&self.destination.cluster, group_name(&self.name));
+        if cluster.dead_letter_queues(Some(&group)).await.is_empty() {
+            cluster.delete_group(&group).await;
+        }
+        super::scope::check_complete(cluster)
+    }
+}
+
+impl SourceArgs {
+    fn connection(&self) -> Result<Connection> {
+        let keys = self.from_access_key.as_ref().zip(self.from_secret_key.as_ref());
+        let tls = TlsArgs {
+            tls: self.from_tls,
+            tls_ca: self.from_tls_ca.clone(),
+            tls_cert: self.from_tls_cert.clone(),
+            tls_key: self.from_tls_key.clone(),
+        };
+        connection(&self.from, keys.map(|(name, secret)| Credentials::new(name, secret)), &tls)
+    }
+}
+
+fn connection(namesrvs: &str, credentials: Option<Credentials>, tls: &TlsArgs) -> Result<Connection> {
+    let endpoint = Endpoint { credentials, ..Endpoint::new(namesrvs.split(';').map(Into::into).collect()) };
+    Ok(Connection { endpoint, tls: tls.connector()? })
+}
+
+/// Runs [`CONCURRENCY`] tasks at a time, and returns their results in order.
+async fn concurrently<T>(tasks: impl Iterator<Item = impl Future<Output = Result<T>>>) -> Result<Vec<T>> {
+    futures::stream::iter(tasks).buffered(CONCURRENCY).try_collect().await
+}

@@ -1,0 +1,223 @@
+//! `skylark produce`: sends the messages given as arguments, or one message per line of standard input.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
+use skylark_core::time::Unix;
+use tokio::io::BufReader;
+
+use crate::args::cluster::ClusterArgs;
+use crate::args::time;
+use crate::terminal::lines::Lines;
+use crate::terminal::{CommandError, escape, pluralize};
+use skylark_client::{OutgoingMessage, Producer, SendOptions, SendResult, SendStatus};
+
+/// Maximum number of messages from standard input that are in flight at once. Messages are stored in input order unless
+/// a send is retried.
+const MAX_IN_FLIGHT: usize = 64;
+
+/// Number of delay levels in the default broker configuration.
+const DEFAULT_DELAY_LEVELS: u8 = 18;
+
+/// Options for `skylark produce`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  skylark produce orders 'one apple' --tag fruit --key o-1001\n  seq 1000 | skylark produce orders\n  skylark produce orders 'payment reminder' --delay 10s\n  skylark produce inbox 'hello' --lite alice\n\n\
+    Prints one line per message: the status, the message ID and topic/broker/queue@offset. For a delayed\n\
+    message, the delivery time replaces the offset.\n\n\
+    The broker's maxMessageSize limits the body size. It defaults to 4 MiB and can be raised to 15 MiB."
+)]
+pub struct Produce {
+    /// Topic to send to. Omit it if you pass --topic.
+    #[arg(value_name = "TOPIC", required_unless_present = "topic_flag")]
+    topic: Option<String>,
+    /// Message bodies, sent in order. If omitted, each non-empty line of standard input is sent as a message.
+    message: Vec<String>,
+    /// Topic name, as an alternative to the argument. All arguments are then message bodies.
+    #[arg(long = "topic", short = 't', value_name = "TOPIC")]
+    topic_flag: Option<String>,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// Send to this lite topic of the topic. The printed offsets are those in the parent topic.
+    #[arg(long, value_name = "NAME")]
+    lite: Option<String>,
+    /// Message tag, which consumers can filter on.
+    #[arg(long)]
+    tag: Option<String>,
+    /// Message key, for lookup with `skylark query`; can be repeated.
+    #[arg(long)]
+    key: Vec<String>,
+    /// User property; can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
+    property: Vec<(String, String)>,
+    /// Delay delivery by this duration, such as 10s, 1500ms or 2h (maximum 3 days by default).
+    #[arg(long, value_name = "DURATION", value_parser = time::parse_duration, conflicts_with_all = ["deliver_at", "level"])]
+    delay: Option<i64>,
+    /// Deliver at this time, given as 2030-01-31T08:00:00Z or Unix milliseconds. A time in the past delivers
+    /// immediately.
+    #[arg(long, value_name = "TIME", value_parser = time::parse_timestamp, conflicts_with = "level")]
+    deliver_at: Option<i64>,
+    /// Delay delivery by a broker delay level. By default, levels 1 to 18 are 1s 5s 10s 30s 1m 2m ... 10m 20m 30m 1h
+    /// 2h. A higher level is treated as the broker's highest.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..))]
+    level: Option<u8>,
+    /// Producer group name.
+    #[arg(long, default_value = "skylark-produce")]
+    group: String,
+    /// Send timeout per message, including retries. A plain number means milliseconds. A retry on another broker
+    /// starts only after a broker has been silent for 3 s.
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = time::parse_duration_or::<1>)]
+    timeout: u64,
+    /// Print only the summary.
+    #[arg(long, short)]
+    quiet: bool,
+    /// Print each result as one line of JSON.
+    #[arg(long, conflicts_with = "quiet")]
+    json: bool,
+    /// The number of messages that were stored with a status other than `SEND_OK`, by status.
+    #[arg(skip)]
+    unconfirmed: RefCell<BTreeMap<&'static str, u64>>,
+}
+
+fn parse_property(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err(format!("invalid property {text:?}; expected NAME=VALUE")),
+    }
+}
+
+impl Produce {
+    fn build_message(&self, body: impl Into<Vec<u8>>) -> OutgoingMessage {
+        let mut message = OutgoingMessage::new(self.topic.as_deref().unwrap_or_default(), body);
+        message.tag.clone_from(&self.tag);
+        message.keys.clone_from(&self.key);
+        message.properties = self.property.iter().cloned().collect();
+        if let Some(name) = &self.lite {
+            message = message.lite(name);
+        }
+        match (self.delay, self.deliver_at, self.level) {
+            (Some(ms), ..) => message.delay(Duration::from_millis(ms as u64)),
+            (_, Some(at), _) => message.deliver_at(Unix(at)),
+            (.., Some(level)) => message.delay_level(level),
+            _ => message,
+        }
+    }
+
+    fn print_result(&self, result: &SendResult) {
+        if result.status != SendStatus::SendOk {
+            *self.unconfirmed.borrow_mut().entry(result.status.name()).or_default() += 1;
+        }
+        if self.json {
+            crate::terminal::print_line(&escape::json(&serde_json::json!({
+                "status": result.status.name(),
+                "messageId": result.message_id,
+                "topic": &*result.queue.topic,
+                "broker": &*result.queue.broker,
+                "queue": result.queue.id,
+                "offset": result.offset.filter(|_| self.delivery_time().is_none()),
+            })));
+        } else if !self.quiet {
+            // A delayed message's offset refers to the broker's internal delay queue, so print the delivery time
+            // instead.
+            let suffix = self
+                .delivery_time()
+                .unwrap_or_else(|| result.offset.map_or("@?".to_owned(), |offset| format!("@{offset}")));
+            let queue = escape::line(&result.queue.to_string());
+            crate::terminal::print_line(&format!("{} {} {queue}{suffix}", result.status.name(), result.message_id));
+        }
+    }
+
+    /// Describes when a message sent now will be delivered. Returns `None` for immediate delivery.
+    fn delivery_time(&self) -> Option<String> {
+        let now = time::now_ms();
+        let at = self.delay.map(|ms| now.saturating_add(ms)).or(self.deliver_at);
+        let level = self.level.map(|level| {
+            // A broker may have more delay levels than the default. If the level exceeds the broker's highest, the
+            // broker uses its highest.
+            let clamp_note =
+                if level > DEFAULT_DELAY_LEVELS { " (or the broker's highest level, if lower)" } else { "" };
+            format!(", to be delivered after delay level {level}{clamp_note}")
+        });
+        at.filter(|at| *at > now).map(|at| format!(", to be delivered at {}", time::format_timestamp(at))).or(level)
+    }
+
+    pub(crate) async fn run(mut self) -> Result<(), CommandError> {
+        if let Some(topic) = self.topic_flag.take() {
+            self.message.splice(..0, self.topic.replace(topic));
+        }
+        let client = self.cluster.connect().await?;
+        let producer = client.producer(&self.group)?;
+        let options = SendOptions { timeout: Some(self.timeout), ..SendOptions::default() };
+        let started = Instant::now();
+        let (sent, result) = if self.message.is_empty() {
+            self.send_stdin_lines(&producer, &options).await
+        } else {
+            self.send_arguments(&producer, &options).await
+        };
+        client.close().await;
+        let seconds = started.elapsed().as_secs_f64();
+        // The "N messages sent" summary adds nothing if only one message was sent, or if the first send failed.
+        let redundant = sent == 1 || (sent == 0 && result.is_err());
+        if self.quiet || !redundant {
+            eprint_line!("{} sent in {seconds:.2} s", pluralize(sent, "message"));
+        }
+        for (status, count) in self.unconfirmed.take() {
+            eprint_line!(
+                "warning: the broker stored {} with status {status}, without the configured flush or replication; see `skylark status`",
+                pluralize(count, "message")
+            );
+        }
+        result
+    }
+
+    async fn send_arguments(&self, producer: &Producer, options: &SendOptions) -> (u64, Result<(), CommandError>) {
+        let mut sent = 0;
+        for body in &self.message {
+            match producer.send_with(self.build_message(body.as_str()), options).await {
+                Ok(result) => self.print_result(&result),
+                Err(error) => return (sent, Err(error.into())),
+            }
+            sent += 1;
+        }
+        (sent, Ok(()))
+    }
+
+    async fn send_stdin_lines(&self, producer: &Producer, options: &SendOptions) -> (u64, Result<(), CommandError>) {
+        let mut lines = Lines::new(BufReader::new(tokio::io::stdin()));
+        // The futures are first polled in push order, so messages are sent and printed in input order.
+        let mut sending = FuturesOrdered::new();
+        let (mut sent, mut result, mut reading) = (0, Ok(()), true);
+        while reading || !sending.is_empty() {
+            tokio::select! {
+                biased;
+                Some(outcome) = sending.next() => match outcome {
+                    Ok(outcome) => {
+                        sent += 1;
+                        self.print_result(&outcome);
+                    }
+                    Err(error) => {
+                        reading = false;
+                        result = result.and(Err(CommandError::from(error)));
+                    }
+                },
+                line = lines.next(), if reading && sending.len() < MAX_IN_FLIGHT => match line {
+                    Ok(Some(body)) => {
+                        if !body.is_empty() {
+                            sending.push_back(producer.send_with(self.build_message(body), options));
+                        }
+                    }
+                    Ok(None) => reading = false,
+                    Err(error) => {
+                        reading = false;
+                        result = Err(CommandError::Failed(format!("cannot read standard input: {error}")));
+                    }
+                },
+            }
+        }
+        (sent, result)
+    }
+}

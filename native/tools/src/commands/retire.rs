@@ -1,0 +1,126 @@
+//! `skylark retire`: declares that a broker will not return, and abandons its messages.
+
+use clap::Args;
+use serde_json::json;
+use skylark_admin::operator::Retirement;
+use skylark_core::time::Unix;
+use skylark_core::wire::body::placement::{MAX_REPLACED_NAME, parse_replaced};
+
+use super::drain::{Progress, history_json, obligations_json, obligations_table, print_lost_history, warn_history};
+use super::scope::{Scope, check_plan, print_sentence};
+use crate::args::time::now_ms;
+use crate::terminal::confirm::Confirmation;
+use crate::terminal::{CommandError, pluralize};
+
+/// The number of topics between two progress lines.
+const PROGRESS_STEP: usize = 100;
+
+/// Options for `skylark retire`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    skylark retire broker-b --dry-run\n  \
+    skylark retire broker-b -n '10.0.0.1:9876;10.0.0.2:9876'\n\n\
+    To remove a broker without loss, use `skylark drain`. The broker must be stopped or draining,\n\
+    except with --dry-run. List every NameServer. See docs/operate/remove-a-broker.md.")]
+pub struct Retire {
+    /// Broker name.
+    #[arg(value_parser = parse_name)]
+    broker: String,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+pub(super) fn parse_name(name: &str) -> Result<String, String> {
+    if name.contains(':') || parse_replaced(&format!("{name}@0")).is_none() {
+        return Err(format!("expected a broker name of 1 to {MAX_REPLACED_NAME} bytes, such as broker-b"));
+    }
+    Ok(name.into())
+}
+
+impl Retire {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
+        let (broker, dry_run) = (&self.broker, self.confirmation.dry_run);
+        let cluster = self.scope.discover(&[], None).await?;
+        let plan = cluster.plan_retirement(broker).await?;
+        check_plan(&cluster, false)?;
+        if plan.is_registered && !dry_run {
+            cluster.draining_master(&plan).await?;
+        }
+        if let Some(abandoned) = plan.abandoned.as_ref().filter(|list| !list.is_empty() && !self.scope.json) {
+            obligations_table(abandoned, |_| "abandon").print();
+        }
+        warn_history(broker, plan.history.as_deref().unwrap_or_default());
+        // A separate connection keeps a refusal to list the edges from failing the command.
+        let edges = self.scope.discover(&[], None).await?.edges(None).await;
+        let offline: Vec<_> =
+            edges.iter().filter(|it| !it.edge.health.is_connected()).map(|it| &*it.edge.report.name).collect();
+        self.confirmation.ask(&format!("This retires {}", describe(&plan, &offline)), broker)?;
+        // The broker may have started while the prompt was open.
+        let mut plan = if self.confirmation.yes || dry_run { plan } else { cluster.plan_retirement(broker).await? };
+        if !dry_run {
+            if plan.is_registered {
+                plan = cluster.abandon(cluster.draining_master(&plan).await?, &Progress::default()).await?;
+            }
+            let show_progress = |done: usize| {
+                if done.is_multiple_of(PROGRESS_STEP) {
+                    eprint_line!("Updated {done} of {} topics", plan.topics.len());
+                }
+            };
+            cluster.retire(&plan, Unix(now_ms()), show_progress).await;
+        }
+        let json = json!({
+            "broker": broker,
+            "dryRun": dry_run,
+            "known": plan.is_known,
+            "topics": plan.topics,
+            "offlineEdges": offline,
+            "abandoned": plan.abandoned.as_deref().map(obligations_json),
+            "history": plan.history.as_deref().map(history_json),
+            "liteParents": plan.lite_parents,
+        });
+        self.scope.report(&cluster, json, || {
+            if cluster.failures().is_empty() {
+                print_sentence(&format!(
+                    "{} {}",
+                    if dry_run { "Would retire" } else { "Retired" },
+                    describe(&plan, &offline)
+                ));
+                if !dry_run {
+                    print_lost_history(broker, plan.history.as_deref().unwrap_or_default());
+                }
+            } else {
+                print_sentence(&format!("{broker} is not fully retired. Resolve the error, then repeat the command."));
+            }
+        })
+    }
+}
+
+fn describe(plan: &Retirement, offline: &[&str]) -> String {
+    let mut sentences = vec![format!(
+        "broker {} for {}. Bridges stop waiting for it, and its unread messages are never delivered.",
+        plan.broker,
+        pluralize(plan.topics.len(), "topic")
+    )];
+    if !offline.is_empty() {
+        let (count, names) = (pluralize(offline.len(), "offline edge"), offline[..offline.len().min(10)].join(", "));
+        sentences.push(format!("{count} may not have read them, including {}.", names.escape_debug()));
+    }
+    if plan.abandoned.is_none() {
+        sentences.push("The number of abandoned messages, including delayed ones and dead letters, is unknown.".into());
+        sentences.push("Topics with a retention lose their history on it, so keep its store if you need that.".into());
+    }
+    if !plan.sole_topics.is_empty() {
+        sentences.push(format!("No other broker has these topics: {}.", plan.sole_topics.join(", ")));
+    }
+    if !plan.is_known {
+        sentences.push("No NameServer remembers this broker, so check the name.".into());
+    }
+    if !plan.lite_parents.is_empty() {
+        let parents = plan.lite_parents.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        sentences.push(format!("The lite topics of {parents} start empty on another broker."));
+    }
+    sentences.push("If a bridged topic was only on this broker, create it afterward and repeat the command.".into());
+    sentences.join(" ")
+}

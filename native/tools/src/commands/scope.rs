@@ -1,0 +1,173 @@
+//! The options and output that `topic`, `group`, `dlq` and `user` share.
+//!
+//! Invariant: a result that lacks a server names that server and has exit code 1. In JSON, `complete` is then `false`.
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal as _, Write as _};
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+use skylark_admin::CommandError::Refused;
+use skylark_admin::operator::Failure;
+use skylark_admin::{AdminResponse, Invocation};
+use skylark_core::wire::request::Request;
+
+use super::admin::transport::{self, KeepAlive, Tcp};
+use crate::args::cluster::ClusterArgs;
+use crate::terminal::{CommandError, escape, print_line};
+
+pub type Cluster = skylark_admin::operator::Cluster<KeepAlive>;
+
+/// The cluster that a command applies to, and its output format.
+#[derive(Debug, Args)]
+pub struct Scope {
+    /// Apply only to this cluster, if several clusters share the NameServers.
+    #[arg(long, short, value_name = "NAME")]
+    pub cluster: Option<String>,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub connection: ClusterArgs,
+}
+
+/// Selects some brokers of the cluster.
+#[derive(Debug, Args)]
+pub struct BrokerFilter {
+    /// Apply only to this broker (name or HOST:PORT) instead of all brokers; can be repeated.
+    #[arg(long = "broker", short = 'b', value_name = "BROKER")]
+    pub names: Vec<String>,
+}
+
+impl Scope {
+    pub fn invocation<T: skylark_admin::Transport>(&self, link: T) -> Result<Invocation<T>, CommandError> {
+        transport::set_tls(self.connection.tls.connector()?);
+        let namesrvs = self.connection.namesrv.split(';').map(Into::into).collect();
+        let mut invocation = Invocation::new(link, namesrvs, self.connection.auth.credentials()?);
+        invocation.flags.extend(self.cluster.clone().map(|name| ("clusterName".into(), name)));
+        Ok(invocation)
+    }
+
+    /// Finds the `selected` brokers. If none is selected, finds the brokers that host `topic`, or else all brokers.
+    pub async fn discover(&self, selected: &[String], topic: Option<&str>) -> Result<Cluster, CommandError> {
+        Ok(Cluster::discover(self.invocation(KeepAlive::default())?, selected, topic).await?)
+    }
+
+    /// Like [`Self::discover`], but a known broker that is down makes the result incomplete.
+    pub async fn discover_all(&self, selected: &[String], topic: Option<&str>) -> Result<Cluster, CommandError> {
+        let cluster = self.discover(selected, topic).await?;
+        cluster.require_absent().await;
+        Ok(cluster)
+    }
+
+    /// Warns about the brokers that are down, for a command that reads through the client.
+    pub async fn warn_absent(&self, topic: Option<&str>) {
+        if let Ok(cluster) = self.discover(&[], topic).await {
+            cluster.warn_absent().await;
+            print_notes(cluster.take_notes());
+        }
+    }
+
+    /// Sends one request and returns its successful response.
+    pub async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
+        let Invocation { transport, credentials, .. } = self.invocation(Tcp)?;
+        Ok(skylark_admin::send_request(&transport, address, request, credentials.as_ref()).await?.into_result()?)
+    }
+
+    /// Prints the object `json` or calls `print_text`, depending on `--json`. Fails if the result is incomplete.
+    pub fn report(&self, cluster: &Cluster, mut json: Value, print_text: impl FnOnce()) -> Result<(), CommandError> {
+        let failures = cluster.failures();
+        if self.json {
+            let error = |failure: &Failure| json!({ "server": failure.server, "error": failure.error.to_string() });
+            json["complete"] = failures.is_empty().into();
+            json["errors"] = failures.iter().map(error).collect();
+            print_line(&escape::json(&json));
+        } else {
+            print_text();
+        }
+        check_complete(cluster)
+    }
+}
+
+/// Parses the value of `--attribute`.
+pub fn parse_attribute(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() && !text.contains(',') => Ok((name.into(), value.into())),
+        _ => Err(format!("invalid attribute {text:?}; expected one NAME=VALUE, or NAME= to remove the attribute")),
+    }
+}
+
+/// Prints the warnings, and fails if a server is missing from the result.
+pub fn check_complete(cluster: &Cluster) -> Result<(), CommandError> {
+    check(cluster, if cluster.brokers().is_empty() { "" } else { "the result is incomplete. " }, "")
+}
+
+/// Fails if a broker could not be read, because the effect of a change on that broker is then unknown.
+pub fn check_plan(cluster: &Cluster, has_broker_flag: bool) -> Result<(), CommandError> {
+    let can_skip = has_broker_flag && !cluster.brokers().is_empty();
+    check(
+        cluster,
+        "nothing was changed. ",
+        if can_skip { ". To change only the other brokers, select them with --broker" } else { "" },
+    )
+}
+
+fn check(cluster: &Cluster, consequence: &str, remedy: &str) -> Result<(), CommandError> {
+    print_notes(cluster.take_notes());
+    // Servers that refused a request for the same reason are listed together.
+    let mut servers_by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for Failure { server, error } in cluster.failures() {
+        let reason = match error {
+            Refused(_, text) => text.split_once(' ').map_or(&*text, |(_address, reason)| reason).to_owned(),
+            error => error.to_string(),
+        };
+        servers_by_reason.entry(reason).or_default().push(server);
+    }
+    let failures: Vec<_> =
+        servers_by_reason.iter().map(|(reason, servers)| format!("{}: {reason}", servers.join(", "))).collect();
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::Failed(escape::line(&format!("{consequence}{}{remedy}", failures.join(". ")))))
+}
+
+pub fn print_notes(notes: Vec<String>) {
+    for note in notes {
+        eprint_line!("{}", escape::line(&note));
+    }
+}
+
+/// Returns the error for a topic, group or user that no broker has. If a broker failed, returns that error instead.
+pub fn not_found(cluster: &Cluster, noun: &str, name: &str) -> CommandError {
+    check(cluster, &format!("cannot find {noun} {name}. "), "").err().unwrap_or_else(|| {
+        let brokers = broker_names(cluster).join(", ");
+        CommandError::Failed(escape::line(&format!("{noun} {name} not found on {brokers}; see `skylark {noun} list`")))
+    })
+}
+
+/// Returns the names of the brokers that a result covers.
+pub fn broker_names(cluster: &Cluster) -> Vec<&str> {
+    cluster.brokers().into_iter().map(|broker| &*broker.name).collect()
+}
+
+/// Prints a sentence that contains names from the user or from a server.
+pub fn print_sentence(text: &str) {
+    print_line(&escape::line(text));
+}
+
+/// Runs `work` and reports `status` on stderr: in one updated line on a terminal, and every 5 seconds otherwise.
+pub async fn with_progress<T>(work: impl Future<Output = T>, status: impl Fn() -> String) -> T {
+    let is_terminal = std::io::stderr().is_terminal();
+    let interval = Duration::from_millis(if is_terminal { 250 } else { 5000 });
+    let (start, end) = if is_terminal { ("\r\x1b[K", "") } else { ("", "\n") };
+    let mut work = std::pin::pin!(work);
+    loop {
+        let result = tokio::time::timeout(interval, &mut work).await;
+        let line = if result.is_ok() { String::new() } else { status() + end };
+        let _ = write!(std::io::stderr(), "{start}{line}");
+        if let Ok(value) = result {
+            return value;
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! `skylark status`: reports the health of a whole cluster.
+//!
+//! `skylark_admin::diagnosis` finds the problems, `summary` totals the lag and the dead letters, and `output` prints the
+//! result.
+//!
+//! Invariant: without `--acknowledge` or `--forget`, the command changes nothing.
+
+pub(super) mod bridges;
+mod output;
+mod probe;
+mod summary;
+
+use std::time::Duration;
+
+use clap::Args;
+use skylark_admin::diagnosis::survey::{self, Expected, ReplicaSet, Survey};
+use skylark_admin::diagnosis::{Health, diagnose};
+use skylark_admin::operator::Cluster;
+use skylark_core::time::Unix;
+use skylark_core::wire::request::{Admin, Namesrv, Request};
+
+use self::probe::{Prober, TimedTransport};
+use super::admin::transport::set_tls;
+use crate::args::cluster::ClusterArgs;
+use crate::args::time;
+use crate::terminal::{CommandError, escape, print_line};
+
+/// Options for `skylark status`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    skylark status\n  \
+    skylark status -n '10.0.0.1:9876;10.0.0.2:9876' --expect orders-a,orders-b --json\n\n\
+    The exit code is 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable (it accepts no \
+    messages). The exit code is 1 if the health is unknown, for example because the user lacks the Get permission on \
+    the cluster.")]
+pub struct Status {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Broker names that must be registered, separated by commas. Without this option, a stopped broker is reported
+    /// only while a NameServer remembers it.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    expect: Vec<String>,
+    /// Time to wait for each response, from 1ms to 10s.
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = parse_timeout)]
+    timeout: Duration,
+    /// Acknowledge the lost messages that this run reports, so that later runs omit them.
+    #[arg(long)]
+    acknowledge: bool,
+    /// Make the NameServers forget a stopped broker before the check. Its lite topics start again on another broker.
+    /// Unlike `skylark retire`, this leaves bridges waiting for the broker.
+    #[arg(long, value_name = "NAME")]
+    forget: Option<String>,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    match time::parse_duration(text)? {
+        ms @ 1..=10_000 => Ok(Duration::from_millis(ms as u64)),
+        _ => Err("expected a duration from 1ms to 10s".into()),
+    }
+}
+
+impl Status {
+    pub(crate) async fn run(self) -> Result<(), CommandError> {
+        let transport = TimedTransport { tls: self.cluster.tls.connector()?, timeout: self.timeout };
+        set_tls(transport.tls.clone());
+        let namesrvs = self.cluster.namesrv.split(';').map(String::from).collect();
+        let prober = Prober::new(transport, namesrvs, self.cluster.auth.credentials()?);
+        if let Some(broker) = &self.forget {
+            forget_broker(&prober, broker).await?;
+        }
+        let expected: Vec<_> = self.expect.into_iter().map(|name| Expected { name, address: String::new() }).collect();
+        let survey = survey::collect(&prober, &expected).await;
+        let diagnosis = diagnose(&survey);
+        let summary = summary::collect(&prober, &survey).await;
+        if self.json {
+            print_line(&escape::json(&output::to_json(&survey, &diagnosis, &summary)));
+        } else {
+            output::print(&survey, &diagnosis, &summary);
+        }
+        if self.acknowledge {
+            acknowledge_losses(&prober, &survey).await?;
+        }
+        std::process::exit(match diagnosis.health {
+            Health::Healthy => return Ok(()),
+            Health::Unknown => 1,
+            Health::Degraded => 3,
+            Health::Unavailable => 4,
+        })
+    }
+}
+
+async fn forget_broker(prober: &Prober, broker: &str) -> Result<(), CommandError> {
+    for address in &prober.namesrvs {
+        let result = prober.probe(address, Request::Namesrv(Namesrv::ForgetBroker { broker })).await;
+        result.map_err(|failure| {
+            CommandError::Failed(escape::line(&format!("cannot forget {broker} at {address}: {}", failure.reason())))
+        })?;
+    }
+    // Without a registered broker, no catalog can be changed.
+    if let Ok(cluster) = Cluster::discover(prober.clone(), &[], None).await {
+        cluster.retire_in_catalog(broker).await?;
+    }
+    Ok(())
+}
+
+async fn acknowledge_losses(prober: &Prober, survey: &Survey) -> Result<(), CommandError> {
+    for (broker, details) in survey.sets.iter().flat_map(ReplicaSet::responding) {
+        let Some(until) = details.losses.iter().map(|loss| Unix(loss.at)).max() else { continue };
+        let address = &broker.address;
+        let result = prober.probe(address, Request::Admin(Admin::AcknowledgeLosses { until })).await;
+        result.map_err(|failure| {
+            CommandError::Failed(escape::line(&format!(
+                "cannot acknowledge the losses at {address}: {}",
+                failure.reason()
+            )))
+        })?;
+        eprint_line!("Acknowledged the losses at {}", escape::line(address));
+    }
+    Ok(())
+}

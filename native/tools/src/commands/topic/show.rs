@@ -1,0 +1,205 @@
+//! `skylark topic list`, `describe` and `stats`.
+
+use std::io::IsTerminal as _;
+
+use clap::Args;
+use serde_json::{Value, json};
+use skylark_admin::operator::{TopicState, storage_json};
+use skylark_core::wire::body::{QueueStats, TopicList};
+use skylark_core::wire::request::{Namesrv, Request};
+use skylark_core::wire::types::TopicConfig;
+
+use super::storage;
+use crate::args::name::TopicName;
+use crate::commands::scope::{BrokerFilter, Scope, check_complete, not_found};
+use crate::terminal::table::{Cell, Table, Tone};
+use crate::terminal::{CommandError, escape, print_line};
+
+#[derive(Debug, Args)]
+pub(super) struct List {
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Show {
+    #[command(flatten)]
+    topic: TopicName,
+    #[command(flatten)]
+    brokers: BrokerFilter,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+impl List {
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let client = self.scope.connection.connect().await?;
+        let topics = match &self.scope.cluster {
+            Some(cluster) => self.topics_of(cluster).await,
+            None => client.admin().topics().await.map_err(Into::into),
+        };
+        let is_for_human = !self.scope.json && std::io::stdout().is_terminal();
+        let clusters = if is_for_human { client.admin().clusters().await.ok() } else { None };
+        client.close().await;
+        let topics = topics?;
+        self.scope.warn_absent(None).await;
+        if self.scope.json {
+            print_line(&escape::json(&json!(topics)));
+            return Ok(());
+        }
+        let is_system = |topic: &&String| {
+            clusters.as_ref().is_some_and(|info| skylark_admin::operator::is_system_topic(topic, &info.brokers))
+        };
+        let (system, own): (Vec<_>, Vec<_>) = topics.iter().partition(is_system);
+        let mut table = Table::default();
+        for topic in own {
+            table.row([topic.into()]);
+        }
+        for topic in system {
+            table.row([topic.as_str(), "(system)"].map(|text| Cell::from(text).tone(Tone::Muted)));
+        }
+        table.print();
+        Ok(())
+    }
+
+    /// Returns the sorted topics of one cluster, from the first NameServer that lists them.
+    async fn topics_of(&self, cluster: &str) -> Result<Vec<String>, CommandError> {
+        // A NameServer returns an empty list for an unknown cluster, but this call fails.
+        self.scope.discover(&[], None).await?;
+        let request = Request::Namesrv(Namesrv::ClusterTopics { cluster });
+        let requests = self.scope.connection.namesrv.split(';').map(|at| Box::pin(self.scope.request(at, &request)));
+        let (response, _) = futures::future::select_ok(requests).await?;
+        let mut topics = TopicList::decode(&response.body).map_err(skylark_admin::CommandError::from)?.topics;
+        topics.sort();
+        Ok(topics)
+    }
+}
+
+impl Show {
+    pub(super) async fn describe(self) -> Result<(), CommandError> {
+        let topic = self.topic.get();
+        let cluster = self.scope.discover_all(&self.brokers.names, Some(topic)).await?;
+        let states = cluster.topic(topic).await;
+        if states.is_empty() {
+            return Err(not_found(&cluster, "topic", topic));
+        }
+        let groups = cluster.topic_lag(topic).await;
+        let stored = storage::read(&cluster, &states).await;
+        let broker = |(state, storage): (&TopicState, &Option<_>)| {
+            let mut broker = config_json(&state.config);
+            broker["broker"] = json!(state.broker.name);
+            broker["address"] = json!(state.broker.address);
+            broker["storage"] = storage_json(storage.as_ref());
+            broker
+        };
+        let json = json!({
+            "topic": topic,
+            "messages": total_messages(&states),
+            "brokers": states.iter().zip(&stored).map(broker).collect::<Value>(),
+            "queues": queues_json(&states),
+            "groups": groups.iter().map(|(group, lag)| json!({ "group": group, "lag": lag })).collect::<Value>(),
+        });
+        self.scope.report(&cluster, json, || {
+            let mut summary = Table::default();
+            summary.field("Topic", topic);
+            summary.field("Messages", total_messages(&states).to_string());
+            if let moved @ 1.. = stored.iter().flatten().filter_map(|storage| storage.moved_messages).sum::<u64>() {
+                summary.field("Moved lite messages", format!("{moved}; see `skylark topic lite {topic}`"));
+            }
+            summary.print();
+            let mut brokers =
+                Table::new(&["BROKER", "ADDRESS", "READ-QUEUES", "WRITE-QUEUES", "PERM", "ORDER", "ATTRIBUTES"]);
+            let mut queues = Table::new(&["BROKER", "QUEUE", "MIN-OFFSET", "MAX-OFFSET", "MESSAGES", "LAST-MESSAGE"]);
+            for state in &states {
+                let (name, config) = (&state.broker.name, &state.config);
+                brokers.row([
+                    name.into(),
+                    (&state.broker.address).into(),
+                    config.read_queues.into(),
+                    config.write_queues.into(),
+                    format_perm(config.perm).into(),
+                    config.order.to_string().into(),
+                    format_attributes(config).into(),
+                ]);
+                for (id, at) in &state.queues {
+                    let age = Cell::age(at.last_update);
+                    queues.row([name.into(), (*id).into(), at.min.into(), at.max.into(), messages(at).into(), age]);
+                }
+            }
+            let mut lags = Table::new(&["GROUP", "LAG"]);
+            for (group, lag) in &groups {
+                lags.row([group.into(), Cell::backlog(*lag)]);
+            }
+            for table in [brokers, storage::table(&states, &stored), queues, lags] {
+                table.print_section();
+            }
+        })
+    }
+
+    pub(super) async fn stats(self) -> Result<(), CommandError> {
+        let topic = self.topic.get();
+        let cluster = self.scope.discover_all(&self.brokers.names, Some(topic)).await?;
+        // Scripts rely on this command to succeed while a master is down.
+        cluster.skip_brokers_without_master();
+        let states = cluster.topic(topic).await;
+        if states.is_empty() {
+            return Err(not_found(&cluster, "topic", topic));
+        }
+        if self.scope.json {
+            print_line(&escape::json(&queues_json(&states)));
+            return check_complete(&cluster);
+        }
+        let mut table = Table::new(&["broker", "queue", "min", "max", "messages"]);
+        for state in &states {
+            for (id, at) in &state.queues {
+                table.row([
+                    (&state.broker.name).into(),
+                    (*id).into(),
+                    at.min.into(),
+                    at.max.into(),
+                    messages(at).into(),
+                ]);
+            }
+        }
+        let queues: usize = states.iter().map(|state| state.queues.len()).sum();
+        table.row(["all".into(), queues.into(), "".into(), "".into(), total_messages(&states).into()]);
+        table.print();
+        check_complete(&cluster)
+    }
+}
+
+fn messages(queue: &QueueStats) -> u64 {
+    (queue.max - queue.min).max(0) as u64
+}
+
+pub(super) fn total_messages(states: &[TopicState]) -> u64 {
+    states.iter().flat_map(|state| &state.queues).map(|(_, queue)| messages(queue)).sum()
+}
+
+fn queues_json(states: &[TopicState]) -> Value {
+    let queues = states.iter().flat_map(|state| state.queues.iter().map(|queue| (&state.broker.name, queue)));
+    let row = |(broker, (id, at)): (_, &(i32, QueueStats))| {
+        let last_update = Some(at.last_update).filter(|at| *at > 0);
+        json!({ "broker": broker, "queue": id, "min": at.min, "max": at.max, "lastUpdate": last_update })
+    };
+    queues.map(row).collect()
+}
+
+pub(super) fn config_json(config: &TopicConfig) -> Value {
+    json!({
+        "readQueues": config.read_queues,
+        "writeQueues": config.write_queues,
+        "perm": format_perm(config.perm),
+        "order": config.order,
+        "attributes": config.attributes.iter().cloned().collect::<Value>(),
+    })
+}
+
+pub(super) fn format_perm(perm: i32) -> &'static str {
+    ["none", "w", "r", "rw"][(perm >> 1 & 3) as usize]
+}
+
+pub(super) fn format_attributes(config: &TopicConfig) -> String {
+    let attributes: Vec<_> = config.attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    if attributes.is_empty() { "-".into() } else { attributes.join(",") }
+}
