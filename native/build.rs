@@ -13,11 +13,8 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-env-changed=SKYLARK_WWW");
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=src/server/http/mime.rs");
-    // The store maps whole log segments, which a 32-bit address space cannot hold. The simulator builds the store for
-    // wasm32, but without the `server` feature and over a simulated file system.
-    if env::var_os("CARGO_FEATURE_SERVER").is_some()
-        && env::var("CARGO_CFG_TARGET_POINTER_WIDTH").is_ok_and(|bits| bits != "64")
-    {
+    // The store maps whole log segments, which a 32-bit address space cannot hold.
+    if env::var("CARGO_CFG_TARGET_POINTER_WIDTH").is_ok_and(|bits| bits != "64") {
         println!(
             "cargo::error=the Skylark server needs a 64-bit target, because it maps its log into memory; on a \
              Raspberry Pi, install the 64-bit operating system"

@@ -11,7 +11,7 @@ use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::sign;
 
 use crate::transport::request_name;
-use crate::{CommandError, Invocation, Transport};
+use crate::{CommandError, Invocation};
 
 /// A cluster's catalog, as the most current NameServer has it.
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ impl CatalogView {
     }
 }
 
-impl<L: Transport> Invocation<L> {
+impl Invocation {
     /// Returns the catalog of `brokers`, if they belong to one cluster and it has one.
     pub(crate) async fn find_catalog(&self, brokers: &[BrokerData], namesrvs: &[String]) -> Option<CatalogView> {
         let cluster = &brokers.first().filter(|first| brokers.iter().all(|it| it.cluster == first.cluster))?.cluster;

@@ -5,15 +5,15 @@ use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 
 use super::fan_out::{FanOut, Scope, Target};
-use super::{CommandError, CommandOutput, Invocation, Transport, pluralize};
+use super::{CommandError, CommandOutput, Invocation, pluralize};
 
-async fn runtime_info(cmd: &Invocation<impl Transport>, address: &str) -> Result<Map<String, Value>, CommandError> {
+async fn runtime_info(cmd: &Invocation, address: &str) -> Result<Map<String, Value>, CommandError> {
     let response = cmd.request(address, &Request::BrokerInfo).await?;
     let table = KeyValues::decode(&response.body)?;
     Ok(table.entries.into_iter().map(|(key, value)| (key, Value::String(value))).collect())
 }
 
-pub(super) async fn list(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (info, cluster_filter) = (cmd.clusters().await?, cmd.get("clusterName"));
     let mut rows = Vec::new();
     for broker in info.brokers.iter().filter(|broker| cluster_filter.is_none_or(|cluster| broker.cluster == cluster)) {
@@ -52,7 +52,7 @@ pub(super) async fn list(cmd: &Invocation<impl Transport>) -> Result<CommandOutp
     Ok(CommandOutput::Table(columns, rows))
 }
 
-pub(super) async fn status(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let mut by_broker = Map::new();
     let masters = cmd.masters().await?;
     let is_single = masters.len() == 1;
@@ -72,7 +72,7 @@ pub(super) fn properties(text: &str) -> Map<String, Value> {
     lines.map(|(key, value)| (key.to_owned(), Value::String(value.to_owned()))).collect()
 }
 
-pub(super) async fn broker_config(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn broker_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let mut by_broker = Map::new();
     let masters = cmd.masters().await?;
     let is_single = masters.len() == 1;
@@ -86,7 +86,7 @@ pub(super) async fn broker_config(cmd: &Invocation<impl Transport>) -> Result<Co
     Ok(CommandOutput::Value(Value::Object(by_broker)))
 }
 
-pub(super) async fn update_broker_config(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn update_broker_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (key, value) = (cmd.require("key")?, cmd.require("value")?);
     let text = format!("{key}={value}\n");
     let request = Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) });
@@ -102,7 +102,7 @@ pub(super) async fn update_broker_config(cmd: &Invocation<impl Transport>) -> Re
     Ok(CommandOutput::Done(format!("set {key} to {value} on {}", pluralize(reached.len(), "broker"))))
 }
 
-pub(super) async fn ha_status(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn ha_status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     const COLUMNS: &[&str] =
         &["master", "logEnd", "slaves", "inSyncSlaves", "mostBehind", "leader", "term", "toleratedFailures", "members"];
     const RAFT_COLUMNS: usize = 4;
@@ -142,7 +142,7 @@ pub(super) async fn ha_status(cmd: &Invocation<impl Transport>) -> Result<Comman
 }
 
 /// Returns the replication status of one responding node of each target Raft group that has no registered master.
-async fn leaderless_groups(cmd: &Invocation<impl Transport>) -> Result<Vec<Value>, CommandError> {
+async fn leaderless_groups(cmd: &Invocation) -> Result<Vec<Value>, CommandError> {
     let mut responses = Vec::new();
     if cmd.get("brokerAddr").is_some() {
         return Ok(responses);
@@ -169,7 +169,7 @@ fn format_member(member: &Value) -> String {
     format!("{}: {}{}{}", text("id"), text("state"), contact.unwrap_or_default(), lag.unwrap_or_default())
 }
 
-pub(super) async fn add_member(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn add_member(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (address, member) = (cmd.require("brokerAddr")?, cmd.require("member")?);
     cmd.send_change(address, &Request::AddMember { member }).await?;
     Ok(CommandOutput::Done(format!(
@@ -177,7 +177,7 @@ pub(super) async fn add_member(cmd: &Invocation<impl Transport>) -> Result<Comma
     )))
 }
 
-pub(super) async fn remove_member(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn remove_member(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (address, member) = (cmd.require("brokerAddr")?, cmd.require("member")?);
     cmd.send_change(address, &Request::RemoveMember { member }).await?;
     Ok(CommandOutput::Done(format!(
@@ -185,7 +185,7 @@ pub(super) async fn remove_member(cmd: &Invocation<impl Transport>) -> Result<Co
     )))
 }
 
-pub(super) async fn write_perm(cmd: &Invocation<impl Transport>, wipe: bool) -> Result<CommandOutput, CommandError> {
+pub(super) async fn write_perm(cmd: &Invocation, wipe: bool) -> Result<CommandOutput, CommandError> {
     let broker = cmd.require("brokerName")?;
     let request = if wipe { Namesrv::WipeWrite { broker } } else { Namesrv::AddWrite { broker } };
     let mut rows = Vec::new();
@@ -200,7 +200,7 @@ pub(super) async fn write_perm(cmd: &Invocation<impl Transport>, wipe: bool) -> 
     Ok(CommandOutput::Table(&["namesrv", "broker", "topics"], rows))
 }
 
-pub(super) async fn clean(cmd: &Invocation<impl Transport>, name: &str) -> Result<CommandOutput, CommandError> {
+pub(super) async fn clean(cmd: &Invocation, name: &str) -> Result<CommandOutput, CommandError> {
     let request = match name {
         "cleanExpiredCQ" => Request::Admin(Admin::CleanQueues),
         "cleanUnusedTopic" => Request::Admin(Admin::CleanTopics),
@@ -213,7 +213,7 @@ pub(super) async fn clean(cmd: &Invocation<impl Transport>, name: &str) -> Resul
     Ok(CommandOutput::Done(format!("sent the {name} request to {}", pluralize(masters.len(), "broker"))))
 }
 
-pub(super) async fn namesrv_config(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn namesrv_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let mut by_address = Map::new();
     for address in &cmd.namesrvs {
         let response = cmd.request(address, &Request::Namesrv(Namesrv::Config)).await?;
@@ -224,10 +224,7 @@ pub(super) async fn namesrv_config(cmd: &Invocation<impl Transport>) -> Result<C
 
 /// Updates a setting, or sets or deletes a key-value entry. The request goes to every NameServer, because NameServers
 /// do not replicate to each other.
-pub(super) async fn update_namesrvs(
-    cmd: &Invocation<impl Transport>,
-    name: &str,
-) -> Result<CommandOutput, CommandError> {
+pub(super) async fn update_namesrvs(cmd: &Invocation, name: &str) -> Result<CommandOutput, CommandError> {
     let key = cmd.require("key")?;
     let text = format!("{key}={}\n", cmd.get("value").unwrap_or_default());
     let request = match name {

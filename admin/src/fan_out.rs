@@ -7,9 +7,9 @@
 //! error that names every server that it missed.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 use serde_json::Value;
+use skylark_core::ordered::OrdSet;
 use skylark_core::sorted::sort;
 use skylark_core::wire::body::catalog::{CatalogStatus, Kind};
 use skylark_core::wire::body::{BrokerData, ClusterInfo};
@@ -18,7 +18,7 @@ use skylark_core::wire::request::{Admin, Auth, Namesrv, Request};
 
 use crate::catalog::CatalogView;
 use crate::cluster::properties;
-use crate::{CommandError, Invocation, Transport, no_brokers, pluralize};
+use crate::{CommandError, Invocation, no_brokers, pluralize};
 
 /// A server that must receive a change.
 pub(crate) struct Target {
@@ -61,7 +61,7 @@ pub(crate) struct FanOut {
 
 impl FanOut {
     /// Finds the target brokers: the one given by `-b`, those of the cluster given by `-c`, or else all brokers.
-    pub(crate) async fn to_brokers(cmd: &Invocation<impl Transport>) -> Result<Self, CommandError> {
+    pub(crate) async fn to_brokers(cmd: &Invocation) -> Result<Self, CommandError> {
         let mut fan_out = Self::default();
         if let Some(address) = cmd.get("brokerAddr") {
             fan_out.targets.push(Target { name: address.into(), address: address.into() });
@@ -81,7 +81,7 @@ impl FanOut {
         for broker in &selected {
             fan_out.add_replicas(cmd, broker).await;
         }
-        let mut known: BTreeSet<String> = selected.into_iter().chain(others).map(|broker| broker.name).collect();
+        let mut known: OrdSet<String> = selected.into_iter().chain(others).map(|broker| broker.name).collect();
         for namesrv in fan_out.namesrvs.clone() {
             // Apache's NameServer does not remember stopped brokers.
             let response = cmd.request(&namesrv, &Request::Namesrv(Namesrv::Departed)).await;
@@ -98,10 +98,7 @@ impl FanOut {
     }
 
     /// Merges the brokers of all NameServers, because a restarted NameServer may not know every broker yet.
-    pub(crate) async fn registered_brokers(
-        &mut self,
-        cmd: &Invocation<impl Transport>,
-    ) -> Result<Vec<BrokerData>, CommandError> {
+    pub(crate) async fn registered_brokers(&mut self, cmd: &Invocation) -> Result<Vec<BrokerData>, CommandError> {
         let mut brokers: Vec<BrokerData> = Vec::new();
         for namesrv in &cmd.namesrvs {
             let response = cmd.request(namesrv, &Request::ClusterInfo).await;
@@ -134,7 +131,7 @@ impl FanOut {
     }
 
     /// Adds the brokers that share one broker name, and records those that should be registered but are not.
-    async fn add_replicas(&mut self, cmd: &Invocation<impl Transport>, broker: &BrokerData) {
+    async fn add_replicas(&mut self, cmd: &Invocation, broker: &BrokerData) {
         let name = &broker.name;
         let Some((_, first)) = broker.addresses.first() else { return };
         // If the settings cannot be read, every registered broker is a target, which is also correct for a Raft group.
@@ -170,7 +167,7 @@ impl FanOut {
 
     /// Adds the NameServers that have their own users. They come last, so that a partly applied change of the caller's
     /// own account does not keep the caller from looking up the brokers.
-    pub(crate) async fn add_namesrvs(&mut self, cmd: &Invocation<impl Transport>, user: &str) {
+    pub(crate) async fn add_namesrvs(&mut self, cmd: &Invocation, user: &str) {
         let mut has_users = false;
         for address in std::mem::take(&mut self.namesrvs) {
             let probe = cmd.request_raw(&address, &Request::Auth(Auth::ListUsers { filter: Some(user) })).await;
@@ -198,11 +195,7 @@ impl FanOut {
     }
 
     /// Replaces the targets that follow the catalog by its owner. Servers that are down are then no longer missed.
-    pub(crate) async fn use_catalog(
-        &mut self,
-        cmd: &Invocation<impl Transport>,
-        scope: Scope<'_>,
-    ) -> Result<(), CommandError> {
+    pub(crate) async fn use_catalog(&mut self, cmd: &Invocation, scope: Scope<'_>) -> Result<(), CommandError> {
         let covers = |status: &CatalogStatus| status.shares_users || scope == Scope::Settings;
         let Some(view) = self.catalog.clone().filter(|view| covers(&view.status)) else { return Ok(()) };
         let (mut following, mut unreachable) = (Vec::new(), Vec::new());
@@ -263,7 +256,7 @@ impl FanOut {
     /// Sends one request of the change to a target.
     pub(crate) async fn send(
         &self,
-        cmd: &Invocation<impl Transport>,
+        cmd: &Invocation,
         address: &str,
         request: &Request<'_>,
     ) -> Result<(), CommandError> {
@@ -283,7 +276,7 @@ impl FanOut {
     /// error that names the missed servers, if there are any. `change` describes the change.
     pub(crate) async fn finish(
         mut self,
-        cmd: &Invocation<impl Transport>,
+        cmd: &Invocation,
         change: &str,
         reached: &mut Vec<String>,
     ) -> Result<(), CommandError> {
@@ -312,6 +305,6 @@ impl FanOut {
 /// Returns the minimum number of slaves that a master's `haSlaves` setting implies.
 pub fn expected_slaves(ha_slaves: &str) -> usize {
     // A network can contain any number of slaves, so it shows only that there is at least one.
-    let hosts: BTreeSet<&str> = ha_slaves.split(';').filter(|entry| !entry.contains('/')).collect();
+    let hosts: OrdSet<&str> = ha_slaves.split(';').filter(|entry| !entry.contains('/')).collect();
     if ha_slaves.is_empty() { 0 } else { hosts.len().max(1) }
 }

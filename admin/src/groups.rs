@@ -1,18 +1,17 @@
 //! Admin commands for consumer groups and producer groups.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
+use skylark_core::ordered::OrdSet;
 use skylark_core::wire::body::pop::{ConsumeMode, RequestMode};
 use skylark_core::wire::body::{ConsumeStats, GroupConfig, GroupTable, TopicList, queue_offsets};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::{Admin, Body, Group, Pop, Request};
 
-use super::{CommandError, CommandOutput, Invocation, Transport, pluralize, signed_attributes};
+use super::{CommandError, CommandOutput, Invocation, pluralize, signed_attributes};
 
 /// Returns the broker given by `-b`, or else the masters that host the consumer group's retry topic.
-async fn brokers(cmd: &Invocation<impl Transport>, group: &str) -> Result<Vec<(String, String)>, CommandError> {
+async fn brokers(cmd: &Invocation, group: &str) -> Result<Vec<(String, String)>, CommandError> {
     if let Some(address) = cmd.get("brokerAddr") {
         return Ok(vec![(address.to_owned(), address.to_owned())]);
     }
@@ -25,7 +24,7 @@ fn group_not_found(group: &str) -> CommandError {
     ))
 }
 
-pub(super) async fn update(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let name = cmd.require("groupName")?;
     cmd.require_target()?;
     let defaults = GroupConfig::new(name);
@@ -50,7 +49,7 @@ pub(super) async fn update(cmd: &Invocation<impl Transport>) -> Result<CommandOu
     Ok(CommandOutput::Done(format!("updated consumer group {name} on {}", pluralize(masters.len(), "broker"))))
 }
 
-pub(super) async fn delete(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (group, clean_offset) = (cmd.require("groupName")?, cmd.parsed("removeOffset", false)?);
     cmd.require_target()?;
     let masters = cmd.masters().await?;
@@ -75,7 +74,7 @@ pub(super) async fn delete(cmd: &Invocation<impl Transport>) -> Result<CommandOu
     Ok(CommandOutput::Done(format!("deleted consumer group {group} on {}{suffix}", pluralize(masters.len(), "broker"))))
 }
 
-pub(super) async fn config(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let group = cmd.require("groupName")?;
     let mut configs = Vec::new();
     for (name, address) in cmd.masters().await? {
@@ -101,7 +100,7 @@ pub(super) async fn config(cmd: &Invocation<impl Transport>) -> Result<CommandOu
 }
 
 async fn stats(
-    cmd: &Invocation<impl Transport>,
+    cmd: &Invocation,
     address: &str,
     group: &str,
     topic: Option<&str>,
@@ -110,7 +109,7 @@ async fn stats(
     Ok(ConsumeStats::decode(&response.body)?)
 }
 
-pub(super) async fn progress(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn progress(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     if let Some(group) = cmd.get("groupName") {
         let mut rows = Vec::new();
         for (_, address) in brokers(cmd, group).await? {
@@ -131,11 +130,11 @@ pub(super) async fn progress(cmd: &Invocation<impl Transport>) -> Result<Command
         return Ok(CommandOutput::Table(columns, rows));
     }
     let topics = TopicList::decode(&cmd.request_namesrv(&Request::TopicList).await?.body)?.topics;
-    let groups: BTreeSet<&str> = topics.iter().filter_map(|topic| topic.strip_prefix(RETRY_PREFIX)).collect();
+    let groups: OrdSet<&str> = topics.iter().filter_map(|topic| topic.strip_prefix(RETRY_PREFIX)).collect();
     let mut rows = Vec::new();
     for group in groups {
         // A consumer appears on every broker that it reads from, so client IDs are deduplicated.
-        let (mut clients, mut message_model, mut tps, mut lag) = (BTreeSet::new(), json!("offline"), 0.0, 0);
+        let (mut clients, mut message_model, mut tps, mut lag) = (OrdSet::new(), json!("offline"), 0.0, 0);
         for (_, address) in brokers(cmd, group).await? {
             if let Some(group_info) = connections(cmd, &address, group).await? {
                 clients.extend(members(&group_info).iter().map(|entry| entry["clientId"].to_string()));
@@ -150,7 +149,7 @@ pub(super) async fn progress(cmd: &Invocation<impl Transport>) -> Result<Command
     Ok(CommandOutput::Table(&["group", "members", "model", "TPS", "behind"], rows))
 }
 
-pub(super) async fn broker_stats(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn broker_stats(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let address = cmd.require("brokerAddr")?;
     let response = cmd.request(address, &Request::Admin(Admin::AllOffsets)).await?;
     let table = skylark_core::wire::body::OffsetTable::decode(&response.body)?;
@@ -172,11 +171,7 @@ pub(super) async fn broker_stats(cmd: &Invocation<impl Transport>) -> Result<Com
 }
 
 /// Returns a consumer group's connections on one broker, or `None` if no consumer is connected to that broker.
-pub(crate) async fn connections(
-    cmd: &Invocation<impl Transport>,
-    address: &str,
-    group: &str,
-) -> Result<Option<Value>, CommandError> {
+pub(crate) async fn connections(cmd: &Invocation, address: &str, group: &str) -> Result<Option<Value>, CommandError> {
     let response = cmd.request_raw(address, &Request::Admin(Admin::ConsumerConnections { group })).await?;
     if response.code == Code::CONSUMER_NOT_ONLINE {
         return Ok(None);
@@ -188,7 +183,7 @@ pub(crate) fn members(group_info: &Value) -> Vec<Value> {
     group_info["connectionSet"].as_array().cloned().unwrap_or_default()
 }
 
-pub(super) async fn consumers(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn consumers(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let group = cmd.require("consumerGroup")?;
     for (_, address) in brokers(cmd, group).await? {
         if let Some(group_info) = connections(cmd, &address, group).await? {
@@ -212,7 +207,7 @@ fn member_row(group: &str, member: &Value) -> Vec<Value> {
 
 const MEMBER_COLUMNS: &[&str] = &["group", "client", "address", "language", "version"];
 
-pub(super) async fn producers(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn producers(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (group, mut rows) = (cmd.require("producerGroup")?, Vec::new());
     for (_, address) in cmd.topic_masters(cmd.require("topic")?).await? {
         let response = cmd.request(&address, &Request::Admin(Admin::ProducerConnections { group })).await?.json()?;
@@ -221,7 +216,7 @@ pub(super) async fn producers(cmd: &Invocation<impl Transport>) -> Result<Comman
     Ok(CommandOutput::Table(MEMBER_COLUMNS, rows))
 }
 
-pub(super) async fn all_producers(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn all_producers(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let response = cmd.request(cmd.require("broker")?, &Request::Admin(Admin::Producers)).await?.json()?;
     let groups = response["data"].as_object().cloned().unwrap_or_default();
     let rows = groups
@@ -230,9 +225,9 @@ pub(super) async fn all_producers(cmd: &Invocation<impl Transport>) -> Result<Co
     Ok(CommandOutput::Table(MEMBER_COLUMNS, rows.collect()))
 }
 
-pub(super) async fn status(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (group, client_filter) = (cmd.require("consumerGroup")?, cmd.get("clientId"));
-    let (mut rows, mut running_info, mut seen) = (Vec::new(), String::new(), BTreeSet::new());
+    let (mut rows, mut running_info, mut seen) = (Vec::new(), String::new(), OrdSet::new());
     for (_, address) in brokers(cmd, group).await? {
         let Some(group_info) = connections(cmd, &address, group).await? else { continue };
         if let Some(warning) = subscription_conflict(&group_info) {
@@ -270,7 +265,7 @@ pub(crate) fn subscription_conflict(group_info: &Value) -> Option<String> {
     ))
 }
 
-pub(super) async fn clone_offsets(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn clone_offsets(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (from, to, topic) = (cmd.require("srcGroup")?, cmd.require("destGroup")?, cmd.require("topic")?);
     let request = Admin::CloneOffsets { from, to, topic: Some(topic), offline: cmd.parsed("offline", false)? };
     let mut has_offsets = false;
@@ -295,7 +290,7 @@ pub(super) async fn clone_offsets(cmd: &Invocation<impl Transport>) -> Result<Co
     Ok(CommandOutput::Done(format!("copied the offsets of topic {topic} from group {from} to group {to}")))
 }
 
-pub(super) async fn set_mode(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn set_mode(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (topic, group, mode) = (cmd.require("topicName")?, cmd.require("groupName")?, cmd.require("mode")?);
     cmd.require_target()?;
     if !["PULL", "POP"].contains(&mode) {
@@ -312,7 +307,7 @@ pub(super) async fn set_mode(cmd: &Invocation<impl Transport>) -> Result<Command
 }
 
 /// Resets a consumer group's offsets to the given time or offset, or to the end of the topic if `to_end` is set.
-pub(super) async fn reset(cmd: &Invocation<impl Transport>, to_end: bool) -> Result<CommandOutput, CommandError> {
+pub(super) async fn reset(cmd: &Invocation, to_end: bool) -> Result<CommandOutput, CommandError> {
     let (group, topic) = (cmd.require("group")?, cmd.require("topic")?);
     if !to_end && cmd.get("timestamp").is_none() && cmd.get("offset").is_none() {
         return Err(CommandError::Usage(

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 use skylark_core::time::Unix;
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 
-use crate::{CommandError, CommandOutput, Invocation, Transport};
+use crate::{CommandError, CommandOutput, Invocation};
 
 const MINUTE_MS: i64 = 60_000;
 
-pub(super) async fn broker_history(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn broker_history(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let since = cmd.get("timestamp").map(|_| cmd.parsed("timestamp", 0)).transpose()?;
     // As in the other commands, -1 stands for the end.
     let since = since.map(|ms| Unix(if ms == -1 { i64::MAX } else { ms }));
@@ -25,7 +25,7 @@ pub(super) async fn broker_history(cmd: &Invocation<impl Transport>) -> Result<C
     Ok(CommandOutput::Report(history, tables))
 }
 
-pub(super) async fn departed_brokers(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn departed_brokers(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let departed = cmd.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await?.json()?;
     let rows = rows(&departed, &["cluster", "name", "id", "address", "at", "reason"]);
     let table = CommandOutput::Table(&["cluster", "broker", "id", "address", "time", "reason"], rows);

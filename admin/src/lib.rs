@@ -25,20 +25,21 @@ mod transport;
 mod users;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt;
+use std::rc::Rc;
 use std::str::FromStr;
 
 pub use catalog::CatalogView;
 pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
 pub use fan_out::expected_slaves;
 use serde_json::{Map, Value, json};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::{BrokerData, ClusterInfo, placement};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::sign::Credentials;
-pub use transport::{AdminResponse, Transport, send_request};
+pub use transport::{AdminResponse, Exchange, Transport, send_request};
 
 /// The reason a command failed, with an error message for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,12 +145,12 @@ pub fn unreadable_queues_warning(topic: &str, counts: impl Iterator<Item = u64>)
 
 /// The flags and context of one command execution.
 #[derive(Clone)]
-pub struct Invocation<L> {
+pub struct Invocation {
     /// Flag values by long name. A switch has the value `true`. Timestamps are Unix milliseconds.
-    pub flags: BTreeMap<String, String>,
+    pub flags: OrdMap<String, String>,
     /// NameServer addresses, as `HOST:PORT`.
     pub namesrvs: Vec<String>,
-    pub transport: L,
+    pub transport: Rc<dyn Transport>,
     /// The credentials that sign requests, if any.
     pub credentials: Option<Credentials>,
     /// If set, requests that modify state are recorded in `planned` instead of being sent.
@@ -159,13 +160,14 @@ pub struct Invocation<L> {
     /// Warnings to show the user in addition to the output.
     pub notes: RefCell<Vec<String>>,
     /// The addresses of the servers that are known to run Apache RocketMQ 4.
-    pub version_4: RefCell<std::collections::BTreeSet<String>>,
+    pub version_4: RefCell<OrdSet<String>>,
 }
 
-impl<L: Transport> Invocation<L> {
+impl Invocation {
     /// Returns an invocation without flags.
-    pub fn new(transport: L, namesrvs: Vec<String>, credentials: Option<Credentials>) -> Self {
-        let (flags, planned, notes) = (BTreeMap::new(), RefCell::default(), RefCell::default());
+    pub fn new(transport: impl Transport + 'static, namesrvs: Vec<String>, credentials: Option<Credentials>) -> Self {
+        let (flags, planned, notes) = (OrdMap::new(), RefCell::default(), RefCell::default());
+        let transport = Rc::new(transport);
         Self { flags, namesrvs, transport, credentials, dry_run: false, planned, notes, version_4: RefCell::default() }
     }
 
@@ -302,14 +304,18 @@ impl<L: Transport> Invocation<L> {
 
     /// Sends a request and returns the response, even if it has an error code.
     async fn request_raw(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
-        let result =
-            self.exchange(address, request).await.map_err(|reason| transport::no_response::<L>(address, &reason));
+        let result = self
+            .exchange(address, request)
+            .await
+            .map_err(|reason| transport::no_response(&*self.transport, address, &reason));
         // An address that the user did not give comes from a broker's registration.
         let is_given = self.namesrvs.iter().chain(self.flags.values()).any(|given| given == address);
         result.map_err(|error| match error {
-            CommandError::Failed(message) if !is_given && L::SUGGESTS_FLAGS => CommandError::Failed(format!(
-                "{message}; the broker advertises this address, and its --advertise (brokerIP1) setting changes it"
-            )),
+            CommandError::Failed(message) if !is_given && self.transport.suggests_flags() => {
+                CommandError::Failed(format!(
+                    "{message}; the broker advertises this address, and its --advertise (brokerIP1) setting changes it"
+                ))
+            }
             other => other,
         })
     }

@@ -3,17 +3,17 @@
 use serde_json::{Value, json};
 use skylark_core::wire::request::{Lite, Request};
 
-use crate::{CommandError, CommandOutput, Invocation, Transport, pluralize};
+use crate::{CommandError, CommandOutput, Invocation, pluralize};
 
 type Result<T> = std::result::Result<T, CommandError>;
 
-pub(super) async fn broker_info(cmd: &Invocation<impl Transport>) -> Result<CommandOutput> {
+pub(super) async fn broker_info(cmd: &Invocation) -> Result<CommandOutput> {
     let details = if cmd.is_set("showDetail") { &[][..] } else { &["topicMeta", "groupMeta"] };
     collect(cmd, cmd.masters().await?, Lite::BrokerInfo, details).await
 }
 
 /// Runs the command `name` on the brokers of its parent topic.
-pub(super) async fn inspect(cmd: &Invocation<impl Transport>, name: &str) -> Result<CommandOutput> {
+pub(super) async fn inspect(cmd: &Invocation, name: &str) -> Result<CommandOutput> {
     let topic = cmd.require("parentTopic")?;
     let (request, details): (_, &[&str]) = match name {
         "getParentTopicInfo" => (Lite::ParentInfo { topic }, &[]),
@@ -31,7 +31,7 @@ pub(super) async fn inspect(cmd: &Invocation<impl Transport>, name: &str) -> Res
     collect(cmd, cmd.topic_masters(topic).await?, request, details).await
 }
 
-pub(super) async fn dispatch(cmd: &Invocation<impl Transport>) -> Result<CommandOutput> {
+pub(super) async fn dispatch(cmd: &Invocation) -> Result<CommandOutput> {
     let (topic, group) = (cmd.require("parentTopic")?, cmd.require("group")?);
     let mut brokers = cmd.topic_masters(topic).await?;
     if let Some(wanted) = cmd.get("brokerName") {
@@ -48,7 +48,7 @@ pub(super) async fn dispatch(cmd: &Invocation<impl Transport>) -> Result<Command
 
 /// Returns each broker's response with the broker's name, and without the fields in `omitted`.
 async fn collect(
-    cmd: &Invocation<impl Transport>,
+    cmd: &Invocation,
     brokers: Vec<(String, String)>,
     request: Lite<'_>,
     omitted: &[&str],

@@ -7,7 +7,7 @@ use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::id::{offset_id, parse_offset_id};
 use skylark_core::wire::request::{PullMessage, QueryMessage, Request, pull_flag};
 
-use super::{CommandError, CommandOutput, Invocation, Transport};
+use super::{CommandError, CommandOutput, Invocation};
 
 fn record_to_json(record: &Record<'_>) -> Value {
     let properties: serde_json::Map<String, Value> =
@@ -43,7 +43,7 @@ fn decode_records(mut bytes: &[u8]) -> Result<Vec<Value>, CommandError> {
     Ok(messages)
 }
 
-pub(super) async fn by_id(cmd: &Invocation<impl Transport>, offset_ids: bool) -> Result<CommandOutput, CommandError> {
+pub(super) async fn by_id(cmd: &Invocation, offset_ids: bool) -> Result<CommandOutput, CommandError> {
     let id = cmd.require("msgId")?;
     if offset_ids && let Some((host, position)) = parse_offset_id(id) {
         let is_registered = cmd
@@ -67,7 +67,7 @@ pub(super) async fn by_id(cmd: &Invocation<impl Transport>, offset_ids: bool) ->
 }
 
 async fn query(
-    cmd: &Invocation<impl Transport>,
+    cmd: &Invocation,
     key: &str,
     unique: bool,
     (start, end): (i64, i64),
@@ -85,7 +85,7 @@ async fn query(
     Ok(messages)
 }
 
-pub(super) async fn by_key(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn by_key(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let times = (cmd.parsed("beginTimestamp", 0)?, cmd.parsed("endTimestamp", i64::MAX)?);
     let found = query(cmd, cmd.require("msgKey")?, false, times, cmd.parsed("maxNum", 64)?).await?;
     let rows = found.into_iter().map(|message| {
@@ -95,7 +95,7 @@ pub(super) async fn by_key(cmd: &Invocation<impl Transport>) -> Result<CommandOu
     Ok(CommandOutput::Table(&["msgId", "queue", "offset", "offsetMsgId"], rows.collect()))
 }
 
-pub(super) async fn by_offset(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn by_offset(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (topic, broker) = (cmd.require("topic")?, cmd.require("brokerName")?);
     let (queue_id, offset) = (cmd.parsed("queueId", 0)?, cmd.parsed("offset", 0)?);
     let brokers = cmd.topic_brokers(topic, BrokerData::master_or_slave).await?;

@@ -1,16 +1,15 @@
 //! Admin commands for topics.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{ConsumeStats, TopicConfigTable, TopicList, TopicRoute, TopicStats};
 use skylark_core::wire::request::{Admin, Boundary, Namesrv, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use super::{CommandError, CommandOutput, Invocation, Transport, pluralize, unreadable_queues_warning};
+use super::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
 
-async fn names(cmd: &Invocation<impl Transport>) -> Result<Vec<String>, CommandError> {
+async fn names(cmd: &Invocation) -> Result<Vec<String>, CommandError> {
     let response = cmd.request_namesrv(&Request::TopicList).await?;
     let mut topics = TopicList::decode(&response.body)?.topics;
     topics.sort();
@@ -18,18 +17,18 @@ async fn names(cmd: &Invocation<impl Transport>) -> Result<Vec<String>, CommandE
 }
 
 /// Returns the consumer groups that consume the topic on one broker.
-async fn groups(cmd: &Invocation<impl Transport>, address: &str, topic: &str) -> Result<Vec<String>, CommandError> {
+async fn groups(cmd: &Invocation, address: &str, topic: &str) -> Result<Vec<String>, CommandError> {
     let response = cmd.request(address, &Request::Admin(Admin::TopicGroups { topic })).await?.json()?;
     let groups = response["groupList"].as_array().cloned().unwrap_or_default();
     Ok(groups.iter().filter_map(Value::as_str).map(ToOwned::to_owned).collect())
 }
 
-async fn route_of(cmd: &Invocation<impl Transport>, topic: &str) -> Result<TopicRoute, CommandError> {
+async fn route_of(cmd: &Invocation, topic: &str) -> Result<TopicRoute, CommandError> {
     let response = cmd.request_namesrv(&Request::Route { topic, standard_json: true, zone: None }).await?;
     Ok(TopicRoute::decode(&response.body)?)
 }
 
-pub(super) async fn list(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topics = names(cmd).await?;
     if !cmd.is_set("clusterModel") {
         return Ok(CommandOutput::Value(json!(topics)));
@@ -37,8 +36,8 @@ pub(super) async fn list(cmd: &Invocation<impl Transport>) -> Result<CommandOutp
     let mut rows = Vec::new();
     for topic in topics {
         let route = route_of(cmd, &topic).await?;
-        let clusters: BTreeSet<&str> = route.brokers.iter().map(|broker| &*broker.cluster).collect();
-        let mut group_names = BTreeSet::new();
+        let clusters: OrdSet<&str> = route.brokers.iter().map(|broker| &*broker.cluster).collect();
+        let mut group_names = OrdSet::new();
         for address in route.brokers.iter().filter_map(|broker| broker.master()) {
             group_names.extend(groups(cmd, address, &topic).await?);
         }
@@ -48,7 +47,7 @@ pub(super) async fn list(cmd: &Invocation<impl Transport>) -> Result<CommandOutp
     Ok(CommandOutput::Table(&["cluster", "topic", "groups"], rows))
 }
 
-pub(super) async fn route(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn route(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let route = route_of(cmd, cmd.require("topic")?).await?;
     let mut rows = Vec::new();
     for queues in &route.queues {
@@ -68,12 +67,13 @@ pub(super) async fn route(cmd: &Invocation<impl Transport>) -> Result<CommandOut
     Ok(CommandOutput::Table(&["cluster", "broker", "addresses", "readQueues", "writeQueues", "perm"], rows))
 }
 
-pub(super) async fn clusters(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn clusters(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let route = route_of(cmd, cmd.require("topic")?).await?;
-    Ok(CommandOutput::Value(json!(route.brokers.iter().map(|broker| &*broker.cluster).collect::<BTreeSet<_>>())))
+    let clusters: OrdSet<&str> = route.brokers.iter().map(|broker| &*broker.cluster).collect();
+    Ok(CommandOutput::Value(clusters.into_iter().collect()))
 }
 
-pub(super) async fn status(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topic = cmd.require("topic")?;
     let timestamp = cmd.get("timestamp").map(|_| cmd.parsed("timestamp", 0)).transpose()?;
     let mut rows = Vec::new();
@@ -102,7 +102,7 @@ pub(super) async fn status(cmd: &Invocation<impl Transport>) -> Result<CommandOu
     Ok(CommandOutput::Table(if timestamp.is_some() { columns } else { &columns[..5] }, rows))
 }
 
-pub(super) async fn update(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topic = cmd.require("topic")?;
     cmd.require_target()?;
     let config = TopicConfig {
@@ -118,7 +118,7 @@ pub(super) async fn update(cmd: &Invocation<impl Transport>) -> Result<CommandOu
     apply_config(cmd, config).await
 }
 
-async fn apply_config(cmd: &Invocation<impl Transport>, config: TopicConfig) -> Result<CommandOutput, CommandError> {
+async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOutput, CommandError> {
     let (masters, mut unreadable) = (cmd.masters().await?, Vec::new());
     for (_, address) in &masters {
         // A user who may update a topic may lack the permission to read its stats.
@@ -141,7 +141,7 @@ async fn apply_config(cmd: &Invocation<impl Transport>, config: TopicConfig) -> 
     )))
 }
 
-pub(super) async fn update_perm(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn update_perm(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (topic, perm) = (cmd.require("topic")?, cmd.parsed("perm", 6)?);
     let mut changed = 0;
     for (_, address) in cmd.masters().await? {
@@ -160,7 +160,7 @@ pub(super) async fn update_perm(cmd: &Invocation<impl Transport>) -> Result<Comm
     Ok(CommandOutput::Done(format!("topic {topic} has permission {perm} on {}", pluralize(changed, "broker"))))
 }
 
-pub(super) async fn delete(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (topic, cluster) = (cmd.require("topic")?, cmd.require("clusterName")?);
     for (_, address) in cmd.masters().await? {
         cmd.send_change(&address, &Request::Admin(Admin::DeleteTopic { topic })).await?;
@@ -174,19 +174,14 @@ pub(super) async fn delete(cmd: &Invocation<impl Transport>) -> Result<CommandOu
 
 /// Returns a counter's rate over the last minute and its total over the last day, or zeros if the broker has no such
 /// counter.
-async fn statistic(
-    cmd: &Invocation<impl Transport>,
-    address: &str,
-    name: &str,
-    key: &str,
-) -> Result<[Value; 2], CommandError> {
+async fn statistic(cmd: &Invocation, address: &str, name: &str, key: &str) -> Result<[Value; 2], CommandError> {
     let response = cmd.request_raw(address, &Request::Admin(Admin::Statistics { name, key })).await?;
     let Ok(response) = response.into_result() else { return Ok([json!(0.0), json!(0)]) };
     let table = response.json()?;
     Ok([table["statsMinute"]["tps"].clone(), table["statsDay"]["sum"].clone()])
 }
 
-pub(super) async fn stats_all(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn stats_all(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topics = match cmd.get("topic") {
         Some(topic) => vec![topic.to_owned()],
         None => names(cmd).await?,
@@ -215,7 +210,7 @@ pub(super) async fn stats_all(cmd: &Invocation<impl Transport>) -> Result<Comman
     Ok(CommandOutput::Table(&["topic", "group", "behind", "inTPS", "outTPS", "in24h", "out24h"], rows))
 }
 
-pub(super) async fn queue(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn queue(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topic = cmd.require("topic")?;
     let address = match cmd.get("broker") {
         Some(address) => address.to_owned(),

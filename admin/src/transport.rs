@@ -1,7 +1,8 @@
 //! Sends one request to one server and decodes the response.
 
-use std::future::Future;
+use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::session::{Incoming, Session};
 use skylark_core::wire::codes::{Code, REQUESTS, VERSION_MAPPINGS};
@@ -15,30 +16,48 @@ use crate::CommandError;
 const FIELDS: [&str; 8] =
     ["wipeTopicCount", "addTopicCount", "value", "nextBeginOffset", "offset", "timestamp", "sources", TUNNELED];
 
-/// Carries request frames to servers.
-pub trait Transport {
-    /// Whether the error for an unreachable server suggests command-line flags. Otherwise, the transport's own error
-    /// message must name a remedy.
-    const SUGGESTS_FLAGS: bool = true;
+/// The response frame of an exchange, or an error message.
+pub type Exchange<'a> = LocalBoxFuture<'a, Result<Vec<u8>, String>>;
 
-    /// Sends a request frame to `address` and returns the response frame, or an error message.
-    fn exchange(&self, address: &str, frame: Vec<u8>) -> impl Future<Output = Result<Vec<u8>, String>>;
+/// The I/O of the commands. They use it as a trait object, so that a program with several transports has one copy of them.
+pub trait Transport {
+    /// Returns whether the error for an unreachable server suggests command-line flags. Otherwise, the transport's own
+    /// error message must name a remedy.
+    fn suggests_flags(&self) -> bool {
+        true
+    }
+
+    /// Sends a request frame to `address`.
+    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a>;
 
     /// Sends a frame that has other credentials than the invocation, or none. A transport that signs frames or shares
     /// connections must do neither for this one.
-    fn exchange_isolated(&self, address: &str, frame: Vec<u8>) -> impl Future<Output = Result<Vec<u8>, String>> {
+    fn exchange_isolated<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
         self.exchange(address, frame)
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()>;
+
+    /// Returns the reason that a broker gives for failing `/readyz`. Earlier releases report it only there.
+    fn unready_reason<'a>(&'a self, _address: &'a str) -> LocalBoxFuture<'a, Option<String>> {
+        Box::pin(async { None })
     }
 }
 
 /// Sends every frame with [`Transport::exchange_isolated`].
-pub(crate) struct Isolated<'a, T>(pub &'a T);
+pub(crate) struct Isolated<'a>(pub &'a dyn Transport);
 
-impl<T: Transport> Transport for Isolated<'_, T> {
-    const SUGGESTS_FLAGS: bool = T::SUGGESTS_FLAGS;
+impl Transport for Isolated<'_> {
+    fn suggests_flags(&self) -> bool {
+        self.0.suggests_flags()
+    }
 
-    fn exchange(&self, address: &str, frame: Vec<u8>) -> impl Future<Output = Result<Vec<u8>, String>> {
+    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
         self.0.exchange_isolated(address, frame)
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
+        self.0.sleep(duration)
     }
 }
 
@@ -82,17 +101,19 @@ impl AdminResponse {
 ///
 /// # Errors
 /// Fails if the server is unreachable or does not send a valid response.
-pub async fn send_request<T: Transport>(
-    transport: &T,
+pub async fn send_request(
+    transport: &dyn Transport,
     address: &str,
     request: &Request<'_>,
     credentials: Option<&Credentials>,
 ) -> Result<AdminResponse, CommandError> {
-    try_request(transport, address, request, credentials).await.map_err(|reason| no_response::<T>(address, &reason))
+    try_request(transport, address, request, credentials)
+        .await
+        .map_err(|reason| no_response(transport, address, &reason))
 }
 
-pub(crate) fn no_response<T: Transport>(address: &str, reason: &str) -> CommandError {
-    let remedy = if T::SUGGESTS_FLAGS {
+pub(crate) fn no_response(transport: &dyn Transport, address: &str, reason: &str) -> CommandError {
+    let remedy = if transport.suggests_flags() {
         "; check that the server is running, or pass another address with -n or -b"
     } else {
         ""
@@ -100,12 +121,12 @@ pub(crate) fn no_response<T: Transport>(address: &str, reason: &str) -> CommandE
     CommandError::Failed(format!("no response from {address}: {reason}{remedy}"))
 }
 
-impl<L: Transport> crate::Invocation<L> {
+impl crate::Invocation {
     /// Like [`try_request`], but refuses Skylark's own requests on behalf of Apache RocketMQ 4, whose NameServer would never
     /// respond.
     pub(crate) async fn exchange(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, String> {
         let send = async |request| {
-            let response = try_request(&self.transport, address, request, self.credentials.as_ref()).await?;
+            let response = try_request(&*self.transport, address, request, self.credentials.as_ref()).await?;
             if response.is_version_4 {
                 self.version_4.borrow_mut().insert(address.into());
             }
@@ -128,7 +149,7 @@ impl<L: Transport> crate::Invocation<L> {
 
 /// Like [`send_request`], but the error has only the cause.
 async fn try_request(
-    transport: &impl Transport,
+    transport: &dyn Transport,
     address: &str,
     request: &Request<'_>,
     credentials: Option<&Credentials>,

@@ -9,7 +9,7 @@ use skylark_core::wire::sign::Credentials;
 
 use super::fan_out::{FanOut, Scope, Target};
 use super::transport::Isolated;
-use super::{CommandError, CommandOutput, Invocation, Transport, send_request};
+use super::{CommandError, CommandOutput, Invocation, send_request};
 
 const USER_COLUMNS: &[&str] = &["broker", "userName", "userType", "userStatus"];
 const ACL_COLUMNS: &[&str] = &["broker", "subject", "policyType", "resource", "actions", "sourceIps", "decision"];
@@ -25,18 +25,18 @@ enum Outcome {
     Failed(CommandError),
 }
 
-pub(super) async fn change(cmd: &Invocation<impl Transport>, name: &str) -> Result<CommandOutput, CommandError> {
+pub(super) async fn change(cmd: &Invocation, name: &str) -> Result<CommandOutput, CommandError> {
     let servers = change_servers(cmd, name).await?.join(", ");
     Ok(CommandOutput::Done(format!("{name} {}: done on {servers}", subject(cmd, name)?)))
 }
 
 /// Returns the user or ACL subject that the command `name` changes.
-fn subject<'a>(cmd: &'a Invocation<impl Transport>, name: &str) -> Result<&'a str, CommandError> {
+fn subject<'a>(cmd: &'a Invocation, name: &str) -> Result<&'a str, CommandError> {
     cmd.require(if name.ends_with("User") { "username" } else { "subject" })
 }
 
 /// Creates, updates or deletes a user or an ACL on each target server, and returns the names of those servers.
-pub(crate) async fn change_servers(cmd: &Invocation<impl Transport>, name: &str) -> Result<Vec<String>, CommandError> {
+pub(crate) async fn change_servers(cmd: &Invocation, name: &str) -> Result<Vec<String>, CommandError> {
     let mut user = serde_json::Map::new();
     for key in ["password", "userType", "userStatus"] {
         user.extend(cmd.get(key).map(|value| (key.to_owned(), json!(value))));
@@ -108,11 +108,7 @@ pub(crate) async fn change_servers(cmd: &Invocation<impl Transport>, name: &str)
 
 /// Returns a cluster outside the selected one that has the user `name`, or whose users cannot be read. Clusters that
 /// share NameServers also share the NameServers' users.
-pub(crate) async fn cluster_with_user(
-    cmd: &Invocation<impl Transport>,
-    fan_out: &FanOut,
-    name: &str,
-) -> Option<String> {
+pub(crate) async fn cluster_with_user(cmd: &Invocation, fan_out: &FanOut, name: &str) -> Option<String> {
     for (address, cluster) in &fan_out.other_masters {
         if !cmd.request(address, &Request::Auth(Auth::GetUser { name })).await.is_ok_and(|user| user.body.is_empty()) {
             return Some(cluster.clone());
@@ -122,7 +118,7 @@ pub(crate) async fn cluster_with_user(
 }
 
 /// Sends the requests of one change to one server. Refusals are recognized by Apache's wording, which Skylark shares.
-async fn apply(cmd: &Invocation<impl Transport>, fan_out: &FanOut, address: &str, requests: &[Auth<'_>]) -> Outcome {
+async fn apply(cmd: &Invocation, fan_out: &FanOut, address: &str, requests: &[Auth<'_>]) -> Outcome {
     for request in requests {
         let Err(error) = fan_out.send(cmd, address, &Request::Auth(*request)).await else { continue };
         let has_remark = |remark: &str| error.to_string().contains(remark);
@@ -146,7 +142,7 @@ async fn apply(cmd: &Invocation<impl Transport>, fan_out: &FanOut, address: &str
 /// Checks whether the existing user `name` on a server equals the one that `createUser` describes. `refusal` is the
 /// server's response to `createUser`. Servers never reveal a password, so the check signs a request with it.
 async fn compare_user(
-    cmd: &Invocation<impl Transport>,
+    cmd: &Invocation,
     address: &str,
     name: &str,
     refusal: CommandError,
@@ -157,7 +153,7 @@ async fn compare_user(
     if !has("userType", cmd.get("userType").unwrap_or("Normal")) || !has("userStatus", "enable") {
         return Ok(Outcome::Conflict(refusal));
     }
-    let transport = Isolated(&cmd.transport);
+    let transport = Isolated(&*cmd.transport);
     // A server without authentication accepts any signature, so the password cannot be checked.
     if send_request(&transport, address, &request, None).await?.into_result().is_ok() {
         return Ok(Outcome::Unneeded(refusal));
@@ -171,7 +167,7 @@ async fn compare_user(
 }
 
 /// Shows one user, or lists all users.
-pub(super) async fn users(cmd: &Invocation<impl Transport>) -> Result<CommandOutput, CommandError> {
+pub(super) async fn users(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let request = match cmd.get("username") {
         Some(name) => Auth::GetUser { name },
         None => Auth::ListUsers { filter: cmd.get("filter") },
@@ -183,7 +179,7 @@ pub(super) async fn users(cmd: &Invocation<impl Transport>) -> Result<CommandOut
 }
 
 /// Shows one subject's ACL, or lists all ACLs.
-pub(super) async fn acls(cmd: &Invocation<impl Transport>, single: bool) -> Result<CommandOutput, CommandError> {
+pub(super) async fn acls(cmd: &Invocation, single: bool) -> Result<CommandOutput, CommandError> {
     let request = if single {
         Auth::GetAcl { subject: cmd.require("subject")? }
     } else {
@@ -218,7 +214,7 @@ pub(super) async fn acls(cmd: &Invocation<impl Transport>, single: bool) -> Resu
 /// Sends `request` to each target broker and builds table rows from the responses. A response body is an object, an
 /// array of objects, or empty.
 async fn rows(
-    cmd: &Invocation<impl Transport>,
+    cmd: &Invocation,
     request: Auth<'_>,
     row: impl Fn(&str, Value) -> Vec<Vec<Value>>,
 ) -> Result<Vec<Vec<Value>>, CommandError> {

@@ -27,6 +27,7 @@ pub mod catalog;
 pub mod config;
 pub mod ids;
 pub mod machine;
+pub mod ordered;
 pub mod output;
 pub mod planted;
 pub mod record;

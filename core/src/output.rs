@@ -93,7 +93,6 @@ pub enum ServerEvent {
         from: LogPos,
     },
     /// A corrupt range of the log was replaced with data from a replica.
-    #[cfg(feature = "replication")]
     Repaired {
         /// The start of the range.
         at: LogPos,
@@ -112,7 +111,6 @@ pub enum ServerEvent {
     /// This broker is no longer the leader of its Raft group.
     BecameFollower { term: u64 },
     /// A Raft peer has stopped responding.
-    #[cfg(feature = "raft")]
     RaftPeerUnreachable {
         /// The peer's id, such as `n1`.
         peer: String,
@@ -122,7 +120,6 @@ pub enum ServerEvent {
         reason: String,
     },
     /// The leader of the Raft group or the state of a member has changed.
-    #[cfg(feature = "raft")]
     RaftStatus {
         leader: Option<String>,
         term: u64,
@@ -134,11 +131,9 @@ pub enum ServerEvent {
         is_degraded: bool,
     },
     /// A Raft peer that was unreachable responds again.
-    #[cfg(feature = "raft")]
     RaftPeerReachable { peer: String },
     /// This node's log ends before an entry that its Raft group is known to have had. The node cannot become the leader
     /// until it has caught up.
-    #[cfg(feature = "raft")]
     RaftLogIncomplete {
         /// The index of the last local entry.
         last: u64,
@@ -189,10 +184,8 @@ pub enum ServerEvent {
         reason: String,
     },
     /// A gRPC consumer of an unordered consumer group receives from a FIFO topic, so its messages can arrive out of order.
-    #[cfg(feature = "grpc")]
     UnorderedFifoConsumer { group: String, topic: String },
     /// A consumer group was saved with an invalid `groupRetryPolicy`, so its gRPC consumers use the default policy.
-    #[cfg(feature = "grpc")]
     InvalidRetryPolicy { group: String, reason: String },
     /// Two running clients have the same client id. In a consumer group, both read the same queues.
     DuplicateClientId {

@@ -1,10 +1,9 @@
 //! Sorted maps, sets and sorting with a small code size, for small collections in the wasm build.
 //!
 //! A [`Map`] is a vector sorted by key, so iteration is deterministic, as in a `BTreeMap`, and lookup is a binary
-//! search. Each instantiation of `BTreeMap` adds 8 KiB to the wasm module, and each instantiation of [`Map`] adds less
-//! than 1 KiB. Insertion and removal shift the later elements, so only appending the largest key is cheap. That suits
-//! brokers, topics and groups, but not messages. Each instantiation of a standard library sort adds 3 KiB, and
-//! [`sort_by`] a tenth of that.
+//! search. It has the least code of all maps. Insertion and removal shift the later elements, so only appending the largest
+//! key is cheap. That suits a client's brokers, topics and groups; larger tables need [`crate::ordered`]. Each
+//! instantiation of a standard library sort adds 3 KiB to the wasm module, and [`sort_by`] a tenth of that.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;

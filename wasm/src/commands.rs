@@ -3,28 +3,41 @@
 //! The TypeScript declarations are in `wasm/npm/src/wasm/admin.d.ts`. Arguments and results are small, so they are
 //! passed as text.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use js_sys::{Function, Promise, Uint8Array};
 use serde_json::{Value, json};
-use skylark_admin::{COMMANDS, CommandError, CommandSpec, FLAGS, Flag, Invocation, Transport};
+use skylark_admin::{COMMANDS, CommandError, CommandSpec, Exchange, FLAGS, Flag, Invocation, Transport};
 use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 
 /// Sends frames through a JavaScript function: `(address, frame, isIsolated) => Promise<response>`.
-#[derive(Clone)]
 pub(crate) struct JsTransport(pub Function);
 
 impl Transport for JsTransport {
-    const SUGGESTS_FLAGS: bool = false;
-
-    fn exchange(&self, address: &str, frame: Vec<u8>) -> impl Future<Output = Result<Vec<u8>, String>> {
-        self.call(address, frame, false)
+    fn suggests_flags(&self) -> bool {
+        false
     }
 
-    fn exchange_isolated(&self, address: &str, frame: Vec<u8>) -> impl Future<Output = Result<Vec<u8>, String>> {
-        self.call(address, frame, true)
+    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
+        Box::pin(self.call(address, frame, false))
     }
+
+    fn exchange_isolated<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
+        Box::pin(self.call(address, frame, true))
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
+        let timer = Promise::new(&mut |resolve, _| set_timeout(&resolve, duration.as_millis() as u32));
+        Box::pin(async { _ = JsFuture::from(timer).await })
+    }
+}
+
+#[wasm_bindgen]
+extern "C" {
+    #[wasm_bindgen(js_name = setTimeout)]
+    fn set_timeout(callback: &Function, ms: u32);
 }
 
 impl JsTransport {
@@ -52,21 +65,8 @@ pub async fn run(
     dry_run: bool,
     exchange: Function,
 ) -> String {
-    let invocation = Invocation {
-        flags: flags
-            .as_chunks()
-            .0
-            .iter()
-            .map(|[name, value]| (name.clone(), value.clone()))
-            .collect::<BTreeMap<_, _>>(),
-        namesrvs,
-        transport: JsTransport(exchange),
-        credentials: None,
-        dry_run,
-        planned: Vec::new().into(),
-        notes: Vec::new().into(),
-        version_4: std::cell::RefCell::default(),
-    };
+    let mut invocation = Invocation { dry_run, ..Invocation::new(JsTransport(exchange), namesrvs, None) };
+    invocation.flags.extend(flags.as_chunks().0.iter().map(|[name, value]| (name.clone(), value.clone())));
     let result = match invocation.run(&command).await {
         Ok(output) => {
             json!({ "answer": output.json(), "planned": invocation.planned.take(), "notes": invocation.notes.take() })

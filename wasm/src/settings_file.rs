@@ -10,5 +10,5 @@ use wasm_bindgen::prelude::*;
 pub fn read_settings(bytes: &[u8], file: &str, env: &JsValue) -> String {
     let variable = |name: &str| Reflect::get(env, &name.into()).ok()?.as_string();
     let DevelopmentSettings { values, warnings, errors } = development::read(bytes, file, &variable);
-    json!({ "values": values, "warnings": warnings, "errors": errors }).to_string()
+    json!({ "values": serde_json::Value::from_iter(values), "warnings": warnings, "errors": errors }).to_string()
 }

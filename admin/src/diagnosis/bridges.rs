@@ -1,7 +1,6 @@
 //! Checks the bridges and edges that report to a cluster's brokers, and the log cap that their unsent messages can fill.
 
-use std::collections::BTreeMap;
-
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
 
 use super::survey::{Details, Survey};
@@ -10,7 +9,7 @@ use crate::pluralize;
 
 /// Returns each bridge once. A bridge reports to every master, so a master that it cannot reach has an outdated report.
 pub fn collect(survey: &Survey) -> Vec<&BridgeStatus> {
-    let mut bridges = BTreeMap::new();
+    let mut bridges = OrdMap::new();
     for (_, details) in survey.sets.iter().flat_map(super::survey::ReplicaSet::responding) {
         for bridge in &details.bridges {
             let known = bridges.entry(&bridge.name).or_insert(bridge);

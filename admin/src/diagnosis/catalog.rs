@@ -1,16 +1,15 @@
 //! Reports the servers that lack the catalog or lag behind it, and the catalog's overrides.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::CatalogView;
 use crate::operator::join_all;
 use crate::operator::{CatalogCopy, Server};
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{Kind, Row};
 
 use super::differences::{CHANGE_DELAY, servers_by_cluster};
-use super::probe::Host;
 use super::survey::{Namesrv, ReplicaSet};
 use super::{Health, Problem, abbreviate};
 use crate::Invocation;
@@ -23,11 +22,11 @@ pub struct CatalogSurvey {
 
 /// Returns the state of each cluster that has a catalog, and a note for each that lacks one although its servers support it.
 pub async fn collect(
-    cmd: &Invocation<impl Host>,
+    cmd: &Invocation,
     namesrvs: &[Namesrv],
     sets: &[ReplicaSet],
-) -> (BTreeMap<String, CatalogSurvey>, Vec<Problem>) {
-    let (mut surveys, mut notes) = (BTreeMap::new(), Vec::new());
+) -> (OrdMap<String, CatalogSurvey>, Vec<Problem>) {
+    let (mut surveys, mut notes) = (OrdMap::new(), Vec::new());
     for (cluster, servers) in servers_by_cluster(namesrvs, sets) {
         let read = async |server: &Server| CatalogCopy {
             server: server.clone(),

@@ -1,14 +1,13 @@
 //! Reports servers that disagree on users, topics or consumer groups.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::CommandError::Refused;
 use crate::operator::{Comparison, ObjectKind, Server};
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::codes::Code;
 
 use super::OVERRIDE_REMEDY;
-use super::probe::Host;
 use super::survey::{Namesrv, ReplicaSet};
 use super::{Health, Problem, abbreviate};
 use crate::Invocation;
@@ -21,12 +20,8 @@ const MAX_LISTED: usize = 5;
 const REMEDY: &str = "to keep all servers the same, run: skylark catalog create";
 
 /// Compares the responding servers of each cluster. The diagnosis reports the other servers.
-pub async fn collect(
-    cmd: &Invocation<impl Host>,
-    namesrvs: &[Namesrv],
-    sets: &[ReplicaSet],
-) -> BTreeMap<String, Comparison> {
-    let mut comparisons = BTreeMap::new();
+pub async fn collect(cmd: &Invocation, namesrvs: &[Namesrv], sets: &[ReplicaSet]) -> OrdMap<String, Comparison> {
+    let mut comparisons = OrdMap::new();
     for (cluster, servers) in servers_by_cluster(namesrvs, sets) {
         let mut comparison = cmd.compare(&servers).await;
         if comparison.differences.iter().any(|difference| difference.is_fault) {
@@ -39,8 +34,8 @@ pub async fn collect(
 }
 
 /// Returns each cluster's responding brokers, followed by the responding NameServers.
-pub fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet]) -> BTreeMap<&'a str, Vec<Server>> {
-    let mut clusters: BTreeMap<&str, Vec<Server>> = BTreeMap::new();
+pub fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet]) -> OrdMap<&'a str, Vec<Server>> {
+    let mut clusters: OrdMap<&str, Vec<Server>> = OrdMap::new();
     for set in sets {
         let brokers = set.responding().map(|(broker, _)| Server::broker(&set.name, broker.id, &broker.address));
         clusters.entry(&set.cluster).or_default().extend(brokers);
@@ -81,7 +76,7 @@ pub fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, problems
 }
 
 fn check_missing_users(comparison: &Comparison, remedy: &str, problems: &mut Vec<Problem>) {
-    let mut by_server: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut by_server: OrdMap<&str, Vec<String>> = OrdMap::new();
     for difference in comparison.differences.iter().filter(|difference| difference.is_fault) {
         for server in difference.missing_on().unwrap_or_default() {
             by_server.entry(server).or_default().push(difference.name.clone());

@@ -3,29 +3,28 @@
 //! Only a failing or blocked group degrades the cluster. The acceptable lag and number of dead letters depend on the
 //! application, so those are warnings.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 
 use super::group::unused_remedy;
 use super::survey::{Namesrv, ReplicaSet, Survey, all_topics};
-use super::{Cause, GroupDiagnosis, Health, Host, Problem, abbreviate, bridges};
+use super::{Cause, GroupDiagnosis, Health, Problem, abbreviate, bridges};
 use crate::operator::{Broker, Cluster, Failure};
 use crate::{CommandError, Invocation, pluralize};
 
 #[derive(Default)]
 pub(super) struct GroupSurvey {
-    groups: BTreeMap<String, GroupDiagnosis>,
+    groups: OrdMap<String, GroupDiagnosis>,
     /// The number of pending dead letters, by group.
-    dead_letters: BTreeMap<String, u64>,
+    dead_letters: OrdMap<String, u64>,
     failures: Vec<Failure>,
 }
 
-pub(super) async fn collect(cmd: &Invocation<impl Host>, namesrvs: &[Namesrv], sets: &[ReplicaSet]) -> GroupSurvey {
+pub(super) async fn collect(cmd: &Invocation, namesrvs: &[Namesrv], sets: &[ReplicaSet]) -> GroupSurvey {
     let master = |set: &ReplicaSet| Some(Broker { name: set.name.clone(), address: set.master()?.0.address.clone() });
     let cluster = Cluster::with_brokers(cmd.clone(), sets.iter().filter_map(master).collect());
-    let (groups, mut dead_letters) = (cluster.diagnose_all_groups().await, BTreeMap::new());
+    let (groups, mut dead_letters) = (cluster.diagnose_all_groups().await, OrdMap::new());
     let topics: Vec<_> = all_topics(namesrvs).into_iter().cloned().collect();
     for queue in cluster.dead_letter_queues_in(&topics).await {
         *dead_letters.entry(queue.group.clone()).or_default() += queue.select(false).count();
@@ -60,7 +59,7 @@ pub(super) fn check(survey: &Survey, problems: &mut Vec<Problem>) {
         );
     }
     // A bridge's own state explains the lag of its group.
-    let mut bridges = BTreeSet::new();
+    let mut bridges = OrdSet::new();
     bridges.extend(bridges::collect(survey).into_iter().map(|bridge| bridge.name.clone()));
     bridges.extend(survey.edges().into_iter().map(|state| state.edge.report.name));
     for (name, group) in groups {

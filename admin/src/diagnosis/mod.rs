@@ -1,6 +1,6 @@
 //! The diagnosis of a cluster, which `skylark status` and the console present.
 //!
-//! [`survey::collect`] asks the servers through a [`Host`], and [`diagnose`] is a pure function of the result. The alert
+//! [`survey::collect`] asks the servers through a [`Transport`](crate::Transport), and [`diagnose`] is a pure function of the result. The alert
 //! rules judge the same broker figures, and `tests/tests/incidents` checks that they agree.
 //!
 //! Invariant: a survey changes nothing. In particular, it never asks for one consumer group's settings, because a broker
@@ -21,7 +21,7 @@ mod tests;
 
 pub use catalog::{OVERRIDE_REMEDY, describe_override};
 pub use group::{Cause, GroupDiagnosis};
-pub use probe::{Failure, Host};
+pub use probe::Failure;
 pub use problem::{Health, Problem};
 
 use self::replication::RaftGroup;

@@ -1,21 +1,9 @@
 //! Sends single requests, and distinguishes a server that is down from one that refuses the user.
 
-use std::time::Duration;
-
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Request;
 
-use crate::{AdminResponse, Invocation, Transport};
-
-/// The I/O of a survey.
-pub trait Host: Transport + Clone {
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
-
-    /// Returns the reason that a broker gives for failing `/readyz`. Earlier releases report it only there.
-    fn unready_reason(&self, _address: &str) -> impl Future<Output = Option<String>> {
-        async { None }
-    }
-}
+use crate::{AdminResponse, Invocation};
 
 /// The reason that a request has no usable response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +35,7 @@ impl Failure {
     }
 }
 
-impl<L: Transport> Invocation<L> {
+impl Invocation {
     /// Sends a request and returns its successful response.
     pub async fn probe(&self, address: &str, request: Request<'_>) -> Result<AdminResponse, Failure> {
         let response = self.exchange(address, &request).await;

@@ -3,7 +3,6 @@
 //! NameServers drop a broker as soon as it stops, so a missing replica shows only in what the remaining brokers expect:
 //! the membership of a Raft group, or a master's `haSlaves`.
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use serde_json::Value;
@@ -12,6 +11,7 @@ use super::Problem;
 use super::probe::Failure;
 use super::survey::{Broker, Details, Expected, ReplicaSet};
 use crate::pluralize;
+use skylark_core::ordered::OrdSet;
 
 /// The state of a Raft group, as its best-informed node reports it.
 pub struct RaftGroup {
@@ -203,7 +203,7 @@ pub fn lag_bytes(set: &ReplicaSet, broker: &Broker) -> Option<u64> {
     )
 }
 
-pub(super) fn check_master_and_slaves(set: &ReplicaSet, expected: &BTreeSet<Expected>, problems: &mut Vec<Problem>) {
+pub(super) fn check_master_and_slaves(set: &ReplicaSet, expected: &OrdSet<Expected>, problems: &mut Vec<Problem>) {
     let first = problems.len();
     check_replication(set, problems);
     if set.master().is_none() || problems[first..].iter().any(|problem| problem.kind == "slave-missing") {

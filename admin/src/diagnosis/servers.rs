@@ -2,8 +2,7 @@
 //!
 //! Invariant: a server that denies a request is never reported as down. Its state is unknown.
 
-use std::collections::BTreeMap;
-
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::losses::Loss;
 
 use super::group::unused_remedy;
@@ -85,7 +84,7 @@ pub(super) fn check_clusters(survey: &Survey, problems: &mut Vec<Problem>) {
             ),
         ).with("broker", name));
     }
-    let mut clusters: BTreeMap<&str, bool> = BTreeMap::new();
+    let mut clusters: OrdMap<&str, bool> = OrdMap::new();
     for set in &survey.sets {
         let may_accept = set.brokers.iter().any(|broker| accepts_writes(set, broker) != Some(false));
         *clusters.entry(&set.cluster).or_default() |= may_accept;

@@ -2,7 +2,6 @@
 //!
 //! Servers are asked concurrently, so silent servers cost one timeout per step, not one timeout each.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use crate::operator::join_all;
 use crate::operator::{Comparison, EdgeState};
 use futures::future::{join, join3};
 use serde_json::Value;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
 use skylark_core::wire::body::edge::{Edge, EdgeList};
@@ -20,7 +20,7 @@ use skylark_core::wire::request::{Admin, BridgeRequest, Namesrv as NamesrvReques
 use super::catalog::{self, CatalogSurvey};
 use super::differences;
 use super::groups::{self, GroupSurvey};
-use super::probe::{Failure, Host};
+use super::probe::Failure;
 use crate::Invocation;
 
 /// Time for a registration that is in progress to reach every NameServer.
@@ -35,11 +35,11 @@ pub struct Survey {
     /// Sorted by cluster and name.
     pub sets: Vec<ReplicaSet>,
     /// The differences between the servers, by cluster.
-    pub comparisons: BTreeMap<String, Comparison>,
-    pub(super) catalogs: BTreeMap<String, CatalogSurvey>,
+    pub comparisons: OrdMap<String, Comparison>,
+    pub(super) catalogs: OrdMap<String, CatalogSurvey>,
     /// A note for each cluster that could have a catalog.
     pub(super) missing_catalogs: Vec<super::Problem>,
-    pub(super) expected: BTreeSet<Expected>,
+    pub(super) expected: OrdSet<Expected>,
     pub(super) groups: GroupSurvey,
 }
 
@@ -53,8 +53,8 @@ pub struct Expected {
 
 pub struct Namesrv {
     pub address: String,
-    pub brokers: Result<BTreeSet<Registration>, Failure>,
-    pub topics: Result<BTreeSet<String>, Failure>,
+    pub brokers: Result<OrdSet<Registration>, Failure>,
+    pub topics: Result<OrdSet<String>, Failure>,
     /// The brokers that have left recently or hold lite topics.
     pub remembered: Vec<Expected>,
     /// If the address is a front door's, the addresses of its NameServers.
@@ -89,8 +89,8 @@ pub struct Broker {
 /// The state that a broker reports.
 #[derive(Default)]
 pub struct Details {
-    pub runtime: BTreeMap<String, String>,
-    pub settings: BTreeMap<String, String>,
+    pub runtime: OrdMap<String, String>,
+    pub settings: OrdMap<String, String>,
     /// The response to `GET_BROKER_HA_STATUS`, or null. RocketMQ 4 and Apache's DLedger brokers do not support it.
     pub replication: Value,
     pub unready_reason: Option<String>,
@@ -99,7 +99,7 @@ pub struct Details {
     pub losses: Vec<Loss>,
 }
 
-pub async fn collect(cmd: &Invocation<impl Host>, expected: &[Expected]) -> Survey {
+pub async fn collect(cmd: &Invocation, expected: &[Expected]) -> Survey {
     let mut namesrvs = join_all(cmd.namesrvs.iter().map(|address| ask_namesrv(cmd, address))).await;
     if let Some(list) = namesrvs.iter().find_map(|namesrv| namesrv.behind_door.clone()) {
         namesrvs.retain(|namesrv| namesrv.behind_door.is_none());
@@ -110,7 +110,7 @@ pub async fn collect(cmd: &Invocation<impl Host>, expected: &[Expected]) -> Surv
         let reachable = namesrvs.iter_mut().filter(|namesrv| namesrv.brokers.is_ok());
         join_all(reachable.map(|namesrv| async { *namesrv = ask_namesrv(cmd, &namesrv.address).await })).await;
     }
-    let mut names: BTreeMap<_, Vec<&Registration>> = BTreeMap::new();
+    let mut names: OrdMap<_, Vec<&Registration>> = OrdMap::new();
     for registration in all_brokers(&namesrvs) {
         let set = names.entry((&registration.cluster, &registration.name)).or_default();
         // During a failover, NameServers can list one address under different IDs. Keep the lowest.
@@ -135,12 +135,12 @@ pub async fn collect(cmd: &Invocation<impl Host>, expected: &[Expected]) -> Surv
     )
     .await;
     let mut survey =
-        Survey { namesrvs, sets, comparisons, catalogs, missing_catalogs, groups, expected: BTreeSet::new() };
+        Survey { namesrvs, sets, comparisons, catalogs, missing_catalogs, groups, expected: OrdSet::new() };
     survey.expected.extend(survey.namesrvs.iter().flat_map(|namesrv| &namesrv.remembered).chain(expected).cloned());
     survey
 }
 
-async fn ask_namesrv(cmd: &Invocation<impl Host>, address: &str) -> Namesrv {
+async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
     let (brokers, topics, remembered) = join3(
         cmd.probe(address, Request::ClusterInfo),
         cmd.probe(address, Request::TopicList),
@@ -169,7 +169,7 @@ async fn ask_namesrv(cmd: &Invocation<impl Host>, address: &str) -> Namesrv {
 }
 
 /// Returns no names for Apache's NameServer, which refuses both requests.
-async fn remembered_brokers(cmd: &Invocation<impl Host>, address: &str) -> Vec<Expected> {
+async fn remembered_brokers(cmd: &Invocation, address: &str) -> Vec<Expected> {
     let ask = async |request| cmd.probe(address, Request::Namesrv(request)).await.ok();
     let (departed, homes) =
         join(ask(NamesrvRequest::Departed), ask(NamesrvRequest::ListKv { namespace: placement::HOMES })).await;
@@ -187,7 +187,7 @@ async fn remembered_brokers(cmd: &Invocation<impl Host>, address: &str) -> Vec<E
         .collect()
 }
 
-async fn ask_broker(cmd: &Invocation<impl Host>, address: &str) -> Result<Details, Failure> {
+async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, Failure> {
     let (runtime, settings, replication) = join3(
         cmd.probe(address, Request::BrokerInfo),
         cmd.probe(address, Request::Admin(Admin::Config)),
@@ -224,7 +224,7 @@ async fn ask_broker(cmd: &Invocation<impl Host>, address: &str) -> Result<Detail
 
 /// Checks the route of the topic that every broker registers under its own name. A failed lookup counts as writable,
 /// because the user may lack permission for that topic.
-async fn is_read_only(cmd: &Invocation<impl Host>, namesrvs: &[Namesrv], name: &str) -> bool {
+async fn is_read_only(cmd: &Invocation, namesrvs: &[Namesrv], name: &str) -> bool {
     let lookups = namesrvs.iter().filter(|namesrv| namesrv.brokers.is_ok()).map(async |namesrv| {
         let request = Request::Route { topic: name, standard_json: true, zone: None };
         TopicRoute::decode(&cmd.probe(&namesrv.address, request).await.ok()?.body).ok()
@@ -241,20 +241,20 @@ pub fn do_namesrvs_agree(namesrvs: &[Namesrv]) -> bool {
     })
 }
 
-pub fn all_brokers(namesrvs: &[Namesrv]) -> BTreeSet<&Registration> {
+pub fn all_brokers(namesrvs: &[Namesrv]) -> OrdSet<&Registration> {
     namesrvs.iter().flat_map(|namesrv| namesrv.brokers.iter().flatten()).collect()
 }
 
-pub fn all_topics(namesrvs: &[Namesrv]) -> BTreeSet<&String> {
+pub fn all_topics(namesrvs: &[Namesrv]) -> OrdSet<&String> {
     namesrvs.iter().flat_map(|namesrv| namesrv.topics.iter().flatten()).collect()
 }
 
 impl Survey {
     /// Returns the known broker names under which nothing is registered.
-    pub fn missing_brokers(&self) -> BTreeSet<&str> {
+    pub fn missing_brokers(&self) -> OrdSet<&str> {
         let members = self.catalogs.values().flat_map(|catalog| catalog.view.members());
         let (names, mut missing) =
-            (self.expected.iter().map(|broker| broker.name.trim()).chain(members), BTreeSet::new());
+            (self.expected.iter().map(|broker| broker.name.trim()).chain(members), OrdSet::new());
         missing.extend(names.filter(|name| self.sets.iter().all(|set| set.name != *name)));
         missing
     }

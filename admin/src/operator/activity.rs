@@ -1,19 +1,18 @@
 //! Reads the activity of consumer groups, and applies the remedies that a diagnosis suggests.
 
-use std::collections::BTreeMap;
-
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::activity::{ActivityTable, GroupActivity, QueueHead};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, Group, QueueRef, Request};
 
 use super::{Broker, Cluster, GroupState, Result};
+use crate::CommandError;
 use crate::diagnosis::GroupDiagnosis;
-use crate::{CommandError, Transport};
 
 /// Each broker's report, or `None` if it gives none.
 type Reports<'a> = Vec<(&'a Broker, Option<ActivityTable>)>;
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the diagnosis of each of `groups`, in the same order.
     pub async fn diagnose_groups(&self, groups: &[GroupState]) -> Vec<GroupDiagnosis> {
         let only = if let [group] = groups { Some(&*group.name) } else { None };
@@ -27,7 +26,7 @@ impl<L: Transport> Cluster<L> {
         groups.iter().map(take).collect()
     }
 
-    pub(crate) async fn diagnose_all_groups(&self) -> BTreeMap<String, GroupDiagnosis> {
+    pub(crate) async fn diagnose_all_groups(&self) -> OrdMap<String, GroupDiagnosis> {
         let reports = self.read_activity(None).await;
         let groups = if reports.iter().all(|(_, table)| table.is_some()) { Vec::new() } else { self.groups().await };
         self.merge_activity(reports, &groups).await
@@ -47,8 +46,8 @@ impl<L: Transport> Cluster<L> {
         self.on_each(read).await
     }
 
-    async fn merge_activity(&self, reports: Reports<'_>, groups: &[GroupState]) -> BTreeMap<String, GroupDiagnosis> {
-        let mut all = BTreeMap::new();
+    async fn merge_activity(&self, reports: Reports<'_>, groups: &[GroupState]) -> OrdMap<String, GroupDiagnosis> {
+        let mut all = OrdMap::new();
         for (broker, table) in reports {
             let mut parts = Vec::new();
             for group in groups.iter().filter(|_| table.is_none()) {

@@ -14,9 +14,9 @@ use super::{
     retains_dead_letters,
 };
 use crate::transport::Isolated;
-use crate::{CommandError, Transport, send_request};
+use crate::{CommandError, send_request};
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Applies `definitions`, and returns one line per change. A new user without a password gets `random_password`.
     /// Stops at the first error, which lists the changes so far.
     pub async fn apply(&mut self, definitions: &Definitions, random_password: &str) -> Result<Vec<String>> {
@@ -173,7 +173,7 @@ impl<L: Transport> Cluster<L> {
         let (request, credentials) = (Request::Auth(Auth::GetUser { name }), Credentials::new(name, password));
         for broker in &self.brokers {
             let response =
-                send_request(&Isolated(&self.cmd.transport), &broker.address, &request, Some(&credentials)).await?;
+                send_request(&Isolated(&*self.cmd.transport), &broker.address, &request, Some(&credentials)).await?;
             if response.error_message.contains("check signature failed") {
                 return Ok(true);
             }

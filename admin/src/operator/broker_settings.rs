@@ -3,7 +3,6 @@
 use skylark_core::wire::request::{Admin, Request};
 
 use super::Cluster;
-use crate::Transport;
 use crate::cluster::properties;
 
 #[derive(Clone, Debug)]
@@ -15,7 +14,7 @@ pub struct BrokerSetting {
     pub source: String,
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the settings that are in force on each broker.
     pub async fn broker_settings(&self) -> Vec<BrokerSetting> {
         let (request, mut settings) = (Request::Admin(Admin::Config), Vec::new());

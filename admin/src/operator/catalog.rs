@@ -9,7 +9,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Body, CatalogRequest, Namesrv, Request};
 
 use super::{Broker, Cluster, Result, Server, ServerRole, join_all};
-use crate::{CatalogView, CommandError, Transport};
+use crate::{CatalogView, CommandError};
 
 /// The name under which a failure to change the catalog is recorded.
 pub(super) const CATALOG: &str = "catalog";
@@ -45,7 +45,7 @@ impl CatalogCopy {
     }
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the cluster's catalog, if it has one.
     pub async fn catalog(&self) -> Option<CatalogView> {
         self.cmd.find_catalog(&self.registered, &self.namesrvs).await

@@ -4,10 +4,10 @@
 //! therefore has a resend log: a topic whose messages list the offsets that were resent. An entry is later in the commit
 //! log than the dead letters that it lists, and the broker retains it at least as long as them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde_json::json;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::compression::decompress;
 use skylark_core::record::failure::{DLQ_CAUSE, DLQ_ERROR};
 use skylark_core::record::properties::{self, ORIGIN_MESSAGE_ID, RETRY_TOPIC, UNIQ_KEY};
@@ -25,7 +25,7 @@ use skylark_core::wire::request::{QueueRef, Request, SendMessage};
 use super::messages::parse_records;
 use super::topic::new_topic;
 use super::{Broker, Cluster, DLQ_PREFIX, Result, join_all};
-use crate::{CommandError, Transport};
+use crate::CommandError;
 
 /// The number of dead-letter topics that are read concurrently on one broker.
 const CONCURRENT_TOPICS: usize = 8;
@@ -177,7 +177,7 @@ pub fn original_topic<'a>(record: &Record<'a>) -> &'a str {
     record.topic.strip_prefix(DLQ_PREFIX).and_then(|group| retried_topic(topic, group)).unwrap_or(topic)
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the nonempty dead-letter queues of one group, or of all groups.
     pub async fn dead_letter_queues(&self, group: Option<&str>) -> Vec<DeadLetterQueue> {
         let queues = self.on_each(async |broker| {
@@ -367,11 +367,11 @@ impl<L: Transport> Cluster<L> {
     pub async fn find_dead_letters<'a>(
         &self,
         queues: &'a [DeadLetterQueue],
-        ids: &BTreeSet<String>,
+        ids: &OrdSet<String>,
         include_resent: bool,
         on_read: impl Fn(),
-    ) -> (Vec<Selection<'a>>, BTreeSet<String>) {
-        let mut matches: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    ) -> (Vec<Selection<'a>>, OrdSet<String>) {
+        let mut matches: OrdMap<String, Vec<_>> = OrdMap::new();
         for (index, queue) in queues.iter().enumerate() {
             let visit = |message: DeadLetter<'_>| {
                 on_read();
@@ -384,7 +384,7 @@ impl<L: Transport> Cluster<L> {
             };
             self.read_dead_letters(&queue.select(true), visit).await;
         }
-        let mut places = BTreeSet::new();
+        let mut places = OrdSet::new();
         for found in matches.values() {
             let pending: Vec<_> = found.iter().filter(|(is_resent, ..)| !is_resent).collect();
             let newest = found.iter().max().filter(|_| include_resent && pending.is_empty());

@@ -4,10 +4,10 @@
 //!
 //! Invariant: a server that cannot be read is listed in [`Comparison::unknown`], and never counts as lacking anything.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde_json::Value;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::{GroupConfig, GroupTable, TopicConfigTable};
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE, held_topics, is_system_group};
 use skylark_core::wire::request::{Group, Request};
@@ -17,7 +17,7 @@ use super::topic::settings_of;
 use super::{
     Cluster, Failure, GroupState, Result, Server, ServerRole, User, has_paused_keys, is_system_topic, join_all,
 };
-use crate::{Invocation, Transport};
+use crate::Invocation;
 
 /// The property that says whether a server has a user.
 const EXISTS: &str = "exists";
@@ -25,8 +25,8 @@ const EXISTS: &str = "exists";
 const UNSET: &str = "unset";
 
 /// The values of one user, topic or group on one server, by property.
-type Properties = BTreeMap<String, String>;
-type MasterTopics<'a> = (&'a Server, Result<BTreeMap<String, TopicConfig>>);
+type Properties = OrdMap<String, String>;
+type MasterTopics<'a> = (&'a Server, Result<OrdMap<String, TopicConfig>>);
 
 #[derive(Clone, Debug, Default)]
 pub struct Comparison {
@@ -34,7 +34,7 @@ pub struct Comparison {
     /// The servers that were left out of the comparison of one kind of object.
     pub unknown: Vec<(ObjectKind, Failure)>,
     /// The topics whose keyed sends a broker has paused.
-    pub paused_topics: BTreeSet<String>,
+    pub paused_topics: OrdSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub struct Difference {
     pub name: String,
     pub property: String,
     /// The names of the servers that have each value.
-    pub values: BTreeMap<String, Vec<String>>,
+    pub values: OrdMap<String, Vec<String>>,
     /// Whether access or a delivery guarantee depends on the server. Other differences can be deliberate.
     pub is_fault: bool,
 }
@@ -74,6 +74,7 @@ impl Difference {
 
     pub fn to_json(&self) -> Value {
         let Self { kind, name, property, values, .. } = self;
+        let values: Value = values.iter().map(|(value, servers)| (value.clone(), servers.clone())).collect();
         serde_json::json!({ "kind": kind.noun(), "name": name, "property": property, "values": values })
     }
 }
@@ -89,14 +90,14 @@ impl fmt::Display for Difference {
     }
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Compares the running servers of the cluster.
     pub async fn compare(&self) -> Result<Comparison> {
         Ok(self.cmd.compare(&self.servers().await?).await)
     }
 }
 
-impl<L: Transport> Invocation<L> {
+impl Invocation {
     /// Compares `servers`, which must belong to one cluster.
     pub async fn compare(&self, servers: &[Server]) -> Comparison {
         let mut comparison = Comparison::default();
@@ -109,7 +110,7 @@ impl<L: Transport> Invocation<L> {
         // Replicas copy the topics and groups of their master.
         let masters: Vec<_> = servers.iter().filter(|server| server.role == ServerRole::Master).collect();
         let topics = join_all(masters.iter().map(async |server| (*server, self.read_topics(server).await))).await;
-        let configs = topics.iter().flat_map(|(_, topics)| topics).flat_map(BTreeMap::values);
+        let configs = topics.iter().flat_map(|(_, topics)| topics).flat_map(OrdMap::values);
         comparison.paused_topics.extend(configs.filter(|it| has_paused_keys(it)).map(|it| it.name.clone()));
         if users.len() > 1 {
             let users = comparison.keep_known(ObjectKind::User, users);
@@ -125,13 +126,13 @@ impl<L: Transport> Invocation<L> {
         comparison
     }
 
-    async fn read_topics(&self, server: &Server) -> Result<BTreeMap<String, TopicConfig>> {
+    async fn read_topics(&self, server: &Server) -> Result<OrdMap<String, TopicConfig>> {
         let all = TopicConfigTable::decode(&self.request(&server.address, &Request::TopicConfigs).await?.body)?.topics;
         let topics = all.into_iter().filter(|topic| !is_system_topic(&topic.name, &[]));
         Ok(topics.map(|topic| (topic.name.clone(), settings_of(topic))).collect())
     }
 
-    async fn read_groups(&self, server: &Server) -> Result<BTreeMap<String, GroupConfig>> {
+    async fn read_groups(&self, server: &Server) -> Result<OrdMap<String, GroupConfig>> {
         let all =
             GroupTable::decode(&self.request(&server.address, &Request::Group(Group::Configs)).await?.body)?.groups;
         // A bridge configures its group for each broker.
@@ -162,7 +163,7 @@ impl Comparison {
 
     /// Each server comes with its users, and with whether it enforces their permissions.
     fn compare_users(&mut self, servers: &[(&Server, (Vec<User>, bool))], topics: &[MasterTopics<'_>]) {
-        let mut by_name: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        let mut by_name: OrdMap<&str, Vec<_>> = OrdMap::new();
         for (server, (users, has_authorization)) in servers {
             for user in users {
                 by_name.entry(&user.name).or_default().push((*server, user, *has_authorization));
@@ -195,8 +196,8 @@ impl Comparison {
     }
 
     /// A topic need not be on every broker, so only its existing copies are compared.
-    fn compare_topics(&mut self, masters: &[(&Server, BTreeMap<String, TopicConfig>)]) {
-        for name in masters.iter().flat_map(|(_, topics)| topics.keys()).collect::<BTreeSet<_>>() {
+    fn compare_topics(&mut self, masters: &[(&Server, OrdMap<String, TopicConfig>)]) {
+        for name in masters.iter().flat_map(|(_, topics)| topics.keys()).collect::<OrdSet<_>>() {
             let copies =
                 masters.iter().filter_map(|(server, all)| Some((&*server.name, topic_properties(all.get(name)?))));
             for found in differences(ObjectKind::Topic, name, &copies.collect::<Vec<_>>()) {
@@ -211,10 +212,10 @@ impl Comparison {
 
     fn compare_groups(
         &mut self,
-        masters: &[(&Server, BTreeMap<String, GroupConfig>)],
-        topics: &[(&Server, BTreeMap<String, TopicConfig>)],
+        masters: &[(&Server, OrdMap<String, GroupConfig>)],
+        topics: &[(&Server, OrdMap<String, TopicConfig>)],
     ) {
-        for name in masters.iter().flat_map(|(_, groups)| groups.keys()).collect::<BTreeSet<_>>() {
+        for name in masters.iter().flat_map(|(_, groups)| groups.keys()).collect::<OrdSet<_>>() {
             // A lite group is bound only on the brokers that have its topic.
             let bound = masters.iter().find_map(|(_, all)| super::lite::bound_topic(all.get(name)?));
             let lacks_topic = |server: &Server| {
@@ -255,7 +256,7 @@ fn unused_brokers<'a>(copies: &[(&Server, &User, bool)], topics: &[MasterTopics<
 }
 
 /// Returns whether a broker has a topic that only other brokers hold for the group.
-fn lacks_hold(holds: &Difference, topics: &[(&Server, BTreeMap<String, TopicConfig>)]) -> bool {
+fn lacks_hold(holds: &Difference, topics: &[(&Server, OrdMap<String, TopicConfig>)]) -> bool {
     let mut held = holds.values.keys().filter(|list| *list != UNSET).flat_map(|list| held_topics(list));
     held.any(|topic| {
         let lacking = holds.values.iter().filter(|(list, _)| held_topics(list).all(|own| own != topic));
@@ -278,9 +279,9 @@ fn group_differences<'a>(
 
 /// Compares the copies of one object, each of which comes with the name of its server.
 fn differences(kind: ObjectKind, name: &str, copies: &[(&str, Properties)]) -> Vec<Difference> {
-    let all: BTreeSet<_> = copies.iter().flat_map(|(_, properties)| properties.keys()).collect();
+    let all: OrdSet<_> = copies.iter().flat_map(|(_, properties)| properties.keys()).collect();
     let compare = |property: &String| {
-        let mut values: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut values: OrdMap<String, Vec<String>> = OrdMap::new();
         for (server, own) in copies {
             values.entry(own.get(property).map_or(UNSET, String::as_str).into()).or_default().push((*server).into());
         }
@@ -296,7 +297,7 @@ fn differences(kind: ObjectKind, name: &str, copies: &[(&str, Properties)]) -> V
 }
 
 fn acl(user: &User) -> Properties {
-    let sorted = |list: &[String]| Vec::from_iter(list.iter().cloned().collect::<BTreeSet<_>>()).join(",");
+    let sorted = |list: &[String]| Vec::from_iter(list.iter().cloned().collect::<OrdSet<_>>()).join(",");
     let entries = user.permissions.iter().map(|entry| {
         let kind = if entry.is_fallback { "fallback permission" } else { "permission" };
         let decision = if entry.is_allowed { "allow" } else { "deny" };

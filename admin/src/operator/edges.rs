@@ -1,14 +1,12 @@
 //! Lists and forgets the edges that report to a center.
 
-use std::collections::BTreeMap;
-
 use serde_json::Value;
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::edge::{Edge, EdgeId, EdgeList};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{BridgeRequest, Request};
 
 use super::Cluster;
-use crate::Transport;
 
 /// The response of Apache's broker and of earlier Skylark releases, which know no edges.
 const UNSUPPORTED: &[Code] = &[Code::REQUEST_CODE_NOT_SUPPORTED];
@@ -25,7 +23,7 @@ impl EdgeState {
     /// Merges the brokers' lists, and sorts the result by name. The latest report on an open connection takes precedence.
     pub fn merge<'a>(lists: impl Iterator<Item = (&'a str, Vec<Edge>)>) -> Vec<Self> {
         let rank = |edge: &Edge| (edge.health.is_connected(), edge.last_contact_at);
-        let mut merged = BTreeMap::new();
+        let mut merged = OrdMap::new();
         for (broker, edges) in lists {
             for edge in edges {
                 let (user, subject, name) = edge.id();
@@ -53,7 +51,7 @@ impl EdgeState {
     }
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns all edges, or those with one name.
     pub async fn edges(&self, name: Option<&str>) -> Vec<EdgeState> {
         let request = Request::Bridge(BridgeRequest::ListEdges { name, known_version: None });

@@ -1,8 +1,7 @@
 //! Reads consumer groups, resets their offsets and deletes them. Also lists producers.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde_json::Value;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
 use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::lite::LiteGroupInfo;
@@ -14,8 +13,8 @@ use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
 use skylark_core::wire::request::{Admin, Group, Lite, QueueRef, Request};
 
 use super::{Broker, Cluster, DLQ_PREFIX, RETRY_PREFIX, Result, join_all};
+use crate::CommandError;
 use crate::groups::{connections, members, subscription_conflict};
-use crate::{CommandError, Transport};
 
 /// The number of groups that are read concurrently.
 const CONCURRENT_GROUPS: usize = 16;
@@ -25,13 +24,13 @@ const CONCURRENT_GROUPS: usize = 16;
 pub struct GroupState {
     pub name: String,
     /// The group's settings, by broker name.
-    pub configs: BTreeMap<String, GroupConfig>,
+    pub configs: OrdMap<String, GroupConfig>,
     /// The connected consumers, by client ID.
-    pub members: BTreeMap<String, Member>,
+    pub members: OrdMap<String, Member>,
     /// The filter expression of each topic that the connected consumers subscribe to.
-    pub subscriptions: BTreeMap<String, String>,
+    pub subscriptions: OrdMap<String, String>,
     /// The topics whose filter expression is SQL92 instead of a list of tags.
-    pub sql_topics: BTreeSet<String>,
+    pub sql_topics: OrdSet<String>,
     /// Whether each consumer receives every message. Such consumers store their offsets locally.
     pub is_broadcasting: bool,
     /// A warning, if consumers have different subscriptions.
@@ -105,7 +104,7 @@ impl GroupState {
     }
 
     /// Returns the topics that the group subscribes to or has offsets in, without retry topics.
-    pub fn topics(&self) -> BTreeSet<&str> {
+    pub fn topics(&self) -> OrdSet<&str> {
         let topics = self.queues.iter().map(|queue| &queue.topic).chain(self.subscriptions.keys());
         topics.map(String::as_str).filter(|topic| !topic.starts_with(RETRY_PREFIX)).collect()
     }
@@ -134,18 +133,18 @@ fn version_name(ordinal: i64) -> String {
     format!("{}.{}.{}{suffix}", 4 + number / 100, number / 10 % 10, number % 10)
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns all consumer groups except system groups, sorted by name.
     pub async fn groups(&self) -> Vec<GroupState> {
-        let mut groups: BTreeMap<String, BTreeMap<String, GroupConfig>> = BTreeMap::new();
+        let mut groups: OrdMap<String, OrdMap<String, GroupConfig>> = OrdMap::new();
         for (broker, configs) in self.on_each(async |broker| self.group_configs(broker).await).await {
             for config in configs.into_iter().filter(|config| !is_system_group(&config.name)) {
                 groups.entry(config.name.clone()).or_default().insert(broker.name.clone(), config);
             }
         }
+        let (count, mut states) = (groups.len(), Vec::new());
         let mut reads = groups.into_iter().map(|(name, configs)| self.group_state(name, configs));
-        let mut states = Vec::new();
-        while reads.len() > 0 {
+        while states.len() < count {
             states.extend(join_all(reads.by_ref().take(CONCURRENT_GROUPS)).await);
         }
         states
@@ -163,9 +162,9 @@ impl<L: Transport> Cluster<L> {
     }
 
     /// Returns the connected producers by group and client ID, except those that clients use internally.
-    pub async fn producers(&self) -> BTreeMap<(String, String), Member> {
+    pub async fn producers(&self) -> OrdMap<(String, String), Member> {
         let request = Request::Admin(Admin::Producers);
-        let mut producers = BTreeMap::new();
+        let mut producers = OrdMap::new();
         for (_, table) in self.on_each(async |broker| self.request(broker, &request).await?.json()).await {
             let groups = table["data"].as_object().into_iter().flatten();
             for (group, clients) in groups.filter(|(group, _)| *group != "CLIENT_INNER_PRODUCER") {
@@ -178,7 +177,7 @@ impl<L: Transport> Cluster<L> {
         producers
     }
 
-    async fn group_state(&self, name: String, configs: BTreeMap<String, GroupConfig>) -> GroupState {
+    async fn group_state(&self, name: String, configs: OrdMap<String, GroupConfig>) -> GroupState {
         let mut state = GroupState { name: name.clone(), configs, ..GroupState::default() };
         let reports = self.on_each(async |broker| {
             Ok((connections(&self.cmd, &broker.address, &name).await?, self.queue_lags(broker, &name, None).await?))
@@ -228,7 +227,7 @@ impl<L: Transport> Cluster<L> {
 
     /// Computes the offsets that a reset to `timestamp` would give the group in `topics`. The timestamp is in Unix
     /// milliseconds; 0 is the start of each queue, and -1 its end.
-    pub async fn plan_reset(&self, group: &GroupState, topics: &BTreeSet<&str>, timestamp: i64) -> ResetPlan {
+    pub async fn plan_reset(&self, group: &GroupState, topics: &OrdSet<&str>, timestamp: i64) -> ResetPlan {
         let mut queues = Vec::new();
         for topic in topics {
             let plans = self.on_each(async |broker| self.plan_topic_reset(broker, group, topic, timestamp).await);
@@ -237,7 +236,10 @@ impl<L: Transport> Cluster<L> {
         // A reset to the end also skips the waiting retries. The group's own retry topic has those of all its topics.
         let is_skipped = |queue: &&QueueLag| match retried_topic(&queue.topic, &group.name) {
             Some(topic) => topics.contains(topic),
-            None => queue.topic.strip_prefix(RETRY_PREFIX) == Some(&group.name) && group.topics().is_subset(topics),
+            None => {
+                queue.topic.strip_prefix(RETRY_PREFIX) == Some(&group.name)
+                    && group.topics().difference(topics).next().is_none()
+            }
         };
         let retries = group.queues.iter().filter(|it| timestamp < 0 && it.lag() > 0 && !topics.contains(&*it.topic));
         queues.extend(retries.filter(is_skipped).cloned().map(|QueueLag { topic, broker, queue, offsets }| {
@@ -309,7 +311,7 @@ impl<L: Transport> Cluster<L> {
         let mut done = Vec::new();
         for queues in plan.queues.chunk_by(|a, b| (&a.topic, &a.broker) == (&b.topic, &b.broker)) {
             let Some(broker) = self.broker(&queues[0].broker) else { continue };
-            let mut offsets = BTreeMap::new();
+            let mut offsets = OrdMap::new();
             let reset = async {
                 // A broker refuses to reset a group that has never connected to it.
                 if let Some(config) = group.configs.values().next()

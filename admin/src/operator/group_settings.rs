@@ -7,7 +7,7 @@ use skylark_core::wire::request::{Body, Group, Request};
 
 use super::catalog::CATALOG;
 use super::{Broker, Cluster, Result, changed_attributes};
-use crate::{Transport, signed_attributes};
+use crate::signed_attributes;
 
 /// The planned change of a consumer group on one broker.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ pub struct GroupUpdate {
     pub after: GroupConfig,
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Computes the effect of `change` on each broker. A broker without the group is left out unless `create` is set,
     /// in which case it starts from the group's settings on another broker, or else from the defaults.
     pub async fn plan_group_change(

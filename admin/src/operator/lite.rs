@@ -6,7 +6,7 @@ use skylark_core::wire::light::{LiteTopic, MAX_LITE_NAME, is_valid_lite_name};
 use skylark_core::wire::request::{Lite, Request};
 
 use super::{Broker, Cluster, GroupState, Result};
-use crate::{CommandError, Transport};
+use crate::CommandError;
 
 /// The number of most lagging lite topics that a group's description lists.
 const MOST_LAGGING: i32 = 20;
@@ -22,7 +22,7 @@ pub(super) fn bound_topic(config: &GroupConfig) -> Option<&str> {
     config.attributes.iter().find(|(name, _)| name == "lite.bind.topic").map(|(_, topic)| topic.as_str())
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the broker that holds the lite topics of the topic that this cluster was discovered for.
     /// If the caller selected brokers, returns the first of them.
     pub fn lite_broker(&self) -> Result<&Broker> {

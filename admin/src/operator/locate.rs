@@ -12,8 +12,8 @@ use skylark_core::wire::id::{offset_id, parse_offset_id};
 use skylark_core::wire::request::{Group, QueryMessage, QueueRef, Request};
 
 use super::{Broker, Cluster, DLQ_PREFIX, RETRY_PREFIX, Result, is_system_topic, join_all, parse_records};
+use crate::CommandError;
 use crate::json::object;
-use crate::{CommandError, Transport};
 
 const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 /// The topic of the transactions that stayed open through all checks.
@@ -94,7 +94,7 @@ impl DeferredMessage {
     }
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the message that has a broker's offset message ID.
     pub async fn find_by_offset_id(&self, id: &str) -> Option<MessageCopy> {
         let request = Request::ViewMessage { position: parse_offset_id(id)?.1.0 as i64 };

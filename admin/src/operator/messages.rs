@@ -9,7 +9,7 @@ use skylark_core::wire::names::TOOLS_GROUP;
 use skylark_core::wire::request::{Boundary, PullMessage, QueryMessage, QueueRef, Request, pull_flag};
 
 use super::{Broker, Cluster, Result};
-use crate::{CommandError, Transport};
+use crate::CommandError;
 
 /// The maximum number of messages in one pull.
 const PAGE_SIZE: i64 = 256;
@@ -29,7 +29,7 @@ pub fn parse_records(mut bytes: &[u8]) -> Result<Vec<Record<'_>>> {
     Ok(records)
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Pulls once from the start of `offsets`. Returns the records and the offset to continue from, which is not after
     /// the start if the queue ends there. Brokers limit the size of a response, so it may cover only some offsets.
     pub async fn pull(&self, broker: &Broker, queue: QueueRef<'_>, offsets: Range<i64>) -> Result<(Vec<u8>, i64)> {

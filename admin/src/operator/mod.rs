@@ -1,8 +1,7 @@
 //! Typed operations on a whole cluster, for `skylark topic`, `group`, `dlq` and `user` and for the npm package.
 //!
 //! Unlike the mqadmin commands, an operation continues if one broker fails, and a change is split into a plan and its
-//! execution, so that the caller can ask for confirmation. All operations are generic over the [`Transport`], so a wasm
-//! module contains only those that it calls.
+//! execution, so that the caller can ask for confirmation.
 //!
 //! Invariant: every server that is missing from a result is listed in [`Cluster::failures`].
 
@@ -32,7 +31,6 @@ mod topic;
 mod user;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 pub use broker_settings::BrokerSetting;
 pub use catalog::CatalogCopy;
@@ -52,6 +50,7 @@ pub use replace::{Retirement, stamp_brokers};
 pub use resend::{ConsumerMode, ResendProgress, Unrecorded};
 pub use retention::{TopicHistory, retains_dead_letters, storage_json};
 pub use servers::{Server, ServerRole};
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::{BrokerData, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
@@ -63,7 +62,7 @@ pub use topic::{TopicChange, TopicState, TopicUpdate, is_system_topic};
 pub use user::{Permission, PermissionChange, User, normalize_resource};
 
 use crate::fan_out::FanOut;
-use crate::{AdminResponse, CommandError, Invocation, Transport, no_brokers};
+use crate::{AdminResponse, CommandError, Invocation, no_brokers};
 
 pub const DLQ_PREFIX: &str = "%DLQ%";
 
@@ -85,8 +84,8 @@ pub struct Failure {
 }
 
 /// The brokers that operations apply to.
-pub struct Cluster<L> {
-    cmd: Invocation<L>,
+pub struct Cluster {
+    cmd: Invocation,
     brokers: Vec<Broker>,
     failures: RefCell<Vec<Failure>>,
     /// The home of the lite topics, if the brokers were found from a topic's route.
@@ -100,10 +99,10 @@ pub struct Cluster<L> {
     hosts: Vec<String>,
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Asks the NameServers for the brokers. The flag `clusterName` of `cmd` selects a cluster, and `selected` selects
     /// brokers by name or address. If `topic` has a route, brokers outside that route are left out.
-    pub async fn discover(cmd: Invocation<L>, selected: &[String], topic: Option<&str>) -> Result<Self> {
+    pub async fn discover(cmd: Invocation, selected: &[String], topic: Option<&str>) -> Result<Self> {
         let mut fan_out = FanOut::default();
         let mut registered = fan_out.registered_brokers(&cmd).await?;
         registered.sort_by(|a, b| a.name.cmp(&b.name));
@@ -154,7 +153,7 @@ impl<L: Transport> Cluster<L> {
     }
 
     /// Finds the brokers that a plan lists. Only a cluster-wide plan can list a broker that is down.
-    pub async fn for_plan(cmd: Invocation<L>, planned: &[String]) -> Result<Self> {
+    pub async fn for_plan(cmd: Invocation, planned: &[String]) -> Result<Self> {
         let mut cluster = Self::discover(cmd, &[], None).await?;
         let is_planned = |name: &str| planned.iter().any(|listed| listed == name);
         let view = cluster.catalog().await.filter(|view| view.absent().any(is_planned));
@@ -167,7 +166,7 @@ impl<L: Transport> Cluster<L> {
     }
 
     /// Uses brokers that an earlier [`Self::discover`] found.
-    pub fn with_brokers(cmd: Invocation<L>, brokers: Vec<Broker>) -> Self {
+    pub fn with_brokers(cmd: Invocation, brokers: Vec<Broker>) -> Self {
         Self {
             cmd,
             brokers,
@@ -337,13 +336,13 @@ fn changed_attributes(old: &[(String, String)], new: &[(String, String)]) -> Vec
 
 /// Returns `attributes` with `changes` applied, sorted by name. An empty value removes an attribute.
 pub fn merge_attributes(attributes: &[(String, String)], changes: &[(String, String)]) -> Vec<(String, String)> {
-    let mut merged = BTreeMap::new();
+    let mut merged = OrdMap::new();
     merged.extend(attributes.iter().chain(changes).cloned());
     merged.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
 /// Returns the concatenated routes of `topic` from all of `namesrvs`, including absent brokers.
-async fn merged_route(cmd: &Invocation<impl Transport>, namesrvs: &[String], topic: &str) -> TopicRoute {
+async fn merged_route(cmd: &Invocation, namesrvs: &[String], topic: &str) -> TopicRoute {
     let request = Request::Route { topic, standard_json: true, zone: None };
     let mut merged = TopicRoute::default();
     for response in

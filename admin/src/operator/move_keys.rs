@@ -7,8 +7,7 @@
 //!
 //! Invariant: the only state is the topic attribute [`KEYS_MOVING`], so repeating an interrupted change completes it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::placement::{KEYS_MOVING, PAUSED, WRITE, format_key_queues, key_queues};
 use skylark_core::wire::body::{ClusterInfo, QueueData, TopicRoute};
 use skylark_core::wire::request::Request;
@@ -17,7 +16,7 @@ use skylark_core::wire::types::TopicConfig;
 use super::retention::retains_dead_letters;
 use super::topic::{is_lite, is_system_topic};
 use super::{Cluster, Result, TopicChange, TopicUpdate, is_system_group, join_all, merge_attributes, merged_route};
-use crate::{CommandError, Transport};
+use crate::CommandError;
 
 const CONCURRENT_TOPICS: usize = 16;
 
@@ -28,7 +27,7 @@ pub struct KeyMove {
     /// Whether the brokers refuse the topic's keyed sends.
     pub is_paused: bool,
     /// The number of messages that each group must still consume. Groups that are done are omitted.
-    pub remaining: BTreeMap<String, u64>,
+    pub remaining: OrdMap<String, u64>,
 }
 
 impl std::fmt::Display for KeyMove {
@@ -43,7 +42,7 @@ struct Task {
     progress: KeyMove,
     plan: Vec<TopicUpdate>,
     /// The offsets that the groups must reach in the current step, by broker and queue ID.
-    marks: BTreeMap<(String, i32), i64>,
+    marks: OrdMap<(String, i32), i64>,
     has_started: bool,
     /// Whether some brokers may already have the new queues, so that a failure must not end the pause.
     may_have_changed: bool,
@@ -66,7 +65,7 @@ fn planned_queues(route: &TopicRoute, plan: &[TopicUpdate]) -> String {
     format_key_queues(&key_queues(&route))
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns whether a plan from [`Self::plan_topic_change`] maps sharding keys to other queues.
     pub async fn moves_keys(&self, plan: &[TopicUpdate]) -> bool {
         let share = |config: &TopicConfig| (config.perm & WRITE != 0).then_some(config.write_queues);
@@ -87,7 +86,7 @@ impl<L: Transport> Cluster<L> {
 
     /// Returns the application topics that can be on several brokers, which excludes those of type LITE, and the
     /// dead-letter topics that have a retention.
-    pub async fn extensible_topics(&self) -> Result<BTreeSet<String>> {
+    pub async fn extensible_topics(&self) -> Result<OrdSet<String>> {
         let registered = ClusterInfo::decode(&self.cmd.request_namesrv(&Request::ClusterInfo).await?.body)?.brokers;
         let configs = self.on_each(async |broker| self.all_topic_configs(broker).await).await;
         let configs = configs.into_iter().flat_map(|(_, configs)| configs).filter(|config| !is_lite(config));
@@ -152,7 +151,7 @@ impl<L: Transport> Cluster<L> {
         }
         if !task.progress.is_paused {
             // The next poll takes the marks, so that they include the sends that are being flushed or replicated now.
-            (task.progress.is_paused, task.marks) = (true, BTreeMap::new());
+            (task.progress.is_paused, task.marks) = (true, OrdMap::new());
             return self.set_keys_moving(topic, PAUSED).await;
         }
         if self.pauses(topic).await?.contains(&false) {

@@ -14,7 +14,6 @@ use skylark_core::wire::names::{pop_retry_topics, retried_topic};
 use skylark_core::wire::request::QueueRef;
 
 use super::{Cluster, DLQ_PREFIX, MessageCopy, RETRY_PREFIX, Result, join_all};
-use crate::Transport;
 use crate::json::object;
 
 const CONCURRENT_GROUPS: usize = 16;
@@ -50,7 +49,7 @@ impl Outcome {
     }
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the state of a stored message in each consumer group of its topic, sorted by name.
     pub async fn outcomes(&self, message: &MessageCopy) -> Vec<Outcome> {
         let mut outcomes = Vec::new();

@@ -2,8 +2,7 @@
 //!
 //! Invariant: the NameServers forget a retired broker only after every remaining broker has recorded it.
 
-use std::collections::BTreeSet;
-
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::{DrainAction, DrainState, DrainStep, Obligation, ObligationKind};
 use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
@@ -16,7 +15,7 @@ use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::{Broker, Cluster, DrainHost, Result, TopicHistory, is_system_topic};
-use crate::{CommandError, Transport};
+use crate::CommandError;
 
 /// The planned retirement of a broker.
 #[derive(Clone, Debug, Default)]
@@ -25,9 +24,9 @@ pub struct Retirement {
     /// Whether a NameServer remembers the broker.
     pub is_known: bool,
     /// The application topics of the remaining brokers. The retired broker may have had any of them.
-    pub topics: BTreeSet<String>,
+    pub topics: OrdSet<String>,
     /// The parent topics whose lite topics were on the broker.
-    pub lite_parents: BTreeSet<String>,
+    pub lite_parents: OrdSet<String>,
     /// Whether a replica of the broker is registered.
     pub is_registered: bool,
     /// The topics of a registered broker that no other broker has.
@@ -69,7 +68,7 @@ fn losses(Retirement { broker, abandoned, is_known, .. }: &Retirement) -> Vec<Lo
     losses.collect()
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Computes the effect of retiring `broker`. Fails unless every NameServer responds.
     pub async fn plan_retirement(&self, broker: &str) -> Result<Retirement> {
         let mut plan = Retirement { broker: broker.into(), ..Retirement::default() };
@@ -94,7 +93,7 @@ impl<L: Transport> Cluster<L> {
             }
         }
         plan.is_known |= !plan.lite_parents.is_empty();
-        let mut own_topics = BTreeSet::new();
+        let mut own_topics = OrdSet::new();
         for (host, configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
             let topics = configs.iter().filter(|config| !is_system_topic(&config.name, &registered));
             if host.name == broker {

@@ -13,8 +13,8 @@
 //! duplicate up to [`CHECKPOINT_INTERVAL`] messages, but loses none.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, pop_retry_topics};
@@ -22,8 +22,8 @@ use skylark_core::wire::request::{Body, Group, QueueRef, Request};
 
 use super::resend_bridged::incomplete_error;
 use super::{Broker, Cluster, DeadLetter, DeadLetterQueue, RETRY_PREFIX, Result, Selection};
+use crate::CommandError;
 use crate::groups::connections;
-use crate::{CommandError, Transport};
 
 /// The maximum number of resent messages that are not yet in the resend log.
 const CHECKPOINT_INTERVAL: u64 = 100;
@@ -40,7 +40,7 @@ pub enum ConsumerMode {
 #[derive(Debug, Default)]
 pub struct ResendProgress {
     /// The number of messages resent so far, by retry topic.
-    pub resent: RefCell<BTreeMap<String, u64>>,
+    pub resent: RefCell<OrdMap<String, u64>>,
     /// Set by the caller to stop after the current message.
     pub stop: Cell<bool>,
     /// The messages that were resent, but are missing from the resend log because their broker failed.
@@ -70,7 +70,7 @@ fn is_placeholder(config: &GroupConfig) -> bool {
     !config.consume_enable && !config.notify && config.retry_max == 0
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Resends the selected dead letters in order, on all brokers concurrently. If `mode` is `None`, it is detected for
     /// each topic.
     pub async fn resend(&self, selections: &[Selection<'_>], mode: Option<ConsumerMode>, progress: &ResendProgress) {
@@ -100,7 +100,7 @@ impl<L: Transport> Cluster<L> {
         self.create_resend_log(broker).await?;
         self.append_to_resend_log(&unrecorded).await?;
         // The group to name in the send-back, by original topic.
-        let mut targets: BTreeMap<String, String> = BTreeMap::new();
+        let mut targets: OrdMap<String, String> = OrdMap::new();
         let mut incomplete = 0;
         let resend = async |message: DeadLetter<'_>| {
             if progress.stop.get() {

@@ -6,7 +6,7 @@ use skylark_core::wire::names::TOOLS_GROUP;
 use skylark_core::wire::request::{Request, SendMessage};
 
 use super::{Cluster, DeadLetter, Result};
-use crate::{CommandError, Transport};
+use crate::CommandError;
 
 /// The properties that the bridge and the broker have added to the dead letter.
 const ADDED: [&str; 10] = [
@@ -22,7 +22,7 @@ const ADDED: [&str; 10] = [
     p::LITE_FIRST,
 ];
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Sends a bridge's dead letter to its local topic, and returns that topic. Returns `None` for a dead letter that
     /// names no topic: a placeholder, or a message whose properties left no space for the name.
     pub(super) async fn resend_bridged(&self, message: &DeadLetter<'_>) -> Result<Option<String>> {

@@ -11,8 +11,8 @@ use skylark_core::wire::types::TopicConfig;
 
 use super::topic::is_lite;
 use super::{Broker, Cluster, DLQ_PREFIX, Result, TopicState, TopicUpdate, join_all};
+use crate::CommandError;
 use crate::json::object;
-use crate::{CommandError, Transport};
 
 /// The messages that a topic's retention keeps on a broker, and that the cluster loses with that broker.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub struct TopicHistory {
     pub messages: u64,
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the storage of a topic for each of `states`, or `None` where the broker does not report it.
     pub async fn topic_storage(&self, states: &[TopicState]) -> Vec<Option<TopicStorage>> {
         join_all(states.iter().map(|state| self.read_storage(&state.broker, &state.config))).await

@@ -5,9 +5,9 @@ use skylark_core::wire::request::{Admin, Namesrv, Request};
 
 use super::user::{add_variants, read_users};
 use super::{Cluster, Result, User, join_all};
+use crate::Invocation;
 use crate::cluster::properties;
 use crate::fan_out::FanOut;
-use crate::{Invocation, Transport};
 
 #[derive(Clone, Debug)]
 pub struct Server {
@@ -50,7 +50,7 @@ impl Server {
     }
 
     /// Returns `None` if the server has no authentication, or gets its users from a Raft leader.
-    pub(super) async fn users(&self, cmd: &Invocation<impl Transport>) -> Option<ServerUsers> {
+    pub(super) async fn users(&self, cmd: &Invocation) -> Option<ServerUsers> {
         let settings = match self.settings(cmd).await {
             Ok(settings) => settings,
             Err(error) => return Some(ServerUsers { users: Err(error), has_authorization: false }),
@@ -64,7 +64,7 @@ impl Server {
         Some(ServerUsers { users, has_authorization: settings["authorizationEnabled"] == "true" })
     }
 
-    async fn settings(&self, cmd: &Invocation<impl Transport>) -> Result<Value> {
+    async fn settings(&self, cmd: &Invocation) -> Result<Value> {
         let request = match self.role {
             ServerRole::Master | ServerRole::Replica => Request::Admin(Admin::Config),
             ServerRole::Namesrv | ServerRole::SharedNamesrv => Request::Namesrv(Namesrv::Config),
@@ -73,7 +73,7 @@ impl Server {
     }
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the cluster's registered brokers, including replicas, and then the NameServers that respond.
     pub async fn servers(&self) -> Result<Vec<Server>> {
         let (mut fan_out, mut servers, mut is_shared) = (FanOut::default(), Vec::new(), false);

@@ -9,7 +9,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, QueueRef, Request};
 
 use super::{Broker, Cluster, Result, join_all, parse_records};
-use crate::{CommandError, Transport};
+use crate::CommandError;
 
 /// The number of neighbors on each side of a message.
 const NEIGHBORS: usize = 4;
@@ -43,7 +43,7 @@ pub struct MessageStorage {
     pub replicas: Vec<(String, Result<bool>)>,
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns `None` if the queue has no message at `offset`.
     pub async fn message_storage(
         &self,
@@ -86,7 +86,7 @@ impl<L: Transport> Cluster<L> {
             }
         }
         let position = record.position.0 as i64;
-        let by_position: std::collections::BTreeMap<_, _> = found.into_iter().map(|it| (it.position, it)).collect();
+        let by_position: skylark_core::ordered::OrdMap<_, _> = found.into_iter().map(|it| (it.position, it)).collect();
         let skipped = by_position.range(..position).count().saturating_sub(NEIGHBORS);
         let near = by_position.range(..position).skip(skipped).chain(by_position.range(position + 1..).take(NEIGHBORS));
         (near.map(|(_, entry)| entry.clone()).collect(), unsearched)

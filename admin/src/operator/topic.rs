@@ -1,7 +1,6 @@
 //! Reads and changes topics. Each broker has its own configuration of a topic, so a change is computed per broker.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::body::placement::{WRITE, is_absent, is_state_attribute, lite_broker, master_of};
@@ -17,7 +16,7 @@ use super::catalog::CATALOG;
 use super::{
     Broker, Cluster, DLQ_PREFIX, RESEND_LOG, RETRY_PREFIX, Result, changed_attributes, merge_attributes, merged_route,
 };
-use crate::{CommandError, Transport};
+use crate::CommandError;
 
 /// The read and write bits of a topic's permission.
 const READ_WRITE: i32 = 6;
@@ -103,7 +102,7 @@ pub fn is_system_topic(topic: &str, brokers: &[BrokerData]) -> bool {
         || brokers.iter().any(|broker| broker.name == topic || broker.cluster == cluster)
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns the state of a topic on each broker that has it.
     pub async fn topic(&self, topic: &str) -> Vec<TopicState> {
         let states = self.on_each(async |broker| {
@@ -115,17 +114,17 @@ impl<L: Transport> Cluster<L> {
     }
 
     /// Returns the consumer groups that subscribe to a topic or have offsets in it.
-    pub(super) async fn topic_groups(&self, topic: &str) -> BTreeSet<String> {
+    pub(super) async fn topic_groups(&self, topic: &str) -> OrdSet<String> {
         let request = Request::Admin(Admin::TopicGroups { topic });
         let groups = self.on_each(async |broker| Ok(topic_groups(&self.request(broker, &request).await?.body)?));
-        let mut names = BTreeSet::new();
+        let mut names = OrdSet::new();
         names.extend(groups.await.into_iter().flat_map(|(_, groups)| groups));
         names
     }
 
     /// Returns the lag of each consumer group in a topic.
-    pub async fn topic_lag(&self, topic: &str) -> BTreeMap<String, u64> {
-        let mut lag = BTreeMap::new();
+    pub async fn topic_lag(&self, topic: &str) -> OrdMap<String, u64> {
+        let mut lag = OrdMap::new();
         for group in self.topic_groups(topic).await {
             // Apache's broker 5.3.3 lists a topic's own name among its groups.
             if group == topic && !self.group(&group).await.exists() {
@@ -323,7 +322,7 @@ impl<L: Transport> Cluster<L> {
             return Ok(Vec::new());
         };
         let queues = TopicStats::decode(&response.body)?.queues;
-        let by_id: BTreeMap<_, _> = queues.into_iter().map(|(queue, stats)| (queue.queue_id, stats)).collect();
+        let by_id: OrdMap<_, _> = queues.into_iter().map(|(queue, stats)| (queue.queue_id, stats)).collect();
         Ok(by_id.into_iter().collect())
     }
 }

@@ -10,7 +10,7 @@ use skylark_core::wire::request::{Auth, Body, Request};
 use super::{Cluster, Result};
 use crate::fan_out::{FanOut, Scope, Target};
 use crate::users::{change_servers, cluster_with_user};
-use crate::{AdminResponse, CommandError, Invocation, Transport};
+use crate::{AdminResponse, CommandError, Invocation};
 
 /// The actions that `All` stands for.
 pub(super) const ACTIONS: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
@@ -120,11 +120,7 @@ fn permissions(acl: &Value) -> Vec<Permission> {
 }
 
 /// Returns one user or all users of a server.
-pub(super) async fn read_users(
-    cmd: &Invocation<impl Transport>,
-    address: &str,
-    name: Option<&str>,
-) -> Result<Vec<User>> {
+pub(super) async fn read_users(cmd: &Invocation, address: &str, name: Option<&str>) -> Result<Vec<User>> {
     let users = objects(&cmd.request(address, &Request::Auth(Auth::ListUsers { filter: name })).await?)?;
     let acls =
         objects(&cmd.request(address, &Request::Auth(Auth::ListAcls { subjects: name, resources: None })).await?)?;
@@ -153,7 +149,7 @@ pub(super) fn add_variants(variants: &mut Vec<(User, Vec<String>)>, users: Vec<U
     variants.sort_by(|a, b| a.0.name.cmp(&b.0.name));
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns one user or all users, sorted by name, each with the names of the brokers that have it. A user that
     /// differs between brokers appears once per variant.
     pub async fn users(&self, name: Option<&str>) -> Vec<(User, Vec<String>)> {
@@ -182,7 +178,7 @@ impl<L: Transport> Cluster<L> {
     }
 }
 
-impl<L: Transport> Invocation<L> {
+impl Invocation {
     /// Runs `createUser`, `updateUser` or `deleteUser`, and returns the names of the servers that have the change.
     pub async fn change_user(&self, command: &str) -> Result<Vec<String>> {
         change_servers(self, command).await

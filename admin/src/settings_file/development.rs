@@ -1,9 +1,8 @@
 //! Selects the settings of a native server's file that the development server (`npx skylark-mq up`) can honor.
 
-use std::collections::BTreeMap;
-
 use skylark_core::config::BrokerConfig;
 use skylark_core::config::SETTINGS;
+use skylark_core::ordered::OrdMap;
 use skylark_core::settings::{Property, find};
 use skylark_core::text_encoding::{decode_text, escape_line};
 
@@ -13,7 +12,7 @@ use super::{FileSchema, ParsedFile, accepts, apache_keys, env_name, invalid_valu
 #[derive(Debug, Default)]
 pub struct DevelopmentSettings {
     /// The valid settings to apply, by key.
-    pub values: BTreeMap<String, String>,
+    pub values: OrdMap<String, String>,
     pub warnings: Vec<String>,
     pub errors: Vec<String>,
 }
@@ -21,7 +20,7 @@ pub struct DevelopmentSettings {
 /// Parses the contents of `file`. As on the native server, `SKYLARK_*` variables override the file.
 pub fn read(bytes: &[u8], file: &str, variable: &dyn Fn(&str) -> Option<String>) -> DevelopmentSettings {
     let ParsedFile { settings, warnings, errors } = parse::<DevelopmentSettings>(&decode_text(bytes), file);
-    let mut result = DevelopmentSettings { values: BTreeMap::new(), warnings, errors };
+    let mut result = DevelopmentSettings { values: OrdMap::new(), warnings, errors };
     for Property { line, key, value } in settings {
         result.set(&format!("{file}:{line}: {}", escape_line(&key)), &key, &value);
     }

@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 use super::Broker;
 use super::consume::source::Source;
 use super::log::{AckOutcome, Dispatched, Watermark};
+use crate::HAS_RAFT;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::codes::request::OPEN_LANE;
-use skylark_core::wire::ha::HAS_RAFT;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
 

@@ -127,3 +127,6 @@ pub use replication::raft::change::count_table_changes;
 #[cfg(feature = "raft")]
 pub use replication::raft::status::RaftStatus;
 pub use retention::{HoldCounts, TopicCounts};
+
+/// Whether this build has Raft. Code that checks it compiles to nothing without the feature.
+const HAS_RAFT: bool = cfg!(feature = "raft");

@@ -67,7 +67,7 @@ use skylark_core::time::{Instant, Now, earliest};
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::catalog::Holder;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::ha::{HAS_REPLICATION, ReplicationFrame};
+use skylark_core::wire::ha::ReplicationFrame;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
@@ -239,10 +239,8 @@ impl<S: Store> Broker<S> {
             catalog: CatalogState::new(seed),
             replication: Replication {
                 slaves: Slaves::default(),
-                #[cfg(feature = "replication")]
                 mirror: super::replication::mirror::Mirror::default(),
-                master: (HAS_REPLICATION && config.role == Role::Slave && !config.raft.enabled)
-                    .then(|| MasterLink::new(now.mono)),
+                master: (config.role == Role::Slave && !config.raft.enabled).then(|| MasterLink::new(now.mono)),
                 #[cfg(feature = "raft")]
                 raft: node,
             },
@@ -303,7 +301,6 @@ impl<S: Store> Broker<S> {
         if deleted_changed {
             broker.writer.mark_changed(Table::DeletedTopics);
         }
-        #[cfg(feature = "replication")]
         if broker.replication.master.is_some() || broker.config.raft.enabled {
             broker.log.enable_repairs();
         }
@@ -359,7 +356,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether this broker is a slave or Raft follower, which appends only replicated data.
     pub(super) fn is_slave(&self) -> bool {
-        HAS_REPLICATION && self.config.role == Role::Slave
+        self.config.role == Role::Slave
     }
 
     pub(super) fn peer(&self, conn: ConnId) -> SocketAddr {
@@ -419,13 +416,12 @@ impl<S: Store> Broker<S> {
         self.dispatch_and_ack(now);
         self.send_log_to_slaves(now);
         self.resume_fetch(now);
-        while HAS_REPLICATION && let Some(at) = self.log.unindexed.pop() {
+        while let Some(at) = self.log.unindexed.pop() {
             self.skip_undeliverable(at);
         }
         self.deliver_due(now);
         self.drive_lanes(now);
         self.drive_retention(now);
-        #[cfg(feature = "replication")]
         self.drive_mirror();
         self.drive_catalog();
     }
@@ -446,7 +442,6 @@ impl<S: Store> Broker<S> {
 
     /// Returns the next storage request that is due. Called when the output queue is empty.
     fn poll_store_request(&mut self) -> Option<StoreRequest> {
-        #[cfg(feature = "replication")]
         self.request_repairs();
         if self.propose_pending() {
             self.drive_raft();
@@ -573,7 +568,6 @@ impl<S: Store> Machine for Broker<S> {
                     self.deferred.request_rescan();
                 }
                 self.log.handle_stored(now, &self.config, kind, result);
-                #[cfg(feature = "replication")]
                 if kind == StoreRequestKind::Repair {
                     self.resume_repair_waiters(now);
                 }
@@ -615,7 +609,7 @@ impl<S: Store> Machine for Broker<S> {
         self.set_time(now);
         match link {
             _ if self.on_peer_linked(link, conn) => {}
-            MASTER_LINK | LOG_LINK if HAS_REPLICATION => self.on_master_linked(now, link, conn),
+            MASTER_LINK | LOG_LINK => self.on_master_linked(now, link, conn),
             _ => self.on_namesrv_linked(now, link, conn, addrs),
         }
         self.advance();
@@ -625,7 +619,7 @@ impl<S: Store> Machine for Broker<S> {
         self.set_time(now);
         match link {
             _ if self.on_peer_link_failed(now, link, reason) => {}
-            MASTER_LINK | LOG_LINK if HAS_REPLICATION => self.on_master_link_failed(now, link, reason),
+            MASTER_LINK | LOG_LINK => self.on_master_link_failed(now, link, reason),
             _ => self.on_namesrv_link_failed(now, link, reason),
         }
         self.advance();
@@ -640,7 +634,6 @@ impl<S: Store> Machine for Broker<S> {
         while let Some(pop) = self.parked.pops.take_due(now.mono) {
             self.wake_pops(now, alloc::vec![pop]);
         }
-        #[cfg(feature = "replication")]
         self.resume_repair_waiters(now);
         self.expire_forwarded(now);
         if self.scan_at <= now.mono {

@@ -3,7 +3,6 @@
 //! The NameServer takes rows from any broker and passes them to the others. It also passes each broker's report to the
 //! owner. From the rows, it learns the users, the homes of lite topics, and the topics of the brokers that are down.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,6 +12,7 @@ use skylark_core::auth::{AccessControl, Users};
 use skylark_core::backend::Table;
 use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STATUS_WAIT_MS, WATCH_MS, seal};
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::catalog::{CatalogStatus, Kind, Report, Row, SyncRequest, SyncResponse};
@@ -31,8 +31,8 @@ const MAX_NAME_BYTES: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct Catalogs {
     /// By cluster name.
-    copies: BTreeMap<String, Catalog>,
-    followers: BTreeMap<ConnId, Follower>,
+    copies: OrdMap<String, Catalog>,
+    followers: OrdMap<ConnId, Follower>,
     /// The number of reports received so far.
     report_count: u64,
     /// The status requests that wait for a cluster's version, each with its deadline.

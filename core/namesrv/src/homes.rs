@@ -3,13 +3,13 @@
 //! The rule does not depend on the order of registrations, so NameServers agree. The result is stored in the KV config,
 //! so that it outlasts a restart while the home is down.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::NameServer;
 use skylark_core::backend::Table;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::wire::body::catalog::Row;
 use skylark_core::wire::body::placement::{HOMES, LITE_SINCE, parse_home};
@@ -24,7 +24,7 @@ impl NameServer {
     }
 
     pub(super) fn update_homes(&mut self, broker: &RegisterBroker) {
-        let mut reported = BTreeMap::new();
+        let mut reported = OrdMap::new();
         for topic in &broker.topics {
             let since = topic.attributes.iter().find(|(name, _)| name == LITE_SINCE);
             reported.extend(since.and_then(|(_, since)| Some((&*topic.name, since.parse::<i64>().ok()?))));

@@ -4,10 +4,10 @@
 //! Invariant: the table's size is limited (SEC-10).
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::kv::{encode_kv_config, kv_config};
 use skylark_core::wire::codes::Code;
@@ -20,12 +20,12 @@ const MAX_KEYS: usize = 100_000;
 const MAX_BYTES: usize = 16 << 20;
 
 /// The key-value pairs of one namespace.
-pub type Namespace = BTreeMap<String, String>;
+pub type Namespace = OrdMap<String, String>;
 
 /// The KV config table.
 #[derive(Debug, Default)]
 pub struct Kv {
-    table: BTreeMap<String, Namespace>,
+    table: OrdMap<String, Namespace>,
     keys: usize,
     bytes: usize,
 }

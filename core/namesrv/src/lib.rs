@@ -25,7 +25,7 @@ pub mod routes;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -44,6 +44,7 @@ use skylark_core::backend::{StoreCompletion, StoreRequestKind};
 use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::ids::{Call, ConnAddrs, ConnId, RequestId};
 use skylark_core::machine::{Admission, Machine, Never, NoSlice};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::{BrokerData, KeyValues, TopicList, placement};
@@ -79,15 +80,15 @@ struct LiveBroker {
 pub struct NameServer {
     config: NamesrvConfig,
     routes: Routes,
-    live: BTreeMap<String, LiveBroker>,
+    live: OrdMap<String, LiveBroker>,
     departed: Departed,
     catalogs: catalog::Catalogs,
     /// Name conflicts, keyed by the address of the rejected broker. Beyond [`MAX_BROKERS`] entries, conflicting
     /// registrations are still rejected but not recorded.
-    conflicts: BTreeMap<String, NameConflict>,
+    conflicts: OrdMap<String, NameConflict>,
     /// The time at which each unanswered probe was sent, by connection.
-    probes: BTreeMap<ConnId, Instant>,
-    conn_addrs: BTreeMap<ConnId, ConnAddrs>,
+    probes: OrdMap<ConnId, Instant>,
+    conn_addrs: OrdMap<ConnId, ConnAddrs>,
     kv: Kv,
     access: Arc<AccessControl>,
     table_writer: TableWriter,
@@ -115,12 +116,12 @@ impl NameServer {
             now,
             config,
             routes: Routes::default(),
-            live: BTreeMap::new(),
+            live: OrdMap::new(),
             departed: Departed::default(),
             catalogs: catalog::Catalogs::default(),
-            conflicts: BTreeMap::new(),
-            probes: BTreeMap::new(),
-            conn_addrs: BTreeMap::new(),
+            conflicts: OrdMap::new(),
+            probes: OrdMap::new(),
+            conn_addrs: OrdMap::new(),
             kv: Kv::default(),
             last_request_id: 0,
             started_at: now.mono,
@@ -186,7 +187,7 @@ impl NameServer {
         // keep the old name registered forever.
         let is_renamed = |live: &LiveBroker| live.conn != conn && live.identity.name != broker.name;
         if self.live.get(&broker.address).is_some_and(is_renamed) {
-            self.remove_brokers(now, Reason::Disconnected, &BTreeSet::from([broker.address.clone()]));
+            self.remove_brokers(now, Reason::Disconnected, &OrdSet::from([broker.address.clone()]));
         }
         let is_registered = self.live.contains_key(&broker.address);
         self.check_capacity(
@@ -331,7 +332,7 @@ impl NameServer {
     }
 
     /// Removes by address, so that a broker that registered under two broker names is removed from both.
-    fn remove_brokers(&mut self, now: Now, reason: Reason, dead: &BTreeSet<String>) {
+    fn remove_brokers(&mut self, now: Now, reason: Reason, dead: &OrdSet<String>) {
         if !dead.is_empty() {
             for address in dead {
                 self.record_departure(now, address, reason);

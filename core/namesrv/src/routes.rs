@@ -1,13 +1,13 @@
 //! The route tables: clusters, brokers and the queues of each topic. Registration applies Apache RocketMQ's rules in
 //! the same order (see docs/internals/apache-notes.md).
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::departed::Departed;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::catalog::{Entry, Row, Text};
 use skylark_core::wire::body::placement::{
     REPLACED_BROKERS, WRITE, format_key_queues, format_replaced, key_queues, master_of, merge_replaced,
@@ -20,7 +20,7 @@ use skylark_core::wire::types::{DataVersion, RegisterBroker, TopicConfig};
 #[derive(Debug)]
 struct Broker {
     cluster: String,
-    addresses: BTreeMap<i64, BrokerAddr>,
+    addresses: OrdMap<i64, BrokerAddr>,
     /// Whether a slave with this broker name may act as master (`enableActingMaster`). `None` for brokers older than
     /// 5.x.
     acting_master: Option<bool>,
@@ -80,19 +80,19 @@ pub struct RouteOptions<'a> {
 /// The registered brokers and their topics.
 #[derive(Debug, Default)]
 pub struct Routes {
-    brokers: BTreeMap<String, Broker>,
-    topics: BTreeMap<String, BTreeMap<String, QueueData>>,
+    brokers: OrdMap<String, Broker>,
+    topics: OrdMap<String, OrdMap<String, QueueData>>,
     /// The queues, by topic, of each broker name that has left the routes, until its master registers again.
-    absent: BTreeMap<String, BTreeMap<String, QueueData>>,
+    absent: OrdMap<String, OrdMap<String, QueueData>>,
     /// The topics that have the type FIFO or the `order` flag, by registered or absent broker.
-    ordered: BTreeMap<String, BTreeSet<String>>,
+    ordered: OrdMap<String, OrdSet<String>>,
     /// The registered or absent brokers whose master does not report its lite topics.
-    legacy: BTreeSet<String>,
+    legacy: OrdSet<String>,
     /// The brokers that have topics according to a catalog. They count as absent for as long as they are down.
-    members: BTreeSet<String>,
+    members: OrdSet<String>,
     /// The attribute [`REPLACED_BROKERS`] by broker and topic. An absent broker's values remain, so that its retirement
     /// can pass them on to the other brokers.
-    replaced: BTreeMap<String, BTreeMap<String, String>>,
+    replaced: OrdMap<String, OrdMap<String, String>>,
 }
 
 impl Routes {
@@ -119,7 +119,7 @@ impl Routes {
 
         let broker = self.brokers.entry(new.name.clone()).or_insert_with(|| Broker {
             cluster: new.cluster.clone(),
-            addresses: BTreeMap::new(),
+            addresses: OrdMap::new(),
             acting_master: None,
             zone: String::new(),
         });
@@ -145,7 +145,7 @@ impl Routes {
             self.update_replaced(new, delete_missing || new.is_full == Some(true));
             if delete_missing {
                 self.ordered.remove(&new.name);
-                let names: BTreeSet<&str> = new.topics.iter().map(|topic| &*topic.name).collect();
+                let names: OrdSet<&str> = new.topics.iter().map(|topic| &*topic.name).collect();
                 self.topics.retain(|topic, queues| {
                     if !names.contains(&**topic) {
                         queues.remove(&new.name);
@@ -252,7 +252,7 @@ impl Routes {
     }
 
     /// Removes all brokers at `addresses`, in one pass over the tables.
-    pub fn remove_addresses(&mut self, addresses: &BTreeSet<String>) -> Vec<RemovedBroker> {
+    pub fn remove_addresses(&mut self, addresses: &OrdSet<String>) -> Vec<RemovedBroker> {
         let matching = |(name, broker): (&String, &Broker)| {
             let entries = broker.addresses.iter().filter(|(_, entry)| addresses.contains(&entry.address));
             entries.map(|(id, _)| (name.clone(), *id)).collect::<Vec<_>>()
@@ -262,7 +262,7 @@ impl Routes {
     }
 
     fn remove(&mut self, brokers: &[(String, i64)]) -> Vec<RemovedBroker> {
-        let (mut removed, mut removed_names, mut masterless) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        let (mut removed, mut removed_names, mut masterless) = (Vec::new(), OrdSet::new(), OrdSet::new());
         for (name, id) in brokers {
             let Some(broker) = self.brokers.get_mut(name) else { continue };
             let was_min = broker.addresses.keys().next() == Some(id) && broker.acting_master == Some(true);
@@ -279,7 +279,7 @@ impl Routes {
         if removed_names.is_empty() && masterless.is_empty() {
             return removed;
         }
-        let mut absent_count: usize = self.absent.values().map(BTreeMap::len).sum();
+        let mut absent_count: usize = self.absent.values().map(OrdMap::len).sum();
         let mut left = Vec::new();
         self.topics.retain(|topic, queues| {
             queues.retain(|name, data| {
@@ -434,7 +434,7 @@ impl Routes {
 
     /// Returns all clusters and brokers, sorted by name.
     pub fn cluster_info(&self) -> ClusterInfo {
-        let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        let mut clusters: OrdMap<&str, Vec<String>> = OrdMap::new();
         for (name, broker) in &self.brokers {
             clusters.entry(&broker.cluster).or_default().push(name.clone());
         }
@@ -504,7 +504,7 @@ impl Routes {
 
     /// Returns the topics for which `topicSysFlag & mask == flags`.
     pub fn topics_with(&self, mask: i32, flags: i32) -> impl Iterator<Item = &str> {
-        let has_flags = move |queues: &BTreeMap<_, QueueData>| {
+        let has_flags = move |queues: &OrdMap<_, QueueData>| {
             queues.values().next().is_some_and(|data| data.sys_flag & mask == flags)
         };
         self.topics.iter().filter(move |(_, queues)| has_flags(queues)).map(|(topic, _)| topic.as_str())
@@ -582,7 +582,7 @@ mod tests {
         assert_eq!(route.brokers[0].addresses.len(), 2);
         assert!(routes.unregister("C", "b", "10.0.0.0:10911", 0).is_some());
         assert!(routes.route("T", RouteOptions::default()).is_some(), "readable through the slave");
-        assert_eq!(routes.remove_addresses(&BTreeSet::from(["10.0.0.1:10911".into()])).len(), 1);
+        assert_eq!(routes.remove_addresses(&OrdSet::from(["10.0.0.1:10911".into()])).len(), 1);
         assert!(routes.route("T", RouteOptions::default()).is_none());
         assert_eq!((routes.broker_count(), routes.topic_count()), (0, 0));
     }

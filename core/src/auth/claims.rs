@@ -3,13 +3,13 @@
 //! Invariant: a refusal never quotes the token.
 
 use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Actions, Subject, Token, TokenConfig, token_text};
+use crate::ordered::OrdMap;
 use crate::time::Unix;
 use crate::wire::json::Reader;
 use crate::wire::light::{LiteTopic, is_valid_lite_name};
@@ -152,14 +152,14 @@ pub fn subject_claims(text: &str) -> Result<String, String> {
 /// The actions that a token's `skylark` claim grants, by light queue. They count only where a policy has `${grant}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grants {
-    queues: BTreeMap<String, Actions>,
+    queues: OrdMap<String, Actions>,
     /// Whether the issuer uses the claim's name for something else.
     is_foreign: bool,
 }
 
 impl Grants {
     pub fn parse(json: &str) -> Result<Self, String> {
-        let (mut grants, mut is_valid) = (BTreeMap::<_, Actions>::new(), true);
+        let (mut grants, mut is_valid) = (OrdMap::<_, Actions>::new(), true);
         let parsed = Reader::new(json.as_bytes()).object(|r, key| {
             is_valid &= key == "read" || key == "write";
             let actions = if key == "read" { Actions::SUB.or(Actions::GET) } else { Actions::PUB };

@@ -207,7 +207,7 @@ impl AccessControl {
     }
 
     /// Authenticates a gRPC call, whose signature `mac` is the HMAC-SHA1 of `text`.
-    #[cfg(feature = "grpc")]
+    #[cfg(feature = "server")]
     pub fn identify_by_mac(&self, access_key: &str, text: &[u8], mac: &[u8]) -> Result<Principal, Refusal> {
         self.verify_user(access_key, &|secret| secret.verify_mac(text, mac))
     }

@@ -24,7 +24,7 @@ use crate::wire::light::{LiteTopic, addressed_topic};
 use crate::wire::names::TOOLS_GROUP;
 use crate::wire::names::{BROKER_ONLY, HOLD_ATTRIBUTE, READER_GROUP, held_topics, retried_topic};
 use crate::wire::reply::Refusal;
-#[cfg(feature = "grpc")]
+#[cfg(feature = "server")]
 use crate::wire::request::Delivery;
 use crate::wire::request::{
     Admin, Auth, BridgeRequest, CatalogRequest, Group, Lite, Namesrv, Pop, ProducerRequest, Request, SendMessage,
@@ -169,7 +169,7 @@ pub(super) fn check_request(
         Request::DeleteExpired | Request::RegisterBroker(_) | Request::UnregisterBroker { .. } => {
             require(Resource(ResourceKind::Cluster, cluster), UPDATE)
         }
-        #[cfg(feature = "raft")]
+        #[cfg(feature = "server")]
         Request::RemoveMember { .. } | Request::AddMember { .. } => {
             require(Resource(ResourceKind::Cluster, cluster), UPDATE)
         }
@@ -179,7 +179,7 @@ pub(super) fn check_request(
         Request::Group(request) => check_group(request, cluster, require),
         Request::Pop(request) => check_pop(request, cluster, require),
         Request::Lite(request) => check_lite(request, cluster, require),
-        #[cfg(feature = "grpc")]
+        #[cfg(feature = "server")]
         Request::Delivery(request) => check_delivery(request, cluster, require),
         Request::Bridge(request) => match request {
             BridgeRequest::Report { group: name, .. } => require(group(name), SUB),
@@ -418,7 +418,7 @@ fn check_pop(request: &Pop<'_>, cluster: &str, require: &mut dyn FnMut(Resource<
     }
 }
 
-#[cfg(feature = "grpc")]
+#[cfg(feature = "server")]
 fn check_delivery(
     request: &Delivery<'_>,
     cluster: &str,

@@ -2,7 +2,6 @@
 //!
 //! Invariants: passwords are written only to the users file (SEC-13), and the table size is limited (SEC-10).
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -12,6 +11,7 @@ use super::Subject;
 use super::claims::{LEEWAY_MS, MAX_LIFETIME_MS};
 use super::pattern::Pattern;
 use super::policy::{Policies, invalid, is_default};
+use crate::ordered::OrdMap;
 use crate::time::Unix;
 use crate::wire::WireError;
 use crate::wire::body::catalog::Text;
@@ -33,7 +33,7 @@ pub(super) struct User {
     pub(super) enabled: bool,
     pub(super) policies: Policies,
     /// For a token role, the time at which each subject was last disconnected.
-    pub(super) disconnects: BTreeMap<String, Unix>,
+    pub(super) disconnects: OrdMap<String, Unix>,
 }
 
 /// All users, sorted by name.
@@ -65,7 +65,7 @@ struct UserSpec {
     kind: String,
     status: String,
     policies: Policies,
-    disconnects: BTreeMap<String, Unix>,
+    disconnects: OrdMap<String, Unix>,
 }
 
 impl UserSpec {
@@ -392,7 +392,7 @@ impl User {
             is_super: false,
             enabled: true,
             policies: Policies::default(),
-            disconnects: BTreeMap::new(),
+            disconnects: OrdMap::new(),
         }
     }
 

@@ -45,7 +45,6 @@ pub enum StoreRequest {
     },
     /// Durably overwrites a corrupt record with an intact copy. If the write fails, the completion hands `bytes` back
     /// to the broker.
-    #[cfg(feature = "replication")]
     Repair {
         at: LogPos,
         /// The intact record, fetched from a replica.
@@ -122,7 +121,6 @@ impl StoreRequest {
             Self::Write { at, .. } => StoreRequestKind::Write(at),
             Self::Flush => StoreRequestKind::Flush,
             Self::Truncate { .. } => StoreRequestKind::Truncate,
-            #[cfg(feature = "replication")]
             Self::Repair { .. } => StoreRequestKind::Repair,
             Self::Preallocate { .. } => StoreRequestKind::Preallocate,
             Self::WriteUnits { .. } => StoreRequestKind::WriteUnits,
@@ -158,7 +156,6 @@ pub enum StoreRequestKind {
     /// The [`StoreRequest::WriteTable`] for this table.
     WriteTable(Table),
     Truncate,
-    #[cfg(feature = "replication")]
     Repair,
     Index,
     Timer,

@@ -12,7 +12,6 @@ pub mod seal;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -21,6 +20,7 @@ use core::hash::Hasher;
 pub use owner::Draft;
 use twox_hash::XxHash64;
 
+use crate::ordered::{OrdMap, OrdSet};
 use crate::planted::{Bug, planted};
 use crate::wire::body::catalog::{CatalogStatus, Head, Kind, RETIRED, Row, Stamp};
 
@@ -47,8 +47,8 @@ pub type Key = (Kind, String);
 pub struct Catalog {
     head: Head,
     /// Indexed by kind.
-    rows: [BTreeMap<String, Arc<Row>>; Kind::ALL.len()],
-    by_version: BTreeSet<(i64, Kind, String)>,
+    rows: [OrdMap<String, Arc<Row>>; Kind::ALL.len()],
+    by_version: OrdSet<(i64, Kind, String)>,
     /// The XOR of the rows' hashes, indexed by kind.
     digests: [i64; Kind::ALL.len()],
     bytes: usize,
@@ -95,7 +95,7 @@ impl Catalog {
     }
 
     pub fn all_rows(&self) -> impl Iterator<Item = &Arc<Row>> {
-        self.rows.iter().flat_map(BTreeMap::values)
+        self.rows.iter().flat_map(OrdMap::values)
     }
 
     /// Returns the broker names that are not retired.

@@ -2,13 +2,13 @@
 //!
 //! Invariant: adopting one broker's report changes the value of no other listed broker, except for a lockout.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Catalog, is_droppable};
 use crate::auth::Users;
+use crate::ordered::OrdMap;
 use crate::time::Unix;
 use crate::wire::body::catalog::{Entry, Head, Kind, Report, ReportItem, Row, Text};
 
@@ -21,7 +21,7 @@ pub struct Draft {
     old: Arc<Row>,
     pub definition: Option<Text>,
     /// The value of each listed broker.
-    pub values: BTreeMap<String, Option<Text>>,
+    pub values: OrdMap<String, Option<Text>>,
     /// The broker and the number of the report that is being adopted.
     report: Option<(String, i64)>,
     /// Whether brokers must apply the result, even over their own unreported changes.

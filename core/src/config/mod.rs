@@ -2,7 +2,6 @@
 //! [`SETTINGS`] maps setting keys to these fields.
 
 mod host_pattern;
-#[cfg(feature = "raft")]
 pub mod raft;
 mod settings;
 
@@ -71,7 +70,6 @@ pub struct RaftConfig {
     /// Maximum size of one data frame to a peer, in bytes. Larger messages are sent as several fragments.
     pub fragment_bytes: usize,
     /// Secret random bytes from the driver. The node derives a key from them if the group has none yet.
-    #[cfg(feature = "raft")]
     pub key_material: crate::wire::body::LogKey,
 }
 
@@ -86,7 +84,6 @@ impl Default for RaftConfig {
             retained_entries: 1 << 14,
             election_timeout_ms: 1000,
             fragment_bytes: 128 << 10,
-            #[cfg(feature = "raft")]
             key_material: crate::wire::body::LogKey::default(),
         }
     }
@@ -503,7 +500,6 @@ impl BrokerConfig {
 
     /// Returns the client address that this Raft node gives its peers. If the broker listens on all interfaces and
     /// advertises no address, the host is taken from its own entry in `dLegerPeers`.
-    #[cfg(feature = "raft")]
     pub fn address_for_peers(&self) -> String {
         let own_entry = self.raft.members.iter().find(|(id, _)| *id == self.raft.id);
         match (&self.advertise, own_entry.and_then(|(_, address)| address.rsplit_once(':'))) {
@@ -516,7 +512,6 @@ impl BrokerConfig {
     /// Validates settings that depend on each other and, without Raft, sets a master's broker id to 0. The error names
     /// the setting to change.
     pub fn validate(&mut self) -> Result<(), &'static str> {
-        #[cfg(feature = "raft")]
         if self.raft.enabled {
             if !self.raft.members.iter().any(|(id, _)| *id == self.raft.id) {
                 return Err("Raft requires dLegerPeers to list all nodes, such as \

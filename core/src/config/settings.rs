@@ -16,7 +16,6 @@ use crate::auth::{
 };
 use crate::config::HostPattern;
 use crate::config::MAX_IN_FLIGHT_PER_QUEUE;
-#[cfg(feature = "raft")]
 use crate::config::raft::{format_member, format_members, parse_group_name, parse_member, parse_members};
 use crate::config::{BrokerConfig, FlushMode, Role, WhenLogFull};
 use crate::record::{DelayLevels, MAX_BODY};
@@ -41,17 +40,11 @@ crate::settings_with_tls! {
     "haMaxGapNotInSync" "" live max_gap = bytes(1 << 10..=1 << 40), "Replication lag, in bytes, at which a slave counts as out of sync. If too few slaves are in sync, a send to a SYNC_MASTER returns SLAVE_NOT_AVAILABLE.";
     "createCatalog" "" fixed creates_catalog = boolean(), "If the cluster has no catalog, create one that this broker name owns, as `skylark catalog create` does. Set it for only one broker name.";
     "slaveReadEnable" "" live slave_read = boolean(), "Allow consumers to read from slaves, and redirect lagging consumers to a slave.";
-    #[cfg(feature = "raft")]
     "enableDLegerCommitLog" "" fixed raft.enabled = boolean(), "Enable Raft replication with automatic master election.";
-    #[cfg(feature = "raft")]
     "dLegerGroup" "" fixed raft.group = parse_group_name(), "Name of the Raft group.";
-    #[cfg(feature = "raft")]
     "dLegerPeers" "" fixed raft.members = parse_members() as format_members, "All members of the Raft group as ID-HOST:PORT, separated by `;`.";
-    #[cfg(feature = "raft")]
     "dLegerSelfId" "" fixed raft.id = parse_member() as format_member, "This broker's ID in dLegerPeers, such as n0.";
-    #[cfg(feature = "raft")]
     "raftElectionTimeoutMs" "" fixed raft.election_timeout_ms = number(500..=60 * SECONDS), "Time without contact with the Raft leader after which a follower may start an election, in ms. Each node waits a random time between this value and twice this value.";
-    #[cfg(feature = "raft")]
     "peers" "peers" fixed peers = peer_list(), "All hosts of a cluster of `skylark up` processes, separated by `,`.";
     "namesrvAddr" "namesrv" fixed namesrvs = addresses() as format_addresses, "NameServer addresses to register with, separated by `;`. The NAMESRV_ADDR environment variable changes the default.";
     "bindAddress" "-" fixed listen_ip = ip(), "IP address to listen on.";
@@ -194,7 +187,6 @@ fn format_hosts(config: &BrokerConfig) -> String {
 }
 
 /// Keeps the list as written. The native host parses its entries, because only that host knows the default ports.
-#[cfg(feature = "raft")]
 fn peer_list(text: &str) -> Result<String, String> {
     let is_valid = text.chars().all(|character| character.is_whitespace() || !character.is_control());
     is_valid.then(|| text.into()).ok_or_else(|| "a list of hosts, such as 10.0.0.1,10.0.0.2,10.0.0.3".into())

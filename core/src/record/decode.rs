@@ -22,7 +22,7 @@ use super::{crc, properties, sys_flag};
 use crate::ids::LogPos;
 use crate::time::Unix;
 use crate::wire::decimal::{NINE_DIGITS, eight_digits};
-use crate::wire::ha::HAS_RAFT;
+use crate::wire::ha::HAS_REPLICATION;
 
 /// Magic number of a record with a one-byte topic length.
 pub const MAGIC_V1: u32 = 0xDAA3_20A7;
@@ -268,7 +268,7 @@ impl<'a> Record<'a> {
         if self.prepared_offset == super::delivery::START_MARKER {
             return super::delivery::START_TAG;
         }
-        if HAS_RAFT && self.topic == RAFT_TOPIC {
+        if HAS_REPLICATION && self.topic == RAFT_TOPIC {
             return EntryMarker::decode(self.body).map_or(0, |marker| marker.tag());
         }
         if self.topic == super::SCHEDULE_TOPIC

@@ -21,7 +21,7 @@ use super::request::{
 use super::types::{RegisterBroker, TopicConfig};
 use crate::sorted;
 use crate::time::Unix;
-#[cfg(feature = "raft")]
+#[cfg(feature = "server")]
 use crate::wire::ha::{ADD_MEMBER, REMOVE_MEMBER};
 
 impl Refusal {
@@ -256,9 +256,9 @@ impl<'a> Request<'a> {
             rc::AUTHENTICATE => Self::Authenticate { token: core::str::from_utf8(frame.body()).unwrap_or_default() },
             rc::GET_BROKER_CLUSTER_INFO => Self::ClusterInfo,
             rc::GET_ALL_TOPIC_LIST_FROM_NAMESERVER => Self::TopicList,
-            #[cfg(feature = "raft")]
+            #[cfg(feature = "server")]
             REMOVE_MEMBER => Self::RemoveMember { member: frame.str("member")? },
-            #[cfg(feature = "raft")]
+            #[cfg(feature = "server")]
             ADD_MEMBER => Self::AddMember { member: frame.str("member")? },
             code => {
                 let namesrv = || Ok(Namesrv::decode(frame)?.map(Self::Namesrv));
@@ -280,7 +280,7 @@ impl<'a> Request<'a> {
                 if let Some(request) = super::request::CatalogRequest::decode(frame)? {
                     return Ok(Self::Catalog(request));
                 }
-                #[cfg(feature = "grpc")]
+                #[cfg(feature = "server")]
                 if let Some(request) = super::request::Delivery::decode(frame)? {
                     return Ok(Self::Delivery(request));
                 }

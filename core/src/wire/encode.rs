@@ -16,7 +16,7 @@ use super::request::{Admin, Boundary, LastRead, PullMessage, QueueRef, Request, 
 use super::types::{RegisterBroker, TopicConfig};
 use super::{body, json};
 use crate::ids::{Call, RequestId};
-#[cfg(feature = "raft")]
+#[cfg(feature = "server")]
 use crate::wire::ha::{ADD_MEMBER, REMOVE_MEMBER};
 
 /// Maximum length of an offset message id plus a comma, in bytes.
@@ -218,7 +218,7 @@ pub fn slices<L>(reply: &Reply<L>) -> &[L] {
     match reply {
         Reply::Pulled(pulled) => &pulled.slices,
         Reply::Generic(response) => &response.slices,
-        #[cfg(feature = "grpc")]
+        #[cfg(feature = "server")]
         Reply::Delivered(delivered) => &delivered.slices,
         Reply::Messages(slices) | Reply::Queried { slices, .. } => slices,
         _ => &[],
@@ -273,7 +273,7 @@ fn write_other_response<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut
             }
             body = bytes;
         }
-        #[cfg(feature = "grpc")]
+        #[cfg(feature = "server")]
         Reply::Delivered(delivered) => w.int("popTime", delivered.popped_at.0),
         Reply::Offset(offset) => w.int("offset", *offset),
         Reply::Timestamp(at) => w.int("timestamp", *at),
@@ -370,15 +370,15 @@ impl Request<'_> {
             Self::Group(family) => family.code(),
             Self::Pop(family) => family.code(),
             Self::Lite(family) => family.code(),
-            #[cfg(feature = "grpc")]
+            #[cfg(feature = "server")]
             Self::Delivery(family) => family.code(),
             Self::Lane(family) => family.code(),
             Self::Bridge(family) => family.code(),
             Self::Catalog(family) => family.code(),
             Self::Auth(family) => family.code(),
-            #[cfg(feature = "raft")]
+            #[cfg(feature = "server")]
             Self::RemoveMember { .. } => REMOVE_MEMBER,
-            #[cfg(feature = "raft")]
+            #[cfg(feature = "server")]
             Self::AddMember { .. } => ADD_MEMBER,
             Self::Unknown { code } => *code,
         }
@@ -496,7 +496,7 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
             w.str("topic", topic);
             w.bool("acceptStandardJsonOnly", *standard_json);
         }
-        #[cfg(feature = "raft")]
+        #[cfg(feature = "server")]
         Request::RemoveMember { member } | Request::AddMember { member } => w.str("member", member),
         // Clients send these two admin requests too, so they must be encoded without the `all-requests` feature, which
         // the browser client omits.
@@ -511,7 +511,7 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
         Request::Group(family) => body = family.write(&mut w),
         Request::Pop(family) => body = family.write(&mut w),
         Request::Lite(family) => body = family.write(&mut w),
-        #[cfg(feature = "grpc")]
+        #[cfg(feature = "server")]
         Request::Delivery(family) => body = family.write(&mut w),
         Request::Lane(family) => body = family.write(&mut w),
         #[cfg(feature = "all-requests")]

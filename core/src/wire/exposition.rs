@@ -1,12 +1,12 @@
 //! The Prometheus text format, and the metrics of a bridge, which both a broker and a standalone bridge export.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use super::body::bridge::{BridgeState, BridgeStatus};
+use crate::ordered::OrdMap;
 
 /// Maximum total number of samples; further samples are dropped (SEC-10). Apache's `metricsOtelCardinalityLimit` allows
 /// 50,000 per metric.
@@ -60,7 +60,7 @@ struct Sample {
 /// Samples, grouped by metric.
 #[derive(Debug, Default)]
 pub struct Samples {
-    families: BTreeMap<&'static str, (MetricDesc, Vec<Sample>)>,
+    families: OrdMap<&'static str, (MetricDesc, Vec<Sample>)>,
     count: usize,
 }
 

@@ -12,11 +12,8 @@ use alloc::vec::Vec;
 use super::WireError;
 use crate::ids::LogPos;
 
-/// Whether this build supports replication. The single-node browser broker omits it to stay small.
-pub const HAS_REPLICATION: bool = cfg!(feature = "replication");
-
-/// Whether this build supports Raft. The single-node browser broker omits it to stay small.
-pub const HAS_RAFT: bool = cfg!(feature = "raft");
+/// Whether this build decodes replication frames and Raft markers. The npm client omits them to stay small.
+pub const HAS_REPLICATION: bool = cfg!(feature = "server");
 
 /// Skylark's own request code for removing a node from a Raft group.
 pub const REMOVE_MEMBER: i32 = 190_001;
@@ -75,7 +72,7 @@ impl ReplicationDecoder {
     /// the last is kept.
     pub fn split(&mut self, buf: &[u8]) -> Result<usize, WireError> {
         self.frames.clear();
-        if HAS_RAFT && buf.starts_with(&RAFT_MAGIC[..buf.len().min(RAFT_MAGIC.len())]) {
+        if buf.starts_with(&RAFT_MAGIC[..buf.len().min(RAFT_MAGIC.len())]) {
             return self.split_raft(buf);
         }
         if self.to_master {
@@ -131,7 +128,7 @@ impl ReplicationDecoder {
     pub fn get<'a>(&self, index: usize, buf: &'a [u8]) -> Option<ReplicationFrame<'a>> {
         let (from, to) = *self.frames.get(index)?;
         let bytes = buf.get(from..to)?;
-        if HAS_RAFT && bytes.starts_with(RAFT_MAGIC) {
+        if bytes.starts_with(RAFT_MAGIC) {
             return bytes.get(RAFT_HEADER_BYTES..).map(ReplicationFrame::Raft);
         }
         if self.to_master {
@@ -148,7 +145,7 @@ fn chunk_header(bytes: &[u8]) -> Option<(i64, i32)> {
 }
 
 /// Encodes a Raft frame. The `write` callback appends the payload after the frame header.
-#[cfg(feature = "raft")]
+#[cfg(feature = "server")]
 pub fn encode_raft(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::from(RAFT_MAGIC);
     out.extend_from_slice(&[0; 4]);

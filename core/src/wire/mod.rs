@@ -24,7 +24,7 @@ pub mod json;
 pub mod lane;
 pub mod light;
 pub mod names;
-#[cfg(feature = "grpc")]
+#[cfg(feature = "server")]
 pub mod receipt_handle;
 pub mod reply;
 pub mod request;

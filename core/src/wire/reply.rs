@@ -165,7 +165,7 @@ pub enum Reply<L> {
     /// A response with arbitrary header fields, a body and records.
     Generic(GenericResponse<L>),
     /// The messages that a gRPC consumer receives.
-    #[cfg(feature = "grpc")]
+    #[cfg(feature = "server")]
     Delivered(Delivered<L>),
     /// A response with a single `offset` header field.
     Offset(i64),
@@ -220,7 +220,7 @@ impl<L> Reply<L> {
         core::mem::take(match self {
             Self::Pulled(pulled) => &mut pulled.slices,
             Self::Generic(response) => &mut response.slices,
-            #[cfg(feature = "grpc")]
+            #[cfg(feature = "server")]
             Self::Delivered(delivered) => &mut delivered.slices,
             Self::Messages(slices) | Self::Queried { slices, .. } => slices,
             _ => return Vec::new(),

@@ -14,7 +14,6 @@ use super::corruption::{self, CorruptRange};
 use super::light::LightCheckpoint;
 use skylark_core::ids::LogPos;
 use skylark_core::time::Unix;
-use skylark_core::wire::ha::HAS_RAFT;
 
 /// Size of the file, in bytes.
 pub const CHECKPOINT_LEN: usize = 4096;
@@ -119,7 +118,7 @@ impl Checkpoint {
         }
         let version = KEPT_VERSIONS.iter().find(|(_, kept)| *kept == word(8)).map_or(word(8), |(plain, _)| *plain);
         let raft = version > VERSION && version != LIGHT_VERSION;
-        if version > RAFT_LIGHT_VERSION || raft && !HAS_RAFT {
+        if version > RAFT_LIGHT_VERSION {
             return CheckpointFile::UnsupportedVersion(word(8));
         }
         let light = LightCheckpoint { start: long(ext, 32), replay_from: long(ext, 40), end: long(ext, 48) };

@@ -10,7 +10,7 @@
 //! - A chunk is not evicted while a slice or a pending save references it, or by the call that adds it.
 //! - A record loaded from storage is served only after it passes validation (STO-2).
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -20,6 +20,7 @@ use core::ops::{Deref, Range};
 use super::{CacheMiss, ReadResult};
 use crate::commit_log::FILLER_LEN;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::decode::MIN_RECORD_BYTES;
 use skylark_core::record::{FILLER_MAGIC, Record, ScanResult, scan};
 
@@ -104,7 +105,7 @@ pub struct ChunkEdit {
 #[derive(Debug)]
 pub struct Chunks {
     start: LogPos,
-    slots: BTreeMap<LogPos, Slot>,
+    slots: OrdMap<LogPos, Slot>,
     /// Start positions of the chunks in memory, in eviction order (oldest first). May include chunks that no longer
     /// exist.
     order: VecDeque<LogPos>,
@@ -115,7 +116,7 @@ pub struct Chunks {
 impl Chunks {
     /// Creates an empty log that keeps about `budget` bytes in memory.
     pub fn new(budget: u64) -> Self {
-        Self { start: LogPos(0), slots: BTreeMap::new(), order: VecDeque::new(), resident: 0, budget }
+        Self { start: LogPos(0), slots: OrdMap::new(), order: VecDeque::new(), resident: 0, budget }
     }
 
     /// Restores a log that spans `start..end` from the ascending start positions of its chunks. No chunk is loaded.

@@ -44,7 +44,6 @@ pub fn add(list: &mut Vec<CorruptRange>, new: CorruptRange) -> bool {
 }
 
 /// Removes a repaired range from the list, splitting the range that contains it if necessary.
-#[cfg(feature = "replication")]
 pub fn remove(list: &mut Vec<CorruptRange>, repaired: CorruptRange) {
     let contains = |range: &CorruptRange| range.at <= repaired.at && repaired.end() <= range.end();
     let Some((index, range)) = list.iter().copied().enumerate().find(|(_, range)| contains(range)) else { return };
@@ -57,7 +56,6 @@ pub fn remove(list: &mut Vec<CorruptRange>, repaired: CorruptRange) {
 mod tests {
     use super::*;
 
-    #[cfg(feature = "replication")]
     #[test]
     fn remove_keeps_the_rest_of_the_range() {
         let range = |at, len| CorruptRange { at: LogPos(at), len };

@@ -1,7 +1,6 @@
 //! An in-memory storage backend, for tests and for a browser broker without persistence. The log is stored as `Chunks`.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -19,6 +18,7 @@ use super::{
 };
 use crate::trim::first_retained;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdMap;
 use skylark_core::retention::{DiskSpace, DiskUsage};
 
 /// Holds a broker's log, ConsumeQueue entries and tables in memory.
@@ -26,11 +26,11 @@ use skylark_core::retention::{DiskSpace, DiskUsage};
 pub struct MemoryStore {
     capacity: u64,
     chunks: Chunks,
-    units: BTreeMap<(String, u32), Vec<u8>>,
+    units: OrdMap<(String, u32), Vec<u8>>,
     /// The position and the bytes of the light index.
     light: Box<(u64, Vec<u8>)>,
-    tables: BTreeMap<Table, Vec<u8>>,
-    pub parts: BTreeMap<PartId, Vec<u8>>,
+    tables: OrdMap<Table, Vec<u8>>,
+    pub parts: OrdMap<PartId, Vec<u8>>,
     part_bytes: u64,
     timer: timer::MemoryTimerFiles,
 }
@@ -42,10 +42,10 @@ impl MemoryStore {
         Self {
             capacity,
             chunks: Chunks::new(u64::MAX),
-            units: BTreeMap::new(),
+            units: OrdMap::new(),
             light: Box::default(),
-            tables: BTreeMap::new(),
-            parts: BTreeMap::new(),
+            tables: OrdMap::new(),
+            parts: OrdMap::new(),
             part_bytes: 0,
             timer: timer::MemoryTimerFiles::default(),
         }
@@ -72,7 +72,6 @@ impl MemoryStore {
                 stored(StoreRequestKind::Truncate, Ok(None))
             }
             // In-memory records are never corrupt.
-            #[cfg(feature = "replication")]
             StoreRequest::Repair { .. } => stored(StoreRequestKind::Repair, Ok(None)),
             StoreRequest::Index { end: target, pending } => {
                 debug_assert!(

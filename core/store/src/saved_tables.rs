@@ -1,12 +1,11 @@
 //! Decodes the table files of a store.
 
-#[cfg(feature = "raft")]
-use alloc::{string::String, vec::Vec};
+use alloc::string::String;
+use alloc::vec::Vec;
 
 use skylark_core::auth::Users;
 use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::wire::WireError;
-#[cfg(feature = "raft")]
 use skylark_core::wire::body::RaftMeta;
 use skylark_core::wire::body::catalog::CatalogFile;
 use skylark_core::wire::body::edge::EdgeList;
@@ -30,7 +29,6 @@ pub struct SavedTables {
     pub deleted: OffsetTable,
     pub modes: ModeTable,
     pub timer: Option<TimerCheckpoint>,
-    #[cfg(feature = "raft")]
     pub replica: Option<RaftMeta>,
     pub locks: LockTable,
     pub losses: LossTable,
@@ -54,13 +52,11 @@ impl SavedTables {
     }
 
     /// Returns the name of the Raft group that the store belongs to, if the store has recorded one.
-    #[cfg(feature = "raft")]
     pub fn raft_group(&self) -> Option<&str> {
         self.replica.as_ref().map(|meta| &*meta.group).filter(|group| !group.is_empty())
     }
 
     /// Returns the ID and address of each member of the store's Raft group. Empty if the store has not joined one.
-    #[cfg(feature = "raft")]
     pub fn raft_members(&self) -> Vec<(u64, String)> {
         self.replica.iter().flat_map(|meta| &meta.members).map(|member| (member.id, member.address.clone())).collect()
     }
@@ -80,10 +76,7 @@ impl SavedTables {
                 self.timer = Some(checkpoint.ok_or(WireError::Malformed { item: "timercheck", at: 0 })?);
             }
             Table::Users => self.users = Users::decode(bytes)?,
-            #[cfg(feature = "raft")]
             Table::Replica => self.replica = Some(RaftMeta::decode(bytes)?),
-            #[cfg(not(feature = "raft"))]
-            Table::Replica => {}
             Table::QueueLocks => self.locks = LockTable::decode(bytes)?,
             Table::Losses => self.losses = LossTable::decode(bytes)?,
             Table::Edges => self.edges = EdgeList::decode(bytes)?,

@@ -13,13 +13,13 @@
 //!
 //! `broker::deferred::timer` decides what to write and performs recovery.
 
-use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 
 use super::StoreError;
 pub use skylark_core::backend::{SLOT, TimerLoad, TimerWrite};
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::delay::{PRECISION_MS, slot_of};
 use skylark_core::wire::types::DataVersion;
 
@@ -308,7 +308,7 @@ impl Extent {
 #[derive(Clone, Debug, Default)]
 pub struct MemoryTimerFiles {
     log: Vec<u8>,
-    wheel: BTreeMap<u32, [u8; SLOT]>,
+    wheel: OrdMap<u32, [u8; SLOT]>,
 }
 
 impl MemoryTimerFiles {

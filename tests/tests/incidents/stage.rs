@@ -2,10 +2,11 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use skylark_admin::diagnosis::Host;
+use skylark_admin::Exchange;
 use skylark_admin::operator::Cluster;
 use skylark_admin::{Invocation, Transport};
 use skylark_broker::metrics::prometheus::Metrics;
@@ -58,11 +59,10 @@ pub struct Stage {
     pub seconds: u64,
 }
 
-#[derive(Clone)]
-pub struct Link<'a>(&'a RefCell<World>);
+struct Link(Rc<RefCell<World>>);
 
-impl Transport for Link<'_> {
-    fn exchange(&self, to: &str, frame: Vec<u8>) -> impl Future<Output = Result<Vec<u8>, String>> {
+impl Transport for Link {
+    fn exchange<'a>(&'a self, to: &'a str, frame: Vec<u8>) -> Exchange<'a> {
         let world = &mut *self.0.borrow_mut();
         let response = world.connect(OPERATOR, to).and_then(|conn| {
             world.write(conn, frame);
@@ -75,14 +75,12 @@ impl Transport for Link<'_> {
             world.disconnect(conn);
             world.inboxes.remove(&conn).filter(|bytes| !bytes.is_empty())
         });
-        std::future::ready(response.ok_or_else(|| "no response".into()))
+        Box::pin(std::future::ready(response.ok_or_else(|| "no response".into())))
     }
-}
 
-impl Host for Link<'_> {
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
+    fn sleep(&self, duration: Duration) -> futures::future::LocalBoxFuture<'_, ()> {
         self.0.borrow_mut().run(duration.as_millis() as u64);
-        std::future::ready(())
+        Box::pin(std::future::ready(()))
     }
 }
 
@@ -175,14 +173,15 @@ impl Stage {
         }
     }
 
-    pub fn operate<T>(&mut self, operation: impl AsyncFnOnce(Invocation<Link<'_>>) -> T) -> T {
-        let world = RefCell::new(std::mem::take(&mut self.world));
-        let result = operation(Invocation::new(Link(&world), vec![address(0).to_string()], None)).now_or_never();
-        self.world = world.into_inner();
+    pub fn operate<T>(&mut self, operation: impl AsyncFnOnce(Invocation) -> T) -> T {
+        let world = Rc::new(RefCell::new(std::mem::take(&mut self.world)));
+        let result =
+            operation(Invocation::new(Link(Rc::clone(&world)), vec![address(0).to_string()], None)).now_or_never();
+        self.world = world.take();
         result.expect("the link never waits")
     }
 
-    pub fn on_cluster<T>(&mut self, operation: impl AsyncFnOnce(Cluster<Link<'_>>) -> T) -> T {
+    pub fn on_cluster<T>(&mut self, operation: impl AsyncFnOnce(Cluster) -> T) -> T {
         self.operate(async |cmd| {
             let cluster = Cluster::discover(cmd, &[], None).await.expect("the brokers");
             cluster.require_absent().await;

@@ -1,11 +1,10 @@
 //! Connections that exchange typed requests with the state machine, instead of bytes. HTTP requests use them.
 
-use std::collections::BTreeMap;
-
 use futures::channel::{mpsc, oneshot};
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::machine::Admission;
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Request;
 use skylark_http::NotAccepted;
@@ -16,7 +15,7 @@ use super::{Driver, Host, WasmMachine, now};
 type Tagged<L> = (i32, Reply<L>);
 
 pub(super) struct Sessions<L> {
-    pub(super) open: BTreeMap<ConnId, mpsc::UnboundedSender<Tagged<L>>>,
+    pub(super) open: OrdMap<ConnId, mpsc::UnboundedSender<Tagged<L>>>,
     /// The requests that got `WouldBlock`. Dropping a sender makes its request try again.
     pub(super) blocked: Vec<oneshot::Sender<()>>,
     is_shut_down: bool,
@@ -24,7 +23,7 @@ pub(super) struct Sessions<L> {
 
 impl<L> Sessions<L> {
     pub(super) fn new() -> Self {
-        Self { open: BTreeMap::new(), blocked: Vec::new(), is_shut_down: false }
+        Self { open: OrdMap::new(), blocked: Vec::new(), is_shut_down: false }
     }
 
     pub(super) fn shut_down(&mut self) {

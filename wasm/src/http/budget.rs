@@ -1,12 +1,12 @@
 //! Limits the memory of all HTTP requests, and the requests and memory of each token subject (SEC-10).
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_http::Charge as _;
@@ -17,7 +17,7 @@ use crate::guard::SUBJECT_INPUT_BYTES;
 const REQUEST_BYTES: usize = 8 << 10;
 
 /// The number of requests and the memory of each subject that has any request.
-type Subjects = Rc<RefCell<BTreeMap<Arc<str>, (usize, Pool)>>>;
+type Subjects = Rc<RefCell<OrdMap<Arc<str>, (usize, Pool)>>>;
 
 #[derive(Clone)]
 struct Pool {

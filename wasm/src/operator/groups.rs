@@ -7,7 +7,7 @@ use skylark_admin::operator::{GroupState, GroupUpdate, Member, QueueLag, QueueRe
 use skylark_core::wire::body::GroupConfig;
 
 use super::json::{Args, dictionary, object, queue_ref, settings_change};
-use super::{JsCluster, Result, changed, not_found, planned, require_complete};
+use super::{Cluster, Result, changed, not_found, planned, require_complete};
 
 fn settings(config: &GroupConfig) -> Value {
     object([
@@ -70,11 +70,11 @@ fn group_json(group: &GroupState) -> Value {
     ])
 }
 
-pub(super) async fn list(cluster: &JsCluster) -> Value {
+pub(super) async fn list(cluster: &Cluster) -> Value {
     object([("groups", cluster.groups().await.iter().map(group_json).collect())])
 }
 
-pub(super) async fn diagnose(cluster: &JsCluster, args: Args<'_>) -> Value {
+pub(super) async fn diagnose(cluster: &Cluster, args: Args<'_>) -> Value {
     let mut groups = match args.0["group"].as_str() {
         Some(name) => vec![cluster.group(name).await],
         None => cluster.groups().await,
@@ -87,7 +87,7 @@ pub(super) async fn diagnose(cluster: &JsCluster, args: Args<'_>) -> Value {
     object([("groups", rows.into())])
 }
 
-pub(super) async fn producers(cluster: &JsCluster) -> Value {
+pub(super) async fn producers(cluster: &Cluster) -> Value {
     let producer = |((group, id), member): (&(String, String), &Member)| {
         let mut json = member_json(id, member);
         json["group"] = (**group).into();
@@ -96,14 +96,14 @@ pub(super) async fn producers(cluster: &JsCluster) -> Value {
     object([("producers", cluster.producers().await.iter().map(producer).collect())])
 }
 
-pub(super) async fn describe(cluster: &JsCluster, args: Args<'_>) -> Value {
+pub(super) async fn describe(cluster: &Cluster, args: Args<'_>) -> Value {
     let group = cluster.group(args.text("group")).await;
     let mut json = group_json(&group);
     json["exists"] = group.exists().into();
     json
 }
 
-pub(super) async fn plan(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let (group, change) = (args.text("group"), |config: &mut GroupConfig| apply_change(args.get("change"), config));
     let updates = cluster.plan_group_change(group, &change, args.flag("create") == Some(true)).await;
     if updates.is_empty() {
@@ -115,7 +115,7 @@ pub(super) async fn plan(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
     Ok(object([("group", group.into()), ("brokers", updates.iter().map(broker).collect())]))
 }
 
-pub(super) async fn apply(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn apply(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let mut updates = cluster.plan_group_change(args.text("group"), &|_| (), true).await;
     for update in &mut updates {
         let after = planned(args, &update.broker, &update.before.as_ref().map(settings).into())?;
@@ -127,7 +127,7 @@ pub(super) async fn apply(cluster: &JsCluster, args: Args<'_>) -> Result<Value> 
     Ok(changed(cluster))
 }
 
-async fn find(cluster: &JsCluster, args: Args<'_>) -> Result<GroupState> {
+async fn find(cluster: &Cluster, args: Args<'_>) -> Result<GroupState> {
     let name = args.text("group");
     Some(cluster.group(name).await).filter(GroupState::exists).ok_or_else(|| not_found(cluster, "group", name))
 }
@@ -139,7 +139,7 @@ fn resets_json(queues: &[QueueReset]) -> Value {
     object([("queues", queues.iter().map(queue).collect())])
 }
 
-pub(super) async fn plan_reset(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn plan_reset(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let (group, given) = (find(cluster, args).await?, args.texts("topics"));
     let topics = if args.0["topics"].is_null() { group.topics() } else { given.iter().map(String::as_str).collect() };
     let plan = cluster.plan_reset(&group, &topics, args.number("timestamp")).await;
@@ -153,7 +153,7 @@ pub(super) async fn plan_reset(cluster: &JsCluster, args: Args<'_>) -> Result<Va
     Ok(resets_json(&plan.queues))
 }
 
-pub(super) async fn apply_reset(cluster: &JsCluster, args: Args<'_>) -> Value {
+pub(super) async fn apply_reset(cluster: &Cluster, args: Args<'_>) -> Value {
     let queues = args.list("queues").map(|entry| {
         let queue = entry.get("queue");
         QueueReset {
@@ -168,7 +168,7 @@ pub(super) async fn apply_reset(cluster: &JsCluster, args: Args<'_>) -> Value {
     resets_json(&cluster.reset(&cluster.group(args.text("group")).await, plan, true).await)
 }
 
-pub(super) async fn delete(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn delete(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let group = find(cluster, args).await?;
     require_complete(cluster, "nothing was changed. ")?;
     if !group.members.is_empty() {

@@ -6,9 +6,9 @@ use skylark_core::wire::body::lite::{ListedLiteTopic, LiteLag};
 use skylark_core::wire::light::LiteTopic;
 
 use super::json::{Args, object};
-use super::{JsCluster, Result};
+use super::{Cluster, Result};
 
-pub(super) async fn list(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn list(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let invalid = |_| CommandError::Usage("invalid cursor: pass the next cursor of the previous page".into());
     let cursor = args.0["cursor"].as_str().map(str::parse).transpose().map_err(invalid)?;
     let limit = args.int("limit").unwrap_or_default();
@@ -29,7 +29,7 @@ pub(super) async fn list(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
 }
 
 /// Describes a lite topic as a queue that `pull` and `offsetAt` can read.
-pub(super) async fn queue(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn queue(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let topic = LiteTopic { parent: args.text("topic"), name: args.text("lite") };
     let broker = cluster.lite_broker()?;
     let source = cluster.lite_offsets(topic).await?.map(|stats| {
@@ -46,7 +46,7 @@ pub(super) async fn queue(cluster: &JsCluster, args: Args<'_>) -> Result<Value> 
     Ok(object([("topic", topic.queue().into()), ("sources", source.into_iter().collect())]))
 }
 
-pub(super) async fn lag(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn lag(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let row = |at: LiteLag| {
         object([("name", at.lite.into()), ("lag", at.lag.into()), ("oldestAt", at.oldest_unconsumed.into())])
     };

@@ -1,6 +1,5 @@
 //! The operations on messages and dead letters. The TypeScript merges the queues and decompresses the bodies.
 
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
@@ -11,12 +10,13 @@ use skylark_admin::operator::{
     Broker, DeadLetterFilter, DeadLetterQueue, DeferredMessage, MessageCopy, Outcome, QueueEntry, ResendProgress,
     Selection, Unrecorded, original_topic, parse_records,
 };
+use skylark_core::ordered::OrdSet;
 use skylark_core::wire::id::offset_id;
 use skylark_core::wire::request::QueueRef;
 use wasm_bindgen::JsValue;
 
 use super::json::{Args, object, queue_ref};
-use super::{JsCluster, Result, changed, not_found};
+use super::{Cluster, Result, changed, not_found};
 
 /// Appends the records in `bytes` to `messages`, and their bodies to `bodies`.
 fn add_records(broker: &Broker, bytes: &[u8], messages: &mut Vec<Value>, bodies: &Array) -> Result<()> {
@@ -40,13 +40,13 @@ fn add_records(broker: &Broker, bytes: &[u8], messages: &mut Vec<Value>, bodies:
 }
 
 /// Returns the only broker of `cluster`, and the queue in `args`.
-fn source<'a>(cluster: &'a JsCluster, args: Args<'a>) -> Result<(&'a Broker, QueueRef<'a>)> {
+fn source<'a>(cluster: &'a Cluster, args: Args<'a>) -> Result<(&'a Broker, QueueRef<'a>)> {
     let queue = args.get("queue");
     let broker = cluster.brokers().pop().ok_or_else(|| not_found(cluster, "broker", queue.text("broker")))?;
     Ok((broker, QueueRef { topic: queue.text("topic"), queue_id: queue.int("id").unwrap_or_default() }))
 }
 
-pub(super) async fn pull(cluster: &JsCluster, args: Args<'_>, bodies: &Array) -> Result<Value> {
+pub(super) async fn pull(cluster: &Cluster, args: Args<'_>, bodies: &Array) -> Result<Value> {
     let ((broker, queue), mut messages) = (source(cluster, args)?, Vec::new());
     let (bytes, next) = cluster.pull(broker, queue, args.number("start")..args.number("end")).await?;
     add_records(broker, &bytes, &mut messages, bodies)?;
@@ -54,7 +54,7 @@ pub(super) async fn pull(cluster: &JsCluster, args: Args<'_>, bodies: &Array) ->
 }
 
 /// Appends the record's bytes to `bodies`. The result has no `entry` if the queue lacks the offset.
-pub(super) async fn storage(cluster: &JsCluster, args: Args<'_>, bodies: &Array) -> Result<Value> {
+pub(super) async fn storage(cluster: &Cluster, args: Args<'_>, bodies: &Array) -> Result<Value> {
     let (broker, queue) = source(cluster, args)?;
     let Some(storage) = cluster.message_storage(broker, queue, args.number("offset")).await? else {
         return Ok(object([]));
@@ -86,12 +86,12 @@ pub(super) async fn storage(cluster: &JsCluster, args: Args<'_>, bodies: &Array)
     ]))
 }
 
-pub(super) async fn offset_at(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn offset_at(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let (broker, queue) = source(cluster, args)?;
     Ok(object([("offset", cluster.offset_at(broker, queue, args.number("timestamp")).await?.into())]))
 }
 
-pub(super) async fn query(cluster: &JsCluster, args: Args<'_>, bodies: &Array) -> Result<Value> {
+pub(super) async fn query(cluster: &Cluster, args: Args<'_>, bodies: &Array) -> Result<Value> {
     let mut messages = Vec::new();
     for (broker, bytes) in cluster.query(args.text("topic"), args.text("key"), args.flag("unique") == Some(true)).await
     {
@@ -100,7 +100,7 @@ pub(super) async fn query(cluster: &JsCluster, args: Args<'_>, bodies: &Array) -
     Ok(object([("messages", messages.into())]))
 }
 
-pub(super) async fn dead_letter_queues(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn dead_letter_queues(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let queues = match args.0["group"].as_str() {
         None => cluster.routed_dead_letter_queues().await?,
         group => cluster.dead_letter_queues(group).await,
@@ -128,23 +128,23 @@ pub(super) async fn dead_letter_queues(cluster: &JsCluster, args: Args<'_>) -> R
     Ok(object([("queues", rows.into())]))
 }
 
-pub(super) async fn next_offset(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn next_offset(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let (broker, queue) = source(cluster, args)?;
     Ok(object([("offset", cluster.next_offset(broker, args.text("group"), queue).await?.into())]))
 }
 
-pub(super) async fn skip(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn skip(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let (broker, queue) = source(cluster, args)?;
     cluster.skip_message(broker, args.text("group"), queue, args.number("offset")).await?;
     Ok(changed(cluster))
 }
 
-pub(super) async fn find_deferred(cluster: &JsCluster, args: Args<'_>) -> Value {
+pub(super) async fn find_deferred(cluster: &Cluster, args: Args<'_>) -> Value {
     let messages = cluster.find_deferred(args.text("key"), args.0["routeOf"].as_str()).await;
     object([("messages", messages.iter().map(DeferredMessage::to_json).collect())])
 }
 
-pub(super) async fn outcomes(cluster: &JsCluster, args: Args<'_>) -> Value {
+pub(super) async fn outcomes(cluster: &Cluster, args: Args<'_>) -> Value {
     let text = |key| args.text(key).into();
     let message = MessageCopy {
         broker: text("broker"),
@@ -159,7 +159,7 @@ pub(super) async fn outcomes(cluster: &JsCluster, args: Args<'_>) -> Value {
 }
 
 /// Selects the dead letters at `positions`, or all pending ones if there is no such argument.
-async fn select<'a>(cluster: &JsCluster, queues: &'a [DeadLetterQueue], args: Args<'_>) -> Vec<Selection<'a>> {
+async fn select<'a>(cluster: &Cluster, queues: &'a [DeadLetterQueue], args: Args<'_>) -> Vec<Selection<'a>> {
     let is_readable = |at: Args<'_>| queues.iter().any(|queue| queue.broker.name == at.text("broker"));
     if args.0["positions"].is_null() || !args.list("positions").all(is_readable) {
         cluster.require_absent().await;
@@ -169,7 +169,7 @@ async fn select<'a>(cluster: &JsCluster, queues: &'a [DeadLetterQueue], args: Ar
         if args.0["positions"].is_array() {
             let positions = args.list("positions");
             let own = positions.filter(|at| at.text("broker") == queue.broker.name && at.int("id") == Some(queue.id));
-            let mut offsets = BTreeSet::new();
+            let mut offsets = OrdSet::new();
             offsets.extend(own.map(|at| at.number("offset")).filter(|offset| queue.stored.contains(offset)));
             selection.offsets.clear();
             for offset in offsets {
@@ -181,12 +181,12 @@ async fn select<'a>(cluster: &JsCluster, queues: &'a [DeadLetterQueue], args: Ar
     queues.iter().map(select).collect()
 }
 
-pub(super) async fn dismiss(cluster: &JsCluster, args: Args<'_>) -> Value {
+pub(super) async fn dismiss(cluster: &Cluster, args: Args<'_>) -> Value {
     let queues = cluster.dead_letter_queues(Some(args.text("group"))).await;
     object([("dismissed", cluster.dismiss(&select(cluster, &queues, args).await).await.into())])
 }
 
-pub(super) async fn resend(cluster: &JsCluster, args: Args<'_>, report: &Function) -> Value {
+pub(super) async fn resend(cluster: &Cluster, args: Args<'_>, report: &Function) -> Value {
     let mut queues = cluster.dead_letter_queues(Some(args.text("group"))).await;
     for earlier in args.list("unrecorded") {
         let is_named = |queue: &&DeadLetterQueue| {

@@ -21,7 +21,6 @@ use self::json::{Args, object};
 use crate::commands::{JsTransport, error_json};
 
 type Result<T> = std::result::Result<T, CommandError>;
-type JsCluster = Cluster<JsTransport>;
 
 /// The operations whose result is incomplete while a known broker is down.
 const NEED_ALL_BROKERS: &[&str] = &[
@@ -65,7 +64,7 @@ pub async fn operate(
     result.unwrap_or_else(|error| error_json(&error)).to_string()
 }
 
-async fn apply(args: Args<'_>, invocation: Invocation<JsTransport>) -> Result<Value> {
+async fn apply(args: Args<'_>, invocation: Invocation) -> Result<Value> {
     let bytes: Vec<u8> = args.list("bytes").filter_map(|byte| byte.0.as_u64()?.try_into().ok()).collect();
     let definitions = Definitions::parse(&bytes, &|name| args.0["env"][name].as_str().map(Into::into))?;
     let mut cluster = Cluster::discover(invocation, &[], None).await?;
@@ -76,7 +75,7 @@ async fn apply(args: Args<'_>, invocation: Invocation<JsTransport>) -> Result<Va
 async fn run(
     operation: &str,
     args: Args<'_>,
-    invocation: Invocation<JsTransport>,
+    invocation: Invocation,
     bodies: &Array,
     progress: &Function,
 ) -> Result<Value> {
@@ -146,7 +145,7 @@ async fn run(
 }
 
 /// Uses the brokers in `known`, or else finds those named in `selected`, or those in the route of `routeOf`, or all.
-async fn connect(operation: &str, args: Args<'_>, invocation: Invocation<JsTransport>) -> Result<JsCluster> {
+async fn connect(operation: &str, args: Args<'_>, invocation: Invocation) -> Result<Cluster> {
     let broker = |at: Args<'_>| Broker { name: at.text("broker").into(), address: at.text("address").into() };
     let known: Vec<_> = args.list("known").map(broker).collect();
     if known.is_empty() && matches!(operation, "applyTopic" | "applyGroup") {
@@ -168,7 +167,7 @@ fn finish(mut result: Value, failures: &[Failure], warnings: Vec<String>) -> Val
 }
 
 /// Fails if any server has failed. The error starts with `consequence`, and has the first failure's response code.
-fn require_complete(cluster: &JsCluster, consequence: &str) -> Result<()> {
+fn require_complete(cluster: &Cluster, consequence: &str) -> Result<()> {
     let failures = cluster.failures();
     let reasons: Vec<_> = failures.iter().map(|Failure { server, error }| format!("{server}: {error}")).collect();
     let message = format!("{consequence}{}", reasons.join(". "));
@@ -180,7 +179,7 @@ fn require_complete(cluster: &JsCluster, consequence: &str) -> Result<()> {
 }
 
 /// Returns the error for a topic or group that no broker has. If a broker failed, returns that error instead.
-fn not_found(cluster: &JsCluster, noun: &str, name: &str) -> CommandError {
+fn not_found(cluster: &Cluster, noun: &str, name: &str) -> CommandError {
     let failure = require_complete(cluster, &format!("cannot read {noun} {name}. ")).err();
     failure.unwrap_or_else(|| CommandError::Failed(format!("{noun} {name} not found; check the name")))
 }
@@ -199,6 +198,6 @@ fn planned<'a>(args: Args<'a>, broker: &Broker, current: &Value) -> Result<Args<
 }
 
 /// Returns a `ChangeResult` that names the brokers that have not failed.
-fn changed(cluster: &JsCluster) -> Value {
+fn changed(cluster: &Cluster) -> Value {
     object([("servers", cluster.brokers().into_iter().map(|broker| &*broker.name).collect())])
 }

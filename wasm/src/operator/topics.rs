@@ -6,7 +6,7 @@ use skylark_admin::operator::{TopicChange, TopicUpdate, storage_json};
 use skylark_core::wire::types::TopicConfig;
 
 use super::json::{Args, dictionary, object, queue_ref, settings_change};
-use super::{JsCluster, Result, changed, not_found, planned, require_complete};
+use super::{Cluster, Result, changed, not_found, planned, require_complete};
 
 fn settings(config: &TopicConfig) -> Value {
     object([
@@ -28,7 +28,7 @@ fn read_change(change: Args<'_>) -> TopicChange {
     }
 }
 
-pub(super) async fn describe(cluster: &JsCluster, args: Args<'_>, is_full: bool) -> Value {
+pub(super) async fn describe(cluster: &Cluster, args: Args<'_>, is_full: bool) -> Value {
     let topic = args.text("topic");
     let (mut brokers, mut queues, mut groups) = (Vec::new(), Vec::new(), Vec::new());
     let states = cluster.topic(topic).await;
@@ -59,7 +59,7 @@ pub(super) async fn describe(cluster: &JsCluster, args: Args<'_>, is_full: bool)
     object([("brokers", brokers.into()), ("queues", queues.into()), ("groups", groups.into())])
 }
 
-pub(super) async fn plan(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let (topic, change) = (args.text("topic"), read_change(args.get("change")));
     let updates = cluster.plan_topic_change(topic, &change, args.flag("create") == Some(true)).await;
     if updates.is_empty() {
@@ -79,7 +79,7 @@ pub(super) async fn plan(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
     Ok(object([("topic", topic.into()), ("brokers", brokers.into()), ("unreadableMessages", unreadable.into())]))
 }
 
-pub(super) async fn apply(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn apply(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let mut updates = cluster.plan_topic_change(args.text("topic"), &TopicChange::default(), true).await;
     for update in &mut updates {
         let after = planned(args, &update.broker, &update.before.as_ref().map(settings).into())?;
@@ -91,7 +91,7 @@ pub(super) async fn apply(cluster: &JsCluster, args: Args<'_>) -> Result<Value> 
     Ok(changed(cluster))
 }
 
-pub(super) async fn delete(cluster: &JsCluster, args: Args<'_>) -> Result<Value> {
+pub(super) async fn delete(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let topic = args.text("topic");
     let states = cluster.topic(topic).await;
     require_complete(cluster, "nothing was changed. ")?;

@@ -5,10 +5,9 @@ use skylark_admin::Invocation;
 use skylark_admin::operator::{Cluster, Permission, PermissionChange, User};
 
 use super::json::{Args, object};
-use super::{JsCluster, Result, finish};
-use crate::commands::JsTransport;
+use super::{Result, finish};
 
-pub(super) async fn list(cluster: &JsCluster) -> Value {
+pub(super) async fn list(cluster: &Cluster) -> Value {
     let permission = |entry: Permission| {
         object([
             ("resource", entry.resource.into()),
@@ -31,11 +30,7 @@ pub(super) async fn list(cluster: &JsCluster) -> Value {
 }
 
 /// Runs `createUser`, `updateUser`, `deleteUser`, `disconnectUser`, `grant` or `revoke`.
-pub(super) async fn change(
-    operation: &str,
-    args: Args<'_>,
-    invocation: &dyn Fn() -> Invocation<JsTransport>,
-) -> Result<Value> {
+pub(super) async fn change(operation: &str, args: Args<'_>, invocation: &dyn Fn() -> Invocation) -> Result<Value> {
     let (user, mut cmd) = (args.text("username"), invocation());
     let is_demotion = args.text("userType") == "Normal" || args.text("userStatus") == "disable";
     if operation == "deleteUser" || (operation == "updateUser" && is_demotion) {

@@ -1,7 +1,6 @@
 //! The parts of the kept records, in the `tables` space. A second value has each part's header, for a fast start.
 
-use std::collections::BTreeSet;
-
+use skylark_core::ordered::OrdSet;
 use skylark_store::kept::{Header, KeptWrite, PartId};
 use skylark_store::recovery::RecoveredStore;
 use wasm_bindgen::JsValue;
@@ -28,8 +27,8 @@ pub(super) fn write(tx: &Transaction, write: &KeptWrite) -> Result<(), StorageEr
     }
 }
 
-pub(super) async fn list(conn: &Connection) -> Result<BTreeSet<PartId>, StorageError> {
-    let mut ids = BTreeSet::new();
+pub(super) async fn list(conn: &Connection) -> Result<OrdSet<PartId>, StorageError> {
+    let mut ids = OrdSet::new();
     ids.extend(conn.keys(TABLES).await?.iter().filter_map(|key| PartId::parse(key.as_string()?.strip_prefix(PART)?)));
     Ok(ids)
 }

@@ -1,11 +1,12 @@
 //! Loads log chunks and ConsumeQueue entries from storage after a cache miss.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use skylark_core::ids::{LoadId, LogPos};
+use skylark_core::ordered::OrdMap;
 use skylark_store::index::scan::KeyScan;
 use skylark_store::kept::PartId;
 use skylark_store::{CacheMiss, StoreCompletion, StoreError};
@@ -103,7 +104,7 @@ impl PersistentStore {
             let keys;
             (remaining, keys) = remaining.split_at(remaining.partition_point(|at| at.plus(SCAN_BYTES) <= *last));
             let first = keys.first().unwrap_or(last);
-            let mut chunks: BTreeMap<LogPos, Arc<Vec<u8>>> = BTreeMap::new();
+            let mut chunks: OrdMap<LogPos, Arc<Vec<u8>>> = OrdMap::new();
             for (at, bytes) in conn.chunks(*first, *last).await.map_err(to_store_error)? {
                 chunks.insert(at, Arc::new(bytes));
             }

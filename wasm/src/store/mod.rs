@@ -30,13 +30,13 @@ mod window;
 pub(crate) mod write_batch;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::mem;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use gloo_timers::future::TimeoutFuture;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdMap;
 use skylark_store::QueueToTrim;
 use skylark_store::chunks::{ChunkSlice, Chunks, StoreHeader};
 use skylark_store::trim::first_retained;
@@ -261,7 +261,6 @@ impl PersistentStore {
                 done(StoreRequestKind::Truncate, None)
             }
             // Chunks are never overwritten, so the store hands the record back.
-            #[cfg(feature = "member")]
             StoreRequest::Repair { bytes, .. } => return Some(done(StoreRequestKind::Repair, Some(bytes))),
             StoreRequest::WriteUnits { runs, light, .. } => {
                 state.pending.light.push(light);
@@ -441,7 +440,7 @@ impl PersistentStore {
     async fn delete_before(self, new_start: LogPos, queues: Vec<QueueToTrim>) {
         let mut first = Vec::with_capacity(queues.len());
         for QueueToTrim { topic, queue_id, units, .. } in &queues {
-            let mut loaded = BTreeMap::new();
+            let mut loaded = OrdMap::new();
             // `first_retained` is synchronous, so it cannot read from storage. When it reports missing ConsumeQueue
             // entries, read them here and call it again.
             let found = loop {

@@ -6,11 +6,11 @@
 //! Invariant: a transaction commits only if this writer still owns the store. The stored header must have the same
 //! incarnation (the store's random id) and epoch (incremented on each open) as the writer's.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use js_sys::Array;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_store::chunks::{StoreHeader, append_checksum, copy_range, strip_checksum};
 use skylark_store::consume_queue::UNIT;
 use skylark_store::kept::KeptWrite;
@@ -26,17 +26,17 @@ pub(crate) const PAGE_UNITS: u64 = 512;
 #[derive(Default)]
 pub(crate) struct WriteBatch {
     /// Chunks to write. Holding the `Arc` keeps each chunk in memory until it is stored.
-    pub(crate) puts: BTreeMap<LogPos, Arc<Vec<u8>>>,
+    pub(crate) puts: OrdMap<LogPos, Arc<Vec<u8>>>,
     /// Start positions of the log chunks that were replaced when chunks were merged or the log was truncated. The
     /// transaction that writes `puts` must also delete these chunks.
-    pub(crate) deletes: BTreeSet<LogPos>,
+    pub(crate) deletes: OrdSet<LogPos>,
     /// Retention has removed the chunks that start below this position.
     pub(crate) expired_below: Option<LogPos>,
     /// The start of a stored chunk to shorten, and its new end.
     pub(crate) truncated: Option<(LogPos, LogPos)>,
     pub(crate) units: Vec<UnitRun>,
     pub(crate) light: Vec<LightWrite>,
-    pub(crate) tables: BTreeMap<Table, Vec<u8>>,
+    pub(crate) tables: OrdMap<Table, Vec<u8>>,
     pub(crate) window: Option<super::window::WindowPage>,
     /// The ConsumeQueue pages to delete, as (topic, queue id, first page to keep).
     pub(crate) queue_trims: Vec<(String, u32, u64)>,

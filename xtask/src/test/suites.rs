@@ -311,7 +311,7 @@ fn no_std(project: &Project, _: &Run<'_>) -> Result<()> {
     cargo.env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS", sysroot_flag(&sysroot));
     cargo.env("CARGO_TARGET_DIR", project.target.join("no-std-build"));
     cargo.args(["bridge", "broker", "client-core", "grpc", "namesrv"].map(|name| format!("--package=skylark-{name}")));
-    cargo.args(["--quiet", "--features=skylark-broker/replication,skylark-client-core/handlers"]);
+    cargo.args(["--quiet", "--features=skylark-client-core/handlers"]);
     project.run(&mut cargo).context("a crate needs std (error E0463 names it)")
 }
 

@@ -9,16 +9,16 @@ use skylark_core::wire::types::TopicConfig;
 use super::messages::{advance, split_records};
 use super::survey::{Survey, is_writable};
 use super::{Drain, DrainHost, SHORT_POLL_MS};
+use crate::CommandError;
 use crate::operator::topic::is_lite;
 use crate::operator::{Broker, Result};
-use crate::{CommandError, Transport};
 
 /// The time for which a pause waits for acks, in ms. The new home delivers the unacknowledged messages again.
 const ACK_WAIT_MS: i64 = 1000;
 /// The time for which a pause waits for the parent's ordered groups, in ms. They commit every 5 s.
 const ORDERED_WAIT_MS: i64 = 15_000;
 
-impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
+impl<H: DrainHost> Drain<'_, H> {
     pub(super) async fn move_lite_topics(&self, survey: &Survey) -> Result<()> {
         let source = &survey.source.broker;
         for parent in survey.lite_parents() {

@@ -2,8 +2,7 @@
 //!
 //! Invariant: the source counts a message as moved only after the target has stored it durably.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::delay::{TimerDeadline, recall_key, recall_target, slot_of};
 use skylark_core::record::properties::{self, LITE_TOPIC, REAL_TOPIC, RETRY_TOPIC};
 use skylark_core::record::{Record, TIMER_TOPIC};
@@ -16,16 +15,15 @@ use skylark_core::wire::request::{Admin, Body, Request};
 
 use super::survey::{Survey, lite_since};
 use super::{Drain, DrainHost, SHORT_POLL_MS};
-use crate::Transport;
 use crate::operator::{Broker, DLQ_PREFIX, Result, Selection, original_topic, parse_records};
 
 /// The number of consecutive exports without progress after which a round continues.
 const MAX_IDLE_EXPORTS: u32 = 20;
 
 /// The recalled timer messages, each as `TOPIC+KEY` with the second in which it is due.
-type Recalls = BTreeSet<(String, Option<i64>)>;
+type Recalls = OrdSet<(String, Option<i64>)>;
 
-impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
+impl<H: DrainHost> Drain<'_, H> {
     pub(super) async fn move_deferred(&self, survey: &Survey) -> Result<()> {
         let (source, mut recalls, mut idle) = (&survey.source.broker, None, 0);
         while idle < MAX_IDLE_EXPORTS {
@@ -154,7 +152,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
     }
 
     async fn import_all(&self, survey: &Survey, moves: Vec<(&Broker, &[u8])>) -> Result<()> {
-        let mut batches = BTreeMap::new();
+        let mut batches = OrdMap::new();
         for (target, bytes) in moves {
             batches.entry(&target.name).or_insert((target, Vec::new())).1.extend(bytes);
         }
@@ -170,7 +168,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
     }
 
     async fn commit_moved(&self, source: &Broker, records: &[(Record<'_>, &[u8])]) -> Result<()> {
-        let last: BTreeMap<_, _> = records.iter().map(|(record, _)| (record.queue_id as u32, record)).collect();
+        let last: OrdMap<_, _> = records.iter().map(|(record, _)| (record.queue_id as u32, record)).collect();
         let offsets = last.into_iter().map(|(queue_id, record)| GroupPosition {
             group: DRAIN_GROUP.into(),
             offset: record.queue_offset as u64 + 1,

@@ -7,8 +7,7 @@ mod lite;
 mod messages;
 mod survey;
 
-use std::collections::BTreeSet;
-
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::drain::{
@@ -23,7 +22,7 @@ use super::topic::is_lite;
 use super::{Broker, Cluster, KeyMove, Result, TopicChange, TopicHistory, is_system_group};
 use crate::catalog::CatalogView;
 use crate::topic_attributes::RETENTION_ATTRIBUTES;
-use crate::{AdminResponse, CommandError, Transport};
+use crate::{AdminResponse, CommandError};
 
 const KEY_POLL_MS: u64 = 200;
 /// The interval of polls during which sends may be paused, in ms.
@@ -50,15 +49,15 @@ pub struct DrainReport {
 }
 
 /// The drain of one broker.
-pub struct Drain<'a, L, H> {
-    pub cluster: &'a Cluster<L>,
+pub struct Drain<'a, H> {
+    pub cluster: &'a Cluster,
     pub host: &'a H,
     pub broker: &'a str,
     /// Whether to move the unread messages of topics without a group, which puts them after newer messages.
     pub moves_unread: bool,
 }
 
-impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
+impl<H: DrainHost> Drain<'_, H> {
     /// Returns the work that is left, and changes nothing.
     pub async fn inspect(&self) -> Result<DrainReport> {
         if self.is_retired().await? {
@@ -239,7 +238,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
     async fn copy_start_offsets(&self, survey: &Survey) -> Result<()> {
         let readers = self.cluster.readers(&survey.source.broker).await?;
         for target in survey.targets() {
-            let (known, mut offsets): (BTreeSet<_>, _) = (self.cluster.readers(&target.broker).await?, Vec::new());
+            let (known, mut offsets): (OrdSet<_>, _) = (self.cluster.readers(&target.broker).await?, Vec::new());
             for (topic, group) in readers.difference(&known) {
                 let ids = 0..target.topics.get(topic).map_or(0, |config| config.read_queues as u32);
                 let start = GroupPosition { group: group.clone(), topic: topic.clone(), ..GroupPosition::default() };
@@ -290,7 +289,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
     }
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     pub(super) async fn run_drain_step(&self, broker: &Broker, step: &DrainStep) -> Result<AdminResponse> {
         self.request(broker, &Request::Admin(Admin::DrainStep { step: Body(&step.encode()) })).await
     }

@@ -1,7 +1,6 @@
 //! Reads the state from which a drain decides: the brokers' topics, and what the source still owes.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::java_hash;
 use skylark_core::wire::body::bridge::Direction;
 use skylark_core::wire::body::drain::{
@@ -15,12 +14,12 @@ use skylark_core::wire::request::{Admin, Body, BridgeRequest, Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::{Drain, DrainHost};
+use crate::CommandError;
 use crate::fan_out::FanOut;
 use crate::operator::topic::is_lite;
 use crate::operator::{
     Broker, Cluster, DeadLetterQueue, Result, has_paused_keys, is_system_group, is_system_topic, retains_dead_letters,
 };
-use crate::{CommandError, Transport};
 
 /// The number of polls, and their interval in ms, within which the replicas of a retired broker leave the routes.
 const UNREGISTER_POLLS: (u32, u64) = (150, 200);
@@ -31,7 +30,7 @@ pub(super) struct Master {
     pub broker: Broker,
     pub status: DrainStatus,
     /// The applications' topics.
-    pub topics: BTreeMap<String, TopicConfig>,
+    pub topics: OrdMap<String, TopicConfig>,
     /// The dead-letter topics that have a retention.
     pub dead_letter_topics: Vec<TopicConfig>,
 }
@@ -108,7 +107,7 @@ impl Survey {
     }
 }
 
-impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
+impl<H: DrainHost> Drain<'_, H> {
     pub(super) async fn survey(&self) -> Result<Survey> {
         let (cluster, name, mut others) = (self.cluster, self.broker, Vec::new());
         let fail = |reason: &str| CommandError::Failed(format!("cannot drain {name}: {reason}"));
@@ -134,7 +133,7 @@ impl<L: Transport, H: DrainHost> Drain<'_, L, H> {
     }
 }
 
-impl<L: Transport> Cluster<L> {
+impl Cluster {
     /// Returns everything that a running broker still owes.
     pub(crate) async fn obligations(&self, broker: &Broker) -> Result<Vec<Obligation>> {
         let mut readers = Vec::new();
@@ -173,7 +172,7 @@ impl<L: Transport> Cluster<L> {
     }
 
     /// Returns each topic and group with an offset on a broker.
-    pub(super) async fn readers(&self, broker: &Broker) -> Result<BTreeSet<(String, String)>> {
+    pub(super) async fn readers(&self, broker: &Broker) -> Result<OrdSet<(String, String)>> {
         let table = OffsetTable::decode(&self.request(broker, &Request::Admin(Admin::AllOffsets)).await?.body)?;
         let entries = table.entries.into_iter().filter(|it| !is_system_group(&it.group) && !it.queues.is_empty());
         Ok(entries.map(|entry| (entry.topic, entry.group)).collect())

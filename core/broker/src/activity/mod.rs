@@ -15,13 +15,12 @@ mod remedies;
 mod report;
 pub mod state;
 
-use alloc::collections::BTreeSet;
-
 use super::consume::failure::Failure;
 use super::tables::offsets::in_flight::GroupQueue;
 use super::tables::topics::RETRY;
 use super::{Broker, HandlerResult};
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::OrdSet;
 use skylark_core::record::failure::Cause;
 use skylark_core::wire::body::activity::DeliveryError;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
@@ -116,7 +115,7 @@ impl<S: Store> Broker<S> {
     pub(super) fn observe_groups(&mut self) {
         let (offsets, now, seen) = (&self.tables.offsets, self.now.mono, &mut self.observations);
         seen.workers.retain(|_, until| *until > now);
-        let mut queues = BTreeSet::<GroupQueue>::new();
+        let mut queues = OrdSet::<GroupQueue>::new();
         let name = |key| self.log.queues().topic_name(key).into();
         queues.extend(self.clients.locks.held().map(|(group, (key, id), _)| (group.into(), name(key), id)));
         queues.extend(offsets.ordered_queues().cloned());

@@ -1,6 +1,5 @@
 //! Describes consumer groups for `GET_GROUP_ACTIVITY` and for the metrics.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,6 +8,7 @@ use crate::clients::groups::ConsumerGroup;
 use crate::tables::topics::RETRY;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
+use skylark_core::ordered::OrdSet;
 use skylark_core::wire::body::activity::{ActivityTable, GroupActivity, QueueHead};
 use skylark_core::wire::names::is_system_group;
 use skylark_core::wire::reply::Reply;
@@ -22,7 +22,7 @@ const TREND_SAMPLES: usize = 13;
 
 impl<S: Store> Broker<S> {
     pub(crate) fn activity(&mut self, call: Call, group: Option<&str>) -> HandlerResult<S::LogSlice> {
-        let mut names = BTreeSet::<String>::new();
+        let mut names = OrdSet::<String>::new();
         names.extend(group.map(String::from));
         if group.is_none() {
             let connected = self.clients.groups.all_consumers().map(|(name, _)| name);
@@ -40,7 +40,7 @@ impl<S: Store> Broker<S> {
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "the result is the handler's")]
-    fn await_activity(&mut self, call: Call, names: BTreeSet<String>, loads: usize) -> HandlerResult<S::LogSlice> {
+    fn await_activity(&mut self, call: Call, names: OrdSet<String>, loads: usize) -> HandlerResult<S::LogSlice> {
         if let (Err(missing), 1..) = (self.read_activity(), loads) {
             self.park_load(missing, call, move |broker, _, _| broker.await_activity(call, names, loads - 1));
             return Ok(None);
@@ -48,7 +48,7 @@ impl<S: Store> Broker<S> {
         Ok(Some(Reply::Body(self.activity_table(call, &names).encode())))
     }
 
-    fn activity_table(&mut self, call: Call, names: &BTreeSet<String>) -> ActivityTable {
+    fn activity_table(&mut self, call: Call, names: &OrdSet<String>) -> ActivityTable {
         let mut groups = Vec::new();
         for name in names {
             let mut activity = self.group_activity(name, false, &mut |_, _| {});
@@ -91,7 +91,7 @@ impl<S: Store> Broker<S> {
             waiting_ms: Some(0),
             ..GroupActivity::default()
         };
-        let mut topics = BTreeSet::new();
+        let mut topics = OrdSet::new();
         if !self.is_broadcasting(group) {
             topics.extend(offsets.topics(group).into_iter().map(String::from));
             activity.unused_topics = topics.iter().filter(|topic| self.is_unused(group, topic)).cloned().collect();

@@ -1,10 +1,10 @@
 //! The in-memory observations behind a group's activity.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use crate::tables::offsets::in_flight::GroupQueue;
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::{Instant, Unix};
 
 /// A group's queue, and whether the offset is the next one to fetch instead of the committed one.
@@ -13,15 +13,15 @@ pub type Cursor = (GroupQueue, bool);
 #[derive(Debug, Default)]
 pub struct Observations {
     /// The message at which each ordered queue stands.
-    pub heads: BTreeMap<GroupQueue, Head>,
+    pub heads: OrdMap<GroupQueue, Head>,
     /// The last known store time at each cursor with lag. The store may drop a page between two scrapes.
-    pub store_times: BTreeMap<Cursor, StoreTime>,
+    pub store_times: OrdMap<Cursor, StoreTime>,
     /// The offsets whose store times have yet to be loaded.
-    pub wanted: BTreeMap<Cursor, QueueOffset>,
+    pub wanted: OrdMap<Cursor, QueueOffset>,
     /// The number of further storage reads that the last request may cause.
     pub loads_left: usize,
     /// The groups with HTTP workers, each with the time by which a live worker receives again.
-    pub workers: BTreeMap<String, Instant>,
+    pub workers: OrdMap<String, Instant>,
 }
 
 #[derive(Debug)]

@@ -1,6 +1,5 @@
 //! Reports consumer offsets and lag to admin tools, and compares or clones offsets between consumer groups.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -11,6 +10,7 @@ use crate::tables::group_attributes::bound_topic;
 use crate::tables::topics::{self, RETRY};
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Now;
 use skylark_core::wire::body::consume_stats::{
     TimeSpan, encode_all_consume_stats, encode_correction_offsets, encode_time_spans,
@@ -159,7 +159,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn topic_groups(&self, topic: &str) -> HandlerResult<S::LogSlice> {
         let subscribed = self.clients.groups.all_consumers().filter(|(_, group)| group.subscription(topic).is_some());
         let bound = self.tables.groups.lite_groups().filter(|(_, parent)| *parent == topic).map(|(name, _)| name);
-        let groups: BTreeSet<&str> =
+        let groups: OrdSet<&str> =
             subscribed.map(|(name, _)| name).chain(bound).chain(self.tables.offsets.groups_of_topic(topic)).collect();
         Ok(Some(Reply::Body(encode_topic_groups(groups))))
     }
@@ -167,7 +167,7 @@ impl<S: Store> Broker<S> {
     /// Returns the topics that a consumer group subscribes to or has offsets in.
     pub(crate) fn group_topics(&self, group: &str) -> HandlerResult<S::LogSlice> {
         let subscribed = self.clients.groups.consumers(group).into_iter().flat_map(ConsumerGroup::subscriptions);
-        let topics: BTreeSet<&str> =
+        let topics: OrdSet<&str> =
             subscribed.map(|subscription| &*subscription.topic).chain(self.tables.offsets.topics(group)).collect();
         Ok(Some(Reply::Body(encode_topics(Some(&self.advertised_address()), topics))))
     }
@@ -184,7 +184,7 @@ impl<S: Store> Broker<S> {
     ///
     /// If the offset of `group` is higher than that minimum, the result for the queue is `i64::MAX` instead.
     pub(crate) fn correction_offset(&self, filter: &str, group: &str, topic: &str) -> HandlerResult<S::LogSlice> {
-        let mut minimums: BTreeMap<u32, i64> = BTreeMap::new();
+        let mut minimums: OrdMap<u32, i64> = OrdMap::new();
         let is_included = |other: &&str| !filter.split(',').any(|name| name.trim() == *other);
         for other in self.tables.offsets.groups_of_topic(topic).filter(is_included) {
             for (id, offset) in self.tables.offsets.queue_offsets(other, topic).into_iter().flatten() {

@@ -1,6 +1,5 @@
 //! Deletes a topic together with its pop retry topics. `tables::deleted` records the deletions.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
@@ -11,6 +10,7 @@ use crate::tables::Tables;
 use crate::tables::deleted::MAX_DELETED;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, LogPos};
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
@@ -46,7 +46,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns a topic and its pop retry topics, as far as they exist.
-    pub(crate) fn with_retry_topics(&self, name: &str) -> BTreeSet<String> {
+    pub(crate) fn with_retry_topics(&self, name: &str) -> OrdSet<String> {
         let mut names = self.owned_retry_topics(self.tables.offsets.groups_of_topic(name).map(|group| (group, name)));
         names.insert(name.into());
         names.retain(|name| self.tables.topics.get(name).is_some());
@@ -67,7 +67,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Removes the named topics and all consumer offsets in them. Skips names that do not exist.
-    pub(crate) fn drop_topics(&mut self, now: Now, names: &BTreeSet<String>) {
+    pub(crate) fn drop_topics(&mut self, now: Now, names: &OrdSet<String>) {
         for name in names {
             let Some(key) = self.tables.topics.remove(now.wall, name) else { continue };
             // Use each queue's next offset, so that the deletion also covers messages that are in the log but not yet

@@ -15,7 +15,6 @@ mod subscription_groups;
 pub mod tag_scan;
 pub mod topics;
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -29,6 +28,7 @@ use super::{Broker, HandlerResult, bad_body, not_supported};
 use reset_offset::ResetTarget;
 use skylark_core::config::SETTINGS;
 use skylark_core::ids::Call;
+use skylark_core::ordered::OrdSet;
 use skylark_core::settings;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::broker_stats::{QueueEntries, QueueEntry, Statistic, StatsItem};
@@ -163,12 +163,7 @@ impl<S: Store> Broker<S> {
             }
             Admin::HaStatus => Ok(Some(Reply::Body(self.ha_status().encode()))),
             Admin::History { since } => Ok(Some(Reply::Body(self.encode_history(since.unwrap_or(Unix(i64::MIN)))))),
-            #[cfg(feature = "replication")]
             Admin::KeptParts { request } => self.send_parts(call, request.0),
-            #[cfg(not(feature = "replication"))]
-            Admin::KeptParts { .. } => {
-                Err(Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, "this broker cannot have slaves"))
-            }
             Admin::AcknowledgeLosses { until } => self.acknowledge_losses(call, until),
             #[cfg(not(target_family = "wasm"))]
             Admin::DrainStatus { query } => self.drain_status(query.0),
@@ -211,7 +206,7 @@ impl<S: Store> Broker<S> {
             return self.reply_when_committed(call, Reply::Done);
         }
         let names = configs.iter().map(|config| &*config.name);
-        let new: BTreeSet<&str> = names.filter(|name| self.tables.topics.get(name).is_none()).collect();
+        let new: OrdSet<&str> = names.filter(|name| self.tables.topics.get(name).is_none()).collect();
         self.tables.topics.check_capacity(&self.config, new.len())?;
         for config in configs {
             self.set_topic(now, config);

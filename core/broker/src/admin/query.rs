@@ -191,7 +191,7 @@ impl<S: Store> Broker<S> {
                 Ok(Some(slice)) if self.is_query_result(&query, slice.as_ref()) => slice,
                 // Limit the number of storage reads, so that the query cannot loop forever. The index may return a
                 // position that is not the start of a record, and reading such a position misses the cache every time.
-                Err(missing) if query.loads < 2 * candidates.positions.len() + self.log.kept().parts().len() => {
+                Err(missing) if query.loads < 2 * candidates.positions.len() + self.log.kept().part_count() => {
                     query.loads += 1;
                     return self.resume_query_after(missing, query);
                 }

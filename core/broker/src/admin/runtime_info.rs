@@ -59,7 +59,6 @@ impl<S: Store> Broker<S> {
         if self.drain_state() != DrainState::Active {
             add("drainState", self.drain_state().name().into());
         }
-        #[cfg(feature = "replication")]
         if let bytes @ 1.. = self.replication.mirror.missing_bytes() {
             add("missingKeptBytes", bytes.to_string());
         }

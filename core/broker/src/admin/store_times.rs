@@ -1,10 +1,10 @@
 //! Gives the responses that cover many queues the store times of messages that are not in memory.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_store::Store;
 use skylark_store::consume_queue::{OffsetRange, TopicKey};
 
@@ -16,7 +16,7 @@ type Message = (TopicKey, u32, QueueOffset);
 /// The times that one response has read, and those that it still needs.
 #[derive(Default)]
 pub(crate) struct StoreTimes {
-    known: BTreeMap<Message, i64>,
+    known: OrdMap<Message, i64>,
     missing: Vec<Message>,
     rounds: u8,
 }

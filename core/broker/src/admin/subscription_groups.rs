@@ -1,7 +1,6 @@
 //! Handles requests that read or change consumer group configuration. `tables::subscription_groups` stores and
 //! validates the configuration.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -11,6 +10,7 @@ use crate::tables::subscription_groups::check_group_name;
 use crate::tables::topics::check_name;
 use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::ids::Call;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::Now;
 use skylark_core::wire::body::{GroupConfig, consumers};
@@ -105,7 +105,7 @@ impl<S: Store> Broker<S> {
             return;
         }
         // Visit each group's offsets only once, because there can be thousands of groups and queues.
-        let mut max_committed: BTreeMap<u32, i64> = BTreeMap::new();
+        let mut max_committed: OrdMap<u32, i64> = OrdMap::new();
         let groups = self
             .tables
             .offsets

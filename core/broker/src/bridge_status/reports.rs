@@ -1,9 +1,9 @@
 //! The latest report of each bridge. Reports are kept only in memory.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
 
@@ -43,7 +43,7 @@ impl Report {
 
 /// The reports, by the bridge's consumer group.
 #[derive(Debug, Default)]
-pub struct BridgeReports(pub BTreeMap<String, Report>);
+pub struct BridgeReports(pub OrdMap<String, Report>);
 
 impl BridgeReports {
     /// Returns whether a report for `group` fits. If necessary, forgets the bridge that stopped first.

@@ -11,7 +11,6 @@ mod report;
 mod requests;
 mod sync;
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,6 +18,7 @@ use alloc::vec::Vec;
 use skylark_core::backend::table_writer::{TableVersions, Version};
 use skylark_core::catalog::Key;
 use skylark_core::ids::{Call, ConnId, RequestId};
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::catalog::{Report, Row, Stamp};
 use skylark_store::StoreRequest;
@@ -37,9 +37,9 @@ pub struct CatalogState {
     /// The change counters of the topics, groups, users and settings at the last comparison with the copy.
     compared: Option<[i64; 4]>,
     /// The items in which the tables may differ from the copy.
-    unchecked: BTreeSet<Key>,
+    unchecked: OrdSet<Key>,
     /// The items in which they did differ at the last comparison.
-    differing: BTreeSet<Key>,
+    differing: OrdSet<Key>,
     /// Whether users have changed that the connections have yet to be checked against.
     has_new_users: bool,
     /// The latest report, whose items the owner has not all adopted.

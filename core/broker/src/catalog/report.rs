@@ -91,7 +91,7 @@ impl<S: Store> Broker<S> {
     /// Compares the changed items with the copy, and starts a new report unless the current one has all differences.
     fn update_report(&mut self) {
         let mut keys = core::mem::take(&mut self.catalog.differing);
-        keys.append(&mut self.catalog.unchecked);
+        keys.extend(core::mem::take(&mut self.catalog.unchecked));
         let (mut items, mut bytes, mut adopted) = (Vec::new(), 0, 0);
         keys.retain(|(kind, name)| {
             if bytes >= PAGE_BYTES {

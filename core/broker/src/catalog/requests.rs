@@ -94,7 +94,7 @@ impl<S: Store> Broker<S> {
 
     fn has_applied(&self, version: i64) -> bool {
         let state = &self.catalog;
-        let has_report = |keys: &alloc::collections::BTreeSet<(Kind, String)>| {
+        let has_report = |keys: &skylark_core::ordered::OrdSet<(Kind, String)>| {
             keys.first().is_some_and(|(kind, _)| !kind.is_placed())
         };
         let is_reported = state.report_save.is_none() && !has_report(&state.differing) && !has_report(&state.unchecked);

@@ -6,10 +6,10 @@
 //! Unlike a queue lock, a claim is advisory: it ends with its connection, and it is neither persisted nor replicated.
 //! A crashed member therefore delays no other member.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Instant;
 use skylark_store::consume_queue::TopicKey;
 
@@ -23,8 +23,8 @@ pub type ClaimKey = (Arc<str>, TopicKey, u32);
 #[derive(Debug, Default)]
 pub struct QueueClaims {
     /// Each with the time of its last claim.
-    holders: BTreeMap<ClaimKey, (ConnId, Instant)>,
-    by_conn: BTreeMap<ConnId, BTreeSet<ClaimKey>>,
+    holders: OrdMap<ClaimKey, (ConnId, Instant)>,
+    by_conn: OrdMap<ConnId, OrdSet<ClaimKey>>,
 }
 
 impl QueueClaims {

@@ -5,7 +5,6 @@
 //! expressions and the work per message are limited (SEC-8, SEC-10).
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -13,6 +12,7 @@ use alloc::vec::Vec;
 
 use crate::sql::Expression;
 use skylark_core::config::BrokerConfig;
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::{properties, tag_code};
 use skylark_core::sorted::sort;
 use skylark_core::wire::codes::Code;
@@ -124,7 +124,7 @@ impl SqlFilter {
 /// A cache of compiled SQL92 expressions, keyed by source text.
 #[derive(Debug, Default)]
 pub struct FilterCache {
-    compiled: BTreeMap<String, Arc<SqlFilter>>,
+    compiled: OrdMap<String, Arc<SqlFilter>>,
     bytes: usize,
 }
 

@@ -13,12 +13,12 @@
 //! group replicates them (see `replication::raft::locks`).
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use skylark_core::backend::table_writer::Version;
 use skylark_core::ids::Call;
+use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::time::Instant;
 use skylark_core::wire::body::MessageQueue;
@@ -58,7 +58,7 @@ pub struct PendingGrant {
 /// All queue locks, by consumer group and queue.
 #[derive(Debug, Default)]
 pub struct QueueLocks {
-    table: BTreeMap<String, BTreeMap<(TopicKey, u32), Lock>>,
+    table: OrdMap<String, OrdMap<(TopicKey, u32), Lock>>,
     /// Set if this store's previous broker was a replica. Until this time, consumers may rely on locks that the table
     /// does not contain.
     pub incomplete_until: Option<Instant>,
@@ -204,7 +204,7 @@ impl QueueLocks {
 
     /// Returns the number of lock entries. A released lock still counts until its entry expires.
     pub fn len(&self) -> usize {
-        self.table.values().map(BTreeMap::len).sum()
+        self.table.values().map(OrdMap::len).sum()
     }
 }
 

@@ -15,7 +15,6 @@ pub mod subjects;
 pub mod throttle;
 pub mod unserved;
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use claims::QueueClaims;
@@ -28,14 +27,15 @@ use subjects::Subjects;
 
 use skylark_core::auth::Principal;
 use skylark_core::ids::{ConnAddrs, ConnId};
+use skylark_core::ordered::OrdMap;
 
 /// The broker's state for all connected clients.
 #[derive(Debug, Default)]
 pub struct Clients {
     /// The addresses of each connection.
-    pub addrs: BTreeMap<ConnId, ConnAddrs>,
+    pub addrs: OrdMap<ConnId, ConnAddrs>,
     /// The principal of each authenticated connection.
-    pub principals: BTreeMap<ConnId, Principal>,
+    pub principals: OrdMap<ConnId, Principal>,
     pub groups: ConnectedGroups,
     pub filters: FilterCache,
     pub claims: QueueClaims,

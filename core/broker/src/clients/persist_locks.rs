@@ -6,13 +6,13 @@
 //! A slave or Raft node saves only the fact that its table is incomplete. If its store is later started as a master,
 //! that master grants no lock during the grace period.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::locks::{GRACE_PERIOD_MS, PendingGrant};
 use crate::Broker;
 use skylark_core::backend::table_writer::Version;
 use skylark_core::ids::Call;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::wire::body::locks::{LockHolder, LockTable};
 use skylark_core::wire::body::{MessageQueue, consumers};
@@ -115,7 +115,7 @@ impl<S: Store> Broker<S> {
         if !self.saves_locks() {
             return LockTable { is_incomplete: true, holders: Vec::new() };
         }
-        let mut queue_ids: BTreeMap<_, Vec<u32>> = BTreeMap::new();
+        let mut queue_ids: OrdMap<_, Vec<u32>> = OrdMap::new();
         for (group, (topic, id), client) in self.clients.locks.held() {
             queue_ids.entry((group, client, topic)).or_default().push(id);
         }

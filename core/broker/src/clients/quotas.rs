@@ -5,11 +5,11 @@
 //! burst. A request that is larger than the remaining allowance is still accepted, and later requests are refused until
 //! the average rate is back within the quota. No state is kept if no quota is set.
 
-use alloc::collections::BTreeMap;
 use core::borrow::Borrow;
 
 use skylark_core::config::Quota;
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 use skylark_store::consume_queue::TopicKey;
 
@@ -35,12 +35,12 @@ pub enum QuotaKey {
 /// Recent usage of the topics, connections or token subjects that have a quota.
 #[derive(Debug)]
 pub struct Quotas<K = QuotaKey> {
-    usage: BTreeMap<K, ThrottleState>,
+    usage: OrdMap<K, ThrottleState>,
 }
 
 impl<K> Default for Quotas<K> {
     fn default() -> Self {
-        Self { usage: BTreeMap::new() }
+        Self { usage: OrdMap::new() }
     }
 }
 

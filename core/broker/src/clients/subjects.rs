@@ -1,12 +1,12 @@
 //! State for the holders of tokens. `clients::subject_requests` has the handlers.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 
 use super::quotas::Quotas;
 use skylark_core::auth::AccessControl;
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Instant;
 
 /// The resources that one subject has created in the day that ends at `reset_at`.
@@ -24,15 +24,15 @@ pub struct Subjects {
     pub sends: Quotas<Arc<str>>,
     /// Recent reads by subject name.
     pub reads: Quotas<Arc<str>>,
-    pub created: BTreeMap<Arc<str>, Created>,
+    pub created: OrdMap<Arc<str>, Created>,
     /// The groups in which each subject has popped. Their unacknowledged messages count toward its share.
-    pub pop_groups: BTreeMap<Arc<str>, BTreeSet<String>>,
+    pub pop_groups: OrdMap<Arc<str>, OrdSet<String>>,
     /// While the broker stores a token holder's send, the number of light queues that its subject may still create.
     pub creatable: Option<usize>,
     /// Whether the broker is storing a token holder's send whose response must not reveal the traffic of others.
     pub hides_position: bool,
     /// Connections that are closing because their access was revoked. They receive no more messages.
-    pub revoked: BTreeSet<ConnId>,
+    pub revoked: OrdSet<ConnId>,
     /// The users and policies under which the open connections' earlier requests were permitted.
     pub access: Option<Arc<AccessControl>>,
 }

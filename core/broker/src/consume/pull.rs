@@ -27,7 +27,6 @@ use skylark_core::planted::{Bug, planted};
 use skylark_core::record::Record;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::ha::HAS_REPLICATION;
 use skylark_core::wire::light;
 use skylark_core::wire::names::{READER_GROUP, TOOLS_GROUP};
 use skylark_core::wire::reply::{LARGE_BYTES, PARTIAL, PullResponse, Refusal, Reply, WITHHELD};
@@ -131,7 +130,7 @@ impl<S: Store> Broker<S> {
     /// far that the master would have to read from disk.
     fn suggested_broker_id(&self, pull: &HeldPull, is_empty: bool) -> i64 {
         let has_in_sync_slave = || self.replication.slaves.in_sync_count(self.log.end(), self.config.max_gap) > 0;
-        let has_slaves = HAS_REPLICATION && self.config.slave_read && (self.is_slave() || has_in_sync_slave());
+        let has_slaves = self.config.slave_read && (self.is_slave() || has_in_sync_slave());
         let (Source::Queue(topic, queue_id), true) = (&pull.source, has_slaves && !is_empty) else { return 0 };
         let unit = self.log.queues().unit(*topic, *queue_id, pull.offset as u64).ok().flatten();
         let is_cold = unit.is_some_and(|unit| self.log.end().0 - unit.at.0 > self.config.hot_bytes);

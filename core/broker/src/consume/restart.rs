@@ -7,7 +7,6 @@
 //! - A push consumer in clustering mode cannot seek. If its group's first pull or periodic commit in a queue is beyond the
 //!   committed offset, the consumer has kept that position.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -15,6 +14,7 @@ use super::offsets::Probes;
 use super::source::Source;
 use crate::Broker;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::request::{Boundary, LastRead};
@@ -31,12 +31,12 @@ pub struct Restart {
     at: Now,
     log_end: LogPos,
     /// The queues in which a group has had a valid position since the restart, each with a hash of the group's name.
-    verified: BTreeSet<(TopicKey, u32, u64)>,
+    verified: OrdSet<(TopicKey, u32, u64)>,
 }
 
 impl Restart {
     pub const fn new(at: Now, log_end: LogPos) -> Self {
-        Self { at, log_end, verified: BTreeSet::new() }
+        Self { at, log_end, verified: OrdSet::new() }
     }
 
     /// Uses both clocks, because the monotonic one stops while the host is suspended.

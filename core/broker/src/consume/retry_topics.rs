@@ -9,7 +9,6 @@
 //! - The offset that passes a moved retry is saved only after its copy (DEL-1).
 
 use alloc::borrow::ToOwned;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,6 +22,7 @@ use crate::tables::group_attributes::bound_topic;
 use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, ORIGIN_GROUP, RETRY_TOPIC};
 use skylark_core::time::{Instant, Now};
@@ -37,9 +37,9 @@ use skylark_store::consume_queue::TopicKey;
 #[derive(Debug, Default)]
 pub struct RetryTopics {
     /// The connection of the latest pop on each pop retry topic.
-    readers: BTreeMap<TopicKey, ConnId>,
+    readers: OrdMap<TopicKey, ConnId>,
     /// The (group, retry topic) pairs whose retries must move.
-    moves: BTreeSet<(String, String)>,
+    moves: OrdSet<(String, String)>,
 }
 
 impl<S: Store> Broker<S> {
@@ -164,7 +164,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the pop retry topics of the given (group, topic) pairs that exist and that no other group has read.
-    pub(crate) fn owned_retry_topics<'a>(&self, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeSet<String> {
+    pub(crate) fn owned_retry_topics<'a>(&self, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> OrdSet<String> {
         let names = pairs.flat_map(|(group, topic)| {
             let all = pop_retry_topics(group, topic).into_iter().chain([format!("{RETRY}{group}+{topic}")]);
             all.filter(move |name| {

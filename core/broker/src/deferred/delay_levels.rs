@@ -1,13 +1,13 @@
 //! Tracks the delivery of delay-level messages. Each level is a queue of [`SCHEDULE_TOPIC`] that is ordered by due
 //! time, so only its head needs checking.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::progress::DeliveryProgress;
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::record::SCHEDULE_TOPIC;
 use skylark_core::time::{Instant, Now};
@@ -25,7 +25,7 @@ struct Level {
     /// The offsets that `retries` covers. The count starts over unless they begin at `next`.
     counted: Range<QueueOffset>,
     /// The number of waiting messages, by retry topic.
-    retries: BTreeMap<String, u64>,
+    retries: OrdMap<String, u64>,
 }
 
 impl Level {

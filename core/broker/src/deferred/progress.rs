@@ -4,10 +4,10 @@
 //! derive the same progress from those records. The progress only grows, so applying a fact again or out of order is
 //! harmless.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::delivery::Delivery;
 use skylark_core::record::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_core::time::Unix;
@@ -47,10 +47,10 @@ impl TimerMark {
 #[derive(Clone, Debug, Default)]
 pub struct DeliveryProgress {
     /// The next offset to deliver, by queue of the schedule topic.
-    levels: BTreeMap<u8, QueueOffset>,
+    levels: OrdMap<u8, QueueOffset>,
     marks: Vec<TimerMark>,
     /// The slot of each delivered timer message that no mark is known to cover, by offset in the timer topic.
-    timers: BTreeMap<QueueOffset, i64>,
+    timers: OrdMap<QueueOffset, i64>,
     version: i64,
     dirty: bool,
 }
@@ -105,7 +105,9 @@ impl DeliveryProgress {
             self.dirty |= *offset > end;
             *offset = end.min(*offset);
         }
-        self.dirty |= !self.timers.split_off(&timer_end).is_empty();
+        let before = self.timers.len();
+        self.timers = self.timers.take_below(&timer_end);
+        self.dirty |= self.timers.len() < before;
     }
 
     /// Records a delivery.

@@ -2,7 +2,6 @@
 //!
 //! Invariant: the counts include records that are not visible yet, so a message that changes queues is never missed.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::Broker;
@@ -10,6 +9,7 @@ use crate::consume::source::Source;
 use crate::tables::group_attributes::bound_topic;
 use crate::tables::topics::{DLQ, RETRY, Topic};
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::drain::{DRAIN_GROUP, GroupPosition, Obligation, ObligationKind as Kind};
 use skylark_core::wire::names::{DRAIN_TOPIC, RESEND_LOG, is_system_group};
 use skylark_store::Store;
@@ -31,7 +31,7 @@ impl<S: Store> Broker<S> {
             (Kind::Transactions, open),
         ];
         let mut all = Vec::from(deferred.map(|(kind, count)| Obligation::new(kind, "", "", count)));
-        let mut readers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut readers: OrdMap<&str, Vec<&str>> = OrdMap::new();
         for reader in other_readers {
             readers.entry(&reader.topic).or_default().push(&reader.group);
         }
@@ -64,7 +64,7 @@ impl<S: Store> Broker<S> {
                 add(Kind::InFlight, group, progress.in_flight);
             }
         }
-        let mut groups = BTreeSet::from_iter(other_readers);
+        let mut groups = OrdSet::from_iter(other_readers);
         groups.extend(offsets.groups_of_topic(name).filter(|group| offsets.queue_offsets(group, name).is_some()));
         groups.extend(self.retry_group_without_offset(name));
         groups.extend(self.active_holds().map(|hold| &*hold.group).filter(|group| self.has_hold(group, name)));

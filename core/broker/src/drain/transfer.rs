@@ -3,7 +3,6 @@
 //! Invariant: a repeated import stores nothing. A lite message keeps its offset in its lite topic, and any other record
 //! enters a lane with its offset in the source queue.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -18,6 +17,7 @@ use crate::tables::topics::{DLQ, RETRY, Topic, check_name, check_sendable};
 use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::auth::Actions;
 use skylark_core::ids::Call;
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self as p, SystemProperties};
 use skylark_core::record::{NewRecord, Record, TIMER_TOPIC, sys_flag, tag_code};
@@ -86,7 +86,7 @@ impl<S: Store> Broker<S> {
             }
             Ok::<_, CacheMiss>(None)
         };
-        let (mut heads, mut bytes) = (BTreeMap::new(), 0);
+        let (mut heads, mut bytes) = (OrdMap::new(), 0);
         for id in 0..count {
             let from = cursor.offsets.get(id as usize).copied().unwrap_or(0);
             heads.extend(head(self, id, if cursor.is_unread_only { self.first_unread(topic, id) } else { from })?);

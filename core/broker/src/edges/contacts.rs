@@ -1,9 +1,8 @@
 //! A master's connections to its edges, and the rules that determine an edge's health. Commands, metrics and the console
 //! only show the result.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::edge::{EdgeHealth, EdgeId, EdgeReport};
@@ -38,11 +37,11 @@ pub struct Contact {
 #[derive(Debug, Default)]
 pub struct Contacts {
     /// The edges that are not offline.
-    pub edges: BTreeMap<EdgeId, Contact>,
+    pub edges: OrdMap<EdgeId, Contact>,
     /// The edge that each connection has reported.
-    pub conns: BTreeMap<ConnId, EdgeId>,
+    pub conns: OrdMap<ConnId, EdgeId>,
     /// The edges that the next sweep saves.
-    pub unsaved: BTreeSet<EdgeId>,
+    pub unsaved: OrdSet<EdgeId>,
     pub sweep_at: Option<Instant>,
     pub swept_at: Option<Instant>,
     /// The time from which a sweep saves all connected edges.

@@ -8,12 +8,11 @@ mod min_search;
 mod reserve;
 mod sweep;
 
-use alloc::collections::BTreeMap;
-
 use min_search::MinSearch;
 
 use super::tables::topics::Topics;
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::{Instant, Unix};
 use skylark_store::consume_queue::TopicKey;
 
@@ -21,7 +20,7 @@ use skylark_store::consume_queue::TopicKey;
 #[derive(Debug, Default)]
 pub struct Expiry {
     /// The search for the first served message in each queue of the topics that have a `reserve.time`.
-    searches: BTreeMap<(TopicKey, u32), MinSearch>,
+    searches: OrdMap<(TopicKey, u32), MinSearch>,
     /// The next queue whose search the sweep continues, while a round over those queues is in progress.
     queue_cursor: Option<(TopicKey, u32)>,
     /// The position of the sweep among the light queues, while a round over them is in progress.

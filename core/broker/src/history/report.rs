@@ -8,7 +8,6 @@ use crate::Broker;
 use crate::replication::status::{ReplicaStatus, ReplicationStatus};
 use skylark_core::config::Role;
 use skylark_core::time::Unix;
-use skylark_core::wire::ha::HAS_REPLICATION;
 use skylark_core::wire::json::{self, Object};
 use skylark_store::Store;
 
@@ -108,18 +107,16 @@ impl<S: Store> Broker<S> {
         let mut members = Vec::new();
         let slaves = &self.replication.slaves;
         let connected = slaves.iter().map(|(_, slave)| (slave, true));
-        if HAS_REPLICATION {
-            for (slave, is_up) in connected.chain(slaves.departed().iter().map(|slave| (slave, false))) {
-                members.push(ReplicaStatus {
-                    id: slave.peer.to_string(),
-                    address: None,
-                    peer_address: Some(slave.peer.to_string()),
-                    role: "slave",
-                    is_up: Some(is_up),
-                    lag_bytes: Some(self.log.end().0.saturating_sub(slave.acked_offset.0)),
-                    last_contact_ms: Some(self.now.mono.ms_since(slave.last_received_at)),
-                });
-            }
+        for (slave, is_up) in connected.chain(slaves.departed().iter().map(|slave| (slave, false))) {
+            members.push(ReplicaStatus {
+                id: slave.peer.to_string(),
+                address: None,
+                peer_address: Some(slave.peer.to_string()),
+                role: "slave",
+                is_up: Some(is_up),
+                lag_bytes: Some(self.log.end().0.saturating_sub(slave.acked_offset.0)),
+                last_contact_ms: Some(self.now.mono.ms_since(slave.last_received_at)),
+            });
         }
         let mode = match self.config.role {
             Role::SyncMaster if self.sync_replicas_available(self.log.end()).is_some() => "sync",

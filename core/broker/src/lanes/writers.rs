@@ -1,9 +1,9 @@
 //! Tracks which connection has each lane open.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
 
 use skylark_core::ids::{ConnId, QueueOffset};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_store::light::lanes::{LaneId, LaneSet};
 
 /// The connection that has a lane open.
@@ -32,12 +32,12 @@ pub struct PendingOpen {
 
 #[derive(Debug, Default)]
 pub struct Writers {
-    by_lane: BTreeMap<LaneId, Writer>,
-    by_conn: BTreeMap<ConnId, BTreeSet<LaneId>>,
+    by_lane: OrdMap<LaneId, Writer>,
+    by_conn: OrdMap<ConnId, OrdSet<LaneId>>,
     /// The open lanes that have no entry yet. They count toward the limits, so that their first entry is not refused.
     pub empty: LaneSet,
     /// The requests that wait for the watermarks, by connection and opaque.
-    pub pending: BTreeMap<(ConnId, i32), PendingOpen>,
+    pub pending: OrdMap<(ConnId, i32), PendingOpen>,
 }
 
 impl Writers {

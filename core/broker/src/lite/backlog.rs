@@ -4,7 +4,6 @@
 //! subscribes to it, or the group is a wildcard group. The offset starts at the first message. The saved offsets
 //! therefore list a group's backlog, and every replica can report its lag.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -17,6 +16,7 @@ use crate::tables::offsets::light::{Backlog, Name, parent_of};
 use crate::{Broker, HandlerResult};
 use skylark_core::config::limit_reached;
 use skylark_core::ids::{Call, QueueOffset};
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::consume_stats::encode_queue_offsets;
 use skylark_core::wire::codes::Code;
@@ -203,7 +203,7 @@ impl<S: Store> Broker<S> {
     /// Applies the current configuration of the named consumer groups. A group whose parent topic or subscription model
     /// has changed loses its clients, which then subscribe again.
     pub(crate) fn sync_lite_groups<'a>(&mut self, names: impl IntoIterator<Item = &'a str>) {
-        let mut started = BTreeSet::new();
+        let mut started = OrdSet::new();
         for name in names {
             let settings = self.tables.groups.get(name).and_then(LiteSettings::of).filter(|_| !self.is_slave());
             match (self.lite.members.group_mut(name), settings) {
@@ -260,8 +260,8 @@ impl<S: Store> Broker<S> {
 
     /// Gives the named groups an offset in every lite topic that they want, and offers their backlogs to their clients.
     /// If any is a wildcard group, this visits all light queues once.
-    pub(super) fn rescan_lite_groups(&mut self, names: &BTreeSet<Name>) {
-        let mut wanted: BTreeSet<(Name, Name)> = BTreeSet::new();
+    pub(super) fn rescan_lite_groups(&mut self, names: &OrdSet<Name>) {
+        let mut wanted: OrdSet<(Name, Name)> = OrdSet::new();
         for name in names {
             let Some(group) = self.lite.members.group_mut(name) else { continue };
             group.untracked = 0;

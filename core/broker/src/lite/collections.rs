@@ -1,18 +1,19 @@
 //! Two small collections whose operations take logarithmic time.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use core::borrow::Borrow;
+
+use skylark_core::ordered::{OrdMap, OrdSet};
 
 /// A first-in, first-out queue without duplicates, from which any item can be removed.
 #[derive(Debug)]
 pub struct Fifo<T> {
-    items: BTreeMap<i64, T>,
-    ranks: BTreeMap<T, i64>,
+    items: OrdMap<i64, T>,
+    ranks: OrdMap<T, i64>,
 }
 
 impl<T> Default for Fifo<T> {
     fn default() -> Self {
-        Self { items: BTreeMap::new(), ranks: BTreeMap::new() }
+        Self { items: OrdMap::new(), ranks: OrdMap::new() }
     }
 }
 
@@ -54,11 +55,11 @@ impl<T: Ord + Clone> Fifo<T> {
 
 /// A map from each key to a non-empty set of values.
 #[derive(Debug)]
-pub struct Index<K, V>(BTreeMap<K, BTreeSet<V>>);
+pub struct Index<K, V>(OrdMap<K, OrdSet<V>>);
 
 impl<K, V> Default for Index<K, V> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self(OrdMap::new())
     }
 }
 

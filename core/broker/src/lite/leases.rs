@@ -6,7 +6,6 @@
 //! Only the first unacknowledged message counts a retry. A consumer that works in order has not tried the others, so
 //! one bad message does not take the rest of its batch to the dead-letter topic.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -15,6 +14,7 @@ use super::members::MemberId;
 use crate::consume::failure::Failure;
 use crate::tables::offsets::light::Name;
 use skylark_core::ids::{ConnId, QueueOffset};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::{Instant, Unix};
 
 /// A lite topic as one group reads it: the names of the group and of the light queue.
@@ -82,12 +82,12 @@ impl Lease {
 /// All leases. There is at most one per committed offset.
 #[derive(Debug, Default)]
 pub struct Leases {
-    table: BTreeMap<GroupTopic, Lease>,
-    deadlines: BTreeSet<(Instant, GroupTopic)>,
+    table: OrdMap<GroupTopic, Lease>,
+    deadlines: OrdSet<(Instant, GroupTopic)>,
     by_member: Index<MemberId, GroupTopic>,
     by_conn: Index<ConnId, GroupTopic>,
     /// The number of messages that the clients of each group hold.
-    in_flight: BTreeMap<Name, usize>,
+    in_flight: OrdMap<Name, usize>,
     total_in_flight: usize,
 }
 

@@ -7,7 +7,6 @@
 //!
 //! A wildcard group has no subscriptions. Its clients share one queue of candidates.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -16,6 +15,7 @@ use crate::tables::group_attributes::{LiteSettings, Model};
 use crate::tables::offsets::light::Name;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::{Instant, Now, Unix};
 
 /// Identifies a client for as long as the broker knows it. Never reused.
@@ -57,7 +57,7 @@ pub struct Member {
     /// The connection of the latest subscription change. The client is removed when it closes.
     pub conn: ConnId,
     /// The light queues that the client subscribes to.
-    pub queues: BTreeSet<Name>,
+    pub queues: OrdSet<Name>,
     candidates: Fifo<Name>,
     /// The time of the latest subscription change or pop request.
     pub active_at: Instant,
@@ -71,7 +71,7 @@ pub struct Member {
 #[derive(Debug)]
 pub struct Group {
     pub settings: LiteSettings,
-    pub members: BTreeSet<MemberId>,
+    pub members: OrdSet<MemberId>,
     /// The candidates of a wildcard group.
     pub candidates: Fifo<Name>,
     /// The number of messages in lite topics for which the offset table had no capacity.
@@ -81,23 +81,23 @@ pub struct Group {
 /// The clients of one group that subscribe to one lite topic.
 #[derive(Debug, Default)]
 struct Subscribers {
-    all: BTreeSet<MemberId>,
+    all: OrdSet<MemberId>,
     idle: Fifo<MemberId>,
 }
 
 /// All lite groups and their clients.
 #[derive(Debug, Default)]
 pub struct Members {
-    groups: BTreeMap<Name, Group>,
+    groups: OrdMap<Name, Group>,
     /// The wildcard groups of each parent topic.
     wildcards: Index<String, Name>,
-    by_id: BTreeMap<MemberId, Member>,
-    ids: BTreeMap<MemberKey, MemberId>,
+    by_id: OrdMap<MemberId, Member>,
+    ids: OrdMap<MemberKey, MemberId>,
     by_conn: Index<ConnId, MemberId>,
     /// Subscribers by light queue and group.
-    subscribers: BTreeMap<Name, BTreeMap<Name, Subscribers>>,
+    subscribers: OrdMap<Name, OrdMap<Name, Subscribers>>,
     /// The number of clients and subscriptions of each principal.
-    usage: BTreeMap<Owner, usize>,
+    usage: OrdMap<Owner, usize>,
     subscription_count: usize,
     last_id: MemberId,
 }
@@ -124,8 +124,7 @@ impl Members {
         if settings.model == Model::Wildcard {
             self.wildcards.insert(settings.parent.clone(), name.clone());
         }
-        self.groups
-            .insert(name, Group { settings, members: BTreeSet::new(), candidates: Fifo::default(), untracked: 0 });
+        self.groups.insert(name, Group { settings, members: OrdSet::new(), candidates: Fifo::default(), untracked: 0 });
     }
 
     /// Removes a group whose clients have been removed.
@@ -142,7 +141,7 @@ impl Members {
 
     /// Returns the groups in which a client subscribes to a light queue.
     pub fn subscribed_groups(&self, queue: &str) -> impl Iterator<Item = &Name> {
-        self.subscribers.get(queue).into_iter().flat_map(BTreeMap::keys)
+        self.subscribers.get(queue).into_iter().flat_map(OrdMap::keys)
     }
 
     /// Returns the clients of a group that subscribe to a light queue.
@@ -207,7 +206,7 @@ impl Members {
             let member = Member {
                 key,
                 conn,
-                queues: BTreeSet::new(),
+                queues: OrdSet::new(),
                 candidates: Fifo::default(),
                 active_at: now.mono,
                 last_access: Unix(0),
@@ -313,7 +312,7 @@ impl Members {
     }
 }
 
-fn release(usage: &mut BTreeMap<Owner, usize>, owner: &Owner) {
+fn release(usage: &mut OrdMap<Owner, usize>, owner: &Owner) {
     match usage.get_mut(owner) {
         Some(count @ 2..) => *count -= 1,
         _ => _ = usage.remove(owner),

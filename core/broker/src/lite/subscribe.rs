@@ -3,7 +3,7 @@
 //! Each change in a request is applied completely or not at all.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::IpAddr;
@@ -18,6 +18,7 @@ use crate::tables::topics::RETRY;
 use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::auth::{Actions, Principal};
 use skylark_core::ids::{Call, ConnId, QueueOffset};
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::lite::{StartOffset, SubscriptionAction, SubscriptionChange, subscription_changes};
@@ -219,12 +220,12 @@ impl<S: Store> Broker<S> {
         &self,
         key: &MemberKey,
         settings: &LiteSettings,
-        queues: &BTreeSet<&Name>,
+        queues: &OrdSet<&Name>,
         is_replacement: bool,
     ) -> Result<(), Refusal> {
         let members = &self.lite.members;
         let current = members.find(key).and_then(|id| members.get(id)).map(|member| &member.queues);
-        let old = current.map_or(0, BTreeSet::len);
+        let old = current.map_or(0, OrdSet::len);
         let added = queues.iter().filter(|queue| current.is_none_or(|current| !current.contains(**queue))).count();
         let growth = if is_replacement { queues.len().saturating_sub(old) } else { added };
         let new_clients = usize::from(current.is_none());
@@ -259,7 +260,7 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    fn replace_subscriptions(&mut self, id: MemberId, group: &Name, wanted: &BTreeSet<&Name>, model: Model) {
+    fn replace_subscriptions(&mut self, id: MemberId, group: &Name, wanted: &OrdSet<&Name>, model: Model) {
         let current = self.lite.members.get(id).into_iter().flat_map(|member| &member.queues);
         let unwanted: Vec<Name> = current.filter(|queue| !wanted.contains(queue)).cloned().collect();
         for queue in &unwanted {

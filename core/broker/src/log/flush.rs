@@ -274,12 +274,10 @@ impl<S: Store, A> Log<S, A> {
     /// Drops the corrupt ranges before the new log start.
     pub fn trim_corrupt_ranges(&mut self, start: LogPos) {
         self.corrupt_ranges.retain(|range| range.end() > start);
-        #[cfg(feature = "replication")]
         self.repairs.trim(start);
     }
 
     /// Makes the next startup rebuild the ConsumeQueues from the log.
-    #[cfg(feature = "replication")]
     pub(super) fn rebuild_on_restart(&mut self) {
         self.flush.rebuild = true;
     }
@@ -290,7 +288,6 @@ impl<S: Store, A> Log<S, A> {
     }
 
     /// Removes a repaired range from the corrupt ranges. The next checkpoint records the change.
-    #[cfg(feature = "replication")]
     pub(super) fn clear_corruption(&mut self, repaired: CorruptRange) {
         corruption::remove(&mut self.corrupt_ranges, repaired);
         self.flush.corruption_changed = true;

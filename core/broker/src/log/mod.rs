@@ -20,7 +20,6 @@ mod light;
 mod preallocate;
 mod quota;
 mod reading;
-#[cfg(feature = "replication")]
 mod repair;
 mod replica;
 mod retention;
@@ -57,7 +56,6 @@ use skylark_core::record::NewRecord;
 use skylark_core::record::delivery::Delivery;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::time::{Instant, Now, Unix, earliest};
-use skylark_core::wire::ha::HAS_REPLICATION;
 use skylark_core::wire::light::MAX_PER_MESSAGE;
 use skylark_store::commit_log::CommitLog;
 use skylark_store::consume_queue::{ConsumeQueues, CqUnit, TopicKey};
@@ -136,7 +134,6 @@ pub struct Log<S: Store, A> {
     pub dedup: DedupWindow,
     sizes: TopicSizes,
     truncation: Truncation,
-    #[cfg(feature = "replication")]
     repairs: repair::Repairs,
     requests: VecDeque<StoreRequest>,
     events: VecDeque<ServerEvent>,
@@ -201,7 +198,6 @@ impl<S: Store, A> Log<S, A> {
             index: IndexState::new(now.mono),
             sizes,
             truncation: Truncation::default(),
-            #[cfg(feature = "replication")]
             repairs: repair::Repairs::default(),
             requests: VecDeque::new(),
             events: VecDeque::new(),
@@ -332,14 +328,13 @@ impl<S: Store, A> Log<S, A> {
             },
             StoreRequestKind::Preallocate => self.on_preallocated(now, config, &result),
             StoreRequestKind::WriteUnits => self.on_units_saved(now, result.is_ok()),
-            StoreRequestKind::Truncate if HAS_REPLICATION => self.on_truncated(result),
-            #[cfg(feature = "replication")]
+            StoreRequestKind::Truncate => self.on_truncated(result),
             StoreRequestKind::Repair => self.on_repaired(result),
             StoreRequestKind::UpgradeFormat => self.on_format_upgraded(now.mono, result.is_ok()),
             StoreRequestKind::Kept => self.on_parts_written(result.err()),
             StoreRequestKind::Index => self.on_indexed(now.mono, &result),
             StoreRequestKind::WriteTable(Table::Checkpoint) => self.finish_checkpoint(now, result.is_ok()),
-            StoreRequestKind::WriteTable(_) | StoreRequestKind::Timer | StoreRequestKind::Truncate => {}
+            StoreRequestKind::WriteTable(_) | StoreRequestKind::Timer => {}
         }
     }
 
@@ -425,7 +420,7 @@ impl<S: Store, A> Log<S, A> {
         {
             return Some(write);
         }
-        if HAS_REPLICATION && self.truncation.requested.is_some() {
+        if self.truncation.requested.is_some() {
             return self.poll_truncate();
         }
         self.poll_flush(now.mono, config)
@@ -441,7 +436,7 @@ impl<S: Store, A> Log<S, A> {
         let acks = self.acks.deadline(self.failed);
         // While a log truncation is pending, only ack timeouts need a timer. The truncation waits for in-flight storage
         // requests, and all other work waits for the truncation.
-        if HAS_REPLICATION && self.truncation.requested.is_some() {
+        if self.truncation.requested.is_some() {
             return earliest(&[acks, self.light_deadline()]);
         }
         let deadlines = [

@@ -21,19 +21,6 @@ pub const READ_AHEAD_RECORDS: usize = 256;
 const SIZE_FIELD_LEN: usize = 4;
 
 impl<S: Store, A> Log<S, A> {
-    /// Reads `len` bytes at `at`. The range must come from a ConsumeQueue entry or a record.
-    #[cfg(not(feature = "replication"))]
-    pub fn read(&self, at: LogPos, len: usize) -> ReadResult<S::LogSlice> {
-        self.read_stored(at, len)
-    }
-
-    /// Always returns `None`. Without replication, no replica can supply a missing message, so a read never waits for a
-    /// repair.
-    #[cfg(not(feature = "replication"))]
-    pub fn repair_blocking_gap(&self) -> Option<CacheMiss> {
-        None
-    }
-
     /// Like [`Log::read`], but reports a corrupt record immediately, even if a replica could repair it.
     #[cfg(feature = "raft")]
     pub fn read_local(&self, at: LogPos, len: usize) -> ReadResult<S::LogSlice> {
@@ -43,7 +30,6 @@ impl<S: Store, A> Log<S, A> {
     /// Extends the miss of a record to the reader's `next` records, which start with that one.
     pub fn read_ahead(&self, missing: CacheMiss, next: impl Iterator<Item = CqUnit>) -> CacheMiss {
         let (true, &CacheMiss::Log { at, len }) = (self.store.loads_records(), &missing) else { return missing };
-        #[cfg(feature = "replication")]
         if self.is_repairable(at, len) {
             return missing;
         }

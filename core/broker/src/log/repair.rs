@@ -4,10 +4,9 @@
 //! If no replica has an intact copy, reads skip the record, as on a standalone broker, and the repair is retried
 //! periodically.
 
-use alloc::collections::BTreeSet;
-
 use super::Log;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdSet;
 use skylark_core::output::ServerEvent;
 use skylark_core::record::{DelayLevels, Record};
 use skylark_core::time::Instant;
@@ -40,7 +39,7 @@ pub struct Repairs {
     /// The ConsumeQueue entry to restore when the repair in flight completes.
     unit: Option<MissingUnit>,
     /// Positions of the records for which no replica had an intact copy at the last attempt.
-    lost: BTreeSet<LogPos>,
+    lost: OrdSet<LogPos>,
     /// The state of the periodic job that repairs known corrupt ranges, as (log position reached in the current run,
     /// start time of the next run).
     round: (LogPos, Instant),
@@ -181,7 +180,7 @@ impl<S: Store, A> Log<S, A> {
 impl Repairs {
     /// Stops tracking the unrepairable records before the new log start.
     pub fn trim(&mut self, start: LogPos) {
-        self.lost = self.lost.split_off(&start);
+        self.lost.remove_below(&start);
     }
 
     fn can_repair(&self, at: LogPos) -> bool {

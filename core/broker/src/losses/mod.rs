@@ -17,7 +17,6 @@ use skylark_core::ids::{Call, LogPos, QueueOffset};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
-use skylark_core::wire::ha::HAS_REPLICATION;
 use skylark_core::wire::names::is_system_group;
 use skylark_core::wire::reply::Reply;
 use skylark_store::consume_queue::TopicKey;
@@ -124,7 +123,7 @@ impl<S: Store> Broker<S> {
     pub(super) fn restore_losses(&mut self, saved: LossTable) {
         self.losses.table.losses = saved.losses;
         self.losses.table.was_slave = self.config.role == Role::Slave && !self.config.raft.enabled;
-        if HAS_REPLICATION && saved.was_slave != self.losses.table.was_slave {
+        if saved.was_slave != self.losses.table.was_slave {
             self.writer.mark_changed(Table::Losses);
             let counts: Vec<u32> = self.log.queues().topics().map(|(_, count)| count).collect();
             for (key, count) in (0..).map(TopicKey).zip(counts) {

@@ -3,7 +3,7 @@
 //! The counters are sampled every 10 s. A window's value is the difference between the current count and the window's
 //! oldest sample. The statistic names are Apache's.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -11,6 +11,7 @@ use super::latency::LatencyHistogram;
 use super::outcomes::Outcomes;
 use crate::tables::topics::DLQ;
 use skylark_core::ids::Call;
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::codes::Code;
@@ -201,7 +202,7 @@ struct TopicCounters {
     kinds: [Histogram; MessageKind::LABELS.len()],
     /// The count of each event, indexed by [`TopicEvent`].
     events: [u64; 4],
-    groups: BTreeMap<String, WindowedCounter>,
+    groups: OrdMap<String, WindowedCounter>,
 }
 
 /// All counters of a broker.
@@ -226,7 +227,7 @@ pub struct Statistics {
     /// Highest latency of a pull or pop, in ms, excluding the time that the request was suspended.
     pub max_read_ms: u64,
     /// Number of dead-lettered messages by consumer group and original topic.
-    dead_letters: BTreeMap<(String, String), u64>,
+    dead_letters: OrdMap<(String, String), u64>,
     /// Latency of creating or updating a topic (index 0) and a consumer group (index 1).
     pub create_latency: [Histogram; 2],
     /// Request latency histograms.

@@ -1,9 +1,10 @@
 //! Counts each consumer group's deliveries and failed deliveries, and keeps its latest errors.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::activity::{DeliveryError, GroupActivity};
 
 /// Maximum number of groups, and of errors in all groups (SEC-10).
@@ -20,7 +21,7 @@ const SETTLED_INTERVALS: u64 = 6;
 
 #[derive(Debug, Default)]
 pub struct Outcomes {
-    groups: BTreeMap<String, Group>,
+    groups: OrdMap<String, Group>,
     errors: usize,
     interval: u64,
 }

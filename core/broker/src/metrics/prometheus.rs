@@ -6,7 +6,6 @@
 //! topic label. The drivers add process metrics.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 
@@ -16,6 +15,7 @@ use crate::clients::groups::Member;
 use crate::log::Watermark;
 use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::config::BrokerConfig;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::retention::DiskSpace;
 use skylark_core::time::Now;
 use skylark_core::wire::body::edge::EdgeId;
@@ -197,8 +197,8 @@ fn version(ordinal: i32) -> String {
 }
 
 /// Counts clients by their language and version labels.
-fn count_clients<'m>(members: impl Iterator<Item = &'m Member>) -> BTreeMap<String, u64> {
-    let mut counts = BTreeMap::new();
+fn count_clients<'m>(members: impl Iterator<Item = &'m Member>) -> OrdMap<String, u64> {
+    let mut counts = OrdMap::new();
     for member in members {
         let labels = label("language", &member.language.to_lowercase()) + &label("version", &version(member.version));
         *counts.entry(labels + ",protocol_type=\"remoting\"").or_default() += 1;
@@ -267,12 +267,12 @@ impl<S: Store> Broker<S> {
     fn collect_hold_metrics(&self, metrics: &mut Metrics) {
         metrics.add(LOG_LIMIT, "", self.config.max_log_bytes);
         metrics.add(LOG_FULL, "", self.retention.is_refusing.into());
-        for group in self.active_holds().map(|hold| &*hold.group).collect::<BTreeSet<_>>() {
+        for group in self.active_holds().map(|hold| &*hold.group).collect::<OrdSet<_>>() {
             metrics.add(HELD, &label("consumer_group", group), self.held_bytes(group));
         }
         // Report zeros too, so that Prometheus sees the first increase.
         let topics = self.active_holds().flat_map(|hold| &hold.topics).map(String::as_str);
-        for topic in topics.chain([""]).collect::<BTreeSet<_>>() {
+        for topic in topics.chain([""]).collect::<OrdSet<_>>() {
             let counts = self.hold_counts().topics.get(topic).copied().unwrap_or_default();
             metrics.add(REFUSED, &label("topic", topic), counts.refused);
             metrics.add(DROPPED, &label("topic", topic), counts.dropped);

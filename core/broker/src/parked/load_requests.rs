@@ -12,7 +12,6 @@ use skylark_core::ids::{Call, LoadId};
 use skylark_core::output::Output;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::ha::HAS_REPLICATION;
 use skylark_core::wire::reply::Refusal;
 use skylark_store::light::seek::LightLoad;
 use skylark_store::{CacheMiss, Store, StoreError};
@@ -40,11 +39,9 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    #[cfg_attr(not(feature = "replication"), allow(unused_mut, reason = "only replica repair takes the waiter out"))]
     pub(crate) fn start_load(&mut self, missing: CacheMiss, mut parked: Option<LoadWaiter<Continuation<S>>>) {
         // A read with `len == 0` only verifies log data before the broker sends it to a replica. If that data is
         // corrupt, the read must not wait for a repair, because replication is paused until the read completes.
-        #[cfg(feature = "replication")]
         if let CacheMiss::Log { at, len } = missing
             && len > 0
             && self.park_for_repair((at, len), &mut parked)
@@ -95,7 +92,7 @@ impl<S: Store> Broker<S> {
             }
             Err(_) => self.deferred.retry_later(now),
         }
-        if let (true, CacheMiss::Log { at, len: 0 }) = (HAS_REPLICATION, missing) {
+        if let CacheMiss::Log { at, len: 0 } = missing {
             self.on_verified_for_slaves(now, at);
             self.on_verified_for_peers(at);
         }

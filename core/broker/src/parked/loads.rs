@@ -1,14 +1,12 @@
 //! Tracks the storage reads that serve cache misses, and the requests that wait for those reads.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-#[cfg(feature = "replication")]
 use skylark_core::ids::LogPos;
 use skylark_core::ids::{Call, LoadId};
-#[cfg(feature = "replication")]
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 use skylark_store::{CacheMiss, StoreRequest};
 
@@ -34,24 +32,17 @@ impl<F> fmt::Debug for LoadWaiter<F> {
 #[derive(Debug)]
 pub struct Loads<F> {
     last_id: u64,
-    in_progress: BTreeMap<LoadId, (CacheMiss, Vec<LoadWaiter<F>>)>,
+    in_progress: OrdMap<LoadId, (CacheMiss, Vec<LoadWaiter<F>>)>,
     /// Records that are corrupt locally and may be repaired from a replica, each with its deadline and waiters.
-    #[cfg(feature = "replication")]
-    repairs: BTreeMap<RecordRange, (Instant, Vec<LoadWaiter<F>>)>,
+    repairs: OrdMap<RecordRange, (Instant, Vec<LoadWaiter<F>>)>,
 }
 
 /// A record in the CommitLog: its position and its size in bytes.
-#[cfg(feature = "replication")]
 pub type RecordRange = (LogPos, usize);
 
 impl<F> Default for Loads<F> {
     fn default() -> Self {
-        Self {
-            last_id: 0,
-            in_progress: BTreeMap::new(),
-            #[cfg(feature = "replication")]
-            repairs: BTreeMap::new(),
-        }
+        Self { last_id: 0, in_progress: OrdMap::new(), repairs: OrdMap::new() }
     }
 }
 
@@ -89,7 +80,6 @@ impl<F> Loads<F> {
         for (_, waiters) in self.in_progress.values_mut() {
             waiters.retain(|waiter| !is_canceled(waiter));
         }
-        #[cfg(feature = "replication")]
         for (_, waiters) in self.repairs.values_mut() {
             waiters.retain(|waiter| !is_canceled(waiter));
         }
@@ -97,20 +87,17 @@ impl<F> Loads<F> {
 
     /// Suspends a request until the broker has repaired a corrupt record from a replica. If the record is already
     /// waiting for repair, it keeps its existing deadline and `deadline` is ignored.
-    #[cfg(feature = "replication")]
     pub fn await_repair(&mut self, range: RecordRange, deadline: Instant, waiter: Option<LoadWaiter<F>>) {
         self.repairs.entry(range).or_insert_with(|| (deadline, Vec::new())).1.extend(waiter);
     }
 
     /// Returns the log position of the first corrupt record that is waiting for an intact copy from a replica.
-    #[cfg(feature = "replication")]
     pub fn first_awaited_repair(&self) -> Option<LogPos> {
         self.repairs.keys().next().map(|(at, _)| *at)
     }
 
     /// Stops tracking the first corrupt record for which `is_done` returns `true`. Returns the record's range and the
     /// requests that were waiting for its repair.
-    #[cfg(feature = "replication")]
     pub fn finish_repair(
         &mut self,
         is_done: impl Fn(RecordRange, Instant) -> bool,

@@ -3,11 +3,11 @@
 //! Invariant: every parked read has a deadline, and is removed exactly once: when a message arrives, when the deadline
 //! passes, or when its consumer leaves.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::fmt::Debug;
 
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Instant;
 
 /// A request that can wait for a message.
@@ -27,16 +27,16 @@ pub type ReadId = u64;
 #[derive(Debug)]
 pub struct ParkedReads<T: Read> {
     next_id: ReadId,
-    reads: BTreeMap<ReadId, (Instant, T)>,
-    by_key: BTreeMap<T::Key, BTreeSet<ReadId>>,
-    by_conn: BTreeSet<(ConnId, ReadId)>,
-    deadlines: BTreeSet<(Instant, ReadId)>,
+    reads: OrdMap<ReadId, (Instant, T)>,
+    by_key: OrdMap<T::Key, OrdSet<ReadId>>,
+    by_conn: OrdSet<(ConnId, ReadId)>,
+    deadlines: OrdSet<(Instant, ReadId)>,
 }
 
 impl<T: Read> Default for ParkedReads<T> {
     fn default() -> Self {
-        let (reads, by_key) = (BTreeMap::new(), BTreeMap::new());
-        Self { next_id: 0, reads, by_key, by_conn: BTreeSet::new(), deadlines: BTreeSet::new() }
+        let (reads, by_key) = (OrdMap::new(), OrdMap::new());
+        Self { next_id: 0, reads, by_key, by_conn: OrdSet::new(), deadlines: OrdSet::new() }
     }
 }
 

@@ -8,7 +8,6 @@
 //! - A record in a retry, dead-letter or holding topic is in no light queue other than a lane.
 
 use alloc::borrow::Cow;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,6 +20,7 @@ use crate::log::AppendResult;
 use crate::metrics::counters::MessageKind;
 use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::record::properties::{
     self, ASSIGN, LITE_FIRST, LITE_TOPIC, MULTI_DISPATCH, MULTI_QUEUE_OFFSET, SEPARATOR, SystemProperties,
@@ -149,9 +149,9 @@ impl<S: Store> Broker<S> {
             all_names.push(names);
         }
         // Removing an expired queue changes the offset at which new queues start, so finish that step first.
-        let distinct: BTreeSet<&str> = all_names.iter().flat_map(|names| split(names)).collect();
+        let distinct: OrdSet<&str> = all_names.iter().flat_map(|names| split(names)).collect();
         let has_new = self.admit_light_queues(&mut distinct.into_iter(), self.config.light_queue_limit())?;
-        let mut counts: BTreeMap<&str, QueueOffset> = BTreeMap::new();
+        let mut counts: OrdMap<&str, QueueOffset> = OrdMap::new();
         for ((_, text, _, props), names) in messages.iter_mut().zip(&all_names).filter(|(_, names)| !names.is_empty()) {
             let text = text.to_mut();
             text.extend((!text.is_empty() && !text.ends_with(SEPARATOR)).then_some(SEPARATOR));
@@ -180,7 +180,7 @@ impl<S: Store> Broker<S> {
             return Ok(text);
         }
         let has_new = self.admit_light_queues(&mut split(names), limit)?;
-        self.write_offsets(names, has_new, &BTreeMap::new(), extra);
+        self.write_offsets(names, has_new, &OrdMap::new(), extra);
         Ok(if props.has_dispatch { properties::without(record.properties, &ASSIGNED) } else { text })
     }
 
@@ -276,7 +276,7 @@ impl<S: Store> Broker<S> {
 
     /// Appends the [`ASSIGNED`] properties to `out`. `earlier` counts, by queue, the messages that precede this one in
     /// its batch. `has_new` is `false` if all queues are known to exist, which saves lookups.
-    fn write_offsets(&self, names: &str, has_new: bool, earlier: &BTreeMap<&str, QueueOffset>, out: &mut String) {
+    fn write_offsets(&self, names: &str, has_new: bool, earlier: &OrdMap<&str, QueueOffset>, out: &mut String) {
         out.extend([MULTI_DISPATCH, "\u{1}", names, "\u{2}", MULTI_QUEUE_OFFSET]);
         let mut starts_lite_topic = false;
         for (name, delimiter) in split(names).zip([ASSIGN, ',']) {

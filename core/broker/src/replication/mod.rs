@@ -2,15 +2,12 @@
 //! from a replica (`repair`).
 
 pub mod ha;
-#[cfg(feature = "replication")]
 pub mod mirror;
-#[cfg(feature = "replication")]
 mod parts;
 #[cfg(feature = "raft")]
 pub mod raft;
 #[cfg(not(feature = "raft"))]
 pub mod raft_disabled;
-#[cfg(feature = "replication")]
 pub mod repair;
 pub mod status;
 
@@ -28,7 +25,6 @@ pub struct Replication {
     pub slaves: Slaves,
     /// The link to the master, if this broker is a slave.
     pub master: Option<MasterLink>,
-    #[cfg(feature = "replication")]
     pub mirror: mirror::Mirror,
     /// The Raft node, if Raft is enabled.
     #[cfg(feature = "raft")]

@@ -9,6 +9,7 @@ use skylark_core::ids::{Call, ConnId, LinkId, LogPos};
 use skylark_core::machine::Admission;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::broker_stats::SlaveStatus;
+use skylark_core::wire::body::raft_health::RaftHealth;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
@@ -52,6 +53,10 @@ impl<S: Store> Broker<S> {
     pub(crate) fn on_peer_closed(&mut self, _: Now, _: ConnId) {}
 
     pub(crate) fn on_verified_for_peers(&mut self, _: LogPos) {}
+
+    pub(crate) fn raft_health(&self) -> Option<RaftHealth> {
+        None
+    }
 
     pub(crate) fn peer_status(&self) -> Vec<SlaveStatus> {
         Vec::new()

@@ -1,6 +1,5 @@
 //! Takes each deletion that the log proposes through the stages of [`Stage`], and reports the messages that it costs.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
@@ -16,6 +15,7 @@ use crate::history::events::EventKind;
 use crate::losses::list::MAX_LOSSES;
 use skylark_core::config::WhenLogFull;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::retention::Reason;
 use skylark_core::time::Now;
@@ -59,7 +59,7 @@ impl Run {
 
     /// Returns a lower bound of the run's losses, which a restart reports if a crash interrupts the deletion.
     fn expected_losses(&self) -> Vec<Loss> {
-        let mut oldest = BTreeMap::new();
+        let mut oldest = OrdMap::new();
         let heads = self.lost_heads.iter().map(|(at, head)| (at, &self.claims[head.claim]));
         let heads = heads.map(|(at, claim)| (*at, (&*claim.group, &claim.topic, claim.is_history)));
         for (at, key) in heads.chain(self.lost_deferred.keys().map(|(at, topic, _)| (*at, ("", topic, false)))) {
@@ -344,7 +344,7 @@ impl<S: Store> Broker<S> {
     }
 
     fn report_losses(&mut self, now: Now, run: &mut Run, tally: Tally) {
-        let mut held: BTreeMap<String, u64> = BTreeMap::new();
+        let mut held: OrdMap<String, u64> = OrdMap::new();
         for (count, claim) in tally.held.into_values() {
             *held.entry(run.claims[claim].topic.clone()).or_default() += count;
         }

@@ -1,6 +1,5 @@
 //! Copies the surviving records of the due segments into parts. It follows their queues, so it reads no other records.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
@@ -11,6 +10,7 @@ use crate::Broker;
 use crate::consume::source::Source;
 use crate::log::READ_AHEAD_RECORDS;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::Record;
 use skylark_core::time::{Instant, Now};
 use skylark_store::consume_queue::CqUnit;
@@ -36,7 +36,7 @@ pub(super) struct Copier {
     current: (String, LogPos),
     /// The queues of the current topic whose next entry is unknown, and the next entries of the others.
     unread: Vec<(Source, QueueOffset)>,
-    heads: BTreeMap<LogPos, (Source, QueueOffset, CqUnit)>,
+    heads: OrdMap<LogPos, (Source, QueueOffset, CqUnit)>,
     builder: Builder,
     batch: Vec<(PartId, Vec<u8>)>,
     batch_bytes: u64,
@@ -56,7 +56,6 @@ impl Copier {
 impl<S: Store> Broker<S> {
     /// Drops the parts that do not survive, and lists the topics to copy.
     pub(super) fn start_copy(&mut self, run: &Run) -> Copier {
-        #[cfg(feature = "replication")]
         self.replication.mirror.reset();
         for id in self.dropped_parts(run).map(|part| part.id).collect::<Vec<_>>() {
             self.log.remove_part(id);
@@ -174,8 +173,7 @@ impl<S: Store> Broker<S> {
             }
             return Ok(());
         }
-        let Some(head) = copier.heads.first_entry() else { return Ok(()) };
-        let (source, offset, unit) = head.get();
+        let Some((_, (source, offset, unit))) = copier.heads.first_key_value() else { return Ok(()) };
         budget.spend(unit.size as usize / 2048)?;
         let slice = match self.log.read(unit.at, unit.size as usize) {
             ReadResult::Ready(slice) => Some(slice),
@@ -192,8 +190,7 @@ impl<S: Store> Broker<S> {
             }
             _ => self.log.record_corruption([CorruptRange { at: unit.at, len: unit.size.into() }].into()),
         }
-        let (source, offset, _) = head.remove();
-        copier.unread.push((source, offset + 1));
+        copier.unread.extend(copier.heads.pop_first().map(|(_, (source, offset, _))| (source, offset + 1)));
         Ok(())
     }
 }

@@ -35,7 +35,6 @@ mod scan;
 mod shares;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -44,6 +43,7 @@ use super::consume::source::Source;
 use super::log::PlannedDeletion;
 use skylark_core::backend::table_writer::TableVersions;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::retention::Reason;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::losses::Loss;
@@ -57,7 +57,7 @@ pub struct HoldCounts {
     pub refused: u64,
     pub dropped: u64,
     /// The counts by held topic, named as in its hold. The empty name stands for all topics that are not held.
-    pub topics: BTreeMap<String, TopicCounts>,
+    pub topics: OrdMap<String, TopicCounts>,
 }
 
 /// One topic's part of [`HoldCounts`].
@@ -125,7 +125,7 @@ struct Run {
     /// Whether this replica has the parts of its master or leader, and makes none itself.
     is_mirrored: bool,
     /// The share of each topic that may keep records.
-    shares: BTreeMap<String, shares::Share>,
+    shares: OrdMap<String, shares::Share>,
     /// Whether the run deletes parts.
     has_drops: bool,
     /// Whether the run leaves segments that are due to the next one.
@@ -140,7 +140,7 @@ struct Run {
     /// Whether that message cannot be carried.
     awaits_delivery: bool,
     /// The position of the oldest held message that was found so far, by group.
-    floors: BTreeMap<String, LogPos>,
+    floors: OrdMap<String, LogPos>,
     /// The message that sets `limit`.
     blocker: Option<Blocker>,
     /// The heads below `plan.for_cap` whose claims do not yield, one for each claim and bridge.
@@ -149,7 +149,7 @@ struct Run {
     lost_heads: Vec<(LogPos, Head)>,
     /// The number and the latest due time of the deferred messages that yield, by the start of their segment, their topic,
     /// and whether it is held.
-    lost_deferred: BTreeMap<(LogPos, String, bool), (u64, i64)>,
+    lost_deferred: OrdMap<(LogPos, String, bool), (u64, i64)>,
 }
 
 impl Run {
@@ -191,9 +191,9 @@ enum Stage {
 #[derive(Debug, Default)]
 struct Tally {
     /// By index of the claim.
-    losses: BTreeMap<usize, Loss>,
+    losses: OrdMap<usize, Loss>,
     /// The highest count of a hold in each queue, and that hold's claim. A message that several groups hold counts once.
-    held: BTreeMap<Source, (u64, usize)>,
+    held: OrdMap<Source, (u64, usize)>,
 }
 
 /// The current retention run, and the results of the previous ones.
@@ -215,13 +215,13 @@ pub struct RetentionState {
     /// The log position at which the current pass of carrying messages forward began, and the bytes that it has carried.
     carried: (LogPos, u64),
     /// The position of the oldest held message as of the last retention run, by group.
-    floors: BTreeMap<String, LogPos>,
+    floors: OrdMap<String, LogPos>,
     blocker: Option<Blocker>,
     /// The last run's [`Run::obstacles`], and the position up to which it searched for them.
     obstacles: Vec<Obstacle>,
     obstacles_end: LogPos,
     /// The name of the latest bridge that an obstacle has paused, by the topic of its send.
-    paused: BTreeMap<String, String>,
+    paused: OrdMap<String, String>,
     /// Whether the broker refuses producers' sends because of `blocker`.
     pub is_refusing: bool,
     /// The size of the log at startup, which exceeds `maxLogBytes` if that limit was lowered.
@@ -232,7 +232,7 @@ pub struct RetentionState {
     /// The earliest time at which dropped messages are added to the history again.
     next_drop_event: Instant,
     /// The highest offset at which each queue was pulled, from the first send of a bridge on.
-    read_ends: Option<BTreeMap<(TopicKey, u32), QueueOffset>>,
+    read_ends: Option<OrdMap<(TopicKey, u32), QueueOffset>>,
     counts: HoldCounts,
 }
 
@@ -248,7 +248,6 @@ impl RetentionState {
         self.is_blocked_by_deferred() || self.run.as_ref().is_some_and(|run| run.waiting_since.is_some())
     }
 
-    #[cfg(feature = "replication")]
     pub fn is_changing_parts(&self) -> bool {
         self.run.as_ref().is_some_and(|run| !run.is_mirrored)
     }

@@ -3,7 +3,6 @@
 //! A topic keeps what its retention or a hold claims. Once any topic has a retention, the others claim their records for
 //! `fileReservedTime`. If space is short, the unclaimed records go first, and then the oldest ones of the largest topics.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -15,6 +14,7 @@ use crate::consume::source::Source;
 use crate::tables::Tables;
 use crate::tables::topics::DLQ;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::retention::Reason;
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::names::RESEND_LOG;
@@ -207,7 +207,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the shares of a run with their final floors.
-    fn divide_space(&self, run: &Run) -> BTreeMap<String, Share> {
+    fn divide_space(&self, run: &Run) -> OrdMap<String, Share> {
         let (mut shares, mut due, mut freed) = (run.shares.clone(), 0, 0);
         let mut held = Vec::new();
         for (name, share) in &mut shares {
@@ -232,7 +232,7 @@ impl<S: Store> Broker<S> {
         }
         self.limit_holds(run, &mut shares, &held);
         let (kept, reason) = (self.log.kept(), run.plan.reason(run.limit.max(run.old_start.plus(1))));
-        let mut needed = kept.parts().len().saturating_sub(MAX_PARTS) as u64 * (4 << 20);
+        let mut needed = kept.part_count().saturating_sub(MAX_PARTS) as u64 * (4 << 20);
         if run.plan.target() > run.old_start && matches!(reason, Reason::Cap | Reason::Forced) {
             needed += due + run.plan.excess.saturating_sub(run.limit.0.saturating_sub(run.old_start.0));
         }
@@ -248,7 +248,7 @@ impl<S: Store> Broker<S> {
 
     /// Keeps the resend log from the oldest surviving dead letter on. A resent dead letter that outlived its entry would be
     /// pending again.
-    fn keep_resend_log(&self, run: &Run, shares: &mut BTreeMap<String, Share>) {
+    fn keep_resend_log(&self, run: &Run, shares: &mut OrdMap<String, Share>) {
         let starts = shares.iter().filter(|(name, _)| name.starts_with(DLQ)).filter_map(|(name, share)| {
             let kept = self.surviving_parts(name, share.floor).next().map(|part| part.id.from);
             kept.or((share.due > 0).then_some(share.floor.max(run.old_start)))
@@ -279,7 +279,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Finds the holds that are too large to copy. They keep their segments, or yield with `whenLogFull=dropOldest`.
-    fn limit_holds(&self, run: &Run, shares: &mut BTreeMap<String, Share>, sizes: &[u64]) {
+    fn limit_holds(&self, run: &Run, shares: &mut OrdMap<String, Share>, sizes: &[u64]) {
         let mut allowed = (self.log.size() + self.log.kept().disk_bytes()) * MAX_HELD_PERCENT / 100;
         // The other topics must keep their part even after they have freed the next segment.
         if self.tables.topics.has_retentions() {
@@ -302,7 +302,7 @@ impl<S: Store> Broker<S> {
 
     /// Frees about `bytes` from the oldest records of the largest topics. If it `can_wait`, the topics' later segments count
     /// too, and later runs free those.
-    fn shrink_largest(&self, shares: &mut BTreeMap<String, Share>, bytes: u64, can_wait: bool) {
+    fn shrink_largest(&self, shares: &mut OrdMap<String, Share>, bytes: u64, can_wait: bool) {
         if bytes == 0 {
             return;
         }
@@ -331,21 +331,5 @@ impl<S: Store> Broker<S> {
             }
             share.floor = share.floor.min(share.held.unwrap_or(NOTHING));
         }
-    }
-}
-
-#[cfg(not(feature = "replication"))]
-#[expect(clippy::unused_self, reason = "this build has no replicas")]
-impl<S: Store> Broker<S> {
-    pub(crate) fn replicas_can_keep(&self) -> bool {
-        true
-    }
-
-    pub(crate) fn has_source_parts(&self) -> bool {
-        false
-    }
-
-    pub(super) fn limit_to_mirror(&self, _: &crate::log::PlannedDeletion, _: &mut LogPos) -> bool {
-        false
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! Invariant: one step does a bounded amount of work and has at most one load in flight.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -16,6 +15,7 @@ use crate::log::PlannedDeletion;
 use crate::tables::offsets::light::Backlog;
 use skylark_core::config::WhenLogFull;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::{Record, properties};
 use skylark_core::retention::Reason;
 use skylark_core::time::{Now, Unix};
@@ -96,7 +96,7 @@ impl<S: Store> Broker<S> {
         };
         let mut run = Run {
             is_mirrored,
-            shares: BTreeMap::new(),
+            shares: OrdMap::new(),
             has_drops: false,
             is_partial: false,
             stage: Stage::Starting,
@@ -110,11 +110,11 @@ impl<S: Store> Broker<S> {
             deferred: Vec::new(),
             waiting_since: None,
             awaits_delivery: false,
-            floors: BTreeMap::new(),
+            floors: OrdMap::new(),
             blocker: None,
             obstacles: Vec::new(),
             lost_heads: Vec::new(),
-            lost_deferred: BTreeMap::new(),
+            lost_deferred: OrdMap::new(),
         };
         if !is_mirrored {
             run.stage = Stage::Planning(self.list_shares(&mut run));

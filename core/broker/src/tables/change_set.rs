@@ -1,10 +1,10 @@
 //! Collects the keys of changed table rows, which a Raft leader replicates.
 
-use alloc::collections::BTreeSet;
+use skylark_core::ordered::OrdSet;
 
 /// The keys that have changed since they were last taken. Collects nothing unless tracking is on.
 #[derive(Clone, Debug)]
-pub struct ChangeSet<K>(Option<BTreeSet<K>>);
+pub struct ChangeSet<K>(Option<OrdSet<K>>);
 
 impl<K> Default for ChangeSet<K> {
     fn default() -> Self {
@@ -16,7 +16,7 @@ impl<K: Ord> ChangeSet<K> {
     /// Records a change. `key` is called only if tracking is on.
     #[inline]
     pub fn mark(&mut self, key: impl FnOnce() -> K) {
-        if let Some(keys) = self.0.as_mut().filter(|_| skylark_core::wire::ha::HAS_RAFT) {
+        if let Some(keys) = self.0.as_mut().filter(|_| crate::HAS_RAFT) {
             keys.insert(key());
         }
     }
@@ -24,12 +24,12 @@ impl<K: Ord> ChangeSet<K> {
     /// Turns tracking on.
     #[cfg(feature = "raft")]
     pub fn start(&mut self) {
-        self.0 = Some(BTreeSet::new());
+        self.0 = Some(OrdSet::new());
     }
 
     /// Removes and returns the changed keys.
     #[cfg(feature = "raft")]
-    pub fn take(&mut self) -> BTreeSet<K> {
+    pub fn take(&mut self) -> OrdSet<K> {
         self.0.as_mut().map(core::mem::take).unwrap_or_default()
     }
 }

@@ -11,12 +11,12 @@
 //! The file has the format of `consumerOffset.json`, with an empty group name. Queue id -1 holds the end position of
 //! the log at the time of deletion.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::OffsetTable;
 use skylark_core::wire::body::tables::GroupOffsets;
@@ -30,11 +30,11 @@ pub const MAX_DELETED: usize = 100_000;
 const LOG_END: i32 = -1;
 
 /// The first offset that is not deleted, by queue id.
-type MinOffsets = BTreeMap<i32, i64>;
+type MinOffsets = OrdMap<i32, i64>;
 
 /// The deleted topics by name. For each queue, stores the offset below which messages count as deleted.
 #[derive(Clone, Debug, Default)]
-pub struct DeletedTopics(BTreeMap<String, MinOffsets>);
+pub struct DeletedTopics(OrdMap<String, MinOffsets>);
 
 impl DeletedTopics {
     /// Loads the saved table of deleted topics, and removes the deleted messages from `queues`. Returns the table and a
@@ -45,9 +45,9 @@ impl DeletedTopics {
         saved: OffsetTable,
         queues: &mut ConsumeQueues,
         log: Range<LogPos>,
-        exists: &BTreeSet<&str>,
+        exists: &OrdSet<&str>,
     ) -> (Self, bool) {
-        let (mut topics, mut changed) = (BTreeMap::new(), false);
+        let (mut topics, mut changed) = (OrdMap::new(), false);
         for entry in saved.entries {
             let mut min_offsets: MinOffsets = entry.queues.into_iter().collect();
             if is_obsolete(queues, log.start, &entry.topic, exists.contains(&*entry.topic), &min_offsets) {

@@ -1,9 +1,9 @@
 //! The last report of each edge. `broker::edges` maintains the table, and decides when to save it.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::edge::{Edge, EdgeId, EdgeList, EdgeReport};
 use skylark_core::wire::json;
 
@@ -13,14 +13,14 @@ const MAX_DETAILED_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub struct Edges {
-    pub rows: BTreeMap<EdgeId, Edge>,
+    pub rows: OrdMap<EdgeId, Edge>,
     /// See [`EdgeList::version`].
     pub version: i64,
 }
 
 impl Edges {
     pub fn restore(list: EdgeList) -> Self {
-        let mut rows = BTreeMap::new();
+        let mut rows = OrdMap::new();
         rows.extend(list.edges.into_iter().map(|edge| (edge.id(), edge)));
         Self { rows, version: list.version }
     }

@@ -1,12 +1,12 @@
 //! The attributes of a consumer group, which configure it as a lite group, give it a hold, or relax priorities.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::topics::check_name;
 use skylark_core::config::Hold;
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::{self, is_valid_lite_name};
@@ -110,7 +110,7 @@ fn attribute<'a>(group: &'a GroupConfig, name: &str) -> Option<&'a str> {
 /// Applies the attributes of an update request to a group's current attributes. The key `+name` or `name` sets an
 /// attribute, and `-name` removes it.
 pub fn merge(current: &[(String, String)], changes: &[(String, String)]) -> Result<Vec<(String, String)>, Refusal> {
-    let mut merged: BTreeMap<String, String> = current.iter().cloned().collect();
+    let mut merged: OrdMap<String, String> = current.iter().cloned().collect();
     for (key, value) in changes {
         if let Some(name) = key.strip_prefix('-') {
             if merged.remove(name).is_none() && !ALL.contains(&name) {

@@ -4,7 +4,6 @@
 //! version. `broker::clients` tracks the connected members.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,6 +13,7 @@ use super::change_set::ChangeSet;
 use super::group_attributes::{self, bound_topic, hold_of};
 use super::topics::{MAX_GROUP_TOPIC, RETRY, check_characters};
 use skylark_core::config::{BrokerConfig, Hold, Role, limit_reached};
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{GroupConfig, GroupTable, MAX_ENTRIES};
 use skylark_core::wire::codes::Code;
@@ -51,11 +51,11 @@ pub struct SubscriptionGroups {
     pub changes: ChangeSet<String>,
     /// The (group, topic) pairs whose read restriction was set or removed.
     pub forbidden_changes: ChangeSet<(String, String)>,
-    table: BTreeMap<String, GroupConfig>,
+    table: OrdMap<String, GroupConfig>,
     /// The holds that the groups' attributes define.
     holds: Vec<Hold>,
     /// Bit masks of the operations that a consumer group may not perform on a topic, keyed by (group, topic).
-    forbidden: BTreeMap<(String, String), i32>,
+    forbidden: OrdMap<(String, String), i32>,
     /// The settings of a missing group that this broker must not create.
     assumed: GroupConfig,
     version: DataVersion,
@@ -64,7 +64,7 @@ pub struct SubscriptionGroups {
 impl SubscriptionGroups {
     /// Restores the table and adds any missing system groups.
     pub fn restore(saved: GroupTable) -> Self {
-        let mut table: BTreeMap<String, GroupConfig> =
+        let mut table: OrdMap<String, GroupConfig> =
             SYSTEM_GROUPS.iter().map(|name| ((*name).to_owned(), GroupConfig::new(name))).collect();
         table.extend(saved.groups.into_iter().map(|group| (group.name.clone(), group)));
         let forbidden = saved.forbidden.into_iter().map(|(group, topic, mask)| ((group, topic), mask)).collect();

@@ -4,7 +4,6 @@
 //! and registered it with the NameServers.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,6 +11,7 @@ use core::ops::Bound;
 
 use super::change_set::ChangeSet;
 use skylark_core::config::{BrokerConfig, limit_reached};
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use skylark_core::topic_attributes::{TopicPolicy, apply_changes};
 use skylark_core::wire::body::TopicConfigTable;
@@ -99,11 +99,11 @@ impl SendRules {
 pub struct Topics {
     /// The topics that were created or updated.
     pub changes: ChangeSet<String>,
-    table: BTreeMap<String, Topic>,
+    table: OrdMap<String, Topic>,
     version: DataVersion,
-    by_change: BTreeMap<i64, String>,
+    by_change: OrdMap<i64, String>,
     /// The `reserve.time` of each topic that has one, in ms.
-    reserve_times: BTreeMap<TopicKey, i64>,
+    reserve_times: OrdMap<TopicKey, i64>,
     /// The number of topics with a `reserve.bytes`.
     size_limits: usize,
     /// The key of a one-entry cache for [`Topics::for_send`]: the topic name that was last found. `cached` holds the

@@ -87,7 +87,6 @@ fn new_holder_waits_for_the_save_but_a_renewal_does_not() {
     assert_eq!(world.replies.pop_front().map(|(_, reply)| granted(&reply)), Some(vec![0, 1]));
 }
 
-#[cfg(feature = "replication")]
 #[test]
 fn promoted_slave_waits_until_the_old_locks_have_expired() {
     let slave = restart(&world_with_topic(), BrokerConfig { role: Role::Slave, id: 1, ..BrokerConfig::default() });

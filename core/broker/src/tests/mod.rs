@@ -33,7 +33,6 @@ mod tokens;
 mod topic_rules;
 mod visitors;
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec;
@@ -47,6 +46,7 @@ use skylark_core::auth::Principal;
 use skylark_core::config::{BrokerConfig, FlushMode, Hold, Role, WhenLogFull};
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LoadId};
 use skylark_core::machine::{Admission, Machine};
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::record::properties;
 use skylark_core::testing::{self, message, pull, with_frame};

@@ -4,7 +4,7 @@ use super::*;
 use skylark_core::wire::body::KeyValues;
 
 impl World {
-    fn runtime_info(&mut self) -> BTreeMap<String, String> {
+    fn runtime_info(&mut self) -> OrdMap<String, String> {
         let Some(Reply::Body(body)) = self.request(Request::BrokerInfo) else { panic!("expected runtime info") };
         KeyValues::decode(&body).expect("the runtime info is valid").entries.into_iter().collect()
     }

@@ -351,7 +351,7 @@ fn shutdown_flushes_log_and_saves_tables() {
 fn checkpoint_is_written_under_continuous_load() {
     let mut world = World::plain();
     world.hold = |request| matches!(request, StoreRequest::Flush);
-    let mut digests = BTreeMap::new();
+    let mut digests = OrdMap::new();
     for _ in 0..130 {
         for _ in 0..2 {
             world.send_ok("T", "a", b"1");

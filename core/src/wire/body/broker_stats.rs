@@ -114,7 +114,7 @@ pub struct HaStatus {
     /// inactive.
     pub master: Option<String>,
     /// The broker's view of its Raft group, if it is in one.
-    #[cfg(feature = "raft")]
+    #[cfg(feature = "server")]
     pub raft: Option<super::raft_health::RaftHealth>,
 }
 
@@ -143,7 +143,7 @@ impl HaStatus {
             o.int("inSyncSlaveNums", self.slaves.iter().filter(|slave| slave.in_sync).count() as i64);
             o.bool("master", self.master.is_none());
             o.int("masterCommitLogMaxOffset", if self.master.is_none() { self.end } else { 0 });
-            #[cfg(feature = "raft")]
+            #[cfg(feature = "server")]
             if let Some(raft) = &self.raft {
                 o.object("raft", |o| raft.write(o));
             }

@@ -1,11 +1,11 @@
 //! Key-value bodies: a table of strings, and a NameServer's `kvConfig.json`, which has one table per namespace.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::object::{encode_object, objects};
 use super::read_member;
+use crate::ordered::OrdMap;
 use crate::wire::WireError;
 
 objects! {
@@ -18,7 +18,7 @@ objects! {
 }
 
 /// Encodes `kvConfig.json`, which maps each namespace to its keys and values.
-pub fn encode_kv_config(table: &BTreeMap<String, BTreeMap<String, String>>) -> Vec<u8> {
+pub fn encode_kv_config(table: &OrdMap<String, OrdMap<String, String>>) -> Vec<u8> {
     encode_object(|o| o.put("configTable", table))
 }
 
@@ -38,7 +38,7 @@ mod tests {
     #[test]
     fn kv_config_round_trips() {
         let file = br#"{"configTable":{"m":{"k":"v","l":""},"n":{"k":"w"}}}"#;
-        let mut table = BTreeMap::<String, BTreeMap<String, String>>::new();
+        let mut table = OrdMap::<String, OrdMap<String, String>>::new();
         let result = kv_config(file, |namespace, key, value| {
             table.entry(namespace.into()).or_default().insert(key.into(), value.into());
             Ok(())

@@ -1,11 +1,11 @@
 //! Bodies for lite topics: subscription changes (request 200071), and the responses to requests 200074 to 200078 and
 //! 190006. Times are in Unix milliseconds.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::object::{Value, objects};
+use crate::ordered::OrdMap;
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 
@@ -38,7 +38,7 @@ objects! {
         /// The number of lite topics, over all groups, that have messages ready to pop.
         ready: i64 = "eventMapSize",
         /// The lite groups of each parent topic.
-        groups: BTreeMap<String, Vec<String>> = "groupMeta",
+        groups: OrdMap<String, Vec<String>> = "groupMeta",
         subscriptions: i64 = "liteSubscriptionCount",
         max_light_queues: i64 = "maxLmqNum",
         /// The number of committed offsets.
@@ -47,7 +47,7 @@ objects! {
         in_flight: i64 = "orderInfoCount",
         store_type: String = "storeType",
         /// The `lite.topic.expiration` of each parent topic in minutes, or -1.
-        expirations: BTreeMap<String, i64> = "topicMeta",
+        expirations: OrdMap<String, i64> = "topicMeta",
     }
 
     /// The response to `GET_PARENT_TOPIC_INFO`.

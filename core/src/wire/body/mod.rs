@@ -26,9 +26,9 @@ pub mod losses;
 mod object;
 pub mod placement;
 pub mod pop;
-#[cfg(feature = "raft")]
+#[cfg(feature = "server")]
 pub mod raft_health;
-#[cfg(feature = "raft")]
+#[cfg(feature = "server")]
 pub mod raft_meta;
 pub mod register;
 pub mod retry_policy;
@@ -50,7 +50,7 @@ pub use connections::GroupMembers;
 pub use consume_stats::{ConsumeOffset, ConsumeStats, queue_offsets};
 pub use consumers::{LockRequest, locked_queues, topic_groups};
 pub use kv::KeyValues;
-#[cfg(feature = "raft")]
+#[cfg(feature = "server")]
 pub use raft_meta::{EmptyQueue, LogKey, RaftMember, RaftMeta};
 pub use route::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 pub use tables::{DelayTable, GroupConfig, GroupTable, OffsetTable};

@@ -9,11 +9,11 @@
 //!
 //! With `"key" | "alias"`, the decoder accepts either key.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{MAX_ENTRIES, try_push};
+use crate::ordered::OrdMap;
 use crate::sorted;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};
@@ -203,7 +203,7 @@ impl<T: Value> Value for Vec<(String, T)> {
     }
 }
 
-impl<T: Value> Value for BTreeMap<String, T> {
+impl<T: Value> Value for OrdMap<String, T> {
     fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
         let mut map = Self::new();
         r.object(|r, key| {

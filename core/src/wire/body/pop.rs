@@ -1,12 +1,12 @@
 //! Bodies for pop consumption: batch acks, queue assignments and consume modes.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::object::{Value, codecs, encode_object, members, read_object};
 use super::{MAX_ENTRIES, MessageQueue, read_member, try_push};
+use crate::ordered::OrdMap;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};
 
@@ -181,7 +181,7 @@ codecs!(RequestMode);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModeTable {
     /// The modes, keyed by topic and group.
-    pub modes: BTreeMap<(String, String), ConsumeMode>,
+    pub modes: OrdMap<(String, String), ConsumeMode>,
 }
 
 impl ModeTable {

@@ -174,7 +174,7 @@ impl TopicConfigTable {
         let is_newer = !recent.topics.is_empty() && recent.version.counter > self.version.counter;
         if is_newer {
             self.version = recent.version;
-            let names: alloc::collections::BTreeSet<&str> = recent.topics.iter().map(|topic| &*topic.name).collect();
+            let names: crate::ordered::OrdSet<&str> = recent.topics.iter().map(|topic| &*topic.name).collect();
             self.topics.retain(|topic| !names.contains(&*topic.name));
             self.topics.extend(recent.topics);
         }

@@ -9,7 +9,7 @@ mod admin;
 mod auth;
 mod bridge;
 mod catalog;
-#[cfg(feature = "grpc")]
+#[cfg(feature = "server")]
 mod delivery;
 mod group;
 mod lane;
@@ -23,7 +23,7 @@ pub use admin::Admin;
 pub use auth::Auth;
 pub use bridge::BridgeRequest;
 pub use catalog::CatalogRequest;
-#[cfg(feature = "grpc")]
+#[cfg(feature = "server")]
 pub use delivery::Delivery;
 pub use group::Group;
 pub use lane::Lane;
@@ -369,7 +369,7 @@ pub enum Request<'a> {
     /// A request about lite topics or lite consumer groups.
     Lite(Lite<'a>),
     /// A request from a gRPC consumer.
-    #[cfg(feature = "grpc")]
+    #[cfg(feature = "server")]
     Delivery(Delivery<'a>),
     /// A request about a lane.
     Lane(Lane<'a>),
@@ -380,13 +380,13 @@ pub enum Request<'a> {
     /// A request about users or ACL policies.
     Auth(Auth<'a>),
     /// Removes a node from the Raft group.
-    #[cfg(feature = "raft")]
+    #[cfg(feature = "server")]
     RemoveMember {
         /// The node's name, such as `n3`.
         member: &'a str,
     },
     /// Adds a node to the Raft group.
-    #[cfg(feature = "raft")]
+    #[cfg(feature = "server")]
     AddMember {
         /// The node's name and Raft address, such as `n3-10.0.0.6:40911`.
         member: &'a str,

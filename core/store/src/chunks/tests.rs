@@ -61,7 +61,7 @@ fn small_writes_are_merged_even_while_referenced() {
         let mut chunks = Chunks::new(u64::MAX);
         let (mut at, mut slices) = (LogPos(0), vec![]);
         // `storage` simulates a storage backend. It applies only the puts and deletes that `Chunks::write` returns.
-        let mut storage = BTreeMap::new();
+        let mut storage = OrdMap::new();
         for n in 0..100_000_u64 {
             let (edit, _) = chunks.write(at, n.to_be_bytes().repeat(3));
             storage.insert(edit.put, chunks.chunk(edit.put).expect("a new chunk is resident").len());
@@ -90,7 +90,7 @@ fn small_writes_are_merged_even_while_referenced() {
 fn evicted_chunks_reload_and_referenced_chunks_stay() {
     let mut log = CommitLog::new(1 << 30, LogPos(0));
     let mut chunks = Chunks::new(100 << 10);
-    let (mut storage, mut positions) = (BTreeMap::new(), Vec::new());
+    let (mut storage, mut positions) = (OrdMap::new(), Vec::new());
     let mut reference = None;
     for _ in 0..20 {
         let (at, mut batch_positions, bytes) = records(&mut log, 20, 1000);

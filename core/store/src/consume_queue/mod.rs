@@ -20,7 +20,7 @@ mod kept;
 pub mod rebuild;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -29,6 +29,7 @@ use super::kept::{Kept, queue_name};
 use super::{CacheMiss, UnitRun};
 use crate::QueueToTrim;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::delivery::START_TAG;
 use skylark_core::sorted::sort;
 
@@ -172,7 +173,7 @@ type PageKey = (TopicKey, u32, u64);
 #[derive(Debug)]
 pub struct ConsumeQueues {
     pub kept: Kept,
-    names: BTreeMap<Box<str>, TopicKey>,
+    names: OrdMap<Box<str>, TopicKey>,
     topics: Vec<Topic>,
     count: usize,
     digest: u64,
@@ -182,13 +183,12 @@ pub struct ConsumeQueues {
     unsaved: usize,
     saving: Vec<(TopicKey, u32, QueueOffset)>,
     /// The checksum of each page of ConsumeQueue entries that is full but not yet written to disk.
-    full_pages: BTreeMap<PageKey, u32>,
-    pages: BTreeMap<PageKey, Vec<CqUnit>>,
+    full_pages: OrdMap<PageKey, u32>,
+    pages: OrdMap<PageKey, Vec<CqUnit>>,
     page_order: VecDeque<PageKey>,
     /// ConsumeQueue entries for corrupt records that were restored from a replica. Reads return them in place of the
     /// `CqUnit::GAP` placeholders. They reach the queue files only when the queues are rebuilt.
-    #[cfg(feature = "replication")]
-    repaired: BTreeMap<(TopicKey, u32, QueueOffset), CqUnit>,
+    repaired: OrdMap<(TopicKey, u32, QueueOffset), CqUnit>,
 }
 
 impl ConsumeQueues {
@@ -197,7 +197,7 @@ impl ConsumeQueues {
     pub fn new(on_disk: bool) -> Self {
         Self {
             kept: Kept::default(),
-            names: BTreeMap::new(),
+            names: OrdMap::new(),
             topics: Vec::new(),
             count: 0,
             digest: 0,
@@ -205,24 +205,21 @@ impl ConsumeQueues {
             dirty: Vec::new(),
             unsaved: 0,
             saving: Vec::new(),
-            full_pages: BTreeMap::new(),
-            pages: BTreeMap::new(),
+            full_pages: OrdMap::new(),
+            pages: OrdMap::new(),
             page_order: VecDeque::new(),
-            #[cfg(feature = "replication")]
-            repaired: BTreeMap::new(),
+            repaired: OrdMap::new(),
         }
     }
 
     /// Records the ConsumeQueue entry of a repaired message. Reads return it instead of the placeholder (`CqUnit::GAP`)
     /// at that offset.
-    #[cfg(feature = "replication")]
     pub fn fill_gap(&mut self, key: TopicKey, queue_id: u32, offset: QueueOffset, unit: CqUnit) {
         self.repaired.insert((key, queue_id, offset), unit);
     }
 
     /// Fills in the ConsumeQueue entries of repaired records. `units` holds consecutive entries, starting at queue
     /// offset `from`. A corrupt record appears there as a `CqUnit::GAP` placeholder.
-    #[cfg(feature = "replication")]
     fn apply_repairs(&self, key: TopicKey, queue_id: u32, from: QueueOffset, units: &mut [CqUnit]) {
         let range = (key, queue_id, from)..(key, queue_id, from + units.len() as u64);
         for ((_, _, offset), unit) in self.repaired.range(range) {
@@ -460,7 +457,6 @@ impl ConsumeQueues {
         out: &mut Vec<CqUnit>,
     ) -> Result<(), CacheMiss> {
         let Some(queue) = self.get(key, queue_id) else { return Ok(()) };
-        #[cfg(feature = "replication")]
         let before = out.len();
         let page = from / PAGE;
         // The kept records come first, because retention deletes the queue's files before it raises `min`.
@@ -495,7 +491,6 @@ impl ConsumeQueues {
                 checksum: (page == queue.recent_from / PAGE).then_some(queue.cold_crc),
             });
         }
-        #[cfg(feature = "replication")]
         if !self.repaired.is_empty() {
             self.apply_repairs(key, queue_id, from, &mut out[before..]);
         }
@@ -590,7 +585,6 @@ impl ConsumeQueues {
     /// Raises a queue's minimum offset to `min` and returns the number of offsets removed. A removed entry that is not
     /// yet on disk stays in memory until it is written.
     pub fn trim(&mut self, key: TopicKey, queue_id: u32, min: QueueOffset) -> u64 {
-        #[cfg(feature = "replication")]
         self.repaired.retain(|(topic, id, offset), _| (*topic, *id) != (key, queue_id) || *offset >= min);
         let on_disk = self.on_disk;
         let queue = self.queue(key, queue_id);

@@ -138,7 +138,7 @@ fn restored_queue_continues_at_its_end() {
 #[derive(Default)]
 struct Files {
     units: Vec<u8>,
-    checksums: BTreeMap<u64, u32>,
+    checksums: OrdMap<u64, u32>,
 }
 
 impl Files {

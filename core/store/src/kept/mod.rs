@@ -11,10 +11,9 @@ pub mod part;
 mod read;
 #[cfg(test)]
 mod tests;
-#[cfg(feature = "replication")]
 pub mod transfer;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -23,6 +22,7 @@ use core::ops::Range;
 pub use part::{Builder, Header, PartId, queue_name};
 pub use skylark_core::backend::{KeptLoad, KeptWrite, Purpose};
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 
 /// A stored part.
@@ -64,9 +64,9 @@ impl Span {
 /// All parts of a store.
 #[derive(Debug, Default)]
 pub struct Kept {
-    parts: BTreeMap<PartId, Arc<Part>>,
+    parts: OrdMap<PartId, Arc<Part>>,
     /// The runs of each queue, ordered by their ends.
-    queues: BTreeMap<Arc<str>, VecDeque<Span>>,
+    queues: OrdMap<Arc<str>, VecDeque<Span>>,
     disk_bytes: u64,
     digest: u64,
     cache: read::Cache,
@@ -92,8 +92,12 @@ impl Kept {
         self.digest
     }
 
-    pub fn parts(&self) -> impl ExactSizeIterator<Item = &Part> {
+    pub fn parts(&self) -> impl Iterator<Item = &Part> {
         self.parts.values().map(|part| &**part)
+    }
+
+    pub fn part_count(&self) -> usize {
+        self.parts.len()
     }
 
     /// Returns the parts of a topic, oldest first.

@@ -9,7 +9,6 @@
 //! A *run* is a range of consecutive offsets in one queue. Numbers are LEB128, as in the light index. The header and the
 //! index follow from the records, so a reader can replace them.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,6 +22,7 @@ use crate::light::{LightEntry, memberships};
 use skylark_core::backend::MAX_PART_BYTES;
 pub use skylark_core::backend::PartId;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::{self, Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::LiteTopic;
@@ -143,7 +143,7 @@ pub struct Builder {
     entries: Vec<LightEntry>,
     /// Each run with its record numbers, and the index of each queue's last run.
     runs: Vec<(Run, Vec<u64>)>,
-    last_runs: BTreeMap<String, usize>,
+    last_runs: OrdMap<String, usize>,
     keys: Vec<u8>,
     records: Vec<u8>,
 }

@@ -1,7 +1,6 @@
 //! Transfers the offsets that the log no longer shows to another store, so that no offset is reused there (ORD-1).
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::block::{Encoder, Head};
@@ -11,6 +10,7 @@ use crate::archive::SECTION_SIZE;
 use crate::kept::part::Run;
 use crate::recovery::MAX_OFFSET;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use skylark_core::wire::light::MAX_NAME;
 
@@ -22,7 +22,7 @@ impl LightQueues {
     /// too many such queues, the rest count as removed, lite topics first. An emptied lane always counts as removed.
     pub fn ends(&self) -> Vec<(Box<str>, QueueOffset)> {
         let mut ends = Vec::new();
-        let mut floors: BTreeMap<u32, QueueOffset> = BTreeMap::new();
+        let mut floors: OrdMap<u32, QueueOffset> = OrdMap::new();
         for wants_lite in [false, true] {
             let emptied = |head: &Head| head.min == head.max || head.last_at < self.log_start;
             let unnamed = self.table.parent_ids.get("").copied();

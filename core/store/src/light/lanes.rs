@@ -3,7 +3,6 @@
 //! A lane is stored as a light queue whose name is its [`LaneId`]. That name lacks the prefix `%LMQ%`, so no request can
 //! address the queue. It consists of hashes, so it is short and tells consumers neither the owner nor the lane's name.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
@@ -12,6 +11,7 @@ use core::ops::Bound;
 use sha1::{Digest as _, Sha1};
 
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::properties::{ASSIGN, LANE_ENTRY, SEPARATOR};
 use skylark_core::wire::lane::MAX_ADDED_BYTES;
 
@@ -120,9 +120,9 @@ pub fn parse_entry(value: &str) -> Option<(&str, QueueOffset)> {
 /// An ordered set of lanes that counts them by kind and by owner.
 #[derive(Debug, Default)]
 pub struct LaneSet {
-    ids: BTreeSet<LaneId>,
+    ids: OrdSet<LaneId>,
     by_kind: [usize; 2],
-    by_owner: BTreeMap<[u8; OWNER_LEN], usize>,
+    by_owner: OrdMap<[u8; OWNER_LEN], usize>,
 }
 
 impl LaneSet {

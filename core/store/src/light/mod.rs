@@ -26,7 +26,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::consume_queue::CqUnit;
@@ -35,6 +35,7 @@ use block::Head;
 pub use index::{LightCheckpoint, LightWrite, segment_size};
 use lanes::LaneSet;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::record::{SCHEDULE_TOPIC, properties};
 use skylark_core::time::Unix;
@@ -137,14 +138,13 @@ pub struct LightQueues {
     /// Number of reservations at the front of `reserved` that have been dispatched.
     dispatched: usize,
     /// The newest reservation of each queue that has one.
-    newest: BTreeMap<LightKey, Reservation>,
+    newest: OrdMap<LightKey, Reservation>,
     pending: Vec<Pending>,
     index: index::Index,
     cache: read::Cache,
     /// The entries of corrupt records that were restored from a replica. Reads return them instead of placeholders. They
     /// reach the index only when it is rebuilt.
-    #[cfg(feature = "replication")]
-    repaired: BTreeMap<(LightKey, QueueOffset), CqUnit>,
+    repaired: OrdMap<(LightKey, QueueOffset), CqUnit>,
     log_start: LogPos,
     /// The end of the last known corrupt range of the log.
     corrupt_end: LogPos,
@@ -161,12 +161,11 @@ impl LightQueues {
             table: Table::default(),
             reserved: VecDeque::new(),
             dispatched: 0,
-            newest: BTreeMap::new(),
+            newest: OrdMap::new(),
             pending: Vec::new(),
             index: index::Index::new(segment_size(log_segment), on_disk),
             cache: read::Cache::default(),
-            #[cfg(feature = "replication")]
-            repaired: BTreeMap::new(),
+            repaired: OrdMap::new(),
             log_start,
             corrupt_end: LogPos(0),
             sweep: None,

@@ -1,12 +1,13 @@
 //! Reads a light queue from the loaded pages, the pending entries and the blocks that are still in memory.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::seek::{LightLoad, Page, Seek, Target, Walk};
 use super::{LightEntry, LightKey, LightQueues};
 use crate::CacheMiss;
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 
 /// Maximum number of entries in the cache.
@@ -22,7 +23,7 @@ type PageKey = (LightKey, QueueOffset, u64);
 #[derive(Debug, Default)]
 pub struct Cache {
     /// Each page, with the target that it starts at.
-    pages: BTreeMap<PageKey, (Page, Target)>,
+    pages: OrdMap<PageKey, (Page, Target)>,
     /// The key and weight of each recent load. Its page may have been removed since.
     loads: VecDeque<(PageKey, usize)>,
     last_load: u64,
@@ -144,7 +145,6 @@ impl LightQueues {
                 (count < max).then(|| self.locate(key, self.target(key, next, Unix(i64::MIN)), max - count, out));
             if found != Some(Ok(next)) || out.len() == len {
                 out.truncate(len);
-                #[cfg(feature = "replication")]
                 for ((_, offset), unit) in self.repaired.range((key, first)..(key, next)) {
                     let entry = &mut out[before + (offset - first) as usize];
                     if entry.unit.size == 0 {
@@ -167,7 +167,6 @@ impl LightQueues {
     }
 
     /// Makes reads return a record that recovery had skipped as corrupt. `text` holds its encoded properties.
-    #[cfg(feature = "replication")]
     pub fn on_repair(&mut self, unit: crate::consume_queue::CqUnit, topic: &str, text: &str) {
         for super::Membership { name, offset, .. } in super::memberships(topic, &[text]) {
             if let Some(key) = self.find_live(name).filter(|key| self.table[*key].head.min_at < unit.at) {
@@ -179,7 +178,6 @@ impl LightQueues {
     /// Drops the loaded and repaired entries of a queue that is removed or restarted.
     pub(super) fn forget_entries(&mut self, key: LightKey) {
         self.cache.remove(key);
-        #[cfg(feature = "replication")]
         while let Some((&repaired, _)) = self.repaired.range((key, 0)..=(key, QueueOffset::MAX)).next() {
             self.repaired.remove(&repaired);
         }

@@ -5,13 +5,13 @@
 //! valid blocks: the floors, and the offsets of queues whose messages retention has deleted.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use core::ops::Range;
 
 use super::block::{self, Block, Head, MAX_BLOCK};
 use super::seek::LightLoad;
 use super::{LightCheckpoint, LightKey, LightQueues};
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 
 /// Read size, in bytes.
 const WINDOW: u64 = 1 << 20;
@@ -59,7 +59,7 @@ pub struct Replay {
     is_salvage: bool,
     /// The offsets before the start of the log, of each salvaged queue that continues in the log. Only the log shows which
     /// later entries still exist, because a replica may have truncated it.
-    trimmed: BTreeMap<Box<str>, Range<QueueOffset>>,
+    trimmed: OrdMap<Box<str>, Range<QueueOffset>>,
 }
 
 impl Replay {
@@ -67,7 +67,7 @@ impl Replay {
     pub fn resume(queues: &mut LightQueues, checkpoint: LightCheckpoint, covered: LogPos) -> Self {
         queues.is_used = true;
         queues.index.resume(checkpoint, covered);
-        Self { scan: Scan(checkpoint.replay_from..checkpoint.end), is_salvage: false, trimmed: BTreeMap::new() }
+        Self { scan: Scan(checkpoint.replay_from..checkpoint.end), is_salvage: false, trimmed: OrdMap::new() }
     }
 
     /// Starts a salvage of the `stored` range into the empty `queues`. The new index starts after that range and after
@@ -78,7 +78,7 @@ impl Replay {
         Self {
             scan: Scan(if queues.log_start > LogPos(0) { stored } else { 0..0 }),
             is_salvage: true,
-            trimmed: BTreeMap::new(),
+            trimmed: OrdMap::new(),
         }
     }
 
@@ -139,7 +139,7 @@ impl LightQueues {
     }
 
     /// Empties the salvaged queues, drops those that the log holds in full, and writes the others to the new index.
-    fn finish_salvage(&mut self, trimmed: &BTreeMap<Box<str>, Range<QueueOffset>>) {
+    fn finish_salvage(&mut self, trimmed: &OrdMap<Box<str>, Range<QueueOffset>>) {
         self.table.floors().for_each(|(name, floor)| self.index.tail.removed(&name, floor));
         for key in (0..self.table.slots()).map(|slot| LightKey(slot as u32)) {
             let queue = &mut self.table[key];

@@ -5,7 +5,6 @@
 
 use alloc::borrow::ToOwned as _;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::RefCell;
@@ -18,6 +17,7 @@ use super::LightKey;
 use super::block::Head;
 use super::lanes::{self, LaneId, LaneSet};
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 
 /// Number of slots that are allocated together.
 const CHUNK: usize = 4096;
@@ -75,7 +75,7 @@ pub struct Table {
     last_hashed: RefCell<(String, u64)>,
     chunks: Vec<Vec<Queue>>,
     free: Vec<LightKey>,
-    pub parent_ids: BTreeMap<Box<str>, u32>,
+    pub parent_ids: OrdMap<Box<str>, u32>,
     pub parents: Vec<Parent>,
     /// Number of queues that have had a visible message.
     pub count: usize,

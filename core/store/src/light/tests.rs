@@ -1,6 +1,5 @@
 //! Tests of the light queues on an in-memory log and index.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
@@ -14,6 +13,7 @@ use super::seek::{LightLoad, Walk};
 use super::*;
 use crate::CacheMiss;
 use crate::chunks::copy_range;
+use skylark_core::ordered::OrdMap;
 
 /// A log segment size that gives the smallest index segments.
 const SEGMENT: u64 = 4096;
@@ -205,7 +205,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// The base of each queue, and the positions of all its messages.
-type Model = BTreeMap<usize, (QueueOffset, Vec<u64>)>;
+type Model = OrdMap<usize, (QueueOffset, Vec<u64>)>;
 
 /// Checks a read from an offset, a search for that offset's time, and the minimum offset.
 fn check_read(fixture: &mut Fixture, name: &str, (base, positions): &(QueueOffset, Vec<u64>), from: QueueOffset) {

@@ -26,7 +26,7 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -42,6 +42,7 @@ use super::{CacheMiss, StoreError, UnitRun};
 pub use check::{Probe, QueueSlot, probe};
 use queue_ends::EndSearch;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdSet;
 use skylark_core::record::DelayLevels;
 use skylark_core::record::delivery::Delivery;
 use skylark_core::time::Unix;
@@ -265,7 +266,7 @@ pub struct Recovery {
     /// For each queue in `inventory`: the offset after the last non-zero entry found so far in its ConsumeQueue files.
     written_ends: Vec<QueueOffset>,
     /// Indexes into `inventory.queues` of the queues whose offset range was restored from their files.
-    restored: BTreeSet<usize>,
+    restored: OrdSet<usize>,
     /// The current position of the log scan.
     pos: LogPos,
     /// Number of bytes to read at `pos`.
@@ -311,7 +312,7 @@ impl Recovery {
             replay: None,
             seed: 0,
             written_ends: Vec::new(),
-            restored: BTreeSet::new(),
+            restored: OrdSet::new(),
             pos: inventory.log.start,
             read_len: WINDOW,
             invalid_from: None,

@@ -10,7 +10,6 @@ use skylark_core::ids::LogPos;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::record::Record;
 use skylark_core::record::delivery::{Delivery, START_TAG};
-use skylark_core::wire::ha::HAS_RAFT;
 
 impl Recovery {
     /// Restores the deduplication window from `at` on, and then starts the scan at the checkpoint.
@@ -255,7 +254,7 @@ impl Recovery {
         if !planted(Bug::LightEntriesLost) {
             self.light.reserve(self.pos, record.topic, &[record.properties]);
         }
-        if HAS_RAFT && self.raft {
+        if self.raft {
             self.report.messages += 1;
             // With Raft, the message enters its ConsumeQueue only once it is known to be committed, so reserve its
             // queue offset now. Otherwise, after a rebuild, the queue would appear to have no messages in the log, and

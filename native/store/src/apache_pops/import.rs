@@ -1,10 +1,10 @@
 //! Finds an Apache broker's popped messages in the store that a Skylark master takes over.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::sync::PoisonError;
 
+use skylark_core::ordered::OrdSet;
 use skylark_core::record::properties::{self, REAL_TOPIC};
 use skylark_core::record::{Record, TIMER_TOPIC};
 use skylark_core::wire::body::losses::LossTable;
@@ -74,7 +74,7 @@ impl<F: FileSystem> OpenedStore<F> {
         &self,
         offsets: &OffsetTable,
         timers: Option<TimerCheckpoint>,
-    ) -> Result<(Vec<Pop>, BTreeSet<u64>), OpenError> {
+    ) -> Result<(Vec<Pop>, OrdSet<u64>), OpenError> {
         let mut topics = self.decode(Table::Topics, |it| TopicConfigTable::decode(it).ok())?.unwrap_or_default().topics;
         topics.retain(|topic| topic.name.starts_with(REVIVE_PREFIX));
         let mut queues = Vec::from_iter(topics.first().map(|_| (TIMER_TOPIC, 0, 0)));
@@ -90,7 +90,7 @@ impl<F: FileSystem> OpenedStore<F> {
                 || properties::get(record.properties, REAL_TOPIC).is_some_and(|it| it.starts_with(REVIVE_PREFIX))
                     && timers.is_none_or(|timers| pending_deadline(record, &timers).is_some())
         };
-        let (mut pops, mut acked, mut unknown) = (Vec::new(), BTreeSet::new(), 0);
+        let (mut pops, mut acked, mut unknown) = (Vec::new(), OrdSet::new(), 0);
         for (topic, id, first) in queues {
             let scan = self.scan(topic, id, first, |record| {
                 unknown += u64::from(is_open(record) && parse(record, &mut pops, &mut acked).is_none());

@@ -6,10 +6,10 @@
 mod import;
 mod offsets;
 
-use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use serde_json::Value;
+use skylark_core::ordered::OrdSet;
 use skylark_core::record::Record;
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self, TAGS};
@@ -32,7 +32,7 @@ pub struct Pop {
 }
 
 /// Adds the deliveries of a checkpoint to `pops`, or the keys of an ack to `acked`. Returns `None` for any other record.
-pub fn parse(record: &Record<'_>, pops: &mut Vec<Pop>, acked: &mut BTreeSet<u64>) -> Option<()> {
+pub fn parse(record: &Record<'_>, pops: &mut Vec<Pop>, acked: &mut OrdSet<u64>) -> Option<()> {
     let body: Value = serde_json::from_slice(record.body).ok()?;
     let number = |name: &str| body[name].as_i64();
     let (group, topic, queue_id, popped_at) =

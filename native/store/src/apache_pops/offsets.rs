@@ -1,7 +1,6 @@
 //! Adds an Apache broker's popped messages to its consumer offsets, as Skylark would have saved them.
 
-use std::collections::BTreeMap;
-
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::tables::{GroupOffsets, InFlightRange, SavedInFlight};
@@ -14,8 +13,8 @@ use super::Pop;
 type Queue<'a> = (&'a str, &'a str, i32);
 
 /// Returns the latest pop at each offset of each queue.
-fn by_queue(pops: &[Pop]) -> BTreeMap<Queue<'_>, BTreeMap<i64, &Pop>> {
-    let mut queues = BTreeMap::<_, BTreeMap<i64, &Pop>>::new();
+fn by_queue(pops: &[Pop]) -> OrdMap<Queue<'_>, OrdMap<i64, &Pop>> {
+    let mut queues = OrdMap::<_, OrdMap<i64, &Pop>>::new();
     for pop in pops.iter().filter(|pop| pop.queue_id >= 0 && (0..i64::MAX).contains(&pop.offset)) {
         let latest =
             queues.entry((&*pop.group, &*pop.topic, pop.queue_id)).or_default().entry(pop.offset).or_insert(pop);
@@ -101,8 +100,8 @@ struct OrderedBatch {
     invisible_ms: i64,
     attempt: String,
     /// The changed ends of invisible times, by offset.
-    visible_at: BTreeMap<String, i64>,
-    redeliveries: BTreeMap<String, i32>,
+    visible_at: OrdMap<String, i64>,
+    redeliveries: OrdMap<String, i32>,
 }
 
 impl OrderedBatch {

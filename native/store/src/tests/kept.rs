@@ -45,7 +45,7 @@ fn a_store_opens_after_retention_has_deleted_a_part_but_not_after_a_loss() {
         assert_eq!(problems.len(), 1, "{problems:?}");
 
         fs::write(path, part(lost).1).expect("restored");
-        assert_eq!(open_with(&dir.0, SIZE).recovered.queues.kept.parts().len(), 2);
+        assert_eq!(open_with(&dir.0, SIZE).recovered.queues.kept.part_count(), 2);
     }
 }
 

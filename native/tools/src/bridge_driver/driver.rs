@@ -5,7 +5,6 @@
 //! - The lock is never held across an await.
 //! - A connection's write queue is bounded by the bridge's window, and is freed soon after the connection is closed.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,6 +16,7 @@ use skylark_client::internal::stream::{deliver, read_all, write_all};
 use skylark_client::internal::token::fetch_token;
 use skylark_core::ids::{ConnId, LinkId};
 use skylark_core::machine::{Machine as _, NoSlice};
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::session::Session;
 use skylark_core::time::{Instant, Now};
@@ -65,7 +65,7 @@ struct Shared {
 
 struct State {
     machine: Bridge,
-    conns: BTreeMap<ConnId, Outgoing>,
+    conns: OrdMap<ConnId, Outgoing>,
     last_conn: u64,
     /// The deadline that the timer task is sleeping until.
     armed: Option<Instant>,
@@ -85,7 +85,7 @@ impl RunningBridge {
     pub fn start(config: BridgeConfig, local: Access, remote: Access) -> Result<Self, ConfigError> {
         let clock = Clock::default();
         let machine = Bridge::new(config, seed(), clock.now())?;
-        let state = State { machine, conns: BTreeMap::new(), last_conn: 0, armed: None, close_reason: String::new() };
+        let state = State { machine, conns: OrdMap::new(), last_conn: 0, armed: None, close_reason: String::new() };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
             clock,

@@ -1,6 +1,5 @@
 //! `skylark consume`: consumes messages from a topic and prints them.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -224,7 +223,7 @@ pub(crate) fn format_json(message: &Message) -> String {
         "tag": message.tag(),
         "keys": message.keys().collect::<Vec<_>>(),
         "body": body,
-        "properties": message.properties.iter().collect::<BTreeMap<_, _>>(),
+        "properties": message.properties.iter().collect::<serde_json::Value>(),
         "bornAt": message.born.0,
         "storedAt": message.stored.0,
         "bornHost": message.born_host.to_string(),

@@ -2,13 +2,13 @@
 //!
 //! A broker measures its disk only in a retention run, so the growth of its log stands in for newer measurements.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use skylark_admin::{AdminResponse, CommandError};
 use skylark_core::config::{BrokerConfig, SETTINGS};
+use skylark_core::ordered::OrdMap;
 use skylark_core::retention::DiskSpace;
 use skylark_core::settings::{find, properties};
 use skylark_core::wire::body::KeyValues;
@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the disk of one of the named brokers is close to its limit, and returns the cause and the remedy.
 pub(super) async fn wait_for_limit<B>(
-    brokers: &BTreeMap<String, B>,
+    brokers: &OrdMap<String, B>,
     send: impl AsyncFn(&B, &Request<'_>) -> Result<AdminResponse, CommandError>,
 ) -> String {
     let mut watches: FuturesUnordered<_> =
@@ -75,7 +75,7 @@ async fn watch<B>(
 
 /// Returns the log's disk and the log's size in bytes from a broker's runtime info.
 fn parse_usage(body: &[u8]) -> Option<(DiskSpace, u64)> {
-    let info: BTreeMap<String, String> = KeyValues::decode(body).ok()?.entries.into_iter().collect();
+    let info: OrdMap<String, String> = KeyValues::decode(body).ok()?.entries.into_iter().collect();
     let (total, free) = info.get("commitLogDirCapacity")?.strip_prefix("Total : ")?.split_once(", Free : ")?;
     let space =
         DiskSpace { total: parse_size(total).filter(|total| *total > 0)?, free: parse_size(free.strip_suffix('.')?)? };

@@ -11,7 +11,6 @@ use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::{DrainState, Obligation, ObligationKind as Kind};
 use skylark_core::wire::codes::Code;
 
-use super::admin::transport::KeepAlive;
 use super::retire::parse_name;
 use super::scope::{Cluster, Scope, print_notes, print_sentence};
 use crate::args::time::{now_ms, parse_duration};
@@ -171,7 +170,7 @@ impl Drain {
         self.on(&cluster, progress).suspend().await.unwrap_or(false)
     }
 
-    fn on<'a>(&'a self, cluster: &'a Cluster, host: &'a Progress) -> operator::Drain<'a, KeepAlive, Progress> {
+    fn on<'a>(&'a self, cluster: &'a Cluster, host: &'a Progress) -> operator::Drain<'a, Progress> {
         operator::Drain { cluster, host, broker: &self.broker, moves_unread: self.move_unread }
     }
 

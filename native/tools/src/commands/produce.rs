@@ -1,12 +1,12 @@
 //! `skylark produce`: sends the messages given as arguments, or one message per line of standard input.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use tokio::io::BufReader;
 
@@ -80,7 +80,7 @@ pub struct Produce {
     json: bool,
     /// The number of messages that were stored with a status other than `SEND_OK`, by status.
     #[arg(skip)]
-    unconfirmed: RefCell<BTreeMap<&'static str, u64>>,
+    unconfirmed: RefCell<OrdMap<&'static str, u64>>,
 }
 
 fn parse_property(text: &str) -> Result<(String, String), String> {

@@ -74,11 +74,11 @@ impl Retire {
             "broker": broker,
             "dryRun": dry_run,
             "known": plan.is_known,
-            "topics": plan.topics,
+            "topics": Vec::from_iter(&plan.topics),
             "offlineEdges": offline,
             "abandoned": plan.abandoned.as_deref().map(obligations_json),
             "history": plan.history.as_deref().map(history_json),
-            "liteParents": plan.lite_parents,
+            "liteParents": Vec::from_iter(&plan.lite_parents),
         });
         self.scope.report(&cluster, json, || {
             if cluster.failures().is_empty() {

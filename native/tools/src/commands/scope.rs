@@ -2,22 +2,21 @@
 //!
 //! Invariant: a result that lacks a server names that server and has exit code 1. In JSON, `complete` is then `false`.
 
-use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::CommandError::Refused;
+pub use skylark_admin::operator::Cluster;
 use skylark_admin::operator::Failure;
 use skylark_admin::{AdminResponse, Invocation};
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::request::Request;
 
 use super::admin::transport::{self, KeepAlive, Tcp};
 use crate::args::cluster::ClusterArgs;
 use crate::terminal::{CommandError, escape, print_line};
-
-pub type Cluster = skylark_admin::operator::Cluster<KeepAlive>;
 
 /// The cluster that a command applies to, and its output format.
 #[derive(Debug, Args)]
@@ -41,7 +40,7 @@ pub struct BrokerFilter {
 }
 
 impl Scope {
-    pub fn invocation<T: skylark_admin::Transport>(&self, link: T) -> Result<Invocation<T>, CommandError> {
+    pub fn invocation(&self, link: impl skylark_admin::Transport + 'static) -> Result<Invocation, CommandError> {
         transport::set_tls(self.connection.tls.connector()?);
         let namesrvs = self.connection.namesrv.split(';').map(Into::into).collect();
         let mut invocation = Invocation::new(link, namesrvs, self.connection.auth.credentials()?);
@@ -72,7 +71,7 @@ impl Scope {
     /// Sends one request and returns its successful response.
     pub async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
         let Invocation { transport, credentials, .. } = self.invocation(Tcp)?;
-        Ok(skylark_admin::send_request(&transport, address, request, credentials.as_ref()).await?.into_result()?)
+        Ok(skylark_admin::send_request(&*transport, address, request, credentials.as_ref()).await?.into_result()?)
     }
 
     /// Prints the object `json` or calls `print_text`, depending on `--json`. Fails if the result is incomplete.
@@ -116,7 +115,7 @@ pub fn check_plan(cluster: &Cluster, has_broker_flag: bool) -> Result<(), Comman
 fn check(cluster: &Cluster, consequence: &str, remedy: &str) -> Result<(), CommandError> {
     print_notes(cluster.take_notes());
     // Servers that refused a request for the same reason are listed together.
-    let mut servers_by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut servers_by_reason: OrdMap<String, Vec<String>> = OrdMap::new();
     for Failure { server, error } in cluster.failures() {
         let reason = match error {
             Refused(_, text) => text.split_once(' ').map_or(&*text, |(_address, reason)| reason).to_owned(),

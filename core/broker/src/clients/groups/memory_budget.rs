@@ -4,13 +4,13 @@
 //!
 //! Invariant: the accounted size is never less than the actual size of the tables.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::sync::Arc;
 
 use skylark_core::auth::Principal;
 use skylark_core::config::limit_reached;
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::OrdMap;
 use skylark_core::sorted::Map;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
@@ -26,10 +26,10 @@ const SUBJECT_DIVISOR: usize = 512;
 const ALL_SUBJECTS_DIVISOR: usize = 2;
 
 /// Memory overhead of a group member in bytes, including its `ClientInfo` but excluding its strings. The estimate
-/// assumes the worst case, in which the member is alone in a B-tree node with 11 slots.
+/// assumes the worst case, in which the member is alone in a chunk with 8 slots.
 const MEMBER_OVERHEAD: usize = 640;
 /// Memory overhead of a subscription in bytes. The estimate assumes the worst case, in which the subscription is alone
-/// in its B-tree node.
+/// in its chunk.
 const SUBSCRIPTION_OVERHEAD: usize = 768;
 /// Memory overhead of one tag in bytes: a string, a hash and spare capacity.
 const TAG_OVERHEAD: usize = 96;
@@ -49,7 +49,7 @@ pub struct MemoryBudget {
     pub total: usize,
     connections: Map<ConnId, (Principal, usize)>,
     users: Map<Arc<str>, usize>,
-    subjects: BTreeMap<Arc<str>, usize>,
+    subjects: OrdMap<Arc<str>, usize>,
     all_subjects: usize,
 }
 

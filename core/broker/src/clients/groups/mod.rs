@@ -14,7 +14,6 @@ mod producer_clients;
 mod tests;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -27,6 +26,7 @@ use producer_clients::ProducerClients;
 use super::filter::Filter;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::sorted::{Set, sort};
 use skylark_core::time::Instant;
 use skylark_core::wire::reply::Refusal;
@@ -82,8 +82,8 @@ struct GroupSubscription {
 /// A consumer group with connected members.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerGroup {
-    members: BTreeMap<ConnId, Member>,
-    subscriptions: BTreeMap<String, Box<GroupSubscription>>,
+    members: OrdMap<ConnId, Member>,
+    subscriptions: OrdMap<String, Box<GroupSubscription>>,
     broadcasting: bool,
     consume_type: String,
     consume_from: String,
@@ -205,11 +205,11 @@ pub type GroupChange = (String, Vec<ConnId>);
 /// All producer and consumer groups that have connected members.
 #[derive(Debug, Default)]
 pub struct ConnectedGroups {
-    consumers: BTreeMap<String, ConsumerGroup>,
-    producers: BTreeMap<String, BTreeMap<ConnId, Member>>,
+    consumers: OrdMap<String, ConsumerGroup>,
+    producers: OrdMap<String, OrdMap<ConnId, Member>>,
     /// The names of the producer and consumer groups that each connection has joined. A group that it has left stays
     /// listed until the next call to [`Self::expire`].
-    joined: BTreeSet<(ConnId, String)>,
+    joined: OrdSet<(ConnId, String)>,
     clients: ProducerClients,
     /// The memory that the members and subscriptions use. Removed members stay counted until the next call to
     /// [`Self::expire`].
@@ -302,7 +302,7 @@ impl ConnectedGroups {
 
     /// Returns the additional memory that applying a heartbeat would use.
     fn memory_delta(&self, conn: ConnId, heartbeat: &Heartbeat) -> MemoryDelta {
-        let new = |members: Option<&BTreeMap<ConnId, Member>>, name: &str| {
+        let new = |members: Option<&OrdMap<ConnId, Member>>, name: &str| {
             let is_member = members.is_some_and(|members| members.contains_key(&conn));
             if is_member { 0 } else { member_size(name, &heartbeat.client_id) }
         };
@@ -414,7 +414,7 @@ impl ConnectedGroups {
     }
 
     /// Returns all producer groups with their connected members.
-    pub fn all_producers(&self) -> impl Iterator<Item = (&str, &BTreeMap<ConnId, Member>)> {
+    pub fn all_producers(&self) -> impl Iterator<Item = (&str, &OrdMap<ConnId, Member>)> {
         self.producers.iter().map(|(name, members)| (name.as_str(), members))
     }
 
@@ -434,11 +434,11 @@ impl ConnectedGroups {
 
     /// Returns the numbers of connected consumers and producers. A client counts once for each of its groups.
     pub fn counts(&self) -> (usize, usize) {
-        (self.consumers.values().map(|g| g.members.len()).sum(), self.producers.values().map(BTreeMap::len).sum())
+        (self.consumers.values().map(|g| g.members.len()).sum(), self.producers.values().map(OrdMap::len).sum())
     }
 
     /// Calls `remove` on the members of each consumer group. Returns the groups to notify.
-    fn drop_consumers(&mut self, remove: impl Fn(&mut BTreeMap<ConnId, Member>)) -> Vec<GroupChange> {
+    fn drop_consumers(&mut self, remove: impl Fn(&mut OrdMap<ConnId, Member>)) -> Vec<GroupChange> {
         let mut changed = Vec::new();
         self.consumers.retain(|name, group| {
             let before = group.members.len();

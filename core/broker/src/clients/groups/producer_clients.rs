@@ -1,11 +1,11 @@
 //! Maps the client ids of producers to their connections, and detects two running clients with the same id.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use super::EXPIRY_MS;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 
 /// A client with at least one producer. In request-reply messaging, the broker pushes replies to such clients.
@@ -25,7 +25,7 @@ pub(super) struct ProducerClient {
 /// request can see. To keep another user from receiving the replies, an id is reserved for the user who first claimed
 /// it. The reservation lasts until the heartbeat timeout, even if the connection drops.
 #[derive(Debug, Default)]
-pub(super) struct ProducerClients(pub(super) BTreeMap<String, ProducerClient>);
+pub(super) struct ProducerClients(pub(super) OrdMap<String, ProducerClient>);
 
 impl ProducerClients {
     /// Records a producer's heartbeat, unless another user has reserved the client id. `joined` is `true` if the

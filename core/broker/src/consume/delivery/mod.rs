@@ -16,7 +16,6 @@ mod dead_letter;
 mod receive;
 mod renewal;
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 pub use receive::ReceiveOptions;
@@ -25,6 +24,7 @@ use renewal::Renewals;
 use super::receipt::{Change, Receipt, Source};
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
+use skylark_core::ordered::OrdSet;
 use skylark_core::record::failure::Cause;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::reply::Reply;
@@ -37,7 +37,7 @@ use skylark_store::consume_queue::TopicKey;
 pub struct GrpcDeliveries {
     renewals: Renewals,
     /// The FIFO topics and unordered groups that the broker has warned about.
-    warned: BTreeSet<(TopicKey, String)>,
+    warned: OrdSet<(TopicKey, String)>,
 }
 
 impl GrpcDeliveries {

@@ -1,6 +1,5 @@
 //! Runs a gRPC consumer's receive as a pop, and selects the messages that the response may contain.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,6 +13,7 @@ use crate::tables::offsets::in_flight::GroupQueue;
 use crate::{Broker, HandlerResult};
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::ordered::OrdSet;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, SHARDING_KEY, TAGS};
@@ -140,7 +140,7 @@ impl<S: Store> Broker<S> {
         scanned: &mut PullBatch<S::LogSlice>,
     ) -> Vec<DeliveredMessage> {
         let mut messages = Vec::new();
-        let mut message_groups = BTreeSet::new();
+        let mut message_groups = OrdSet::new();
         for slice in core::mem::take(&mut scanned.slices) {
             let Some((record, _)) = Record::parse(slice.as_ref()).ok().filter(|(record, _)| receiver.accepts(record))
             else {

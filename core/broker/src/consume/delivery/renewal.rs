@@ -4,7 +4,6 @@
 //! A returned message counts as a failed attempt only if the session ended without notice, because the message itself may
 //! have crashed the consumer.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -12,6 +11,7 @@ use super::ReceiveOptions;
 use crate::Broker;
 use crate::consume::receipt::{Change, Receipt};
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::failure::Cause;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::codes::request::RECEIVE_DELIVERY;
@@ -54,10 +54,10 @@ struct Renewal {
 /// All renewals. Each has at least one message.
 #[derive(Debug, Default)]
 pub(super) struct Renewals {
-    table: BTreeMap<RenewalId, Renewal>,
-    deadlines: BTreeSet<(Instant, RenewalId)>,
-    by_conn: BTreeSet<(ConnId, RenewalId)>,
-    by_attempt: BTreeSet<(String, RenewalId)>,
+    table: OrdMap<RenewalId, Renewal>,
+    deadlines: OrdSet<(Instant, RenewalId)>,
+    by_conn: OrdSet<(ConnId, RenewalId)>,
+    by_attempt: OrdSet<(String, RenewalId)>,
     last_serial: u64,
 }
 

@@ -1,8 +1,7 @@
 //! Counts pending timer messages by topic. No counters are maintained: each request scans the timer log.
 
-use alloc::collections::BTreeMap;
-
 use super::{SCAN_BYTES, TimerState, TimerWheel};
+use skylark_core::ordered::OrdMap;
 use skylark_store::timer::{CANCEL, TimerCheckpoint, TimerLoad, TimerLogUnit, UNIT, next_position, slot_for};
 
 /// The state of a timer log scan that counts pending timer messages.
@@ -11,7 +10,7 @@ pub struct PendingCount {
     /// The timer log position up to which entries have been counted.
     position: u64,
     /// Number of pending messages per topic, keyed by Java's `String.hashCode` of the topic name.
-    pub by_topic: BTreeMap<i32, i64>,
+    pub by_topic: OrdMap<i32, i64>,
 }
 
 impl TimerWheel {
@@ -34,7 +33,7 @@ impl TimerWheel {
     pub fn start_count(&self) -> Option<PendingCount> {
         let position = self.wheel.values().map(|slot| slot.first).min().unwrap_or(self.end());
         let ready = self.topic.is_none() || matches!(self.state, TimerState::Running);
-        ready.then(|| PendingCount { position, by_topic: BTreeMap::new() })
+        ready.then(|| PendingCount { position, by_topic: OrdMap::new() })
     }
 
     /// Adds the pending timer messages in `bytes`, a part of the timer log, to `count`. Returns the next part to read

@@ -80,7 +80,7 @@ impl TimerWheel {
                 return;
             }
             (self.truncate, self.clear) = (self.truncate || flush.truncate, self.clear || flush.clear);
-            self.changed.append(&mut flush.slots);
+            self.changed.extend(core::mem::take(&mut flush.slots));
         } else if ok {
             self.checkpoint = Some(flush.checkpoint);
         }

@@ -28,7 +28,6 @@ pub mod run;
 mod standby;
 
 use alloc::borrow::Cow;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -39,6 +38,7 @@ use recovery::JavaProgress;
 use super::DeliveryPlan;
 use super::progress::{DeliveryProgress, TimerMark};
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::delay::{PRECISION_MS, TimerDeadline, recall_target, slot_of};
 use skylark_core::record::{Record, TIMER_TOPIC, java_hash, properties};
 use skylark_core::time::{Instant, Now};
@@ -104,7 +104,7 @@ struct TimerFlush {
     log_len: usize,
     /// The times of the timer wheel slots that this flush writes. If the write fails, the next flush takes over these
     /// slots and the `truncate` and `clear` flags.
-    slots: BTreeSet<i64>,
+    slots: OrdSet<i64>,
     truncate: bool,
     clear: bool,
     /// Whether the flush began while the timer log was being rebuilt. Such a flush writes no checkpoint, because the
@@ -131,10 +131,10 @@ pub struct TimerWheel {
     /// The timer log position at which `tail`, the unwritten entries, starts.
     tail_at: u64,
     tail: Vec<u8>,
-    wheel: BTreeMap<i64, Slot>,
+    wheel: OrdMap<i64, Slot>,
     digest: u64,
     /// The times of the timer wheel slots that have changed since they were last written to the wheel file.
-    changed: BTreeSet<i64>,
+    changed: OrdSet<i64>,
     /// Whether the next write must truncate the timer log first.
     truncate: bool,
     /// Whether the next write must clear the wheel file first.
@@ -157,9 +157,9 @@ pub struct TimerWheel {
     loaded: i64,
     scan: Option<SlotScan>,
     /// The timer log entries that are due soon, keyed by due time and timer log position.
-    near: BTreeMap<(i64, u64), TimerLogUnit>,
+    near: OrdMap<(i64, u64), TimerLogUnit>,
     /// The recall request for each recalled message whose slot has started, keyed by `topic+key`.
-    recalled: BTreeMap<String, Recall>,
+    recalled: OrdMap<String, Recall>,
     lookahead: Lookahead,
     /// The offset in the timer topic after the latest copy of a rolled message.
     pub rolled_end: QueueOffset,
@@ -185,9 +185,9 @@ impl TimerWheel {
             first: 0,
             tail_at: 0,
             tail: Vec::new(),
-            wheel: BTreeMap::new(),
+            wheel: OrdMap::new(),
             digest: 0,
-            changed: BTreeSet::new(),
+            changed: OrdSet::new(),
             truncate: true,
             clear: false,
             queue: checkpoint.map_or(0, |checkpoint| checkpoint.queue_offset),
@@ -198,8 +198,8 @@ impl TimerWheel {
             rebuild: None,
             loaded: i64::MIN,
             scan: None,
-            near: BTreeMap::new(),
-            recalled: BTreeMap::new(),
+            near: OrdMap::new(),
+            recalled: OrdMap::new(),
             lookahead: Lookahead::default(),
             rolled_end: 0,
             carried_end: 0,

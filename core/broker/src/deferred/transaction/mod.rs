@@ -14,7 +14,7 @@
 
 pub mod requests;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
@@ -22,6 +22,7 @@ use core::ops::Range;
 
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::OffsetTable;
 use skylark_store::consume_queue::{ConsumeQueues, TopicKey};
@@ -103,7 +104,7 @@ pub struct Transactions {
     next: QueueOffset,
     /// Ranges of half messages after `next` that are already committed or rolled back. Maps each start offset to its
     /// exclusive end. Adjacent ranges are merged.
-    gaps: BTreeMap<QueueOffset, QueueOffset>,
+    gaps: OrdMap<QueueOffset, QueueOffset>,
     /// Queue offsets of the op records (stored commits and rollbacks) that the broker has yet to replay at startup.
     unread: Range<QueueOffset>,
     /// Commit and rollback requests that arrived during startup. They wait until the broker has read the op topic,
@@ -118,7 +119,7 @@ pub struct Transactions {
     rounds: VecDeque<Unix>,
     /// By gRPC producer group, the start of the latest of `rounds` in which no producer could be asked.
     #[cfg(feature = "grpc")]
-    unasked: BTreeMap<String, Unix>,
+    unasked: OrdMap<String, Unix>,
     /// The half topic offsets that remain in the current round of transaction checks.
     round: Range<QueueOffset>,
     round_started_at: Option<Instant>,
@@ -143,7 +144,7 @@ impl Transactions {
             half,
             op,
             next: open.start,
-            gaps: BTreeMap::new(),
+            gaps: OrdMap::new(),
             op_bounds: OpBounds { safe: unread.start, candidate: unread.end, half_end: open.end },
             unread,
             queued_ends: Vec::new(),
@@ -151,7 +152,7 @@ impl Transactions {
             saved: open.start,
             rounds: VecDeque::new(),
             #[cfg(feature = "grpc")]
-            unasked: BTreeMap::new(),
+            unasked: OrdMap::new(),
             round: 0..0,
             round_started_at: None,
             checks_sent: 0,
@@ -202,7 +203,7 @@ impl Transactions {
     fn trim(&mut self, min: QueueOffset) {
         if self.next < min {
             self.next = self.first_open_from(min);
-            self.gaps = self.gaps.split_off(&self.next);
+            self.gaps.take_below(&self.next);
         }
     }
 

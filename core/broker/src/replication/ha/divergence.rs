@@ -182,7 +182,6 @@ impl<S: Store> Broker<S> {
                 return self.pause_fetch(now, WRITE_POLL_MS);
             }
         }
-        #[cfg(feature = "replication")]
         if let (Resync::ResetTo(at), Some(master)) = (resync, &mut self.replication.master)
             && master.serves_parts != Some(false)
         {

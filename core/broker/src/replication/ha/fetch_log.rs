@@ -23,7 +23,7 @@ use skylark_core::machine::{Admission, LinkState};
 use skylark_core::output::{Output, Resync, ServerEvent};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::ha::{HAS_REPLICATION, encode_slave_offset};
+use skylark_core::wire::ha::encode_slave_offset;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::{Admin, BridgeRequest, Group, Lite, Pop, Request};
 use skylark_core::wire::response::Response;
@@ -83,7 +83,7 @@ impl<S: Store> Broker<S> {
 
     /// Advances a slave's replication: appends buffered data, dials the master, or sends the next request.
     pub(crate) fn drive_slave(&mut self, now: Now) {
-        if !HAS_REPLICATION || self.stopping || self.log.has_failed() {
+        if self.stopping || self.log.has_failed() {
             return;
         }
         self.resume_fetch(now);
@@ -112,13 +112,10 @@ impl<S: Store> Broker<S> {
     /// Sends the slave's next request to the master, such as a query for the master's segment size or log range. The
     /// slave's `FetchState` determines which request is needed, if any.
     fn query_master(&mut self, now: Now, conn: ConnId) {
-        #[cfg(feature = "replication")]
         let corrupt = self.next_repair_target(now);
         let Some(master) = &mut self.replication.master else { return };
-        #[cfg(feature = "replication")]
         let mut body = alloc::vec::Vec::new();
         let query = match master.fetch {
-            #[cfg(feature = "replication")]
             _ if master.serves_parts.is_none() => {
                 body = skylark_store::kept::transfer::Transfer::List { digest: self.log.kept().digest() }.encode();
                 MasterQuery::Parts
@@ -143,7 +140,6 @@ impl<S: Store> Broker<S> {
             FetchState::Up(_) if master.tables_valid_at.is_some_and(|at| at <= self.log.visible()) => {
                 return self.apply_master_tables(now);
             }
-            #[cfg(feature = "replication")]
             FetchState::Up(_) if corrupt.is_some() => MasterQuery::Repair(corrupt.unwrap_or_default()),
             FetchState::Up(_) if master.next_sync_at <= now.mono && master.tables_valid_at.is_none() => {
                 match master.tables.len() {
@@ -151,7 +147,6 @@ impl<S: Store> Broker<S> {
                     _ => MasterQuery::LogEnd,
                 }
             }
-            #[cfg(feature = "replication")]
             _ if master.serves_parts == Some(true)
                 && (master.awaits_parts || matches!(master.fetch, FetchState::Up(_))) =>
             {
@@ -162,13 +157,11 @@ impl<S: Store> Broker<S> {
             _ => return,
         };
         let request = match query {
-            #[cfg(feature = "replication")]
             MasterQuery::Parts => {
                 Request::Admin(Admin::KeptParts { request: skylark_core::wire::request::Body(&body) })
             }
             MasterQuery::SegmentSize => Request::Admin(Admin::Config),
             MasterQuery::Record(at) => Request::ViewMessage { position: at.0 as i64 },
-            #[cfg(feature = "replication")]
             MasterQuery::Repair(at) => Request::ViewMessage { position: at.0 as i64 },
             MasterQuery::LogRange | MasterQuery::LogEnd => Request::BrokerInfo,
             MasterQuery::Table(at) => match SYNCED_TABLES[at] {
@@ -202,7 +195,7 @@ impl<S: Store> Broker<S> {
         request_id: RequestId,
         response: &Response<'_>,
     ) -> bool {
-        let Some(master) = self.replication.master.as_mut().filter(|_| HAS_REPLICATION) else { return false };
+        let Some(master) = self.replication.master.as_mut() else { return false };
         if master.state != LinkState::Up(conn) {
             return false;
         }
@@ -223,11 +216,9 @@ impl<S: Store> Broker<S> {
             return true;
         }
         match query {
-            #[cfg(feature = "replication")]
             MasterQuery::Parts => self.on_master_parts(response),
             MasterQuery::SegmentSize => self.compare_segment_size(now, response),
             MasterQuery::Record(at) => self.compare_records(now, at, response),
-            #[cfg(feature = "replication")]
             MasterQuery::Repair(at) => {
                 if !response.is_success() || !self.repair_record(at, response.body) {
                     self.abandon_repair(at);
@@ -244,7 +235,6 @@ impl<S: Store> Broker<S> {
                 }
             }
             MasterQuery::LogEnd => {
-                #[cfg(feature = "replication")]
                 {
                     self.replication.mirror.is_stale |= master.serves_parts == Some(true);
                 }
@@ -296,7 +286,7 @@ impl<S: Store> Broker<S> {
 
     /// Takes the master's addresses from a NameServer's registration response, and reconnects if they changed.
     pub(crate) fn set_master_address(&mut self, now: Now, response: &Response<'_>) {
-        let Some(master) = self.replication.master.as_mut().filter(|_| HAS_REPLICATION) else { return };
+        let Some(master) = self.replication.master.as_mut() else { return };
         let field = |name| response.field(name).filter(|text| !text.is_empty()).map(String::from);
         let addresses = field("masterAddr").zip(field("haServerAddr"));
         if addresses.is_none() || addresses == master.addresses {
@@ -315,7 +305,6 @@ impl<S: Store> Broker<S> {
         let Some(master) = &mut self.replication.master else { return };
         if link == MASTER_LINK {
             master.state = LinkState::Up(conn);
-            #[cfg(feature = "replication")]
             self.log.retry_lost_records();
         } else if let FetchState::Dialing(from) = master.fetch {
             master.fetch = FetchState::Up(LogStream::new(now.mono, conn, from));
@@ -341,7 +330,7 @@ impl<S: Store> Broker<S> {
 
     /// Handles a closed connection. Does nothing unless it was a connection to the master.
     pub(crate) fn on_master_closed(&mut self, now: Now, conn: ConnId) {
-        let Some(master) = self.replication.master.as_mut().filter(|_| HAS_REPLICATION) else { return };
+        let Some(master) = self.replication.master.as_mut() else { return };
         if let Some(stream) = master.stream(conn) {
             if !stream.has_received {
                 return self.fail_replication(now, STREAM_REFUSED.into());
@@ -424,7 +413,7 @@ impl<S: Store> Broker<S> {
 
     /// Appends buffered data and reports the slave's offset to the master. Called after a write, a flush or a timeout.
     pub(crate) fn resume_fetch(&mut self, now: Now) {
-        if !HAS_REPLICATION || self.replication.master.is_none() {
+        if self.replication.master.is_none() {
             return;
         }
         let has_capacity = self.append_buffered(now);
@@ -452,7 +441,7 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn fetch_deadline(&self) -> Option<Instant> {
-        let is_active = HAS_REPLICATION && !self.stopping && !self.log.has_failed();
+        let is_active = !self.stopping && !self.log.has_failed();
         self.replication.master.as_ref().filter(|_| is_active).and_then(MasterLink::deadline)
     }
 }

@@ -10,7 +10,6 @@ use crate::Broker;
 use skylark_core::ids::ConnId;
 use skylark_core::time::Now;
 use skylark_core::wire::body::OffsetTable;
-use skylark_core::wire::ha::HAS_REPLICATION;
 use skylark_core::wire::request::{LastRead, QueueRef, Request};
 use skylark_store::Store;
 
@@ -20,7 +19,7 @@ const MAX_FORWARDED: usize = 4096;
 impl<S: Store> Broker<S> {
     /// Records the local offsets as the master's, so that later changes count as commits on this slave.
     pub(crate) fn record_synced_offsets(&mut self) {
-        if let Some(master) = self.replication.master.as_mut().filter(|_| HAS_REPLICATION) {
+        if let Some(master) = self.replication.master.as_mut() {
             master.offsets.table = self.tables.offsets.table(self.now, 0);
         }
     }

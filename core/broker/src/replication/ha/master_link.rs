@@ -63,13 +63,11 @@ pub enum MasterQuery {
     /// The master's metadata table, such as its topics or consumer offsets, at this index of [`SYNCED_TABLES`].
     Table(usize),
     /// The master's copy of a record that is corrupt locally.
-    #[cfg(feature = "replication")]
     Repair(LogPos),
     /// The end position of the master's log, requested after the slave has fetched all metadata tables. The slave
     /// applies the tables once its own log reaches that position.
     LogEnd,
     /// The list or the bytes of the master's kept records.
-    #[cfg(feature = "replication")]
     Parts,
 }
 
@@ -207,7 +205,6 @@ pub struct MasterLink {
     /// Whether the master answers requests for kept records, once this connection has shown that.
     pub serves_parts: Option<bool>,
     /// Whether the slave resets its log once it has the master's kept records.
-    #[cfg(feature = "replication")]
     pub awaits_parts: bool,
 }
 
@@ -236,7 +233,6 @@ impl MasterLink {
             needs_topic_scan: false,
             offsets: SyncedOffsets::default(),
             serves_parts: None,
-            #[cfg(feature = "replication")]
             awaits_parts: false,
         }
     }

@@ -18,7 +18,7 @@ use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::broker_stats::{HaStatus, SlaveStatus};
-use skylark_core::wire::ha::{HAS_REPLICATION, encode_log_data};
+use skylark_core::wire::ha::encode_log_data;
 use skylark_store::{CacheMiss, ReadResult, Store};
 
 impl<S: Store> Broker<S> {
@@ -68,7 +68,7 @@ impl<S: Store> Broker<S> {
 
     /// Stops replicating to the slave on `conn`, if there is one.
     pub(crate) fn remove_slave(&mut self, conn: ConnId) {
-        if HAS_REPLICATION && let Some(peer) = self.replication.slaves.remove(self.now.mono, conn) {
+        if let Some(peer) = self.replication.slaves.remove(self.now.mono, conn) {
             self.history.events.push(self.now.wall, EventKind::ReplicaDown, &peer.to_string(), "");
         }
     }
@@ -97,7 +97,7 @@ impl<S: Store> Broker<S> {
     /// Three changes did not improve the master's send throughput in benchmarks: sending eight times as much data at a
     /// time, avoiding the in-memory copy, and using a dedicated thread.
     pub(crate) fn send_log_to_slaves(&mut self, now: Now) {
-        if !HAS_REPLICATION || self.replication.slaves.is_empty() {
+        if self.replication.slaves.is_empty() {
             return;
         }
         let (end, segment, is_urgent) =
@@ -175,9 +175,6 @@ impl<S: Store> Broker<S> {
 
     /// Disconnects slaves that have timed out, and sends heartbeats and pending data to the others.
     pub(crate) fn expire_and_ping_slaves(&mut self, now: Now) {
-        if !HAS_REPLICATION {
-            return;
-        }
         while let Some(conn) = self.replication.slaves.next_timed_out(now.mono) {
             self.refuse_slave(conn, "the slave sent no heartbeat in time, so the master closed the connection");
         }
@@ -189,7 +186,7 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn slaves_deadline(&self) -> Option<Instant> {
-        self.replication.slaves.deadline().filter(|_| HAS_REPLICATION)
+        self.replication.slaves.deadline()
     }
 
     /// Returns the replication status for admin tools.
@@ -201,23 +198,16 @@ impl<S: Store> Broker<S> {
             next: slave.next.0 as i64,
             in_sync: end.0.saturating_sub(slave.acked_offset.0) < self.config.max_gap,
         };
-        let mut slaves = if HAS_REPLICATION { self.replication.slaves.iter().map(slave).collect() } else { Vec::new() };
+        let mut slaves: Vec<_> = self.replication.slaves.iter().map(slave).collect();
         slaves.extend(self.peer_status());
-        let master =
-            self.replication.master.as_ref().filter(|_| HAS_REPLICATION).map(|link| link.source_address().into());
-        HaStatus {
-            end: end.0 as i64,
-            slaves,
-            master,
-            #[cfg(feature = "raft")]
-            raft: self.raft_health(),
-        }
+        let master = self.replication.master.as_ref().map(|link| link.source_address().into());
+        HaStatus { end: end.0 as i64, slaves, master, raft: self.raft_health() }
     }
 
     /// Returns whether enough slaves are in sync with log position `end`, or `None` if sends do not wait for slaves.
     pub(crate) fn sync_replicas_available(&self, end: LogPos) -> Option<bool> {
         let required = self.config.in_sync_replicas.saturating_sub(1);
-        let is_sync = HAS_REPLICATION && self.config.role == Role::SyncMaster && required > 0 && !self.is_raft_node();
+        let is_sync = self.config.role == Role::SyncMaster && required > 0 && !self.is_raft_node();
         is_sync.then(|| self.replication.slaves.in_sync_count(end, self.config.max_gap) >= required)
     }
 }

@@ -4,12 +4,12 @@
 //! - The data in flight to a slave is limited, so a slow slave does not exhaust the master's memory (SEC-10).
 //! - A slave can acknowledge only data that was sent to it (DEL-8).
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
 use skylark_core::ids::{ConnId, LogPos};
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 use skylark_core::wire::ha::TRANSFER_BYTES;
 
@@ -96,7 +96,7 @@ impl Slave {
 /// The connected slaves, by connection.
 #[derive(Debug, Default)]
 pub struct Slaves {
-    by_conn: BTreeMap<ConnId, Slave>,
+    by_conn: OrdMap<ConnId, Slave>,
     /// The request connections on which a slave has asked for kept records.
     parts_conns: Vec<ConnId>,
     /// The slaves that have disconnected, oldest first. A slave reconnects from another port, so it is recognized by its IP
@@ -123,7 +123,6 @@ impl Slaves {
         self.by_conn.get_mut(&conn)
     }
 
-    #[cfg(feature = "replication")]
     pub fn on_parts_requested(&mut self, conn: ConnId) {
         if !self.parts_conns.contains(&conn) {
             self.parts_conns.push(conn);

@@ -8,7 +8,6 @@
 //! A slave does not deliver delayed or timer messages itself. It saves the master's delivery progress, together with
 //! the later deliveries that it finds in the log.
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -21,6 +20,7 @@ use crate::tables::request_modes::RequestModes;
 use crate::tables::subscription_groups::SubscriptionGroups;
 use crate::tables::topics::{READ, WRITE, plain_config};
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdSet;
 use skylark_core::output::Output;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::time::Now;
@@ -137,7 +137,7 @@ impl<S: Store> Broker<S> {
                 self.tables.topics.set(now.wall, plain_config(&name, count, READ | WRITE), key);
             }
         }
-        let master_topics: BTreeSet<&str> = table.topics.iter().map(|topic| &*topic.name).collect();
+        let master_topics: OrdSet<&str> = table.topics.iter().map(|topic| &*topic.name).collect();
         let at = self.replication.master.as_ref().map_or(LogPos(0), |master| master.synced_pos);
         let local = self.tables.topics.iter().map(|topic| &topic.name);
         // Delete the local topics that are missing from the master's topic table. Keep a topic if it has messages after
@@ -146,7 +146,7 @@ impl<S: Store> Broker<S> {
         let deleted = local.filter(|name| {
             !master_topics.contains(&***name) && !self.is_system_topic(name) && !self.has_message_since(name, at)
         });
-        let deleted: BTreeSet<String> = deleted.cloned().collect();
+        let deleted: OrdSet<String> = deleted.cloned().collect();
         for topic in table.topics {
             self.set_topic(now, topic);
         }

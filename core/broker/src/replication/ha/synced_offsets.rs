@@ -4,10 +4,10 @@
 //! the previous synchronization. If in doubt, the master's offset wins, because a lost commit only repeats messages
 //! while a wrongly forwarded one skips them.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::tables::offsets::in_flight::GroupQueue;
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::OffsetTable;
 
 /// The master's consumer offsets as of a slave's last synchronization.
@@ -43,7 +43,7 @@ impl SyncedOffsets {
 /// A consumer group, a topic and a queue id.
 type QueueKey<'a> = (&'a str, &'a str, i32);
 
-fn by_queue(table: &OffsetTable) -> BTreeMap<QueueKey<'_>, i64> {
+fn by_queue(table: &OffsetTable) -> OrdMap<QueueKey<'_>, i64> {
     let offsets = table
         .entries
         .iter()

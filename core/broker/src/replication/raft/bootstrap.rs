@@ -9,7 +9,7 @@
 //! A lagging node may need entries that the leader has already compacted. It then copies the leader's CommitLog bytes
 //! instead and compares them with its own log. It truncates a local entry only where the bytes differ.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use raft::eraftpb::{Message, MessageType};
@@ -23,6 +23,7 @@ use crate::raft_frame::{NodeStatus, RaftPayload};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::LogPos;
 use skylark_core::machine::Admission;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, Resync};
 use skylark_core::record::Record;
 use skylark_core::record::raft_marker::{EntryMarker, EntryPayload, RAFT_TOPIC, decode_tag, index};
@@ -62,7 +63,7 @@ impl<S: Store> RaftContext<'_, S> {
         let (node, config) = (&mut *self.node, &self.config.raft);
         if node.is_new() {
             if config.members.iter().any(|(id, _)| *id != config.id) {
-                node.state = NodeState::Bootstrapping(BTreeMap::new());
+                node.state = NodeState::Bootstrapping(OrdMap::new());
                 return;
             }
             // This node is the only member, so it can start the Raft group with the messages that its CommitLog already

@@ -394,7 +394,7 @@ mod tests {
 
     #[test]
     fn written_kinds_are_those_of_the_oldest_accepted_version() {
-        let kinds: alloc::collections::BTreeSet<u8> = every_kind().chunks(1).map(|change| encode(change)[1]).collect();
+        let kinds: skylark_core::ordered::OrdSet<u8> = every_kind().chunks(1).map(|change| encode(change)[1]).collect();
         assert!(kinds.into_iter().eq(1..=last_kind(MIN_VERSION)));
     }
 

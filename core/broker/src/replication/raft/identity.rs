@@ -10,7 +10,6 @@
 //! - A node uses an ID only after it is decided, so a failed election or a crash cannot leave a group with two IDs.
 //! - A node never changes its ID, and drops every frame that carries a different one.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
@@ -22,6 +21,7 @@ use crate::Broker;
 use crate::raft_frame::{EnvelopeError, MAX_VERSION, MIN_VERSION, Origin, RaftPayload};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::ConnId;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::RaftMeta;
@@ -45,7 +45,7 @@ pub struct Identity {
     /// The ID that this node proposes if its group has none. Never 0.
     pub candidate_id: u64,
     /// The recent reasons for rejecting a connection, each with the peer's id (0 if unknown) and its latest time.
-    rejections: BTreeMap<String, (u64, Instant)>,
+    rejections: OrdMap<String, (u64, Instant)>,
     /// Whether a leader has reported that this node is not a member, and no leader has contacted the node since.
     is_removed: bool,
     /// Why this node must not serve clients, if it does not belong to its group.

@@ -5,12 +5,11 @@
 //! Like an empty node, it therefore votes only after it has learned the last entry of a confirmed leader, or of every
 //! other node. It still knows its term and its vote, so it can follow a leader in the meantime.
 
-use alloc::collections::BTreeMap;
-
 use super::context::RaftContext;
 use super::storage::RaftStorage;
 use crate::raft_frame::{NodeStatus, RaftPayload};
 use skylark_core::backend::table_writer::Version;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::Instant;
 use skylark_store::{Store, Table};
@@ -24,7 +23,7 @@ pub enum LogCheck {
         has_lost_tail: bool,
     },
     /// Holds the status of each peer that has responded, while the node does not know what it has lost.
-    Done(BTreeMap<u64, NodeStatus>),
+    Done(OrdMap<u64, NodeStatus>),
 }
 
 impl<S: Store> RaftContext<'_, S> {
@@ -32,7 +31,7 @@ impl<S: Store> RaftContext<'_, S> {
     pub(super) fn check_log(&mut self, newest: (u64, u64)) {
         let node = &mut *self.node;
         let LogCheck::Pending { has_lost_tail } = node.log_check else { return };
-        node.log_check = LogCheck::Done(BTreeMap::new());
+        node.log_check = LogCheck::Done(OrdMap::new());
         // A node that is joining or catching up has a minimum entry that it has never stored.
         let lacks_entries = newest < node.meta.min_vote_entry && !node.meta.lacks_tables;
         let end = self.log.end();

@@ -6,7 +6,7 @@
 //! - Election timeouts derive from the broker's seed, so that simulations are reproducible.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -25,6 +25,7 @@ use crate::raft_frame::{NodeStatus, RaftEnvelope, RaftPayload, TableMessage};
 use skylark_core::backend::table_writer::Version;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{Call, LogPos};
+use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::time::Instant;
 use skylark_core::wire::body::{LogKey, RaftMember, RaftMeta};
@@ -48,7 +49,7 @@ pub enum NodeState {
     /// The node is reading its latest Raft entries back from the CommitLog.
     Recovering,
     /// Not yet a member; collecting the status of each peer.
-    Bootstrapping(BTreeMap<u64, NodeStatus>),
+    Bootstrapping(OrdMap<u64, NodeStatus>),
     Running(Box<RawNode<RaftStorage>>),
     /// Copying the leader's CommitLog bytes, because the leader has compacted the entries that this node needs.
     CatchingUp(CatchUp),

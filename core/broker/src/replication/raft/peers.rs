@@ -2,7 +2,7 @@
 
 use super::transport::{Reassembler, Sender};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -11,6 +11,7 @@ use raft::eraftpb::Message;
 use crate::raft_frame::RetentionNotice;
 use skylark_core::ids::{ConnId, LinkId, LogPos};
 use skylark_core::machine::LinkState;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::RaftMember;
 
@@ -86,7 +87,7 @@ pub struct Peer {
 
 /// All other nodes of the Raft group, by id.
 #[derive(Debug, Default)]
-pub struct Peers(pub BTreeMap<u64, Peer>);
+pub struct Peers(pub OrdMap<u64, Peer>);
 
 impl Peers {
     /// Updates the peers to match `members`, excluding `own_id`. Existing peers keep their state.

@@ -4,7 +4,7 @@
 //! keeps a second copy of the tables, to which it applies only committed entries. That copy is what the node saves, and
 //! what it returns to if it loses the leadership.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -14,6 +14,7 @@ use crate::tables::Tables;
 use crate::tables::offsets::in_flight::GroupQueue;
 use skylark_core::catalog::Key;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::LogKey;
 use skylark_core::wire::body::catalog::CatalogFile;
@@ -62,9 +63,9 @@ pub struct LeaderState {
     /// The tables as of the last committed entry.
     pub committed: Tables,
     /// The changed rows. A row without a value is read from the broker's tables when it is encoded.
-    rows: BTreeMap<Row, Option<Change>>,
+    rows: OrdMap<Row, Option<Change>>,
     /// The changed offsets of each [`Row::InFlight`].
-    in_flight: BTreeMap<GroupQueue, BTreeSet<i64>>,
+    in_flight: OrdMap<GroupQueue, OrdSet<i64>>,
     /// The encoded changes for the next entry.
     pub payload: Vec<u8>,
     /// Earliest time at which changes that no client waits for get an entry of their own.
@@ -86,7 +87,7 @@ impl LeaderState {
         tables.groups.changes.start();
         tables.groups.forbidden_changes.start();
         tables.offsets.start_tracking();
-        let (rows, in_flight) = (BTreeMap::new(), BTreeMap::new());
+        let (rows, in_flight) = (OrdMap::new(), OrdMap::new());
         Self {
             committed,
             rows,
@@ -135,9 +136,9 @@ impl LeaderState {
         self.mark_in_flight(tables.offsets.take_in_flight_changes().into_iter());
     }
 
-    fn mark_in_flight(&mut self, changes: impl Iterator<Item = (GroupQueue, BTreeSet<i64>)>) {
-        for (queue, mut offsets) in changes {
-            self.in_flight.entry(queue.clone()).or_default().append(&mut offsets);
+    fn mark_in_flight(&mut self, changes: impl Iterator<Item = (GroupQueue, OrdSet<i64>)>) {
+        for (queue, offsets) in changes {
+            self.in_flight.entry(queue.clone()).or_default().extend(offsets);
             self.mark(Row::InFlight(queue));
         }
     }

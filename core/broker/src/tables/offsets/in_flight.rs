@@ -14,18 +14,18 @@
 //!
 //! For unordered pops, `consume::revive` redelivers the expired messages.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{ConsumerOffsets, touch};
+use crate::HAS_RAFT;
 use crate::consume::failure::{Failure, Terms};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::MAX_ENTRIES;
 use skylark_core::wire::body::tables::{InFlightRange, SavedInFlight};
-use skylark_core::wire::ha::HAS_RAFT;
 
 /// A queue as one consumer group reads it: group, topic and queue id.
 pub type GroupQueue = (String, String, u32);
@@ -102,7 +102,7 @@ pub(super) struct InFlightQueue {
     ///
     /// With orderly pops, the map can also hold offsets at or after `next`. Those messages await redelivery, and their
     /// entries only preserve the redelivery count.
-    pub(super) messages: BTreeMap<i64, InFlightMessage>,
+    pub(super) messages: OrdMap<i64, InFlightMessage>,
     /// No popped message in this queue reaches the end of its invisible time before this instant.
     pub(super) due: Instant,
     /// The `attemptId` of the last orderly pop, by which a client's retry of that pop is recognized. May be empty.
@@ -125,12 +125,12 @@ impl InFlightQueue {
 
 /// The offsets whose in-flight state has changed, by queue. Collects nothing while it is `None`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct InFlightChanges(pub(super) Option<BTreeMap<GroupQueue, BTreeSet<i64>>>);
+pub(super) struct InFlightChanges(pub(super) Option<OrdMap<GroupQueue, OrdSet<i64>>>);
 
 impl InFlightChanges {
     fn mark<'a>(&mut self, group_queue: &GroupQueue, offsets: impl IntoIterator<Item = &'a i64>) {
         if let Some(changes) = self.0.as_mut().filter(|_| HAS_RAFT) {
-            changes.entry(group_queue.clone()).or_default().extend(offsets);
+            changes.entry(group_queue.clone()).or_default().extend(offsets.into_iter().copied());
         }
     }
 }
@@ -139,7 +139,7 @@ impl InFlightChanges {
 #[derive(Clone, Debug, Default)]
 pub(super) struct InFlight {
     pub(super) changes: InFlightChanges,
-    pub(super) table: BTreeMap<GroupQueue, InFlightQueue>,
+    pub(super) table: OrdMap<GroupQueue, InFlightQueue>,
     /// The total number of in-flight messages.
     pub(super) count: usize,
     /// No popped message in any queue reaches the end of its invisible time before this instant.
@@ -171,8 +171,7 @@ impl InFlight {
         }
         let group_queue = (group.into(), topic.into(), queue_id);
         let Some(state) = self.table.get_mut(&group_queue) else { return offset };
-        let rest = state.messages.split_off(&offset);
-        let consumed = core::mem::replace(&mut state.messages, rest);
+        let consumed = state.messages.take_below(&offset);
         self.count -= consumed.len();
         self.changes.mark(&group_queue, consumed.keys());
         state.next = state.next.max(offset);
@@ -220,7 +219,7 @@ impl InFlight {
         let mut in_flight = Self::default();
         for SavedInFlight { topic, group, queue, next, ordered_attempt, ranges } in saved {
             let end = end(&topic, queue);
-            let mut messages = BTreeMap::new();
+            let mut messages = OrdMap::new();
             for range in ranges {
                 let entry = InFlightMessage::from_range(&range, now);
                 let offsets = range.first..range.first.saturating_add(range.count.min(MAX_ENTRIES as i64)).min(end);
@@ -289,7 +288,7 @@ impl ConsumerOffsets {
         let previous_next = in_flight.table.get(group_queue).map_or(i64::MIN, |state| state.next);
         let state = in_flight.table.entry(group_queue.clone()).or_insert_with(|| InFlightQueue {
             next,
-            messages: BTreeMap::new(),
+            messages: OrdMap::new(),
             due: NEVER,
             order: order.map(Into::into),
         });
@@ -300,13 +299,12 @@ impl ConsumerOffsets {
         in_flight.changes.mark(group_queue, replaced.chain(offsets));
         if order.is_none() && state.order.is_some() {
             // An unordered pop discards the state of earlier orderly pops.
-            (state.messages, state.next, state.due) = (BTreeMap::new(), next, NEVER);
+            (state.messages, state.next, state.due) = (OrdMap::new(), next, NEVER);
         }
         // An orderly pop rereads the queue up to offset `next`, and `offsets` lists the messages that it found. These
         // replace the in-flight messages below `next`. An old in-flight message that is missing from `offsets` no
         // longer matches the filter, so drop it.
-        let rest = if order.is_some() { state.messages.split_off(&next) } else { BTreeMap::new() };
-        let old = if order.is_some() { core::mem::replace(&mut state.messages, rest) } else { rest };
+        let old = if order.is_some() { state.messages.take_below(&next) } else { OrdMap::new() };
         // Compute each message's redelivery count. An orderly pop may redeliver a message that was already acked, and
         // the ack discarded that message's count. The count is then estimated: 1 in the first pop after the invisible
         // time expires, and 0 in a later pop.

@@ -4,12 +4,12 @@
 //! sums them by parent topic, which is how admin tools and metrics report them. Only the offsets are saved and
 //! replicated. The broker derives the lag from its log, and must measure it again after each change of an offset.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::tables::LightGroupOffsets;
 use skylark_core::wire::light::{LiteTopic, PREFIX};
@@ -31,9 +31,9 @@ pub struct Position {
 /// A consumer group's positions in the lite topics of one parent topic.
 #[derive(Clone, Debug, Default)]
 pub struct Backlog {
-    positions: BTreeMap<Name, Position>,
+    positions: OrdMap<Name, Position>,
     /// The queues with unconsumed messages, by the store time of the oldest one.
-    lagging: BTreeSet<(Unix, Name)>,
+    lagging: OrdSet<(Unix, Name)>,
     /// The sum of all lags.
     pub lag: u64,
     /// A counter that moves with the offsets, but does not change when a queue is added or removed.
@@ -73,11 +73,11 @@ impl Backlog {
 #[derive(Clone, Debug, Default)]
 pub struct LightOffsets {
     /// Backlogs by consumer group and parent topic. Light queues that are not lite topics have an empty parent.
-    groups: BTreeMap<Name, BTreeMap<Name, Backlog>>,
+    groups: OrdMap<Name, OrdMap<Name, Backlog>>,
     /// The consumer groups that have an offset in each queue.
-    readers: BTreeMap<Name, Vec<Name>>,
+    readers: OrdMap<Name, Vec<Name>>,
     /// The consumer groups that have a backlog in each parent topic.
-    groups_by_parent: BTreeMap<Name, BTreeSet<Name>>,
+    groups_by_parent: OrdMap<Name, OrdSet<Name>>,
     count: usize,
 }
 
@@ -120,7 +120,7 @@ impl LightOffsets {
 
     /// Returns the parent topics in whose lite topics a consumer group has offsets.
     pub(super) fn parents(&self, group: &str) -> impl Iterator<Item = &str> {
-        self.groups.get(group).into_iter().flat_map(BTreeMap::keys).map(|name| &**name).filter(|name| !name.is_empty())
+        self.groups.get(group).into_iter().flat_map(OrdMap::keys).map(|name| &**name).filter(|name| !name.is_empty())
     }
 
     /// Stores an offset, and returns whether it changed. The lag is then 0 until it is measured.
@@ -168,7 +168,7 @@ impl LightOffsets {
 
     /// Removes all offsets of a consumer group, and returns whether it had any.
     pub(super) fn remove_group(&mut self, group: &str) -> bool {
-        let parents: Vec<Name> = self.groups.get(group).into_iter().flat_map(BTreeMap::keys).cloned().collect();
+        let parents: Vec<Name> = self.groups.get(group).into_iter().flat_map(OrdMap::keys).cloned().collect();
         for parent in &parents {
             self.remove_backlog(group, parent);
         }
@@ -229,14 +229,14 @@ impl LightOffsets {
                 self.set(&group, &[&*prefix, &name].concat(), offset as QueueOffset);
             }
         }
-        for backlog in self.groups.values_mut().flat_map(BTreeMap::values_mut) {
+        for backlog in self.groups.values_mut().flat_map(OrdMap::values_mut) {
             backlog.consumed = backlog.positions.values().fold(0, |sum, at| at.offset.saturating_add(sum));
         }
     }
 }
 
 /// Returns the copy of `name` that `map` already has as a key, or a new one.
-fn intern<V>(map: &BTreeMap<Name, V>, name: &str) -> Name {
+fn intern<V>(map: &OrdMap<Name, V>, name: &str) -> Name {
     map.get_key_value(name).map_or_else(|| name.into(), |(name, _)| name.clone())
 }
 

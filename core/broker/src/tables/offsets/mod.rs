@@ -10,7 +10,6 @@ pub mod light;
 pub mod replicate;
 pub mod subscriptions;
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,6 +20,7 @@ use light::{LightOffsets, parent_of};
 use super::change_set::ChangeSet;
 use skylark_core::config::limit_reached;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::planted::{Bug, planted};
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::tables::GroupOffsets;
@@ -35,27 +35,27 @@ use skylark_core::wire::types::DataVersion;
 const MAX_GROUP_TOPICS: usize = MAX_ENTRIES - 2;
 
 /// One consumer group's offsets in one topic: the next offset to consume, by queue id.
-pub type QueueOffsets = BTreeMap<u32, i64>;
+pub type QueueOffsets = OrdMap<u32, i64>;
 
 /// Offsets by consumer group and topic.
-type Table = BTreeMap<String, BTreeMap<String, QueueOffsets>>;
+type Table = OrdMap<String, OrdMap<String, QueueOffsets>>;
 
 /// Topic names by consumer group.
-pub type GroupTopics = BTreeMap<String, BTreeSet<String>>;
+pub type GroupTopics = OrdMap<String, OrdSet<String>>;
 
 /// The offsets of all consumer groups.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerOffsets {
     table: Table,
     /// Reverse index: the consumer groups that have offsets in each topic.
-    groups_by_topic: BTreeMap<String, BTreeSet<String>>,
+    groups_by_topic: OrdMap<String, OrdSet<String>>,
     /// The number of (group, topic) pairs, and the total number of queues in them.
     count: (usize, usize),
     /// Offset resets that the consumer group has not seen yet. The broker ignores offset commits for these queues until
     /// the group's next pull or pop. Not persisted.
-    resets: BTreeMap<(String, String, u32), i64>,
+    resets: OrdMap<(String, String, u32), i64>,
     /// The offset that each consumer group has pulled up to. Not persisted.
-    pull_offsets: BTreeMap<String, BTreeMap<String, QueueOffsets>>,
+    pull_offsets: OrdMap<String, OrdMap<String, QueueOffsets>>,
     /// The number of queues in `pull_offsets`.
     pull_offset_count: usize,
     in_flight: InFlight,
@@ -228,7 +228,7 @@ impl ConsumerOffsets {
 
     /// Records that a consumer group's lag may have changed in any of its topics.
     pub fn touch_group(&mut self, group: &str) {
-        for topic in self.table.get(group).into_iter().flat_map(BTreeMap::keys) {
+        for topic in self.table.get(group).into_iter().flat_map(OrdMap::keys) {
             touch(&mut self.touched, group, topic);
         }
     }
@@ -284,7 +284,10 @@ impl ConsumerOffsets {
         let is_kept = |topic: &str| only.is_some_and(|only| only != topic);
         let take = |table: &mut Table| {
             let mut topics = table.remove(group).unwrap_or_default();
-            let taken: Vec<_> = topics.extract_if(.., |topic, _| !is_kept(topic)).collect();
+            let taken = match only {
+                Some(topic) => Vec::from_iter(topics.remove_entry(topic)),
+                None => Vec::from_iter(core::mem::take(&mut topics)),
+            };
             table.extend((!topics.is_empty()).then(|| (group.into(), topics)));
             taken
         };
@@ -333,7 +336,7 @@ impl ConsumerOffsets {
     /// Returns the topics in which, or in whose lite topics, a consumer group has offsets.
     pub fn topics(&self, group: &str) -> Vec<&str> {
         let lite = self.light.parents(group).filter(|topic| self.queue_offsets(group, topic).is_none());
-        self.table.get(group).into_iter().flat_map(BTreeMap::keys).map(String::as_str).chain(lite).collect()
+        self.table.get(group).into_iter().flat_map(OrdMap::keys).map(String::as_str).chain(lite).collect()
     }
 
     /// Returns the table in its file format.

@@ -1,11 +1,11 @@
 //! Reads consumer offsets and in-flight messages on a Raft leader, and writes them on the other nodes.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::in_flight::{GroupQueue, InFlightMessage};
 use super::{ConsumerOffsets, touch};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::tables::InFlightRange;
 
@@ -31,11 +31,11 @@ impl ConsumerOffsets {
         self.changes.start();
         self.light_changes.start();
         self.subscriptions.changes.start();
-        self.in_flight.changes.0 = Some(BTreeMap::new());
+        self.in_flight.changes.0 = Some(OrdMap::new());
     }
 
     /// Removes and returns the offsets whose in-flight state has changed, by queue.
-    pub fn take_in_flight_changes(&mut self) -> BTreeMap<GroupQueue, BTreeSet<i64>> {
+    pub fn take_in_flight_changes(&mut self) -> OrdMap<GroupQueue, OrdSet<i64>> {
         self.in_flight.changes.0.as_mut().map(core::mem::take).unwrap_or_default()
     }
 
@@ -52,7 +52,7 @@ impl ConsumerOffsets {
     }
 
     /// Returns the offsets of all in-flight messages, by queue.
-    pub fn in_flight_offsets(&self) -> impl Iterator<Item = (GroupQueue, BTreeSet<i64>)> {
+    pub fn in_flight_offsets(&self) -> impl Iterator<Item = (GroupQueue, OrdSet<i64>)> {
         self.in_flight.table.iter().map(|(queue, state)| (queue.clone(), state.messages.keys().copied().collect()))
     }
 
@@ -62,7 +62,7 @@ impl ConsumerOffsets {
         &self,
         now: Now,
         group_queue: &GroupQueue,
-        changed: &mut BTreeSet<i64>,
+        changed: &mut OrdSet<i64>,
         replicated: &Self,
     ) -> InFlightUpdate {
         let state = self.in_flight.table.get(group_queue);

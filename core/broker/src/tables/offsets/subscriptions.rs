@@ -1,11 +1,11 @@
 //! Remembers when, from where and with which filter each group has read each topic. Only diagnoses depend on this.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::ConsumerOffsets;
 use crate::tables::change_set::ChangeSet;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::activity::SavedSubscription;
 
@@ -19,7 +19,7 @@ const UNDECIDED: i64 = -1;
 #[derive(Clone, Debug, Default)]
 pub struct Subscriptions {
     /// By group and topic.
-    table: BTreeMap<String, BTreeMap<String, SavedSubscription>>,
+    table: OrdMap<String, OrdMap<String, SavedSubscription>>,
     count: usize,
     pub changes: ChangeSet<(String, String)>,
 }
@@ -30,7 +30,7 @@ impl Subscriptions {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &SavedSubscription> {
-        self.table.values().flat_map(BTreeMap::values)
+        self.table.values().flat_map(OrdMap::values)
     }
 
     /// Removes the subscriptions of one group or of all, to one topic or to all.

@@ -5,13 +5,13 @@ mod failures;
 mod recall;
 mod transactions;
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut};
 
 use super::*;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_store::light::LightWrite;
 use skylark_store::recovery::{Recovery, RecoveryStep, StoreInventory};
@@ -28,7 +28,7 @@ pub(super) struct RestartableBroker {
     pub config: BrokerConfig,
     log: Vec<u8>,
     flushed: usize,
-    tables: BTreeMap<Table, Vec<u8>>,
+    tables: OrdMap<Table, Vec<u8>>,
     timer: MemoryTimerFiles,
     /// Whether writes of the timer files fail.
     fail_timer_writes: bool,
@@ -167,8 +167,8 @@ impl RestartableBroker {
 
     /// Returns the delivery count of each message in topic `T`, keyed by the due time in its body. Asserts that no
     /// message was delivered early.
-    fn delivered(&mut self) -> BTreeMap<i64, usize> {
-        let mut counts = BTreeMap::new();
+    fn delivered(&mut self) -> OrdMap<i64, usize> {
+        let mut counts = OrdMap::new();
         for (body, stored, _) in self.records("T") {
             let at: i64 = body.parse().expect("a time");
             assert!(stored >= T0 + at, "DEL-5: {body} was delivered early, at {}", stored - T0);
@@ -391,7 +391,7 @@ fn clean_restart_within_slot_causes_no_duplicates() {
     for at in &times {
         node.send_at(*at);
     }
-    let mut expected: BTreeMap<i64, usize> = times.iter().map(|at| (*at, 1)).collect();
+    let mut expected: OrdMap<i64, usize> = times.iter().map(|at| (*at, 1)).collect();
     for n in 0..20 {
         node.run(633);
         let (level, delay) = [("1", 1_000), ("2", 5_000)][n % 2];

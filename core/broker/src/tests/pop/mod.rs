@@ -113,7 +113,7 @@ fn fields(reply: Option<Reply<ChunkSlice>>) -> GenericResponse<ChunkSlice> {
 fn decode(reply: Option<Reply<ChunkSlice>>) -> Vec<Popped> {
     let fields = fields(reply);
     assert_eq!(fields.slices.is_empty(), fields.code != Code::SUCCESS, "{fields:?}");
-    let split = |text: &str| -> BTreeMap<String, String> {
+    let split = |text: &str| -> OrdMap<String, String> {
         let parts = text.split(';').filter(|part| !part.is_empty()).map(|part| part.rsplit_once(' ').expect("a list"));
         parts.map(|(key, value)| (key.into(), value.into())).collect()
     };
@@ -476,7 +476,7 @@ fn pop_request_string_lengths_are_limited() {
     assert!(world.expect_refusal(pop(&long)).remark.contains("attemptId"));
     assert_eq!(field(&fields(world.request(pop(&long[..255]))), "hasMsg"), "true");
     for (name, len) in [("topic", 300), ("consumerGroup", 300), ("clientId", 1025), ("strategyName", 65)] {
-        let mut query = BTreeMap::from([("topic", "T"), ("consumerGroup", "G")]);
+        let mut query = OrdMap::from([("topic", "T"), ("consumerGroup", "G")]);
         let long = "x".repeat(len);
         query.insert(name, &long);
         let query: Vec<String> = query.iter().map(|(name, value)| format!(r#""{name}":"{value}""#)).collect();

@@ -3,10 +3,9 @@
 //! A new request code fails this test until [`frame`] can encode it, and if the role permits it, until it is listed in
 //! [`PERMITTED`].
 
-use alloc::collections::BTreeSet;
-
 use super::*;
 use skylark_core::ids::{ConnAddrs, LogPos};
+use skylark_core::ordered::OrdSet;
 use skylark_core::record::offset_id;
 use skylark_core::wire::codes::{REQUESTS, Support, request as rc};
 use skylark_core::wire::request::Lane;
@@ -285,7 +284,7 @@ fn token_reaches_no_room_that_it_does_not_grant_by_any_request() {
 }
 
 fn try_every_request(mut scene: Scene) {
-    let (before, mut permitted) = (scene.bobs_state(), BTreeSet::new());
+    let (before, mut permitted) = (scene.bobs_state(), OrdSet::new());
     // The second round runs with the subscriptions and memberships that the first one has obtained.
     for round in 0..2 {
         for row in REQUESTS {

@@ -10,17 +10,17 @@ use crate::consume_queue::{CqUnit, OffsetRange, PAGE, UNIT};
 use crate::light::LightWrite;
 use crate::memory::MemoryStore;
 use crate::{Capacity, StoreCompletion, StoreRequest, StoreRequestKind};
-use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::vec;
 use skylark_core::ids::LoadId;
+use skylark_core::ordered::OrdMap;
 
 /// An in-memory store whose bytes a test can corrupt.
 #[derive(Clone, Default)]
 struct Image {
     segment: u64,
     log: Vec<u8>,
-    units: BTreeMap<(String, u32), Vec<u8>>,
+    units: OrdMap<(String, u32), Vec<u8>>,
     checkpoint: Option<Vec<u8>>,
     bad_blocks: Vec<Range<u64>>,
     /// If set, reads of the queue files fail.

@@ -7,12 +7,12 @@
 mod send;
 pub mod transport;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use serde_json::Value;
 use skylark_admin::{COMMANDS, CommandOutput, CommandSpec, FLAGS, Invocation};
+use skylark_core::ordered::OrdMap;
 
 use crate::args::cluster::ClusterArgs;
 use crate::args::credentials::CredentialArgs;
@@ -134,7 +134,7 @@ impl Admin {
         let invocation = Invocation {
             flags: self.flags()?,
             namesrvs: self.get("namesrvAddr").unwrap_or_default().split(';').map(ToOwned::to_owned).collect(),
-            transport: transport::Tcp,
+            transport: std::rc::Rc::new(transport::Tcp),
             credentials: CredentialArgs::from_arg_matches(&self.matches)?.credentials()?,
             dry_run: self.flag("dry-run"),
             planned: Vec::new().into(),
@@ -184,8 +184,8 @@ impl Admin {
     }
 
     /// Returns the flag values by name, with times converted to Unix milliseconds.
-    fn flags(&self) -> Result<BTreeMap<String, String>, CommandError> {
-        let mut flags = BTreeMap::new();
+    fn flags(&self) -> Result<OrdMap<String, String>, CommandError> {
+        let mut flags = OrdMap::new();
         for (name, kind, _) in FLAGS {
             let value = match self.get(name) {
                 Some(text) if *kind == "TIME" && text != "-1" => {

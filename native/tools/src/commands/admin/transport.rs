@@ -5,7 +5,8 @@ use std::io;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use skylark_admin::Transport;
+use futures::future::LocalBoxFuture;
+use skylark_admin::{Exchange, Transport};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::MAX_FRAME;
 use skylark_core::wire::front_door::{TUNNELED, tunnel_request};
@@ -68,8 +69,12 @@ pub fn set_tls(tls: Option<Connector>) {
 pub struct Tcp;
 
 impl Transport for Tcp {
-    async fn exchange(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
-        KeepAlive::default().exchange(address, frame).await
+    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
+        Box::pin(async { KeepAlive::default().send(address, frame).await })
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep(duration))
     }
 }
 
@@ -95,10 +100,8 @@ impl KeepAlive {
         let index = idle.iter().position(|(known, ..)| known == address)?;
         Some(idle.swap_remove(index).2)
     }
-}
 
-impl Transport for KeepAlive {
-    async fn exchange(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
+    async fn send(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
         let path = self.path.as_ref().unwrap_or(&DEFAULT_PATH);
         let idle = self.take_idle(address);
         let hint = if idle.is_none() { " (if it requires TLS, pass --tls)" } else { "" };
@@ -118,6 +121,16 @@ impl Transport for KeepAlive {
         }
         self.idle.borrow_mut().push((address.into(), Instant::now(), socket));
         Ok(response)
+    }
+}
+
+impl Transport for KeepAlive {
+    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
+        Box::pin(self.send(address, frame))
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep(duration))
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! Invariant: memory use does not grow with the number of messages or errors.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use crate::bench::Latencies;
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, pluralize, print_line};
 use skylark_client::{ClientError, ErrorKind, SendStatus};
+use skylark_core::ordered::OrdMap;
 
 const PERCENTILES: [(&str, f64); 5] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("max", 100.0)];
 
@@ -26,7 +26,7 @@ pub(super) struct Report {
     /// The number of measured messages that a broker stored, with any status.
     stored: u64,
     /// The count and the first message of each kind of error, by operation and kind. Includes the warm-up.
-    errors: BTreeMap<(&'static str, String), (u64, String)>,
+    errors: OrdMap<(&'static str, String), (u64, String)>,
     /// An error that ends the run.
     pub permanent_error: Option<String>,
     /// The times of the first and the last failed send since a message was last stored.

@@ -3,10 +3,10 @@
 //! Invariant: only names that this run generated are ever created or deleted. A topic or group that the user names is
 //! only used.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::request::{Admin, Body, Group, Namesrv, Request};
 
@@ -28,7 +28,7 @@ pub(super) struct Resources {
     /// `None` if there are no consumers.
     pub group: Option<String>,
     /// The address of each master, by broker name.
-    masters: BTreeMap<String, String>,
+    masters: OrdMap<String, String>,
     /// Whether the run has certainly created nothing.
     is_untouched: bool,
     /// Whether a consumer may have pulled from the brokers.
@@ -51,7 +51,7 @@ impl Resources {
             run_name,
             topic,
             group,
-            masters: BTreeMap::new(),
+            masters: OrdMap::new(),
             is_untouched: true,
             is_ready: false,
             client,
@@ -87,7 +87,7 @@ impl Resources {
     }
 
     /// Returns the masters of the user's topic, or all masters if the topic is temporary.
-    async fn find_masters(&self) -> Result<BTreeMap<String, String>, CommandError> {
+    async fn find_masters(&self) -> Result<OrdMap<String, String>, CommandError> {
         let (admin, topic) = (self.client.admin(), &self.topic);
         let brokers = match self.temporary_topic() {
             Some(_) => admin.clusters().await?.brokers,

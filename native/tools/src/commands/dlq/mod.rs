@@ -3,12 +3,12 @@
 mod select;
 
 use std::cell::Cell as Counter;
-use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 use skylark_admin::operator::{ConsumerMode, DeadLetter, DeadLetterQueue, ResendProgress, Selection, Unrecorded};
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::failure::{DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR};
 use skylark_core::record::properties::{self, KEYS, TAGS};
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
@@ -174,7 +174,7 @@ impl List {
 
     async fn summarize(&self, cluster: &Cluster) -> Result<(), CommandError> {
         let queues = cluster.dead_letter_queues(None).await;
-        let mut by_group: BTreeMap<&str, Vec<&DeadLetterQueue>> = BTreeMap::new();
+        let mut by_group: OrdMap<&str, Vec<&DeadLetterQueue>> = OrdMap::new();
         for queue in &queues {
             by_group.entry(&queue.group).or_default().push(queue);
         }
@@ -345,7 +345,7 @@ impl Resend {
             "dryRun": dry_run,
             "selected": selected,
             "resent": resent,
-            "retryTopics": *progress.resent.borrow(),
+            "retryTopics": Value::from_iter(progress.resent.borrow().clone()),
             "interrupted": is_interrupted,
         });
         self.scope.report(&cluster, json, || {

@@ -1,11 +1,11 @@
 //! The options that select dead letters.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use skylark_admin::operator::{DeadLetterFilter, DeadLetterQueue, Selection};
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::Unix;
 
 use super::count;
@@ -91,7 +91,7 @@ impl Targets {
             cluster.require_absent().await;
             return Ok(selections);
         }
-        let ids: BTreeSet<String> = self.id.iter().map(|id| id.trim().into()).collect();
+        let ids: OrdSet<String> = self.id.iter().map(|id| id.trim().into()).collect();
         let (read, total) = (Cell::new(0), count(queues, true));
         let search = cluster.find_dead_letters(queues, &ids, include_resent, || read.set(read.get() + 1));
         let (selections, found) = with_progress(search, || format!("searched {} of {total}", read.get())).await;

@@ -2,14 +2,13 @@
 
 mod remedies;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 use skylark_admin::diagnosis::{Cause, GroupDiagnosis};
 use skylark_admin::operator::{
     DeadLetterQueue, Difference, GroupState, GroupUpdate, QueueLag, QueueReset, merge_attributes,
 };
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::lite::LiteLag;
 use skylark_core::wire::light::LiteTopic;
@@ -235,7 +234,7 @@ fn summary_json(group: &GroupState, diagnosis: Option<&GroupDiagnosis>, dead_let
         "members": group.members.len(),
         "lag": group.lag(),
         "deadLetters": pending_dead_letters(dead_letters, &group.name),
-        "topics": group.topics(),
+        "topics": Vec::from_iter(group.topics()),
     })
 }
 
@@ -380,9 +379,9 @@ impl Describe {
         json["brokers"] = json!(broker_names(&cluster));
         json["diagnosis"] = diagnosis.to_json();
         json["settings"] = settings.collect();
-        json["attributes"] = json!(attributes(&group));
+        json["attributes"] = Value::from_iter(attributes(&group));
         json["differences"] = group.differences(&broker_names(&cluster)).iter().map(Difference::to_json).collect();
-        json["subscriptions"] = json!(group.subscriptions);
+        json["subscriptions"] = Value::from_iter(group.subscriptions.clone());
         json["conflict"] = json!(group.conflict);
         json["clients"] =
             members.map(|(id, at)| json!({ "clientId": id, "address": at.address, "language": at.language })).collect();
@@ -415,7 +414,7 @@ impl Describe {
 }
 
 /// Returns the attributes that a group has on any broker.
-fn attributes(group: &GroupState) -> BTreeMap<&str, &str> {
+fn attributes(group: &GroupState) -> OrdMap<&str, &str> {
     group.configs.values().flat_map(|config| &config.attributes).map(|(name, value)| (&**name, &**value)).collect()
 }
 
@@ -526,7 +525,7 @@ impl Reset {
         let name = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
         let group = find_group(&cluster, name).await?;
-        let topics: BTreeSet<&str> =
+        let topics: OrdSet<&str> =
             if self.topic.is_empty() { group.topics() } else { self.topic.iter().map(String::as_str).collect() };
         let timestamp = match self.to {
             StartFrom::First => 0,

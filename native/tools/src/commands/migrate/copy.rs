@@ -3,10 +3,10 @@
 //! Topics beyond the limits of one bridge are copied in batches. A lane's name does not depend on the other topics of
 //! its bridge, so the batches can differ between runs.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use skylark_bridge::{BridgeConfig, LaneSummary, MAX_LANES, Mapping};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::bridge::{BridgeState, MAX_TOPICS};
 
 use super::inventory::{Connection, PROGRESS_INTERVAL, QueueId, count};
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The lanes of each topic.
-pub(super) type Lanes = BTreeMap<String, Vec<LaneSummary>>;
+pub(super) type Lanes = OrdMap<String, Vec<LaneSummary>>;
 
 pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, report: &mut Report<'_>) -> Result<Lanes> {
     let (mut rest, mut lanes) = (&plan.topics[..], Lanes::new());
@@ -79,7 +79,7 @@ fn start_bridge(
 /// `later` and `total` are the numbers of messages in the later batches and in all batches.
 async fn wait_for_copies(bridge: &RunningBridge, topics: &[TopicPlan], (later, total): (u64, u64)) -> Result<()> {
     let (mut printed_at, mut advanced_at) = (Instant::now(), Instant::now());
-    let (mut finished, mut least_remaining) = (BTreeSet::new(), u64::MAX);
+    let (mut finished, mut least_remaining) = (OrdSet::new(), u64::MAX);
     while finished.len() < topics.len() {
         tokio::time::sleep(POLL_INTERVAL).await;
         let (status, lanes) = (bridge.status(), lanes_of(bridge));

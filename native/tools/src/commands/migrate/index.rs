@@ -4,10 +4,10 @@
 //! count as the ends of an unbroken span, so a queue with one source takes a few reads regardless of its length. A queue
 //! with several sources is read in full.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use skylark_bridge::{copied_from, group_name, identity};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::Record;
 
 use super::copy::Lanes;
@@ -24,11 +24,11 @@ const PAGE: i64 = 64;
 pub(super) struct TopicIndex<'a> {
     pub topic: &'a TopicPlan,
     /// The source queue of each lane.
-    pub lanes: BTreeMap<u64, QueueId>,
+    pub lanes: OrdMap<u64, QueueId>,
     /// The destination's queues.
     pub queues: Queues,
     /// The copies in each destination queue, in order.
-    pub spans: BTreeMap<QueueId, Vec<Span>>,
+    pub spans: OrdMap<QueueId, Vec<Span>>,
     /// The number of planned messages that need no copy, because they moved while they were pending.
     moved: u64,
 }
@@ -51,8 +51,8 @@ impl<'a> TopicIndex<'a> {
         moved: &Moved,
     ) -> Result<Self> {
         let queues = migration.destination.queues(&topic.destination).await?;
-        let mut index = Self { topic, lanes: BTreeMap::new(), queues, spans: BTreeMap::new(), moved: 0 };
-        let mut ends: BTreeMap<&QueueId, BTreeMap<u64, i64>> = BTreeMap::new();
+        let mut index = Self { topic, lanes: OrdMap::new(), queues, spans: OrdMap::new(), moved: 0 };
+        let mut ends: OrdMap<&QueueId, OrdMap<u64, i64>> = OrdMap::new();
         for lane in lanes.get(&topic.name).into_iter().flatten() {
             let source = (lane.queue.broker.clone(), lane.queue.id);
             if let (Some(destination), Some(planned)) = (&lane.destination, topic.queues.get(&source)) {
@@ -74,7 +74,7 @@ impl<'a> TopicIndex<'a> {
         }
         for (queue, planned) in topic.queues.iter().filter(|_| !moved.delayed.is_empty()) {
             let spans = index.spans.values().flatten().filter(|span| index.lanes[&span.lane] == *queue);
-            let copied: BTreeSet<_> = spans.map(|span| (span.source, span.len)).chain([(planned.end, 0)]).collect();
+            let copied: OrdSet<_> = spans.map(|span| (span.source, span.len)).chain([(planned.end, 0)]).collect();
             let mut next = planned.start;
             for (first, len) in copied {
                 let scan = migration.source.scan(&topic.name, queue, next..first.min(planned.end), |record| {
@@ -88,12 +88,7 @@ impl<'a> TopicIndex<'a> {
     }
 
     /// Reads a destination queue until each lane has reached its source offset in `ends`.
-    async fn read_queue(
-        &self,
-        cluster: &Inventory,
-        queue: &QueueId,
-        mut ends: BTreeMap<u64, i64>,
-    ) -> Result<Vec<Span>> {
+    async fn read_queue(&self, cluster: &Inventory, queue: &QueueId, mut ends: OrdMap<u64, i64>) -> Result<Vec<Span>> {
         let (mut unread, mut spans) = (self.queues.get(queue).cloned().unwrap_or_default(), Vec::<Span>::new());
         ends.retain(|_, end| *end > 0);
         while !unread.is_empty() && !ends.is_empty() {
@@ -151,7 +146,7 @@ impl<'a> TopicIndex<'a> {
     pub(super) fn compare(&self, migration: &Migration, plan: &Plan, report: &mut Report<'_>) {
         let (topic, name) = (self.topic, &self.topic.name);
         let ((found, duplicates), mut has_moved) = (self.count_copies(), false);
-        let paired: BTreeMap<_, _> = topic.source.keys().zip(topic.destination.keys()).collect();
+        let paired: OrdMap<_, _> = topic.source.keys().zip(topic.destination.keys()).collect();
         for (queue, spans) in &self.spans {
             for span in spans {
                 let source = &self.lanes[&span.lane];

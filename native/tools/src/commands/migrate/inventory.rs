@@ -1,13 +1,13 @@
 //! Reads a cluster's brokers, with their settings, topics, consumer groups and offsets.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use skylark_admin::Invocation;
 use skylark_admin::operator::{Broker, parse_records};
 use skylark_bridge::Endpoint;
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::{Record, queue_offset};
 use skylark_core::wire::body::pop::ModeTable;
 use skylark_core::wire::body::{GroupConfig, GroupTable, KeyValues, OffsetTable, TopicConfigTable};
@@ -33,12 +33,12 @@ const PAGE_BYTES: usize = 1 << 20;
 /// A broker name and a queue ID.
 pub(super) type QueueId = (String, i32);
 /// The retained offsets of each queue of a topic.
-pub(super) type Queues = BTreeMap<QueueId, Range<i64>>;
+pub(super) type Queues = OrdMap<QueueId, Range<i64>>;
 /// One group's committed offsets in one topic.
-pub(super) type Offsets = BTreeMap<QueueId, i64>;
+pub(super) type Offsets = OrdMap<QueueId, i64>;
 
 /// The committed offsets, by topic or light queue and then by group.
-type AllOffsets = BTreeMap<String, BTreeMap<String, Offsets>>;
+type AllOffsets = OrdMap<String, OrdMap<String, Offsets>>;
 
 pub(super) struct Connection {
     pub endpoint: Endpoint,
@@ -49,7 +49,7 @@ pub(super) struct Inventory {
     pub connection: Connection,
     pub cluster: Cluster,
     /// The masters, by broker name.
-    pub masters: BTreeMap<String, Master>,
+    pub masters: OrdMap<String, Master>,
 
     pub offsets: AllOffsets,
     printed_at: Cell<Instant>,
@@ -58,9 +58,9 @@ pub(super) struct Inventory {
 pub(super) struct Master {
     pub broker: Broker,
     /// The settings and a Skylark broker's runtime info.
-    properties: BTreeMap<String, String>,
-    pub topics: BTreeMap<String, TopicConfig>,
-    pub groups: BTreeMap<String, GroupConfig>,
+    properties: OrdMap<String, String>,
+    pub topics: OrdMap<String, TopicConfig>,
+    pub groups: OrdMap<String, GroupConfig>,
     /// Each group and topic that an operator has blocked.
     pub forbidden: Vec<(String, String)>,
     pub modes: ModeTable,
@@ -80,7 +80,7 @@ impl Inventory {
         let masters = concurrently(cluster.brokers().into_iter().map(|broker| Master::read(&cluster, broker))).await?;
         let masters = masters.into_iter().map(|master| (master.broker.name.clone(), master)).collect();
         let mut inventory =
-            Self { connection, cluster, masters, offsets: BTreeMap::new(), printed_at: Instant::now().into() };
+            Self { connection, cluster, masters, offsets: OrdMap::new(), printed_at: Instant::now().into() };
         inventory.offsets = inventory.read_offsets().await?;
         Ok(inventory)
     }
@@ -123,7 +123,7 @@ impl Inventory {
     }
 
     /// Returns a topic's configuration on each broker that has it.
-    pub(super) fn layout(&self, topic: &str) -> BTreeMap<String, TopicConfig> {
+    pub(super) fn layout(&self, topic: &str) -> OrdMap<String, TopicConfig> {
         self.masters
             .iter()
             .filter_map(|(name, master)| Some((name.clone(), master.topics.get(topic)?.clone())))
@@ -135,7 +135,7 @@ impl Inventory {
     }
 
     /// Reads the current offsets of all read queues in a layout.
-    pub(super) async fn queues(&self, layout: &BTreeMap<String, TopicConfig>) -> Result<Queues> {
+    pub(super) async fn queues(&self, layout: &OrdMap<String, TopicConfig>) -> Result<Queues> {
         let mut queues = Queues::new();
         for (name, config) in layout {
             let stats = self.cluster.topic_queues(self.broker(name)?, &config.name).await?;
@@ -289,8 +289,7 @@ impl Master {
     async fn read(cluster: &Cluster, broker: &Broker) -> Result<Self> {
         let settings = cluster.request(broker, &Request::Admin(Admin::Config)).await?.text();
         let settings = settings.lines().filter_map(|line| line.split_once('='));
-        let mut properties: BTreeMap<String, String> =
-            settings.map(|(key, value)| (key.into(), value.into())).collect();
+        let mut properties: OrdMap<String, String> = settings.map(|(key, value)| (key.into(), value.into())).collect();
         // Only Skylark has `haSlaves`. A busy Apache broker can take many seconds to compute its runtime info.
         if properties.contains_key("haSlaves") {
             properties.extend(KeyValues::decode(&cluster.request(broker, &Request::BrokerInfo).await?.body)?.entries);

@@ -3,9 +3,9 @@
 //! Invariant: an offset only moves forward, and only over copies of messages that its group has consumed at the source.
 //! A repeated cutover therefore neither rewinds a consumer nor skips a message that was sent to the destination.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::properties::light_offset;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::LiteTopic;
@@ -36,7 +36,7 @@ pub(super) async fn carry(
     indexes: &[TopicIndex<'_>],
     report: &mut Report<'_>,
 ) -> Result<()> {
-    let indexes: BTreeMap<_, _> = indexes.iter().map(|index| (index.topic.name.as_str(), index)).collect();
+    let indexes: OrdMap<_, _> = indexes.iter().map(|index| (index.topic.name.as_str(), index)).collect();
     let mut subscriptions = Vec::new();
     for (topic, groups) in &migration.source.offsets {
         if let Some(index) = indexes.get(LiteTopic::from_queue(topic).map_or(topic.as_str(), |lite| lite.parent)) {

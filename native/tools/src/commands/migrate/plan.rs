@@ -3,11 +3,11 @@
 //! Invariant: a topic or group that the destination already has keeps its settings, except for
 //! [`Plan::restore_write_queues`].
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use skylark_admin::operator::{is_system_group, is_system_topic};
 use skylark_bridge::{MAX_LANES, Mapping};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::properties::{self, BRIDGE_VIA};
 use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, is_state_attribute};
 use skylark_core::wire::body::pop::RequestMode;
@@ -30,12 +30,12 @@ use skylark_client::internal::clock::Clock;
 const READ_WRITE: i32 = 6;
 
 /// A topic's configuration, by broker name.
-type Layout = BTreeMap<String, TopicConfig>;
+type Layout = OrdMap<String, TopicConfig>;
 
 pub(super) struct Plan {
     /// Sorted by name.
     pub topics: Vec<TopicPlan>,
-    pub groups: BTreeMap<String, GroupConfig>,
+    pub groups: OrdMap<String, GroupConfig>,
 }
 
 pub(super) struct TopicPlan {
@@ -54,11 +54,7 @@ pub(super) struct TopicPlan {
 
 impl Plan {
     /// Checks the brokers, and returns the names of the topics to migrate.
-    pub(super) fn select(
-        migration: &Migration,
-        options: &Migrate,
-        report: &mut Report<'_>,
-    ) -> Result<BTreeSet<String>> {
+    pub(super) fn select(migration: &Migration, options: &Migrate, report: &mut Report<'_>) -> Result<OrdSet<String>> {
         check_brokers(migration, &options.expect, report)?;
         select_topics(&migration.source, &options.topics)
     }
@@ -66,11 +62,11 @@ impl Plan {
     pub(super) async fn new(
         migration: &Migration,
         options: &Migrate,
-        names: BTreeSet<String>,
+        names: OrdSet<String>,
         report: &mut Report<'_>,
     ) -> Result<Self> {
         let topics = concurrently(names.into_iter().map(|name| TopicPlan::new(migration, name))).await?;
-        let mut plan = Self { topics, groups: BTreeMap::new() };
+        let mut plan = Self { topics, groups: OrdMap::new() };
         plan.select_groups(&migration.source, options.topics.is_empty(), report);
         for topic in &plan.topics {
             topic.check_settings(report);
@@ -110,11 +106,13 @@ impl Plan {
         }
         self.groups.retain(|name, _| !is_system_group(name) && !name.starts_with(BRIDGE_GROUP_PREFIX));
         // Apache's broker creates a group under any name, but no client can consume under such a one.
-        for (name, _) in
-            self.groups.extract_if(.., |name, _| !(1..=255).contains(&name.len()) || !name.chars().all(is_name_char))
-        {
-            report.warn(format!("group {name} has an invalid name, and is not migrated"));
-        }
+        self.groups.retain(|name, _| {
+            let is_valid = (1..=255).contains(&name.len()) && name.chars().all(is_name_char);
+            if !is_valid {
+                report.warn(format!("group {name} has an invalid name, and is not migrated"));
+            }
+            is_valid
+        });
         report.groups = self.groups.keys().cloned().collect();
         if let Some(queue) = source.offsets.keys().find(|name| is_light(name) && LiteTopic::from_queue(name).is_none())
         {
@@ -126,7 +124,7 @@ impl Plan {
 
     async fn check_groups(&self, migration: &Migration, report: &mut Report<'_>) -> Result<()> {
         let settings = |group: &GroupConfig| {
-            let attributes: BTreeSet<_> = group.attributes.iter().cloned().collect();
+            let attributes: OrdSet<_> = group.attributes.iter().cloned().collect();
             (group.consume_enable, group.broadcast_enable, group.orderly, group.retry_max, attributes)
         };
         for name in self.groups.keys() {
@@ -182,14 +180,14 @@ impl Plan {
             let groups = groups.map(|group| self.group_on(source, name, group));
             concurrently(groups.map(async |config| Ok(cluster.put_group(broker, None, config).await?))).await?;
 
-            let modes: BTreeMap<_, _> = source.masters.values().flat_map(|master| &master.modes.modes).collect();
+            let modes: OrdMap<_, _> = source.masters.values().flat_map(|master| &master.modes.modes).collect();
             for (key @ (topic, group), mode) in modes {
                 if is_selected(group, topic) && !master.modes.modes.contains_key(key) {
                     let mode = RequestMode { topic: topic.clone(), group: group.clone(), mode: *mode }.encode();
                     cluster.request(broker, &Request::Pop(Pop::SetMode { mode: Body(&mode) })).await?;
                 }
             }
-            let forbidden: BTreeSet<_> = source.masters.values().flat_map(|master| &master.forbidden).collect();
+            let forbidden: OrdSet<_> = source.masters.values().flat_map(|master| &master.forbidden).collect();
             for (group, topic) in forbidden {
                 if is_selected(group, topic) && !master.groups.contains_key(group) {
                     let request = Request::Group(Group::Forbidden { group, topic, readable: Some(false) });
@@ -304,7 +302,7 @@ impl TopicPlan {
 
     /// Returns the offsets of each source queue with its destination queue, if the layout is the same.
     fn pairs(&self) -> impl Iterator<Item = (&Range<i64>, QueueId)> {
-        let brokers: BTreeMap<_, _> =
+        let brokers: OrdMap<_, _> =
             self.source.keys().zip(self.destination.keys()).filter(|_| self.keeps_layout()).collect();
         self.queues
             .iter()
@@ -313,7 +311,7 @@ impl TopicPlan {
 
     fn check_settings(&self, report: &mut Report<'_>) {
         let Self { name, source, destination, .. } = self;
-        let mut unsupported: BTreeSet<_> = Mapping::parse(name).err().map(|error| error.0).into_iter().collect();
+        let mut unsupported: OrdSet<_> = Mapping::parse(name).err().map(|error| error.0).into_iter().collect();
         for (key, supported) in [("queue.type", "SimpleCQ"), ("cleanup.policy", "DELETE")] {
             let values = values(source, key).into_iter().filter(|value| *value != supported);
             unsupported.extend(values.map(|value| format!("Skylark does not support {key}={value}")));
@@ -322,7 +320,9 @@ impl TopicPlan {
         for reason in unsupported {
             report.error(format!("cannot migrate topic {name}: {reason}; select other topics with --topic"));
         }
-        let types = |layout| &values(layout, "message.type") - &BTreeSet::from(["NORMAL", "UNSPECIFIED"]);
+        let types = |layout| -> OrdSet<_> {
+            values(layout, "message.type").into_iter().filter(|it| !["NORMAL", "UNSPECIFIED"].contains(it)).collect()
+        };
         if types(source) != types(destination) {
             report
                 .error(format!("topic {name} has another message.type at the destination; change or delete it there"));
@@ -345,7 +345,7 @@ impl TopicPlan {
             report.error(format!("topic {name} came to the source in a migration named {bridge}; pass another --name"));
         }
         // After a cutover, applications write the first message of a queue that had nothing to copy.
-        let writers: BTreeSet<_> = self.destination_paths.iter().filter_map(|path| path.rsplit(',').next()).collect();
+        let writers: OrdSet<_> = self.destination_paths.iter().filter_map(|path| path.rsplit(',').next()).collect();
         if let Some(writer) = writers.last().filter(|_| !writers.contains(&**bridge) && !self.source_paths.is_empty()) {
             let resume = format!("if an earlier run copied them, use its access key and --name {writer}; otherwise, ");
             let resume = if writer.is_empty() { "" } else { &resume };
@@ -423,14 +423,14 @@ fn check_brokers(migration: &Migration, expected: &[String], report: &mut Report
     Ok(())
 }
 
-fn select_topics(source: &Inventory, selected: &[String]) -> Result<BTreeSet<String>> {
+fn select_topics(source: &Inventory, selected: &[String]) -> Result<OrdSet<String>> {
     let brokers = source.masters.iter().map(|(name, master)| BrokerData {
         cluster: master.property("brokerClusterName").into(),
         name: name.clone(),
         ..BrokerData::default()
     });
     let brokers: Vec<_> = brokers.collect();
-    let mut names: BTreeSet<_> = source.masters.values().flat_map(|master| master.topics.keys().cloned()).collect();
+    let mut names: OrdSet<_> = source.masters.values().flat_map(|master| master.topics.keys().cloned()).collect();
     names.retain(|name| !is_system_topic(name, &brokers) && !name.starts_with("RMQ_SYS_") && !is_light(name));
     if let Some(name) = selected.iter().find(|name| !names.contains(*name)) {
         return Err(CommandError::Failed(format!("the source has no application topic {name}; check --topic")));
@@ -444,7 +444,7 @@ fn select_topics(source: &Inventory, selected: &[String]) -> Result<BTreeSet<Str
 
 /// Returns the layout of a new destination topic, on the brokers with the same names if they all exist.
 fn place(Migration { source, destination, .. }: &Migration, layout: &Layout) -> Layout {
-    let mut brokers: BTreeSet<_> = layout.keys().collect();
+    let mut brokers: OrdSet<_> = layout.keys().collect();
     if brokers.iter().any(|name| !destination.masters.contains_key(*name)) {
         let first = source.masters.keys().position(|name| layout.contains_key(name)).unwrap_or(0);
         brokers = destination.masters.keys().cycle().skip(first).take(layout.len()).collect();
@@ -482,7 +482,7 @@ fn has_lite_topics(layout: &Layout) -> bool {
 }
 
 /// Returns the values that an attribute has on the brokers.
-fn values<'a>(layout: &'a Layout, key: &str) -> BTreeSet<&'a str> {
+fn values<'a>(layout: &'a Layout, key: &str) -> OrdSet<&'a str> {
     layout.values().filter_map(|config| attribute(&config.attributes, key)).collect()
 }
 

@@ -2,10 +2,10 @@
 //!
 //! Invariant: the exit code is 0, and `complete` is `true` in JSON, only if the report has no errors.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use clap::ValueEnum;
 use serde_json::{Value, json};
+
+use skylark_core::ordered::{OrdMap, OrdSet};
 
 use super::index::Span;
 use super::inventory::QueueId;
@@ -35,18 +35,18 @@ pub(super) enum Risk {
 pub(super) struct Report<'a> {
     options: &'a Migrate,
     name: String,
-    pub topics: BTreeMap<String, TopicRow>,
+    pub topics: OrdMap<String, TopicRow>,
     pub groups: Vec<String>,
     /// The result of a cutover, by group and topic.
-    pub offsets: BTreeMap<(String, String), OffsetRow>,
+    pub offsets: OrdMap<(String, String), OffsetRow>,
     /// The pending messages at the source, by kind and then by topic or group.
-    pub pending: BTreeMap<String, BTreeMap<String, u64>>,
+    pub pending: OrdMap<String, OrdMap<String, u64>>,
     /// The kinds of which there may be more.
-    pub unknown: BTreeSet<String>,
+    pub unknown: OrdSet<String>,
     /// The number of pending messages that this run has moved.
     pub moved: u64,
     /// The topics in which a copy has another queue or offset than its original.
-    pub renumbered: BTreeSet<String>,
+    pub renumbered: OrdSet<String>,
     pub mapping: Vec<MappingRow>,
     /// The number of messages that this run has copied.
     pub copied: u64,
@@ -92,13 +92,13 @@ impl<'a> Report<'a> {
         Self {
             options,
             name: name.into(),
-            topics: BTreeMap::new(),
+            topics: OrdMap::new(),
             groups: Vec::new(),
-            offsets: BTreeMap::new(),
-            pending: BTreeMap::new(),
-            unknown: BTreeSet::new(),
+            offsets: OrdMap::new(),
+            pending: OrdMap::new(),
+            unknown: OrdSet::new(),
             moved: 0,
-            renumbered: BTreeSet::new(),
+            renumbered: OrdSet::new(),
             mapping: Vec::new(),
             copied: 0,
             warnings: Vec::new(),
@@ -176,11 +176,12 @@ impl<'a> Report<'a> {
  let place = |(broker, queue): &QueueId, offset: i64| json!({ "broker": broker, "queue": queue, "offset": offset });
  json!({ "topic": topic, "from": place(source, span.source), "to": place(destination, span.destination), "count": span.len })
 });
+        let pending = self.pending.iter().map(|(kind, counts)| (kind, Value::from_iter(counts.clone())));
         json!({
             "name": self.name, "dryRun": self.options.dry_run, "cutover": self.options.cutover, "copied": self.copied,
             "topics": topics.collect::<Value>(), "groups": self.groups, "offsets": offsets.collect::<Value>(),
-            "pending": self.pending, "warnings": self.warnings, "errors": self.errors, "complete": !self.has_errors(),
-            "moved": self.moved, "unknown": self.unknown, "mapping": mapping.collect::<Value>(),
+            "pending": pending.collect::<Value>(), "warnings": self.warnings, "errors": self.errors, "complete": !self.has_errors(),
+            "moved": self.moved, "unknown": Vec::from_iter(&self.unknown), "mapping": mapping.collect::<Value>(),
         })
     }
 

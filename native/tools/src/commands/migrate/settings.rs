@@ -1,7 +1,6 @@
 //! Compares the settings of the source's brokers with the destination's, and the plan with the destination's limits.
 
-use std::collections::BTreeSet;
-
+use skylark_core::ordered::OrdSet;
 use skylark_core::record::{DelayLevels, SCHEDULE_TOPIC};
 
 use super::Migration;
@@ -39,7 +38,7 @@ pub(super) async fn check(Migration { source, destination, .. }: &Migration, pla
         // A broker with a source broker's name takes only that broker's place.
         let sources = source.masters.iter().filter(|(old, _)| *old == name || !destination.masters.contains_key(*old));
         for (key, value, risk) in
-            sources.flat_map(|(_, old)| differences(old, master, &used_levels)).collect::<BTreeSet<_>>()
+            sources.flat_map(|(_, old)| differences(old, master, &used_levels)).collect::<OrdSet<_>>()
         {
             let problem = format!(
                 "destination broker {name} has {key}={}, but the source has {value}; set that value",

@@ -13,13 +13,14 @@ mod summary;
 use std::time::Duration;
 
 use clap::Args;
+use skylark_admin::Invocation;
 use skylark_admin::diagnosis::survey::{self, Expected, ReplicaSet, Survey};
 use skylark_admin::diagnosis::{Health, diagnose};
 use skylark_admin::operator::Cluster;
 use skylark_core::time::Unix;
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 
-use self::probe::{Prober, TimedTransport};
+use self::probe::TimedTransport;
 use super::admin::transport::set_tls;
 use crate::args::cluster::ClusterArgs;
 use crate::args::time;
@@ -67,7 +68,7 @@ impl Status {
         let transport = TimedTransport { tls: self.cluster.tls.connector()?, timeout: self.timeout };
         set_tls(transport.tls.clone());
         let namesrvs = self.cluster.namesrv.split(';').map(String::from).collect();
-        let prober = Prober::new(transport, namesrvs, self.cluster.auth.credentials()?);
+        let prober = Invocation::new(transport, namesrvs, self.cluster.auth.credentials()?);
         if let Some(broker) = &self.forget {
             forget_broker(&prober, broker).await?;
         }
@@ -92,7 +93,7 @@ impl Status {
     }
 }
 
-async fn forget_broker(prober: &Prober, broker: &str) -> Result<(), CommandError> {
+async fn forget_broker(prober: &Invocation, broker: &str) -> Result<(), CommandError> {
     for address in &prober.namesrvs {
         let result = prober.probe(address, Request::Namesrv(Namesrv::ForgetBroker { broker })).await;
         result.map_err(|failure| {
@@ -106,7 +107,7 @@ async fn forget_broker(prober: &Prober, broker: &str) -> Result<(), CommandError
     Ok(())
 }
 
-async fn acknowledge_losses(prober: &Prober, survey: &Survey) -> Result<(), CommandError> {
+async fn acknowledge_losses(prober: &Invocation, survey: &Survey) -> Result<(), CommandError> {
     for (broker, details) in survey.sets.iter().flat_map(ReplicaSet::responding) {
         let Some(until) = details.losses.iter().map(|loss| Unix(loss.at)).max() else { continue };
         let address = &broker.address;

@@ -20,7 +20,7 @@ const MAX_NOTES: usize = 3;
 pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
     let mut namesrvs = Table::new(&["NAMESERVER", "STATE", "BROKERS"]);
     for namesrv in &survey.namesrvs {
-        let brokers = namesrv.brokers.as_ref().ok().map(std::collections::BTreeSet::len);
+        let brokers = namesrv.brokers.as_ref().ok().map(skylark_core::ordered::OrdSet::len);
         namesrvs.row([(&namesrv.address).into(), state_cell(&namesrv.brokers), brokers.into()]);
     }
     print_section(&namesrvs);
@@ -56,7 +56,7 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
 }
 
 fn print_notes(notes: &[Problem]) {
-    let mut counts = std::collections::BTreeMap::new();
+    let mut counts = skylark_core::ordered::OrdMap::new();
     let is_shown = |note: &&Problem| {
         let count = counts.entry(note.kind).or_insert(0);
         *count += 1;
@@ -183,7 +183,7 @@ fn summary_table(survey: &Survey, summary: &Summary) -> Table {
 
 pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) -> Value {
     let namesrvs = survey.namesrvs.iter().map(|namesrv| {
-        let brokers = namesrv.brokers.as_ref().ok().map(std::collections::BTreeSet::len);
+        let brokers = namesrv.brokers.as_ref().ok().map(skylark_core::ordered::OrdSet::len);
         json!({ "address": namesrv.address, "state": state(&namesrv.brokers), "brokers": brokers })
     });
     let brokers = brokers(survey).map(|(set, broker)| {

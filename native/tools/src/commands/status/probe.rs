@@ -2,36 +2,37 @@
 
 use std::time::Duration;
 
-use skylark_admin::diagnosis::Host;
-use skylark_admin::{Invocation, Transport};
+use futures::future::LocalBoxFuture;
+use skylark_admin::{Exchange, Transport};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::commands::admin::transport::{Tcp, is_tunneled};
 use skylark_client::Connector;
 use skylark_client::internal::socket;
 
-pub(super) type Prober = Invocation<TimedTransport>;
-
 /// The admin transport with a shorter timeout.
-#[derive(Clone)]
 pub(super) struct TimedTransport {
     pub tls: Option<Connector>,
     pub timeout: Duration,
 }
 
 impl Transport for TimedTransport {
-    async fn exchange(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
-        let response = tokio::time::timeout(self.timeout, Tcp.exchange(address, frame)).await;
-        response.unwrap_or_else(|_| Err(format!("no response within {:?}", self.timeout)))
+    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
+        let response = tokio::time::timeout(self.timeout, Tcp.exchange(address, frame));
+        Box::pin(async { response.await.unwrap_or_else(|_| Err(format!("no response within {:?}", self.timeout))) })
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn unready_reason<'a>(&'a self, address: &'a str) -> LocalBoxFuture<'a, Option<String>> {
+        Box::pin(self.get_readiness(address))
     }
 }
 
-impl Host for TimedTransport {
-    async fn sleep(&self, duration: Duration) {
-        tokio::time::sleep(duration).await;
-    }
-
-    async fn unready_reason(&self, address: &str) -> Option<String> {
+impl TimedTransport {
+    async fn get_readiness(&self, address: &str) -> Option<String> {
         // A tunnel carries no HTTP.
         if is_tunneled() {
             return None;

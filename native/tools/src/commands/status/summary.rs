@@ -1,18 +1,17 @@
 //! Totals the topics, the consumer lag and the dead letters. These figures do not affect the cluster's health, because
 //! their acceptable values depend on the application.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use skylark_admin::diagnosis::Failure;
 use skylark_admin::diagnosis::survey::{ReplicaSet, Survey};
 use skylark_admin::operator::{is_system_group, is_system_topic};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::{BrokerData, ConsumeStats, OffsetTable, TopicConfigTable, TopicStats};
 use skylark_core::wire::json::Reader;
 use skylark_core::wire::request::{Admin, Request};
 
-use super::probe::Prober;
+use skylark_admin::Invocation;
 
 /// Maximum number of concurrent per-group requests to one broker.
 const CONCURRENCY: usize = 16;
@@ -20,8 +19,8 @@ const CONCURRENCY: usize = 16;
 #[derive(Default)]
 pub(super) struct Summary {
     /// The topics that applications created.
-    pub topics: BTreeSet<String>,
-    pub groups: BTreeMap<String, GroupTotals>,
+    pub topics: OrdSet<String>,
+    pub groups: OrdMap<String, GroupTotals>,
     /// The name of each broker that the totals omit, with the reason.
     pub omitted: Vec<(String, String)>,
 }
@@ -33,7 +32,7 @@ pub(super) struct GroupTotals {
     pub dead_letters: u64,
 }
 
-pub(super) async fn collect(prober: &Prober, survey: &Survey) -> Summary {
+pub(super) async fn collect(prober: &Invocation, survey: &Survey) -> Summary {
     let mut total = Summary::default();
     for (set, summary) in survey.sets.iter().zip(join_all(survey.sets.iter().map(|set| ask_set(prober, set))).await) {
         match summary {
@@ -53,7 +52,7 @@ pub(super) async fn collect(prober: &Prober, survey: &Survey) -> Summary {
 }
 
 /// Asks the master, or else a replica, which serves the consumers while there is no master.
-async fn ask_set(prober: &Prober, set: &ReplicaSet) -> Result<Summary, Failure> {
+async fn ask_set(prober: &Invocation, set: &ReplicaSet) -> Result<Summary, Failure> {
     let Some((broker, _)) = set.master().or_else(|| set.responding().next()) else {
         return Err(Failure::Unreachable("it did not report its state".into()));
     };
@@ -81,7 +80,7 @@ async fn ask_set(prober: &Prober, set: &ReplicaSet) -> Result<Summary, Failure> 
 }
 
 /// Returns the lag of each consumer group that has offsets on a broker.
-async fn ask_lags(prober: &Prober, address: &str) -> Result<Vec<(String, u64)>, Failure> {
+async fn ask_lags(prober: &Invocation, address: &str) -> Result<Vec<(String, u64)>, Failure> {
     match prober.probe(address, Request::Admin(Admin::AllConsumeStats { order: false })).await {
         Ok(response) => return parse_lags(&response.body),
         Err(denied @ Failure::Denied(_)) => return Err(denied),
@@ -90,7 +89,7 @@ async fn ask_lags(prober: &Prober, address: &str) -> Result<Vec<(String, u64)>, 
     }
     let offsets = prober.probe(address, Request::Admin(Admin::AllOffsets)).await?;
     let offsets = OffsetTable::decode(&offsets.body).map_err(Failure::malformed)?;
-    let groups: BTreeSet<String> = offsets.entries.into_iter().map(|entry| entry.group).collect();
+    let groups: OrdSet<String> = offsets.entries.into_iter().map(|entry| entry.group).collect();
     let lags = stream::iter(groups).map(async |group| {
         let response =
             prober.probe(address, Request::ConsumeStats { group: &group, topic: None, topics: None }).await?;

@@ -1,10 +1,9 @@
 //! `skylark topic extend`.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::operator::{TopicChange, TopicUpdate};
+use skylark_core::ordered::OrdSet;
 
 use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm};
@@ -57,13 +56,13 @@ impl Extend {
         self.scope.report(&target, json, || self.print(&updates))
     }
 
-    async fn selected_topics(&self) -> Result<BTreeSet<String>, CommandError> {
+    async fn selected_topics(&self) -> Result<OrdSet<String>, CommandError> {
         let cluster = self.scope.discover(&[], None).await?;
         let extensible = cluster.extensible_topics().await?;
         check_plan(&cluster, false)?;
         if self.all {
             let warn = |name| format!("warning: {name} is down, so the topics that only it has are skipped");
-            print_notes(BTreeSet::from_iter(cluster.departed_brokers().await).into_iter().map(warn).collect());
+            print_notes(OrdSet::from_iter(cluster.departed_brokers().await).into_iter().map(warn).collect());
             return Ok(extensible);
         }
         match self.topics.iter().find(|topic| !extensible.contains(*topic)) {

@@ -11,10 +11,9 @@ mod moved;
 mod read;
 mod transfer;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use skylark_admin::operator::DLQ_PREFIX;
 use skylark_bridge::identity;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::QueueRef;
 
@@ -39,12 +38,12 @@ const EARLY_MS: i64 = 2000;
 /// The source's pending messages, without their content.
 #[derive(Default)]
 pub(super) struct Pending {
-    messages: BTreeMap<Route, Vec<Entry>>,
+    messages: OrdMap<Route, Vec<Entry>>,
     /// The identity of every message that has been pending during the run.
-    seen: BTreeSet<u64>,
-    readers: BTreeMap<String, read::Progress>,
+    seen: OrdSet<u64>,
+    readers: OrdMap<String, read::Progress>,
     /// The reasons why a kind of message may be incomplete.
-    unknown: BTreeSet<(Risk, String)>,
+    unknown: OrdSet<(Risk, String)>,
 }
 
 /// The queue in which messages are stored, and the one that they are for.
@@ -116,7 +115,7 @@ impl Pending {
         let routes = self.messages.iter().filter(|(route, entries)| {
             plan.has_topic(&route.target) && entries.iter().any(|it| !known.contains(&it.identity))
         });
-        let mut active: BTreeSet<_> = routes.map(|(route, _)| &route.target).collect();
+        let mut active: OrdSet<_> = routes.map(|(route, _)| &route.target).collect();
         let current = super::concurrently(plan.topics.iter().map(|topic| source.queues(&topic.source))).await?;
         for (topic, current) in plan.topics.iter().zip(current) {
             for (queue, stored) in &current {
@@ -139,10 +138,10 @@ impl Pending {
     }
 
     /// Returns the messages of the plan that are neither canceled, nor delivered among the planned or copied messages.
-    async fn remaining(&self, source: &Inventory, plan: &Plan, lanes: &Lanes) -> Result<BTreeMap<&Route, Vec<Entry>>> {
-        let (mut remaining, mut earliest) = (BTreeMap::new(), BTreeMap::new());
+    async fn remaining(&self, source: &Inventory, plan: &Plan, lanes: &Lanes) -> Result<OrdMap<&Route, Vec<Entry>>> {
+        let (mut remaining, mut earliest) = (OrdMap::new(), OrdMap::new());
         // The times at which each waiting message has arrived in a queue.
-        let mut arrivals = BTreeMap::<_, Vec<i64>>::new();
+        let mut arrivals = OrdMap::<_, Vec<i64>>::new();
         for (route, entries) in self.messages.iter().filter(|(route, _)| route.is_selected(source, plan)) {
             let canceled = &self.readers[&route.queue.0].canceled;
             let entries: Vec<_> = entries.iter().copied().filter(|entry| !canceled.contains(&entry.key)).collect();
@@ -184,7 +183,7 @@ impl Pending {
         self.report_unknown(report);
         let remaining = self.remaining(source, plan, &Lanes::new()).await?;
         for (kind, noun) in KINDS {
-            let mut counts = BTreeMap::<String, u64>::new();
+            let mut counts = OrdMap::<String, u64>::new();
             for (route, entries) in remaining.iter().filter(|(route, _)| route.kind().0 == kind) {
                 *counts.entry(route.kind().1.into()).or_default() += entries.len() as u64;
             }

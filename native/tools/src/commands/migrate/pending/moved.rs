@@ -1,10 +1,10 @@
 //! Finds the pending messages that earlier runs have moved, in the destination's own topics.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skylark_admin::operator::DLQ_PREFIX;
 use skylark_bridge::identity;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::{TIMER_TOPIC, properties};
 use skylark_core::wire::names::RETRY_PREFIX;
 
@@ -20,7 +20,7 @@ const DISCARD_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 
 pub(in crate::commands::migrate) struct Moved {
     /// The number of messages with each identity.
-    counts: BTreeMap<u64, u32>,
+    counts: OrdMap<u64, u32>,
     /// The sorted identities of those that the destination delivers by itself. A transaction needs its producer, so one that
     /// commits at the source must be copied.
     pub delayed: Arc<[u64]>,
@@ -35,7 +35,7 @@ impl Moved {
         report: &mut Report<'_>,
     ) -> Result<Self> {
         let (mut counts, mut delayed, mut discarded, mut other) =
-            (BTreeMap::<u64, u32>::new(), BTreeSet::new(), Vec::new(), None);
+            (OrdMap::<u64, u32>::new(), OrdSet::new(), Vec::new(), None);
         for (broker, master) in &destination.masters {
             for topic in master.topics.keys() {
                 let group = topic.strip_prefix(RETRY_PREFIX).or_else(|| topic.strip_prefix(DLQ_PREFIX));

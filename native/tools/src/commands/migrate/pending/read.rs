@@ -1,10 +1,10 @@
 //! Reads the places in which a source broker holds pending messages. A second read continues where the first one ended.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
 use skylark_admin::operator::DLQ_PREFIX;
 use skylark_bridge::identity;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::delay::{recall_key, recall_target, slot_of};
 use skylark_core::record::properties::{
     self, CHECK_TIMES, PREPARED_OFFSET, REAL_QID, REAL_TOPIC, RETRY_TOPIC, TIMER_ROLL_TIMES,
@@ -37,14 +37,14 @@ const UNREADABLE: [(&str, Risk, &str); 3] = [
 /// The state of the reads from one broker.
 #[derive(Default)]
 pub(super) struct Progress {
-    ends: BTreeMap<(String, i32), i64>,
+    ends: OrdMap<(String, i32), i64>,
     /// The checkpoint at the first read.
     timers: Option<TimerCheckpoint>,
     /// The key of the half message at each offset.
-    halves: BTreeMap<i64, u64>,
+    halves: OrdMap<i64, u64>,
     pops: Vec<Pop>,
     /// The keys of the messages that need no delivery.
-    pub canceled: BTreeSet<u64>,
+    pub canceled: OrdSet<u64>,
 }
 
 struct Reader<'a> {
@@ -164,7 +164,7 @@ impl Reader<'_> {
             return Some(namesake);
         }
         let others = self.master.groups.keys().take_while(|_| !self.master.groups.contains_key(namesake));
-        let mut groups = readers.into_iter().flat_map(BTreeMap::keys).chain(others);
+        let mut groups = readers.into_iter().flat_map(OrdMap::keys).chain(others);
         let owner =
             groups.find(|group| retried_topic(topic, group).is_some_and(|it| self.master.topics.contains_key(it)));
         Some(owner.map_or(namesake, String::as_str))
@@ -179,13 +179,13 @@ impl Reader<'_> {
         });
         scan.await?;
         let is_skylark = self.master.is_skylark();
-        let newest: BTreeMap<_, _> = self.progress.halves.iter().map(|(offset, key)| (*key, *offset)).collect();
+        let newest: OrdMap<_, _> = self.progress.halves.iter().map(|(offset, key)| (*key, *offset)).collect();
         let scan = self.scan(OP_TOPIC, 0, op, |Reader { progress, .. }, record| {
             for offset in String::from_utf8_lossy(record.body).split(',').flat_map(str::parse::<i64>) {
                 // A Skylark broker also resolves a half message that it has replaced with a copy.
                 progress
                     .canceled
-                    .extend(progress.halves.get(&offset).filter(|key| !is_skylark || newest[*key] == offset));
+                    .extend(progress.halves.get(&offset).filter(|key| !is_skylark || newest[*key] == offset).copied());
             }
         });
         scan.await
@@ -194,7 +194,7 @@ impl Reader<'_> {
     async fn read_delay_levels(&mut self) -> Result<()> {
         let levels = DelayLevels::parse(self.master.property("messageDelayLevel")).map_err(CommandError::Failed)?;
         let response = self.source.cluster.request(&self.master.broker, &Request::Admin(Admin::DelayOffsets)).await?;
-        let delivered: BTreeMap<_, _> = DelayTable::decode(&response.body)?.levels.into_iter().collect();
+        let delivered: OrdMap<_, _> = DelayTable::decode(&response.body)?.levels.into_iter().collect();
         let queues =
             self.master.topics.get(SCHEDULE_TOPIC).filter(|_| self.master.is_skylark()).map_or(0, |it| it.read_queues);
         for level in 1..=queues.max(levels.len() as i32) {
@@ -262,7 +262,7 @@ impl Reader<'_> {
             .messages
             .iter()
             .filter(|(route, _)| route.state == State::InFlight && route.queue.0 == master.broker.name);
-        let mut known: BTreeSet<_> = in_flight.flat_map(|(_, entries)| entries).map(|entry| entry.key).collect();
+        let mut known: OrdSet<_> = in_flight.flat_map(|(_, entries)| entries).map(|entry| entry.key).collect();
         for Pop { group, topic, queue_id, offset, visible_at, key, .. } in std::mem::take(&mut self.progress.pops) {
             if !self.progress.canceled.contains(&key) && known.insert(key) {
                 let (queue, end) = ((master.broker.name.clone(), queue_id), offset + 1);

@@ -1,10 +1,9 @@
 //! Stores the pending messages at the destination, with the request that a drain uses.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use skylark_admin::operator::parse_records;
 use skylark_bridge::identity;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties as p;
 use skylark_core::record::{NewRecord, Record};
@@ -48,7 +47,7 @@ impl Pending {
         mut moved: Moved,
         report: &mut Report<'_>,
     ) -> Result<()> {
-        let mut queues = BTreeMap::<_, Vec<_>>::new();
+        let mut queues = OrdMap::<_, Vec<_>>::new();
         for (route, entries) in self.remaining(&migration.source, plan, lanes).await? {
             let (broker, id) = place(migration, lanes, route);
             let entries =
@@ -120,7 +119,7 @@ impl Pending {
         Migration { source, destination, .. }: &Migration,
         plan: &Plan,
     ) -> Result<()> {
-        let mut consumed = BTreeMap::<_, BTreeSet<u64>>::new();
+        let mut consumed = OrdMap::<_, OrdSet<u64>>::new();
         for (route, entries) in self.messages.iter().filter(|(route, _)| route.kind().0 == Risk::DeadLetters) {
             for (group, offsets) in source
                 .offsets
