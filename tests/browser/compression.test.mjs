@@ -34,7 +34,7 @@ function vector(codec, content) {
  */
 async function connectFresh(t, { entry = "index.js", without, options } = {}) {
   const copy = folder();
-  const filter = (path) => !/(broker|server|member|admin)\.wasm$/.test(path);
+  const filter = (path) => !/(broker|server|admin)\.wasm$/.test(path);
   cpSync(join(root, "target/npm/skylark-mq"), copy.path, { recursive: true, filter });
   if (without !== undefined) rmSync(join(copy.path, without));
   const { connect } = await import(pathToFileURL(join(copy.path, entry)));

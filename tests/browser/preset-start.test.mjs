@@ -8,7 +8,7 @@ import { servePackage } from "./support.mjs";
 test("a preset starts when its module takes 4 s to download", async (t) => {
   let isSlow = true;
   const files = await servePackage((request, response) => {
-    if (!isSlow || !request.url.endsWith("/member.wasm")) return false;
+    if (!isSlow || !request.url.endsWith("/broker.wasm")) return false;
     setTimeout(() => {
       isSlow = false;
       response.writeHead(307, { location: `${request.url}?again` }).end();

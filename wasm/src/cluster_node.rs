@@ -24,7 +24,7 @@ use wasm_bindgen::prelude::*;
 use web_sys::{MessageChannel, MessagePort};
 
 use crate::convert::{error_message, from_js};
-use crate::driver::{self, Driver, Host};
+use crate::driver::{self, Driver, Host, ServerDriver};
 use crate::events::{Listener, NodeEvent, emit};
 use crate::store::backend::{self, Backend};
 use crate::store::open::{self, OpenedStore, SEGMENT, StoreOptions};
@@ -50,8 +50,8 @@ pub struct ClusterNode {
 }
 
 enum Server {
-    NameServer(Driver<NameServer, PageHost>),
-    Broker(Driver<Broker<Backend>, PageHost>),
+    NameServer(ServerDriver<NameServer>),
+    Broker(ServerDriver<Broker<Backend>>),
 }
 
 /// See `MemberOptions` in `member.d.ts`.
@@ -76,7 +76,7 @@ impl Options {
     /// Opens the broker's store. An in-memory broker starts with `tables` and an empty log.
     async fn open(&self, host: &PageHost, resync: Option<Resync>, tables: SavedTables) -> Result<Server, String> {
         let Some(settings) = &self.settings else {
-            let namesrv = Driver::new(NameServer::new(NamesrvConfig::default(), driver::now()), host.clone());
+            let namesrv = Driver::new(NameServer::new(NamesrvConfig::default(), driver::now()), host.clone()).erased();
             namesrv.run_iteration();
             return Ok(Server::NameServer(namesrv));
         };
@@ -104,7 +104,7 @@ impl Options {
         if self.is_first_start && resync.is_none() {
             broker.skip_lock_grace_period();
         }
-        let broker = Driver::new(broker, host.clone());
+        let broker = Driver::new(broker, host.clone()).erased();
         backend::attach(&broker);
         Ok(Server::Broker(broker))
     }

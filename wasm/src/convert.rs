@@ -3,11 +3,11 @@
 //! Offsets are `BigInt` values, and times are numbers in milliseconds. Errors are plain objects of the TypeScript type
 //! `Failure`, which `wasm/npm/src/errors.ts` turns into error classes.
 
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 use serde::Serialize;
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 use serde::de::DeserializeOwned;
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 use serde_wasm_bindgen::Serializer;
 use wasm_bindgen::prelude::*;
 
@@ -46,7 +46,7 @@ impl ErrorInfo<'_> {
 }
 
 /// Deserializes options from JavaScript. Returns a usage error if they do not match `T`.
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 pub(crate) fn from_js<T: DeserializeOwned>(value: JsValue) -> Result<T, JsValue> {
     serde_wasm_bindgen::from_value(value).map_err(|error| {
         let message = error.to_string();
@@ -56,7 +56,7 @@ pub(crate) fn from_js<T: DeserializeOwned>(value: JsValue) -> Result<T, JsValue>
 
 /// Serializes a value for JavaScript: maps become objects, 64-bit integers become `BigInt`, and `None` becomes
 /// `undefined`.
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 pub(crate) fn to_js<T: Serialize>(value: &T) -> JsValue {
     let serializer = Serializer::new().serialize_maps_as_objects(true).serialize_large_number_types_as_bigints(true);
     value.serialize(&serializer).unwrap_or_default()

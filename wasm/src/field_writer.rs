@@ -46,11 +46,9 @@ impl FieldWriter {
 
 #[cfg(test)]
 mod tests {
-    use wasm_bindgen_test::wasm_bindgen_test;
-
     use super::*;
 
-    #[wasm_bindgen_test]
+    #[test]
     fn string_lengths_are_in_utf16_code_units() {
         let mut writer = FieldWriter::default();
         for text in ["id", "", "blå", "\u{1F600}"] {

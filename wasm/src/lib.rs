@@ -28,7 +28,7 @@
 #[cfg(all(
     any(feature = "bridge", feature = "client", feature = "tools", feature = "codecs"),
     target_arch = "wasm32",
-    not(feature = "server")
+    not(feature = "broker")
 ))]
 #[global_allocator]
 static ALLOCATOR: rlsf::SmallGlobalTlsf = rlsf::SmallGlobalTlsf::new();
@@ -47,13 +47,13 @@ mod cluster_node;
 mod codecs;
 #[cfg(feature = "tools")]
 mod commands;
-#[cfg(any(feature = "bridge", feature = "client", feature = "server"))]
+#[cfg(any(feature = "bridge", feature = "client", feature = "broker"))]
 mod conn;
-#[cfg(any(feature = "bridge", feature = "client", feature = "server"))]
+#[cfg(any(feature = "bridge", feature = "client", feature = "broker"))]
 mod convert;
-#[cfg(any(feature = "bridge", feature = "client", feature = "server"))]
+#[cfg(any(feature = "bridge", feature = "client", feature = "broker"))]
 mod driver;
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 mod events;
 #[cfg(feature = "client")]
 mod field_writer;
@@ -61,15 +61,15 @@ mod field_writer;
 mod guard;
 #[cfg(feature = "embedded")]
 mod http;
-#[cfg(any(feature = "bridge", feature = "client", feature = "server"))]
+#[cfg(any(feature = "bridge", feature = "client", feature = "broker"))]
 mod link;
 #[cfg(feature = "tools")]
 mod operator;
-#[cfg(any(feature = "bridge", feature = "client", feature = "server", feature = "tools"))]
+#[cfg(any(feature = "bridge", feature = "client", feature = "broker", feature = "tools"))]
 mod panic;
 #[cfg(feature = "tools")]
 mod settings_file;
 #[cfg(feature = "broker")]
 mod single_node;
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 mod store;

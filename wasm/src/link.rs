@@ -70,7 +70,7 @@ impl Link {
     }
 
     /// Attaches handlers to an accepted port, and notifies the peer that the link is open.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "broker")]
     pub(crate) fn accept(port: MessagePort, on: impl Fn(LinkEvent) + Clone + 'static) -> Self {
         // Posting to a closed port does not throw.
         let _ = port.post_message(&JsValue::NULL);

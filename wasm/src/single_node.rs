@@ -30,7 +30,7 @@ use web_sys::{MessageChannel, MessagePort};
 
 use crate::access::{Access, TokenRules, TokenVerifier};
 use crate::convert::{error_message, from_js};
-use crate::driver::{self, Driver};
+use crate::driver::{self, Driver, ServerDriver};
 use crate::events::{Listener, Shortage};
 use crate::guard::{Guard, SocketPort};
 #[cfg(feature = "embedded")]
@@ -65,12 +65,12 @@ extern "C" {
     fn open_channel(this: &Platform) -> Array;
 }
 
-pub(crate) type BrokerDriver = Driver<Broker<Backend>, BrokerHost>;
+pub(crate) type BrokerDriver = ServerDriver<Broker<Backend>>;
 
 /// A NameServer and a broker in one thread.
 #[wasm_bindgen]
 pub struct SingleNode {
-    namesrv: Driver<NameServer, NamesrvHost>,
+    namesrv: ServerDriver<NameServer>,
     broker: BrokerDriver,
     broker_addr: SocketAddr,
     store: Option<PersistentStore>,
@@ -211,7 +211,7 @@ impl SingleNode {
         }
         let now = driver::now();
         let namesrv_config = NamesrvConfig { has_sole_broker: true, ..NamesrvConfig::default() };
-        let namesrv = Driver::new(NameServer::new(namesrv_config, now), NamesrvHost);
+        let namesrv = Driver::new(NameServer::new(namesrv_config, now), NamesrvHost).erased();
         let broker_addr = config.host;
         let mut broker = Broker::new(config, backend, recovered, tables, options.seed, now);
         if platform.is_some() {
@@ -224,7 +224,7 @@ impl SingleNode {
         }
         let access = Rc::new(Access::new(broker.access(), verifier, options.tokens.is_some()));
         let host = BrokerHost { broker_addr, namesrv: namesrv.clone(), platform, listener, access: Rc::clone(&access) };
-        let broker = Driver::new(broker, host);
+        let broker = Driver::new(broker, host).erased();
         backend::attach(&broker);
         namesrv.run_iteration();
         broker.run_iteration();
@@ -380,9 +380,9 @@ pub async fn erase(store: String) -> Result<(), JsValue> {
 struct NamesrvHost;
 
 /// The [`driver::Host`] of the broker. Connects the broker to its NameServer through a pair of ports.
-pub(crate) struct BrokerHost {
+struct BrokerHost {
     broker_addr: SocketAddr,
-    namesrv: Driver<NameServer, NamesrvHost>,
+    namesrv: ServerDriver<NameServer>,
     platform: Option<Platform>,
     listener: Listener,
     access: Rc<Access>,

@@ -3,18 +3,22 @@
 //! The modules go to `target/npm/skylark-mq/wasm/NAME.{js,d.ts,wasm}`, and `tsc` compiles wasm/npm/src into the same
 //! package. That directory holds the [`Quality`] that was built last, so every task builds it before it uses it.
 //!
-//! Invariants: no release module imports from `env` (an unresolved C symbol) or exceeds its size limit.
+//! Invariants: no release module imports from `env` (an unresolved C symbol), and neither a module nor the tarball exceeds
+//! its size limit.
 
 use crate::node::Node;
 use crate::project::{Project, copy_dir, copy_file, hash_files, hash_text, make_dir, remove_dir, stdout_of};
 use crate::toolchain::{TARGET, WasmToolchain};
 use crate::{manual, play, wasm};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fs;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::{fs, iter, thread};
 
 const EMBED_SCRIPT: &str = "xtask/src/embed.mjs";
 
@@ -55,6 +59,8 @@ pub(crate) struct Config {
     pub(crate) package: String,
     target: String,
     wasm_opt: Vec<String>,
+    /// Maximum size of the tarball, in bytes.
+    tarball_limit: u64,
     pub(crate) variants: BTreeMap<String, Variant>,
 }
 
@@ -68,6 +74,8 @@ pub(crate) struct Variant {
     inline: bool,
     #[serde(default)]
     embed: bool,
+    /// The name of a former module that this one includes.
+    alias: Option<String>,
     /// Maximum size of the module and its JavaScript glue, in bytes after Brotli compression.
     limit: u64,
 }
@@ -100,6 +108,9 @@ pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> 
     match quality {
         Quality::Development => build_development(project, &toolchain, &config, &bound)?,
         Quality::Release => build_release(project, &toolchain, &node, &config, &bound)?,
+    }
+    for (name, variant) in &config.variants {
+        variant.alias.iter().try_for_each(|alias| write_alias(alias, name, &bound))?;
     }
     let package = package_dir(project);
     make_dir(&package.join("wasm"))?;
@@ -135,45 +146,75 @@ fn build_development(project: &Project, toolchain: &WasmToolchain, config: &Conf
     })
 }
 
+/// Compiles one module at a time, because cargo locks its directory, and optimizes each while the next one compiles.
 fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, config: &Config, dir: &Path) -> Result<()> {
-    let bindgen = wasm::bindgen(project)?;
-    for (name, variant) in &config.variants {
+    let cargo_turn = Mutex::new(());
+    let build = |name: &str, variant: &Variant, bindgen: &Path| {
+        let (module, features) = (dir.join(format!("{name}.wasm")), variant.features.join(","));
+        let inlining = variant.inline_threshold.map(|limit| format!("-Cllvm-args=-inline-threshold={limit}"));
+        let mut options = vec!["--no-default-features", "--features", &features];
         // Cargo writes every variant to the same file, so it cannot tell which variants are up to date.
-        let sources = ["admin", "core", "wasm/src", "wasm/Cargo.toml", "Cargo.toml", "Cargo.lock"];
-        let sources: Vec<_> =
-            sources.iter().chain(&["xtask/src/minify.mjs", EMBED_SCRIPT]).map(|it| project.root.join(it)).collect();
-        let mut inputs = hash_files(&sources.iter().map(PathBuf::as_path).collect::<Vec<_>>())?;
-        inputs ^= hash_text(&stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default());
-        // A new size limit does not change the module.
-        let Variant { features, inline_threshold, inline, embed, limit: _ } = variant;
+        let mut inputs = hash_sources(project, toolchain, &config.package, &options)?;
+        options.extend(inlining.iter().flat_map(|option| ["--", option]));
         inputs ^=
-            hash_text(&format!("{:?}", (features, inline_threshold, inline, embed, &config.target, &config.wasm_opt)));
-        let module = dir.join(format!("{name}.wasm"));
+            hash_text(&format!("{:?}", (&options, variant.inline, variant.embed, &config.target, &config.wasm_opt)));
         project.step_if_changed(&format!("build {name}.wasm"), &module, inputs, || {
-            let features = variant.features.join(",");
-            let inlining = variant.inline_threshold.map(|limit| format!("-Cllvm-args=-inline-threshold={limit}"));
-            let mut options = vec!["--no-default-features", "--features", &features];
-            options.extend(inlining.iter().flat_map(|option| ["--", option]));
+            let turn = cargo_turn.lock().unwrap_or_else(PoisonError::into_inner);
             let compiled = compile(project, toolchain, Quality::Release, &config.package, name, &options)?;
-            bind(project, node, &bindgen, config, name, &compiled, dir)?;
+            let own_copy = compiled.with_file_name(format!("{name}.compiled.wasm"));
+            copy_file(&compiled, &own_copy)?;
+            drop(turn);
+            bind(project, node, bindgen, config, name, &own_copy, dir)?;
             write_inline_module(variant, &module)?;
             write_embedded_module(project, Quality::Release, variant, &module)
         })?;
-        check(project, name, variant, &module)?;
-    }
-    Ok(())
+        check(project, name, variant, &module)
+    };
+    let bindgen = wasm::bindgen(project)?;
+    // The largest modules go first, so that little remains to do after the last one has compiled.
+    let mut variants: Vec<_> = config.variants.iter().collect();
+    variants.sort_by_key(|(_, variant)| Reverse(variant.limit));
+    let queue = Mutex::new(variants.into_iter());
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || iter::from_fn(next).try_for_each(|(name, variant)| build(name, variant, &bindgen));
+    thread::scope(|scope| {
+        let workers = [(); 3].map(|()| scope.spawn(work));
+        workers.into_iter().try_for_each(|worker| worker.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
+}
+
+/// Hashes the compiler, the scripts, and the sources of the crates that `package` has with the feature flags `options`.
+fn hash_sources(project: &Project, toolchain: &WasmToolchain, package: &str, options: &[&str]) -> Result<u64> {
+    let mut tree = toolchain.cargo(project, "tree");
+    let tree = Project::output(tree.args(["--package", package, "--edges=normal", "--prefix=none"]).args(options))?;
+    let mut paths: Vec<_> =
+        ["Cargo.toml", "Cargo.lock", "xtask/src/minify.mjs", EMBED_SCRIPT].map(|it| project.root.join(it)).into();
+    // The line of a local crate ends with its directory in parentheses.
+    let dirs = tree.lines().filter_map(|line| line.split_once(" (")?.1.strip_suffix(')')).map(Path::new);
+    paths.extend(dirs.filter(|dir| dir.is_absolute()).flat_map(|dir| [dir.join("src"), dir.join("Cargo.toml")]));
+    let compiler = stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default();
+    Ok(hash_files(&paths.iter().map(PathBuf::as_path).collect::<Vec<_>>())? ^ hash_text(&compiler))
+}
+
+/// Writes the files of a module that is now part of `name`. The wasm file is empty: `exports` in package.json resolves
+/// its import, and it exists only for the module lists and copy scripts that name it.
+fn write_alias(alias: &str, name: &str, dir: &Path) -> Result<()> {
+    let script = format!("export * from \"./{name}.js\";\nexport {{ default }} from \"./{name}.js\";\n");
+    fs::write(dir.join(format!("{alias}.js")), &script)?;
+    fs::write(dir.join(format!("{alias}.d.ts")), script)?;
+    Ok(fs::write(dir.join(format!("{alias}.wasm")), b"\0asm\x01\0\0\0")?)
 }
 
 pub(crate) fn pack(project: &Project, _args: &PackArgs) -> Result<()> {
     build(project, Quality::Release, &[])?;
     play::bundle(project)?;
     let dir = project.web_target().join("npm");
-    project.print(&format!("  {}", write_tarball(project, &dir)?.display()));
+    project.print(&format!("  {}", write_tarball(project, Quality::Release, &dir)?.display()));
     Ok(())
 }
 
 /// Packs the package that is already built into `dir`, and returns the path of the tarball.
-pub(crate) fn write_tarball(project: &Project, dir: &Path) -> Result<PathBuf> {
+pub(crate) fn write_tarball(project: &Project, quality: Quality, dir: &Path) -> Result<PathBuf> {
     let (package, tarball) =
         (package_dir(project), dir.join(concat!("skylark-mq-", env!("CARGO_PKG_VERSION"), ".tgz")));
     make_dir(dir)?;
@@ -186,6 +227,11 @@ pub(crate) fn write_tarball(project: &Project, dir: &Path) -> Result<PathBuf> {
             "{} was not created: the version in wasm/npm/package.json differs from the one in Cargo.toml",
             tarball.display()
         );
+    }
+    let (size, limit) = (fs::metadata(&tarball)?.len(), read_config(project)?.tarball_limit);
+    if quality == Quality::Release {
+        project.print(&format!("  the tarball: {size} bytes (limit {limit})"));
+        ensure!(size <= limit, "the tarball is {size} bytes, which exceeds its limit of {limit} in wasm-pack.toml");
     }
     Ok(tarball)
 }

@@ -10,9 +10,8 @@ use std::env::consts::EXE_SUFFIX;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Selects the packages whose tests run natively. The `sim` and `wasm` suites test the others.
-pub(crate) const PACKAGES: [&str; 4] =
-    ["--workspace", "--exclude=skylark-wasm", "--exclude=skylark-bindgen", "--exclude=skylark-sim"];
+/// Selects the packages whose tests run natively. The `sim` suite tests the simulator.
+pub(crate) const PACKAGES: [&str; 3] = ["--workspace", "--exclude=skylark-bindgen", "--exclude=skylark-sim"];
 
 /// Builds the binary `skylark` or `skylark-sim`.
 pub(crate) fn build_binary(project: &Project, name: &str) -> Result<()> {

@@ -103,7 +103,9 @@ pub(crate) fn run_seeds(project: &Project, few: bool) -> Result<()> {
 /// Builds the simulator as a wasm module, for the playground and for the comparison with the native build.
 pub(crate) fn build_wasm(project: &Project, quality: Quality) -> Result<()> {
     let toolchain = WasmToolchain::find_or_set_up(project)?;
-    let options: &[&str] = if quality == Quality::Release { &[] } else { &["--", "-Cstrip=symbols"] };
+    // With the features of the package's development module, the two builds share the core crates.
+    let development = ["--features=skylark-core/small,skylark-broker/grpc", "--", "-Cstrip=symbols"];
+    let options: &[&str] = if quality == Quality::Release { &[] } else { &development };
     let compiled = build_web::compile(project, &toolchain, quality, "skylark-sim", "the Lab", options)?;
     let module = wasm_module(project, quality);
     make_dir(&project.web_target().join("lab"))?;

@@ -93,7 +93,6 @@ const PACKAGES: &[Package] = &[
         rustup: None,
         debian: "chromium",
     },
-    package(Tool::Chromium, "ChromeDriver", "command -v chromedriver", "chromium-driver"),
     package(Tool::Chromium, "the DejaVu fonts", "fc-list | grep -qi dejavu", "fontconfig fonts-dejavu-core"),
     package(Tool::Chromium, "a Chinese font", "fc-list :lang=zh | grep -q .", "fonts-wqy-zenhei"),
     package(Tool::OtherBrowsers, "Firefox", "command -v firefox-esr", "firefox-esr"),

@@ -31,7 +31,7 @@ pub fn decompress(flags: i32, body: &[u8], max: usize) -> Result<Vec<u8>, Compre
 pub fn decompress_any(flags: i32, body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
     match flags & sys_flag::COMPRESSION {
         0 | sys_flag::ZLIB => gzip_or_zlib(body, max),
-        sys_flag::LZ4 => lz4_frame(body, max),
+        sys_flag::LZ4 => lz4(body, max),
         sys_flag::ZSTD => zstd(body, max),
         _ => Err(CompressionError::Unsupported),
     }
@@ -78,51 +78,81 @@ fn split_gzip(body: &[u8]) -> Option<(&[u8], u32)> {
     Some((deflated, u32::from_le_bytes(*trailer.first_chunk()?)))
 }
 
-/// Decompresses one LZ4 frame. `lz4_flex` decodes the blocks, but its frame decoder needs `std`. The frame's checksums
-/// are skipped, because the record's own checksum covers the body.
+/// Decompresses a sequence of LZ4 frames. `lz4_flex` decodes the blocks, but its frame decoder needs `std`.
 #[cfg(feature = "decoders")]
-fn lz4_frame(body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
+pub fn lz4(mut body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
+    use CompressionError::{Corrupt, TooLarge};
+    const CONTENT_CHECKSUM: u8 = 4;
     const CONTENT_SIZE: u8 = 8;
     const BLOCK_CHECKSUMS: u8 = 16;
     const UNCOMPRESSED: u32 = 1 << 31;
-    let [0x04, 0x22, 0x4d, 0x18, flags, descriptor, rest @ ..] = body else { return Err(CompressionError::Corrupt) };
-    let mut rest = rest.get(if flags & CONTENT_SIZE == 0 { 1 } else { 9 }..).ok_or(CompressionError::Corrupt)?;
-    let mut scratch = alloc::vec![0; 1 << (8 + 2 * (descriptor >> 4 & 7))];
-    let mut plain = Vec::new();
-    loop {
-        let (header, after) = rest.split_first_chunk().ok_or(CompressionError::Corrupt)?;
-        let header = u32::from_le_bytes(*header);
-        if header == 0 {
-            return Ok(plain);
+    let number = |rest: &mut &[u8]| Some(u32::from_le_bytes(*rest.split_off(..4)?.first_chunk()?));
+    let is_intact = |rest: &mut &[u8], bytes: &[u8]| number(rest) == Some(twox_hash::XxHash32::oneshot(0, bytes));
+    let (mut plain, mut scratch) = (Vec::new(), Vec::new());
+    while !body.is_empty() {
+        let [0x04, 0x22, 0x4d, 0x18, flags, descriptor, rest @ ..] = body else { return Err(Corrupt) };
+        body = rest.get(if flags & CONTENT_SIZE == 0 { 1 } else { 9 }..).ok_or(Corrupt)?;
+        scratch.resize(scratch.len().max(1 << (8 + 2 * (descriptor >> 4 & 7))), 0);
+        let start = plain.len();
+        while let header @ 1.. = number(&mut body).ok_or(Corrupt)? {
+            let mut block = body.split_off(..(header & !UNCOMPRESSED) as usize).ok_or(Corrupt)?;
+            if flags & BLOCK_CHECKSUMS != 0 && !is_intact(&mut body, block) {
+                return Err(Corrupt);
+            }
+            if header & UNCOMPRESSED == 0 {
+                // A linked block may refer to earlier output.
+                let len = lz4_flex::block::decompress_into_with_dict(block, &mut scratch, &plain[start..]);
+                block = len.ok().and_then(|len| scratch.get(..len)).ok_or(Corrupt)?;
+            }
+            if plain.len() + block.len() > max {
+                return Err(TooLarge);
+            }
+            plain.extend_from_slice(block);
         }
-        let (mut block, after) =
-            after.split_at_checked((header & !UNCOMPRESSED) as usize).ok_or(CompressionError::Corrupt)?;
-        rest = after.get(if flags & BLOCK_CHECKSUMS == 0 { 0 } else { 4 }..).ok_or(CompressionError::Corrupt)?;
-        if header & UNCOMPRESSED == 0 {
-            // A linked block may refer to earlier output.
-            let len = lz4_flex::block::decompress_into_with_dict(block, &mut scratch, &plain);
-            block = len.ok().and_then(|len| scratch.get(..len)).ok_or(CompressionError::Corrupt)?;
+        if flags & CONTENT_CHECKSUM != 0 && !is_intact(&mut body, &plain[start..]) {
+            return Err(Corrupt);
         }
-        if plain.len() + block.len() > max {
-            return Err(CompressionError::TooLarge);
-        }
-        plain.extend_from_slice(block);
     }
+    Ok(plain)
 }
 
+/// Decompresses a sequence of Zstandard frames.
 #[cfg(feature = "decoders")]
-fn zstd(body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
-    use ruzstd::io::Read as _;
-    /// The decoder buffers one window in addition to its output.
-    const MAX_WINDOW: u64 = 32 << 20;
-    let mut decoder = ruzstd::decoding::StreamingDecoder::new_with_max_window_size(body, MAX_WINDOW)
-        .map_err(|_| CompressionError::Corrupt)?;
-    let (mut plain, mut chunk) = (Vec::new(), [0; 8192]);
-    loop {
-        match decoder.read(&mut chunk).map_err(|_| CompressionError::Corrupt)? {
-            0 => return Ok(plain),
-            len if plain.len() + len > max => return Err(CompressionError::TooLarge),
-            len => plain.extend_from_slice(&chunk[..len]),
+pub fn zstd(mut body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
+    use CompressionError::{Corrupt, TooLarge};
+    use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+    let mut plain = Vec::new();
+    while !body.is_empty() {
+        // The streaming decoder fills a whole window of up to 128 MiB before it yields output, so count blocks instead.
+        let (mut decoder, remaining) = (FrameDecoder::new(), max - plain.len());
+        decoder.init(&mut body).map_err(|_| Corrupt)?;
+        let strategy = BlockDecodingStrategy::UptoBytes(remaining.saturating_add(1));
+        let is_complete = decoder.decode_blocks(&mut body, strategy).map_err(|_| Corrupt)?;
+        let frame = decoder.collect().filter(|frame| is_complete && frame.len() <= remaining).ok_or(TooLarge)?;
+        if decoder.get_checksum_from_data().is_some_and(|sum| Some(sum) != decoder.get_calculated_checksum()) {
+            return Err(Corrupt);
+        }
+        if plain.is_empty() { plain = frame } else { plain.extend_from_slice(&frame) }
+    }
+    Ok(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concatenated_frames_share_one_limit_and_checksums_are_verified() {
+        let sum = twox_hash::XxHash32::oneshot(0, b"text").to_le_bytes();
+        let lz4_frame = [&b"\x04\x22\x4d\x18\x64\x40\xa7\x04\0\0\x80text\0\0\0\0"[..], &sum].concat();
+        let sum = twox_hash::XxHash64::oneshot(0, b"text").to_le_bytes();
+        let zstd_frame = [&b"\x28\xb5\x2f\xfd\x24\x04\x21\0\0text"[..], &sum[..4]].concat();
+        for (flags, frame) in [(sys_flag::LZ4, lz4_frame), (sys_flag::ZSTD, zstd_frame)] {
+            let mut body = frame.repeat(2);
+            assert_eq!(decompress_any(flags, &body, 8).as_deref(), Ok(&b"texttext"[..]));
+            assert_eq!(decompress_any(flags, &body, 7), Err(CompressionError::TooLarge));
+            body[frame.len() - 1] ^= 1;
+            assert_eq!(decompress_any(flags, &body, 8), Err(CompressionError::Corrupt));
         }
     }
 }

@@ -48,7 +48,7 @@ fn parse_long(text: &[u8]) -> Option<i64> {
         digits => (false, digits),
     };
     let mut value = 0;
-    if !cfg!(feature = "small")
+    if !super::IS_SMALL
         && let Some((first, rest)) = digits.split_first_chunk()
     {
         (value, digits) = (parse_eight(*first)?, rest);

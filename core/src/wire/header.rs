@@ -157,7 +157,7 @@ impl<'b, 'f> HeaderScanner<'b, 'f> {
         // Validate the fields without storing their positions. Most requests are decoded only once, so parsing the
         // fields a second time is cheaper than storing them.
         let (mut rest, mut count) = (header.fields.slice(self.buf), 0);
-        while !cfg!(feature = "small")
+        while !super::IS_SMALL
             && let Some((_, _, next)) = short_field(rest)
         {
             (rest, count) = (next, count + 1);
@@ -181,7 +181,7 @@ impl<'b, 'f> HeaderScanner<'b, 'f> {
             return Some(());
         }
         loop {
-            let name = if !cfg!(feature = "small")
+            let name = if !super::IS_SMALL
                 && let Some(name) = self.known_key()
             {
                 name
@@ -241,7 +241,7 @@ impl<'b, 'f> HeaderScanner<'b, 'f> {
             return Some(());
         }
         loop {
-            if !cfg!(feature = "small") {
+            if !super::IS_SMALL {
                 self.short_fields()?;
             }
             match self.plain_field()? {

@@ -41,7 +41,7 @@ pub fn write_offset_id(out: &mut Vec<u8>, host: &SocketAddr, at: LogPos) {
         }
     };
     let bytes = (u128::from(address) << 96 | u128::from(host.port()) << 64 | u128::from(at.0)).to_be_bytes();
-    if cfg!(feature = "small") {
+    if super::IS_SMALL {
         return hex(out, &bytes);
     }
     out.extend_from_slice(bytes.map(|byte| HEX_PAIRS[usize::from(byte)]).as_flattened());
@@ -146,10 +146,7 @@ pub fn extend_java_hash(hash: i32, text: &str) -> i32 {
 /// Returns the CRC-32 with the top bit cleared, as records and registrations store it. The CRC of empty input is 0.
 #[inline]
 pub fn crc(bytes: &[u8]) -> u32 {
-    #[cfg(not(feature = "small"))]
-    let checksum = crc32fast::hash(bytes);
-    #[cfg(feature = "small")]
-    let checksum = super::crc::crc32(bytes);
+    let checksum = if super::IS_SMALL { super::crc::crc32(bytes) } else { crc32fast::hash(bytes) };
     checksum & 0x7FFF_FFFF
 }
 

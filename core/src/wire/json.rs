@@ -339,7 +339,7 @@ pub fn int(out: &mut Vec<u8>, value: i64) {
     if let 0..=9 = value {
         return out.push(b'0' + value as u8);
     }
-    if !cfg!(feature = "small") && (1..NINE_DIGITS.into()).contains(&value) {
+    if !super::IS_SMALL && (1..NINE_DIGITS.into()).contains(&value) {
         // A fixed-length copy avoids a call to `memcpy`.
         let (digits, len) = significant_digits(value as u32);
         out.extend_from_slice(&digits);

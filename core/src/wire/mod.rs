@@ -9,7 +9,6 @@
 
 pub mod body;
 pub mod codes;
-#[cfg(any(feature = "small", test))]
 mod crc;
 pub(crate) mod decimal;
 mod decode;
@@ -35,6 +34,9 @@ pub mod types;
 use core::fmt;
 
 pub(crate) use header::first_of;
+
+/// Whether to prefer short code to fast code. A native build never does, even if it shares its features with the wasm crate.
+const IS_SMALL: bool = cfg!(all(feature = "small", target_family = "wasm"));
 
 /// Input that violates the protocol or exceeds a limit. Such an error in a frame closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

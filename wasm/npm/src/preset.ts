@@ -48,7 +48,7 @@ const AGAIN = 50;
 /** Starts one. See `startTabCluster`. */
 export async function startPreset(options: PresetOptions): Promise<TabBrokers> {
   const layout = layOutPreset(options);
-  const [module] = await Promise.all([bytes(() => new URL("./wasm/member.wasm", import.meta.url)).then(compile), loadClient()]);
+  const [module] = await Promise.all([bytes(() => new URL("./wasm/broker.wasm", import.meta.url)).then(compile), loadClient()]);
   const cluster = new Brokers(layout, module, options.on ?? (() => undefined));
   try {
     await cluster.startAll();

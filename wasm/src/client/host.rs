@@ -293,11 +293,9 @@ fn format_address(host: &SocketAddr) -> String {
 
 #[cfg(test)]
 mod tests {
-    use wasm_bindgen_test::wasm_bindgen_test;
-
     use super::*;
 
-    #[wasm_bindgen_test]
+    #[test]
     fn addresses_are_formatted() {
         for text in ["10.0.0.2:10911", "[2001:db8:0:0:0:0:0:1]:80"] {
             assert_eq!(format_address(&text.parse().unwrap()), text);

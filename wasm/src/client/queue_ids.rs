@@ -76,11 +76,9 @@ fn key(consumer: ConsumerId, queue: &MessageQueue) -> Key {
 
 #[cfg(test)]
 mod tests {
-    use wasm_bindgen_test::wasm_bindgen_test;
-
     use super::*;
 
-    #[wasm_bindgen_test]
+    #[test]
     fn only_the_ids_of_lite_topics_are_removed() {
         let queue = |topic: &str| MessageQueue { topic: topic.into(), broker: "a".into(), id: 0 };
         let (plain, lite) = (queue("orders"), queue("%LMQ%$inbox$ann"));

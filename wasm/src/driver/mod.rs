@@ -22,17 +22,17 @@ use std::rc::Rc;
 
 use gloo_timers::callback::Timeout;
 use js_sys::Uint8Array;
+use skylark_core::backend::StoreRequest;
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId};
 use skylark_core::machine::Machine;
 use skylark_core::output::Output;
 #[cfg(feature = "member")]
 use skylark_core::output::Resync;
-#[cfg(any(feature = "broker", feature = "member"))]
+#[cfg(feature = "broker")]
 use skylark_core::output::ServerEvent;
 use skylark_core::session::Session;
 use skylark_core::sorted::Map;
 use skylark_core::time::{Instant, Now, Unix};
-use skylark_store::StoreRequest;
 use wasm_bindgen::prelude::*;
 
 use crate::conn::Conn;
@@ -43,9 +43,9 @@ use crate::link::MIN_SEND_BATCH;
 use crate::link::{Link, LinkEvent, Transport};
 
 /// Maximum number of polls in `Driver::wait_until`, [`POLL_INTERVAL_MS`] apart.
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 const MAX_POLLS: u32 = 1000;
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 const POLL_INTERVAL_MS: u32 = 5;
 /// If a timer fires at least this many milliseconds late, JavaScript's event loop was blocked or the page was frozen.
 const LATE_TIMER_MS: u64 = 100;
@@ -75,7 +75,7 @@ pub(crate) trait WasmMachine: Machine<LogSlice: 'static> + 'static {
     fn execute(&mut self, _now: Now, _request: StoreRequest) {}
 }
 
-#[cfg(feature = "server")]
+#[cfg(feature = "broker")]
 impl WasmMachine for skylark_namesrv::NameServer {}
 
 /// The driver's interface to its environment. These methods may call back into the driver, because it never calls them
@@ -94,7 +94,7 @@ pub(crate) trait Host<E>: 'static {
     #[cfg(feature = "client")]
     fn schedule_iteration(&self) {}
     /// Handles a server event, such as a leader change.
-    #[cfg(any(feature = "broker", feature = "member"))]
+    #[cfg(feature = "broker")]
     fn on_server_event(&self, _event: &ServerEvent) {}
 
     /// Restarts a replica on a log that is truncated or reset as `resync` specifies.
@@ -108,13 +108,17 @@ pub(crate) trait Host<E>: 'static {
 }
 
 /// A callback with mutable access to a state machine.
-#[cfg(any(feature = "bridge", feature = "server"))]
+#[cfg(any(feature = "bridge", feature = "broker"))]
 pub(crate) type MachineFn<'a, M> = &'a mut dyn FnMut(&mut M, Now);
 
 /// A handle to a running state machine. Clones share the same state.
-pub(crate) struct Driver<M: WasmMachine, H: Host<M::Event>>(Rc<Shared<M, H>>);
+pub(crate) struct Driver<M: WasmMachine, H: Host<M::Event> + ?Sized>(Rc<Shared<M, H>>);
 
-struct Shared<M: WasmMachine, H> {
+/// The driver of a broker or a NameServer. Its host is a trait object, so that all kinds of cluster share its code.
+#[cfg(feature = "broker")]
+pub(crate) type ServerDriver<M> = Driver<M, dyn Host<skylark_core::machine::Never>>;
+
+struct Shared<M: WasmMachine, H: ?Sized> {
     state: RefCell<State<M>>,
     host: H,
 }
@@ -141,7 +145,7 @@ pub(crate) type NewSession = fn(ConnId) -> Session;
 /// An action that may call JavaScript. The driver runs it only after releasing the `RefCell` borrow of its state.
 enum Effect<E> {
     Dial(LinkId, String, NewSession),
-    #[cfg(any(feature = "broker", feature = "member"))]
+    #[cfg(feature = "broker")]
     ServerEvent(ServerEvent),
     #[cfg(feature = "broker")]
     Verify(ConnId, Verification),
@@ -152,7 +156,7 @@ enum Effect<E> {
     Deliver(Vec<E>),
 }
 
-impl<M: WasmMachine, H: Host<M::Event>> Clone for Driver<M, H> {
+impl<M: WasmMachine, H: Host<M::Event> + ?Sized> Clone for Driver<M, H> {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
@@ -175,6 +179,14 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
         Self(Rc::new(Shared { state: RefCell::new(state), host }))
     }
 
+    /// Hides the type of the host.
+    #[cfg(feature = "broker")]
+    pub(crate) fn erased(self) -> Driver<M, dyn Host<M::Event>> {
+        Driver(self.0)
+    }
+}
+
+impl<M: WasmMachine, H: Host<M::Event> + ?Sized> Driver<M, H> {
     /// Runs `command`, a client API call, on the state machine. Schedules `run_iteration` to perform the resulting I/O.
     #[cfg(feature = "client")]
     pub(crate) fn command<T>(&self, command: impl FnOnce(&mut M, Now) -> T) -> T {
@@ -218,7 +230,7 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
     }
 
     /// Accepts an incoming connection on `port`, and returns its id.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "broker")]
     pub(crate) fn accept(&self, port: web_sys::MessagePort, addrs: ConnAddrs, session: NewSession) -> ConnId {
         let conn = self.0.state.borrow_mut().next_conn_id();
         let link = Link::accept(port, self.handler(conn));
@@ -256,7 +268,7 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
 
     /// Runs `action` on the state machine and retries the requests that returned `WouldBlock`. Then processes the state
     /// machine's outputs.
-    #[cfg(any(feature = "bridge", feature = "server"))]
+    #[cfg(any(feature = "bridge", feature = "broker"))]
     pub(crate) fn with_machine(&self, action: MachineFn<'_, M>) {
         let closed: Vec<Conn> = {
             let mut state = self.0.state.borrow_mut();
@@ -273,7 +285,7 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
 
     /// Returns a function that calls [`Driver::with_machine`] through a weak reference, so that the state machine's
     /// store can hold the function without creating a reference cycle.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "broker")]
     pub(crate) fn weak_handle(&self) -> impl Fn(MachineFn<'_, M>) + use<M, H> {
         let weak = Rc::downgrade(&self.0);
         move |action| {
@@ -297,7 +309,7 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
     }
 
     /// Polls the state machine until `condition` is true, for at most 5 s.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "broker")]
     pub(crate) async fn wait_until(&self, condition: fn(&M) -> bool) {
         for _ in 0..MAX_POLLS {
             let mut satisfied = false;
@@ -346,7 +358,7 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
             for effect in effects {
                 match effect {
                     Effect::Dial(link, address, session) => self.dial(link, &address, session),
-                    #[cfg(any(feature = "broker", feature = "member"))]
+                    #[cfg(feature = "broker")]
                     Effect::ServerEvent(event) => self.0.host.on_server_event(&event),
                     #[cfg(feature = "broker")]
                     Effect::Verify(conn, verification) => self.verify(conn, verification),
@@ -544,9 +556,9 @@ impl<M: WasmMachine> State<M> {
                 }
                 #[cfg(feature = "member")]
                 Output::Reopen(resync) => effects.push(Effect::Reopen(resync)),
-                #[cfg(any(feature = "broker", feature = "member"))]
+                #[cfg(feature = "broker")]
                 Output::Event(event) => effects.push(Effect::ServerEvent(event)),
-                #[cfg(not(any(feature = "broker", feature = "member")))]
+                #[cfg(not(feature = "broker"))]
                 Output::Event(_) => {}
                 #[cfg(feature = "embedded")]
                 Output::Close { conn } if self.sessions.open.remove(&conn).is_some() => {}

@@ -31,7 +31,7 @@ impl<L> Sessions<L> {
     }
 }
 
-impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
+impl<M: WasmMachine, H: Host<M::Event> + ?Sized> Driver<M, H> {
     pub(crate) fn read<R>(&self, read: impl FnOnce(&M) -> R) -> R {
         read(&self.0.state.borrow().machine)
     }

@@ -3,14 +3,14 @@
 use skylark_broker::Broker;
 use skylark_core::config::{BrokerConfig, FlushMode};
 use skylark_core::ids::LogPos;
-use skylark_core::machine::{Machine, Never};
+use skylark_core::machine::Machine;
 use skylark_core::time::Now;
 use skylark_store::memory::{ChunkSlice, MemoryStore};
 use skylark_store::{Capacity, ReadResult, Store, StoreRequest, Table};
 
 use super::PersistentStore;
 use super::storage::Location;
-use crate::driver::{Driver, Host, WasmMachine};
+use crate::driver::{ServerDriver, WasmMachine};
 
 /// Minimum interval between saves of consumer offsets on SQLite, in ms. A Durable Object can end without warning.
 const OFFSET_INTERVAL_MS: u64 = 1000;
@@ -31,7 +31,7 @@ pub(crate) fn configure(config: &mut BrokerConfig, location: &Location, strict: 
 }
 
 /// Starts a new broker, and passes it the completions of its store.
-pub(crate) fn attach(driver: &Driver<Broker<Backend>, impl Host<Never>>) {
+pub(crate) fn attach(driver: &ServerDriver<Broker<Backend>>) {
     driver.with_machine(&mut |broker, _| {
         let Backend::Persistent(store) = broker.store_mut() else { return };
         let with_broker = driver.weak_handle();

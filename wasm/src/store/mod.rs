@@ -12,9 +12,6 @@
 //! - If another writer has taken over or the store was deleted, all requests fail permanently.
 //! - An exceeded quota loses no acknowledged message (see `full`).
 
-#![cfg_attr(not(feature = "broker"), allow(dead_code, reason = "a cluster node has neither SQLite nor archives"))]
-
-#[cfg(feature = "broker")]
 pub(crate) mod archive;
 pub(crate) mod backend;
 mod capacity;

@@ -218,11 +218,9 @@ pub(crate) fn to_store_error(error: StorageError) -> StoreError {
 
 #[cfg(test)]
 mod tests {
-    use wasm_bindgen_test::wasm_bindgen_test;
-
     use super::*;
 
-    #[wasm_bindgen_test]
+    #[test]
     fn a_retried_batch_does_not_restore_merged_or_expired_chunks() {
         let chunk = |at, len| (LogPos(at), Arc::new(vec![0; len]));
         let mut batch = WriteBatch { puts: [chunk(0, 10), chunk(110, 10)].into(), ..WriteBatch::default() };

@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::project::Project;
 use crate::toolchain::WasmToolchain;
 use crate::tools::Tool;
-use crate::{play, sim, wasm};
+use crate::{play, sim};
 use anyhow::{Result, anyhow};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,7 +27,6 @@ pub(crate) enum Build {
     Console,
     Lab,
     Page,
-    WasmTests,
 }
 
 impl Build {
@@ -44,7 +43,6 @@ impl Build {
             Self::Lab => "simulator as wasm",
             Self::Console => "playground",
             Self::Page => "playground with the Lab, and the tarball",
-            Self::WasmTests => "wasm tests",
         }
     }
 
@@ -54,7 +52,6 @@ impl Build {
             Self::Nextest | Self::DebugSimulator => &[Self::Tests],
             Self::Console => &[Self::Package],
             Self::Page => &[Self::Console, Self::Lab],
-            Self::WasmTests => &[Self::WasmStd],
             // Only the shipped server embeds the playground.
             Self::Server if tier == Tier::Release => &[Self::Page],
             _ => &[],
@@ -116,10 +113,8 @@ impl Builds {
             Build::Console => play::bundle(project)?,
             Build::Page => {
                 play::add_lab(project, quality)?;
-                build_web::write_tarball(project, &project.web_target().join("test-package"))?;
+                build_web::write_tarball(project, quality, &project.web_target().join("test-package"))?;
             }
-            Build::WasmTests => project
-                .step("build the wasm tests", || project.run(wasm::tests(project)?.args(["--quiet", "--no-run"])))?,
         }
         Ok(start.elapsed())
     }

@@ -7,7 +7,7 @@ use crate::native::{self, TestBinary};
 use crate::project::{Project, make_dir};
 use crate::toolchain::{TARGET, WasmToolchain, sysroot_flag};
 use crate::tools::{self, Tool};
-use crate::{audit, build_web, lint, manual, node::Node, play, sim, tidy, wasm, wasm_std};
+use crate::{audit, build_web, lint, manual, node::Node, play, sim, tidy, wasm_std};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use std::fs;
 use std::path::PathBuf;
@@ -117,8 +117,8 @@ pub(super) const SUITES: &[Suite] = &[
     suite("server", "black-box server tests: crashes, malformed frames, resource use, invalid input", server)
         .needs(&[Tool::Host, Tool::Git], BLACK_BOX)
         .runs(Schedule::Shared),
-    suite("wasm", "the npm package's types, its tests in Node.js, and the wasm crate's tests in Chromium", wasm_suite)
-        .needs(&[Tool::Chromium], &[Build::Package, Build::WasmTests])
+    suite("wasm", "the npm package's types, and its tests in Node.js", wasm_suite)
+        .needs(&[], &[Build::Package])
         .runs(Schedule::Shared),
     suite("npm", "the packed npm package in Node.js 20 and 22, Deno, Bun and workerd", npm)
         // The native tests include the launcher that runs a server under the systemd unit's filters.
@@ -345,7 +345,7 @@ fn wasm_suite(project: &Project, run: &Run<'_>) -> Result<()> {
     for dir in ["wasm/npm/test", "examples"] {
         project.run(node.tool(project, "typescript", "tsc").args(["--project", dir]))?;
     }
-    project.run(&mut wasm::tests(project)?)
+    Ok(())
 }
 
 fn npm(project: &Project, run: &Run<'_>) -> Result<()> {
