@@ -1,30 +1,8 @@
 //! The broker: accepts messages, stores them, and delivers them to consumers.
 //!
-//! `machine` defines [`Broker`] and passes each input to its handler. The other modules each cover one feature:
-//!
-//! | Module | Responsibility |
-//! |---|---|
-//! | [`log`] | CommitLog, ConsumeQueues, watermarks, flushing, disk usage |
-//! | `tables` | topics, subscription groups, consumer offsets, users |
-//! | `produce` | send, request-reply, recall |
-//! | `consume` | pull, pop, send-back, queue assignment |
-//! | `lite` | lite consumer groups: subscriptions, ordered pops, lag |
-//! | `lanes` | conditional sends: opening, reading and renewing lanes |
-//! | `bridge_status`, `edges` | the reports of local bridges, and of the edges of a center |
-//! | `deferred` | delay-level, timer and transactional messages |
-//! | `expiry` | retention per topic, and the removal of expired light queues |
-//! | `retention` | decides where the log may start, and refuses sends when it cannot shrink |
-//! | `losses` | reports the messages that consumers can no longer get |
-//! | `drain` | empties a broker, and receives the messages of another one |
-//! | `parked` | requests that wait for a message or for a read from storage |
-//! | `clients` | connected clients, their groups, queue locks, quotas |
-//! | `replication` | master-slave replication and Raft |
-//! | `registration` | NameServer connections |
-//! | `catalog` | this broker's part in the cluster's catalog |
-//! | `activity` | the lag, failures and waiting retries of consumer groups |
-//! | `admin` | requests from admin tools |
-//! | [`metrics`] | counters and Prometheus metrics |
-//! | `history` | an hour of traffic and lag samples, and recent events |
+//! The modules form floors, which this file lists from the bottom up. A method of [`Broker`] calls only those of its own
+//! floor and of lower ones. A higher floor learns of a change when `Broker::advance` runs it. `cargo xtask tidy` checks
+//! the calls against this list.
 //!
 //! A file either defines state and never names `Broker`, or contains `impl Broker` handlers. Framing is in the `wire`
 //! and `session` modules, and file I/O is in the drivers.
@@ -84,49 +62,74 @@
 
 extern crate alloc;
 
-mod activity;
-mod admin;
-mod bridge_status;
-mod catalog;
-mod clients;
-mod consume;
-mod deferred;
-mod dispatch;
-mod drain;
-mod edges;
-mod expiry;
-mod history;
-mod lanes;
-mod lite;
-pub mod log;
-mod losses;
-mod machine;
-pub mod metrics;
-mod parked;
-mod produce;
+// Floor 1, state: what does this broker hold?
+mod clients; // connections, their identities and quotas, and the members of groups
+pub mod log; // the CommitLog, ConsumeQueues, watermarks, flushes and disk usage
+mod parked; // requests that wait for a message or for a read from storage
 #[cfg(feature = "raft")]
-pub mod raft_frame;
-mod registration;
-mod replication;
-mod retention;
-mod saved_settings;
-pub mod sql;
-mod tables;
+pub mod raft_frame; // the messages between Raft nodes
+mod recording; // counts failures and notes changes, for the reports of floor 6
+mod role; // master, slave, leader or follower
+mod saved_settings; // the settings that were changed at runtime
+pub mod sql; // SQL92 filters
+mod tables; // topics, groups, consumer offsets, users and the catalog's copy
+#[cfg(feature = "grpc")]
+pub mod view; // read-only settings for the gRPC and HTTP handlers
+
+// Floor 2, commit: when does a change count?
+mod commit; // once it is saved, or committed by the Raft group
+mod registration; // for a topic, also once the NameServers know it
+
+// Floor 3, limits: what may be read and written?
+mod limits; // served offsets, holds, and space for a write
+mod losses; // the messages that consumers can no longer get
+
+// Floor 4, messaging: how is a message accepted and delivered?
+mod consume; // pull, pop, send-back and queue assignment
+mod deferred; // delay-level, timer and transactional messages
+mod dispatch; // wakes consumers and acknowledges sends when a watermark advances
+mod lanes; // conditional sends
+mod lite; // lite consumer groups
+mod members; // heartbeats and queue locks
+mod produce; // send, request-reply and recall
+mod query; // finds messages by key or position
+mod topics; // creates and deletes topics
+
+// Floor 5, upkeep: what must be copied, saved or deleted?
+mod access; // applies changed users to connections
+mod bridge_status; // the reports of local bridges
+mod edges; // the reports of a center's edges
+mod expiry; // removes expired lite topics
+mod persist; // saves the tables
+mod replication; // master-slave replication and Raft
+mod retention; // decides where the log may start
+mod settings; // changes settings at runtime
+
+// Floor 6, administration: what does an operator or another server ask?
+mod activity; // the lag, failures and waiting retries of groups
+mod admin; // the requests of admin tools
+mod catalog; // follows or owns the cluster's catalog
+#[cfg(not(target_family = "wasm"))]
+mod drain; // empties a broker, and receives the messages of another one
+mod history; // an hour of samples, and recent events
+pub mod metrics; // counters and Prometheus output
+
+// Floor 7, the machine: routes each input, and runs `advance`.
+mod machine;
+
 #[cfg(feature = "testing")]
 #[path = "../tests/kit/mod.rs"]
 pub mod testing;
 #[cfg(test)]
 mod tests;
-#[cfg(feature = "grpc")]
-pub mod view;
 
+pub use limits::state::{HoldCounts, TopicCounts};
 pub use machine::{Broker, Status};
 use machine::{HandlerResult, bad_body, not_supported};
 #[cfg(feature = "raft")]
 pub use replication::raft::change::count_table_changes;
 #[cfg(feature = "raft")]
 pub use replication::raft::status::RaftStatus;
-pub use retention::{HoldCounts, TopicCounts};
 
 /// Whether this build has Raft. Code that checks it compiles to nothing without the feature.
 const HAS_RAFT: bool = cfg!(feature = "raft");

@@ -3,10 +3,6 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use crate::consume::failure::Failure;
-use crate::tables::deleted::MAX_DELETED;
-use crate::tables::offsets::in_flight::GroupQueue;
-use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::record::Record;
 use skylark_core::record::failure::Cause;
@@ -14,6 +10,11 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 use skylark_core::wire::reply::Refusal;
 use skylark_store::{Store, Table};
+
+use crate::consume::failure::Failure;
+use crate::tables::deleted::MAX_DELETED;
+use crate::tables::offsets::in_flight::GroupQueue;
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     /// Makes a group's first uncommitted message in a queue a dead letter, and moves the group past it.
@@ -69,12 +70,6 @@ impl<S: Store> Broker<S> {
         self.sync_table_versions();
         self.writer.save_now(&[Table::ConsumerOffsets]);
         self.reply_when_durable(call, Table::ConsumerOffsets)
-    }
-
-    /// Returns `true` once if the holder of a queue's lock has not learned that an operator has skipped its message.
-    pub(crate) fn has_missed_skip(&mut self, group: &str, topic: &str, id: u32) -> bool {
-        self.tables.offsets.has_pending_reset(group, topic, id)
-            && self.observations.heads.remove(&(group.into(), topic.into(), id)).is_some_and(|head| head.is_skipped)
     }
 
     /// Removes a group's offsets and pop retries for one topic.

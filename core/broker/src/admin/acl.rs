@@ -4,17 +4,15 @@
 //! their resource, and to authorize data that it pushes to a client. The authorization rules are in `skylark_core::auth`.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::net::IpAddr;
 
-use crate::{Broker, HandlerResult};
 use skylark_core::auth::{AccessControl, Principal, Users};
 use skylark_core::ids::{Call, ConnId};
-use skylark_core::output::{Output, ServerEvent};
 use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Auth;
 use skylark_store::{Store, Table};
+
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     /// Returns the current users, policies and revocations.
@@ -47,11 +45,6 @@ impl<S: Store> Broker<S> {
         self.close_if_revoked(conn);
     }
 
-    /// Returns the principal and IP address of a connection.
-    pub(crate) fn conn_identity(&self, conn: ConnId) -> (Principal, IpAddr) {
-        (self.clients.principals.get(&conn).cloned().unwrap_or_default(), self.peer(conn).ip())
-    }
-
     pub(crate) fn handle_auth_request(&mut self, call: Call, request: &Auth<'_>) -> HandlerResult<S::LogSlice> {
         self.check_lockout(request)?;
         #[cfg(feature = "raft")]
@@ -71,48 +64,5 @@ impl<S: Store> Broker<S> {
         self.writer.mark_changed(Table::Users);
         self.enforce_access_control(Some(call.conn));
         self.reply_when_durable(call, Table::Users)
-    }
-
-    /// Applies changed permissions at once, before they are durable. Closes the connections of disabled or deleted users,
-    /// which also ends their suspended requests and group memberships. The connection of the request that made the
-    /// change stays open for the response.
-    pub(crate) fn enforce_access_control(&mut self, caller: Option<ConnId>) {
-        self.revoke_tokens_if_narrowed();
-        self.publish_access_control();
-        let conns = self.clients.principals.keys().copied();
-        let others: Vec<ConnId> = conns.filter(|conn| Some(*conn) != caller && !self.awaits_forwarded(*conn)).collect();
-        for conn in others {
-            self.close_if_revoked(conn);
-        }
-    }
-
-    /// Closes the connections of all token holders if their role has lost a permission. That ends their parked requests
-    /// and subscriptions, which are authorized again when the clients reconnect.
-    fn revoke_tokens_if_narrowed(&mut self) {
-        let subjects = &mut self.clients.subjects;
-        if subjects.access.as_ref().is_some_and(|earlier| self.tables.access.has_narrower_role_than(earlier)) {
-            for (&conn, principal) in &self.clients.principals {
-                if principal.subject().is_some() && subjects.revoked.insert(conn) {
-                    self.out.push_back(Output::Close { conn });
-                }
-            }
-        }
-    }
-
-    /// Closes a connection if its user is disabled or deleted, or its subject was disconnected.
-    pub(crate) fn close_if_revoked(&mut self, conn: ConnId) {
-        let principal = self.clients.principals.get(&conn).filter(|principal| **principal != Principal::Anonymous);
-        let is_closing = self.clients.subjects.revoked.contains(&conn);
-        if !is_closing && principal.is_some_and(|principal| !self.tables.access.is_active(principal)) {
-            self.clients.subjects.revoked.extend(principal.and_then(Principal::subject).map(|_| conn));
-            self.out.push_back(Output::Close { conn });
-        }
-    }
-
-    pub(crate) fn publish_access_control(&mut self) {
-        if self.tables.access.is_authentication_enabled() {
-            self.clients.subjects.access = Some(Arc::clone(&self.tables.access));
-            self.out.push_back(Output::Event(ServerEvent::AccessChanged(Arc::clone(&self.tables.access))));
-        }
     }
 }

@@ -3,12 +3,6 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::store_times::StoreTimes;
-use crate::clients::groups::ConsumerGroup;
-use crate::metrics::counters::rate;
-use crate::tables::group_attributes::bound_topic;
-use crate::tables::topics::{self, RETRY};
-use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Now;
@@ -20,7 +14,13 @@ use skylark_core::wire::body::{ConsumeOffset, ConsumeStats, encode_topics};
 use skylark_core::wire::frame::MAX_FRAME;
 use skylark_core::wire::reply::Reply;
 use skylark_store::Store;
-use skylark_store::consume_queue::{OffsetRange, TopicKey};
+use skylark_store::consume_queue::OffsetRange;
+
+use super::store_times::StoreTimes;
+use crate::clients::groups::ConsumerGroup;
+use crate::metrics::counters::rate;
+use crate::tables::topics::{self, RETRY};
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     /// Returns a consumer group's offsets in the named topics. If no topic is named, covers every topic in which the
@@ -50,18 +50,6 @@ impl<S: Store> Broker<S> {
                 Ok(Some(Reply::Body(all.encode())))
             })
         })
-    }
-
-    /// Returns the topics in which a consumer group has offsets. For a connected group, omits topics that it no longer
-    /// subscribes to. Always includes the parent topic of a lite group.
-    pub(crate) fn topics_of_group(&self, group: &str) -> Vec<String> {
-        let connected = self.clients.groups.consumers(group);
-        let is_subscribed = |topic: &str| {
-            connected.is_none_or(|connected| topic.starts_with(RETRY) || connected.subscription(topic).is_some())
-        };
-        let bound = self.tables.groups.get(group).and_then(bound_topic);
-        let topics = self.tables.offsets.topics(group).into_iter();
-        topics.filter(|topic| is_subscribed(topic) && Some(*topic) != bound).chain(bound).map(String::from).collect()
     }
 
     fn topic_consume_stats(&mut self, times: &mut StoreTimes, group: &str, topic: &str) -> ConsumeStats {
@@ -100,10 +88,6 @@ impl<S: Store> Broker<S> {
             rows.push((self.message_queue(topic, id), offsets));
         }
         ConsumeStats { queues: rows, consume_tps }
-    }
-
-    pub(crate) fn read_queues(&self, topic: &str) -> Option<(TopicKey, u32)> {
-        self.tables.topics.get(topic).map(|topic| (topic.key, topic.config.read_queues as u32))
     }
 
     /// Returns the offsets and lag of all consumer groups, by topic.

@@ -5,27 +5,16 @@ pub mod acl;
 pub mod config_page;
 pub mod connections;
 pub mod consumer_lag;
-pub mod delete_topic;
-pub mod query;
 pub mod reset_offset;
 pub mod runtime_info;
-pub mod runtime_settings;
 pub mod store_times;
 mod subscription_groups;
-pub mod tag_scan;
 pub mod topics;
 
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use self::store_times::StoreTimes;
-use super::deferred::transaction::requests::ResumeCheck;
-use super::log::Watermark;
-use super::metrics::counters::{Window, ratio};
-use super::tables::topics::{REPLY_TOPIC, is_system};
-use super::{Broker, HandlerResult, bad_body, not_supported};
-use reset_offset::ResetTarget;
 use skylark_core::config::SETTINGS;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdSet;
@@ -39,6 +28,13 @@ use skylark_core::wire::request::Admin;
 use skylark_core::wire::types::{DataVersion, TopicConfig};
 use skylark_store::consume_queue::{CqUnit, OffsetRange, TopicKey};
 use skylark_store::{Store, Table};
+
+use self::store_times::StoreTimes;
+use super::deferred::transaction::requests::ResumeCheck;
+use super::log::Watermark;
+use super::metrics::counters::{Window, ratio};
+use super::{Broker, HandlerResult, bad_body, not_supported};
+use reset_offset::ResetTarget;
 
 /// Maximum number of ConsumeQueue entries in one response.
 const MAX_UNITS: i32 = 4096;
@@ -188,12 +184,6 @@ impl<S: Store> Broker<S> {
     /// Returns the address that this broker advertises to clients.
     pub(super) fn advertised_address(&self) -> String {
         self.config.advertise.clone().unwrap_or_else(|| self.config.host.to_string())
-    }
-
-    /// Returns whether `name` is a system topic, including the topics named after this broker and its cluster.
-    pub(super) fn is_system_topic(&self, name: &str) -> bool {
-        let cluster = name.strip_suffix(REPLY_TOPIC).unwrap_or(name);
-        is_system(name) || *name == self.config.name || *cluster == self.config.cluster
     }
 
     /// Creates or updates several topics, either all or none. As in Apache RocketMQ, if even one topic already has the

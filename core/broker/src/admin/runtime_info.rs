@@ -6,10 +6,8 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::metrics::counters::{Amount, BrokerCounter, Window};
-use crate::{Broker, HandlerResult, Status};
 use skylark_core::config::FlushMode;
-use skylark_core::record::{Record, SCHEDULE_TOPIC};
+use skylark_core::record::SCHEDULE_TOPIC;
 use skylark_core::retention::DiskSpace;
 use skylark_core::settings::format_size;
 use skylark_core::time::Now;
@@ -17,6 +15,9 @@ use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::reply::Reply;
 use skylark_store::Store;
+
+use crate::metrics::counters::{Amount, BrokerCounter, Window};
+use crate::{Broker, HandlerResult, Status};
 
 impl<S: Store> Broker<S> {
     /// Handles a runtime info request.
@@ -165,20 +166,6 @@ impl<S: Store> Broker<S> {
             }
         }
         entries
-    }
-
-    /// Returns the store time of the oldest message in the log, in Unix ms. If that record is not in memory, starts
-    /// loading it for the next request and returns `None`.
-    pub(crate) fn oldest_store_time(&mut self) -> Option<i64> {
-        match self.log.record_at(self.log.start()) {
-            Ok(record) => {
-                record.and_then(|slice| Record::parse(slice.as_ref()).ok().map(|(record, _)| record.stored_at.0))
-            }
-            Err(missing) => {
-                self.load_ahead(missing);
-                None
-            }
-        }
     }
 }
 

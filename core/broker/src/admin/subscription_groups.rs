@@ -4,21 +4,19 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::clients::filter::{SqlFilter, is_sql};
-use crate::history::events::EventKind;
-use crate::tables::subscription_groups::check_group_name;
-use crate::tables::topics::check_name;
-use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::ids::Call;
-use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::Now;
 use skylark_core::wire::body::{GroupConfig, consumers};
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Group;
-use skylark_core::wire::types::TopicConfig;
-use skylark_store::consume_queue::OffsetRange;
 use skylark_store::{Store, Table};
+
+use crate::clients::filter::{SqlFilter, is_sql};
+use crate::history::events::EventKind;
+use crate::tables::subscription_groups::check_group_name;
+use crate::tables::topics::check_name;
+use crate::{Broker, HandlerResult, bad_body};
 
 impl<S: Store> Broker<S> {
     /// Dispatches a consumer group request to its handler.
@@ -94,35 +92,6 @@ impl<S: Store> Broker<S> {
         self.sync_lite_groups([group]);
         if with_offsets {
             self.delete_group_offsets(now, group);
-        }
-    }
-
-    /// Reports how many unconsumed messages become unreadable when `new` lowers a topic's read queue count.
-    pub(crate) fn report_unreadable_queues(&mut self, new: &TopicConfig) {
-        let Some(topic) = self.tables.topics.get(&new.name) else { return };
-        let removed = new.read_queues as u32..topic.config.read_queues as u32;
-        if removed.is_empty() {
-            return;
-        }
-        // Visit each group's offsets only once, because there can be thousands of groups and queues.
-        let mut max_committed: OrdMap<u32, i64> = OrdMap::new();
-        let groups = self
-            .tables
-            .offsets
-            .groups_of_topic(&new.name)
-            .filter_map(|group| self.tables.offsets.queue_offsets(group, &new.name));
-        for (id, offset) in groups.flat_map(|offsets| offsets.range(removed.clone())) {
-            let highest = max_committed.entry(*id).or_default();
-            *highest = (*highest).max(*offset);
-        }
-        let unread = |id: u32| {
-            let OffsetRange { min, max } = self.known_bounds(topic.key, id);
-            max - min.max(max_committed.get(&id).map_or(0, |max_committed| *max_committed as u64)).min(max)
-        };
-        let messages = removed.map(unread).sum();
-        if messages > 0 {
-            let (topic, queues) = (new.name.clone(), new.read_queues);
-            self.out.push_back(Output::Event(ServerEvent::QueuesUnreadable { topic, queues, messages }));
         }
     }
 

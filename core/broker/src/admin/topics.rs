@@ -5,20 +5,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::store_times::StoreTimes;
-use crate::history::events::EventKind;
-use crate::metrics::counters::rate;
-use crate::produce::moving_keys;
-use crate::replication::ha::divergence::RECORD_CORRUPT;
-use crate::tables::topics::{self, REPLY_TOPIC, Topic, plain_config};
-use crate::{Broker, HandlerResult};
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, LogPos};
-use skylark_core::output::{Output, ServerEvent};
 use skylark_core::record::Record;
-use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::time::Now;
-use skylark_core::wire::body::{MessageQueue, QueueStats, TopicStats};
+use skylark_core::wire::body::{QueueStats, TopicStats};
 use skylark_core::wire::codes::{Code, request};
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::QueueRef;
@@ -26,66 +17,15 @@ use skylark_core::wire::types::TopicConfig;
 use skylark_store::Store;
 use skylark_store::consume_queue::OffsetRange;
 
-/// The number of queues that RocketMQ's producers request.
-const QUEUES: i32 = 4;
+use super::store_times::StoreTimes;
+use crate::metrics::counters::rate;
+use crate::produce::moving_keys;
+use crate::replication::ha::divergence::RECORD_CORRUPT;
+use crate::tables::topics;
+use crate::topics::QUEUES;
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
-    /// Creates the system topics that clients and admin tools expect on every broker. Also recreates topics that have
-    /// messages in the log but are missing from the topic table.
-    pub(crate) fn create_system_topics(&mut self, now: Now) {
-        // A Raft follower leaves these topics to the leader, which replicates them.
-        let stored_topics = if self.is_raft_follower() { Vec::new() } else { self.unlisted_topics() };
-        let read_write = topics::READ | topics::WRITE;
-        let all = read_write | topics::INHERIT;
-        let (cluster, name) = (self.config.cluster.clone(), self.config.name.clone());
-        let replies = format!("{cluster}{REPLY_TOPIC}");
-        // A NameServer refuses a broker's first registration if it lists only one topic. The cluster topic and the
-        // broker topic can have the same name, so always create a third topic, as the Java broker does.
-        let (third, count, perm) = if self.config.auto_create_topic {
-            (topics::AUTO_CREATE, self.config.default_topic_queues, all)
-        } else {
-            (topics::SELF_TEST, 1, read_write)
-        };
-        let stored_topics = stored_topics.into_iter().map(|(topic, count)| (topic, count, read_write));
-        let system = [(cluster, 16, all), (name, 1, all), (third.into(), count, perm), (replies, 1, read_write)];
-        for (topic, count, perm) in stored_topics.chain(system) {
-            if self.tables.topics.get(&topic).is_none() {
-                let key = self.log.topic(&topic);
-                self.tables.topics.set(now.wall, plain_config(&topic, count, perm), key);
-            }
-        }
-    }
-
-    /// Returns the topics that have messages but are not in the table, each with its likely number of queues. The queues
-    /// of a deleted topic are empty.
-    pub(crate) fn unlisted_topics(&self) -> Vec<(String, i32)> {
-        let queues = self.log.queues();
-        let unlisted = queues.topics().filter(|(name, count)| {
-            let has_messages = |key| (0..*count).any(|id| !queues.range(key, id).is_empty());
-            *name != RAFT_TOPIC
-                && self.tables.topics.get(name).is_none()
-                && queues.topic_key(name).is_some_and(has_messages)
-        });
-        // The log shows only the queues that were used, and a crash can follow the send that created the topic.
-        let is_internal = |name: &str| name.starts_with('%') || self.is_system_topic(name);
-        let min = |name| if is_internal(name) { 1 } else { QUEUES.min(self.config.default_topic_queues) };
-        unlisted.map(|(name, count)| (name.into(), min(name).max(count as i32))).collect()
-    }
-
-    /// Creates or updates a topic and registers the change with the NameServers.
-    pub(crate) fn set_topic(&mut self, now: Now, config: TopicConfig) {
-        let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
-        self.report_unreadable_queues(&config);
-        let key = self.log.topic(&name);
-        if self.tables.topics.set(now.wall, config, key) {
-            self.record_topic_change(&name, is_new);
-            if is_new {
-                self.out.push_back(Output::Event(ServerEvent::TopicCreated { topic: name }));
-            }
-            self.poll_register();
-        }
-    }
-
     /// Creates a missing topic under the same conditions, and with the same queues, as a producer's first send.
     pub fn auto_create_topic(&mut self, now: Now, name: &str) -> Result<(), Refusal> {
         self.set_time(now);
@@ -100,29 +40,12 @@ impl<S: Store> Broker<S> {
         Ok(())
     }
 
-    /// Adds the creation or update of a topic to the history.
-    pub(crate) fn record_topic_change(&mut self, name: &str, is_new: bool) {
-        // Lag covers only the read queues, whose number may have changed.
-        self.tables.offsets.touch_topic(name);
-        self.record_change(if is_new { EventKind::TopicCreated } else { EventKind::TopicUpdated }, name, "");
-    }
-
     pub(crate) fn update_topic(&mut self, now: Now, call: Call, config: TopicConfig) -> HandlerResult<S::LogSlice> {
         let mut config = self.tables.topics.validate_update(&self.config, config)?;
         moving_keys::set_deadline(&mut config, now.wall);
         self.set_topic(now, config);
         self.wait_for_topic(now, call, true);
         Ok(None)
-    }
-
-    pub(crate) fn existing_topic(&self, name: &str) -> Result<&Topic, Refusal> {
-        self.tables.topics.get(name).ok_or_else(|| {
-            let name = name.escape_debug();
-            Refusal::new(
-                Code::TOPIC_NOT_EXIST,
-                format!("topic[{name}] not exist, apply first please! The topic does not exist on this broker; create it with: skylark topic create {name}"),
-            )
-        })
     }
 
     pub(crate) fn topic_configs(&self) -> HandlerResult<S::LogSlice> {
@@ -205,9 +128,5 @@ impl<S: Store> Broker<S> {
         Ok(Some(Reply::Body(
             TopicStats { queues: stats, put_tps: rate(self.statistics.topic_put_window(key, self.now.wall)) }.encode(),
         )))
-    }
-
-    pub(crate) fn message_queue(&self, topic: &str, id: u32) -> MessageQueue {
-        MessageQueue { topic: topic.into(), broker: self.config.name.clone(), queue_id: id as i32 }
     }
 }

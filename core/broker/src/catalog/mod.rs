@@ -20,7 +20,7 @@ use skylark_core::catalog::Key;
 use skylark_core::ids::{Call, ConnId, RequestId};
 use skylark_core::ordered::OrdSet;
 use skylark_core::time::Instant;
-use skylark_core::wire::body::catalog::{Report, Row, Stamp};
+use skylark_core::wire::body::catalog::{Kind, Report, Row, Stamp};
 use skylark_store::StoreRequest;
 
 /// The state that a broker does not save.
@@ -67,6 +67,16 @@ impl CatalogState {
         let waits = self.waiters.first().map(|(.., at)| *at).into_iter();
         let requests = self.links.iter().filter_map(|link| link.pending).map(|(_, at)| at);
         waits.chain(requests).chain(self.deferred.first().map(|(_, at)| *at)).min()
+    }
+
+    /// Returns whether the first transfer with a NameServer over `conn` has completed or failed.
+    pub fn is_settled_on(&self, namesrv: usize, conn: Option<ConnId>) -> bool {
+        self.links.get(namesrv).is_some_and(|link| link.conn == conn && link.is_settled)
+    }
+
+    pub fn on_topic_removed(&mut self, name: &str) {
+        self.has_removed_topics = true;
+        self.unchecked.extend([(Kind::Topic, name.into()), (Kind::Home, name.into())]);
     }
 
     /// Makes an exchange with every NameServer due.

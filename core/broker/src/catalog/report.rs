@@ -8,8 +8,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::Broker;
-use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::catalog::{Draft, PAGE_BYTES, is_retirement};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::wire::body::catalog::{ACTIVE, Head, Kind, RETIRED, Report, ReportItem, Row, Text};
@@ -17,6 +15,9 @@ use skylark_core::wire::body::placement::LITE_SINCE;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
 use skylark_core::wire::reply::Refusal;
 use skylark_store::{Store, Table};
+
+use crate::Broker;
+use crate::tables::topics::{DLQ, RETRY};
 
 impl<S: Store> Broker<S> {
     pub(super) fn report_own_changes(&mut self) {
@@ -77,14 +78,6 @@ impl<S: Store> Broker<S> {
                 _ => self.tables.catalog.rows(kind).map(|row| row.name.clone()).chain(self.local_names(kind)).collect(),
             };
             self.catalog.unchecked.extend(names.into_iter().map(|name| (kind, name)));
-        }
-    }
-
-    /// Notes the removal of a topic, which the topic table does not record.
-    pub(crate) fn report_topic_removal(&mut self, name: &str) {
-        if self.supports_catalog() && self.tables.catalog.exists() && !self.is_slave() {
-            self.catalog.has_removed_topics = true;
-            self.catalog.unchecked.extend([(Kind::Topic, name.into()), (Kind::Home, name.into())]);
         }
     }
 

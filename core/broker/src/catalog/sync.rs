@@ -6,8 +6,6 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::SyncLink;
-use crate::Broker;
 use skylark_core::catalog::{HAS_CATALOG, WATCH_MS, seal};
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::{Output, ServerEvent};
@@ -17,20 +15,13 @@ use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::response::Response;
 use skylark_store::Store;
 
+use super::SyncLink;
+use crate::Broker;
+
 /// Time after which an unanswered exchange closes the connection, in ms.
 const SYNC_TIMEOUT_MS: u64 = 24_000;
 
 impl<S: Store> Broker<S> {
-    /// Returns whether this broker can follow a catalog. With authentication, that requires the inner credentials,
-    /// because the broker could not tell its cluster's rows from forged ones.
-    pub(crate) fn supports_catalog(&self) -> bool {
-        HAS_CATALOG && self.config.follows_catalog && (self.shares_users() || !self.config.auth.authentication)
-    }
-
-    pub(super) fn shares_users(&self) -> bool {
-        self.config.auth.inner.is_some()
-    }
-
     /// Returns whether this broker may write the catalog. It must have compared its copy with that of a NameServer, which
     /// would have told it of a later owner.
     pub(super) fn is_catalog_owner(&self) -> bool {
@@ -41,16 +32,6 @@ impl<S: Store> Broker<S> {
     pub(super) fn is_current_master(&self) -> bool {
         let is_current = |link: &SyncLink| link.is_registered && link.is_settled && link.remote.is_some();
         !self.is_slave() && self.catalog.links.iter().any(is_current)
-    }
-
-    /// Returns whether the registration with a NameServer must wait. A returning broker first applies what it has missed,
-    /// and a new NameServer first learns of the brokers that are down.
-    pub(crate) fn awaits_catalog(&self, namesrv: usize) -> bool {
-        let link = &self.links.namesrvs[namesrv];
-        self.supports_catalog()
-            && self.tables.catalog.exists()
-            && link.registered_version.is_none()
-            && !self.catalog.links.get(namesrv).is_some_and(|sync| sync.conn == link.conn() && sync.is_settled)
     }
 
     /// Returns why a registered broker is not ready.

@@ -3,19 +3,23 @@
 
 pub mod claims;
 pub mod filter;
+pub mod forward;
 pub mod forwarded;
 pub mod groups;
-pub mod heartbeat;
-pub mod lock_requests;
+mod identity;
 pub mod locks;
-pub mod persist_locks;
 pub mod quotas;
+mod replies;
 pub mod subject_requests;
 pub mod subjects;
 pub mod throttle;
 pub mod unserved;
 
 use alloc::vec::Vec;
+
+use skylark_core::auth::Principal;
+use skylark_core::ids::{ConnAddrs, ConnId};
+use skylark_core::ordered::OrdMap;
 
 use claims::QueueClaims;
 use filter::FilterCache;
@@ -24,10 +28,6 @@ use groups::ConnectedGroups;
 use locks::{PendingGrant, QueueLocks};
 use quotas::Quotas;
 use subjects::Subjects;
-
-use skylark_core::auth::Principal;
-use skylark_core::ids::{ConnAddrs, ConnId};
-use skylark_core::ordered::OrdMap;
 
 /// The broker's state for all connected clients.
 #[derive(Debug, Default)]

@@ -2,13 +2,14 @@
 
 use alloc::format;
 
-use super::quotas::QuotaKey;
-use crate::Broker;
 use skylark_core::ids::ConnId;
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_store::Store;
+
+use super::quotas::QuotaKey;
+use crate::Broker;
 
 const CLIENT_QUOTA_SETTINGS: &str = "clientMessagesPerSecond, clientBytesPerSecond";
 
@@ -59,6 +60,6 @@ impl<S: Store> Broker<S> {
     }
 }
 
-pub(super) fn quota_exceeded(code: Code, quota_name: &str, setting: &str, ms: u64) -> Refusal {
+pub(crate) fn quota_exceeded(code: Code, quota_name: &str, setting: &str, ms: u64) -> Refusal {
     Refusal::new(code, format!("{quota_name} exceeded ({setting}); retry after {ms} ms"))
 }

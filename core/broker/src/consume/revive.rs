@@ -15,21 +15,21 @@
 use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
 
+use skylark_core::planted::{Bug, planted};
+use skylark_core::record::Record;
+use skylark_core::record::failure::INTERRUPTIONS;
+use skylark_core::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP};
+use skylark_core::time::{Instant, Now, Unix};
+use skylark_core::wire::names::{RETRY_PREFIX, retried_topic};
+use skylark_store::Store;
+use skylark_store::consume_queue::{CqUnit, TopicKey};
+
 use super::retry::{Original, dead_letter_plan};
 use crate::Broker;
 use crate::deferred::DeliveryPlan;
 use crate::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
 use crate::tables::offsets::in_flight::{Expired, GroupQueue, InFlightMessage};
 use crate::tables::topics::RETRY;
-use skylark_core::planted::{Bug, planted};
-use skylark_core::record::Record;
-use skylark_core::record::failure::INTERRUPTIONS;
-use skylark_core::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP};
-use skylark_core::time::{Instant, Now, Unix};
-use skylark_core::wire::names::RETRY_PREFIX;
-use skylark_core::wire::names::retried_topic;
-use skylark_store::Store;
-use skylark_store::consume_queue::{CqUnit, TopicKey};
 
 /// Maximum number of popped messages to collect for redelivery in one batch, after their invisible time has expired.
 const REVIVE_BATCH: usize = 64;
@@ -74,7 +74,7 @@ impl<S: Store> Broker<S> {
             None => CqUnit::GAP,
         };
         // The count would take the message for one that the consumer has acknowledged.
-        if self.is_loss_uncounted(unit.at) {
+        if self.retention.is_loss_uncounted(unit.at) {
             return Err(Blocked::Retry);
         }
         let message = self.tables.offsets.in_flight_message(group_queue, offset).cloned();

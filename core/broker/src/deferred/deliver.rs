@@ -13,6 +13,18 @@
 
 use alloc::vec::Vec;
 
+use skylark_core::ids::LogPos;
+use skylark_core::planted::{Bug, planted};
+use skylark_core::record::delivery::Delivery;
+use skylark_core::record::properties::{self, REAL_QID, REAL_TOPIC, SystemProperties};
+use skylark_core::record::{NewRecord, Record, SCHEDULE_TOPIC, TIMER_TOPIC, sys_flag};
+use skylark_core::time::{Instant, Now};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::{BROKER_ONLY, DRAIN_TOPIC};
+use skylark_store::consume_queue::MAX_QUEUES;
+use skylark_store::corruption::CorruptRange;
+use skylark_store::{ReadResult, Store, is_valid_topic};
+
 use super::delay_levels::DelayProgress;
 use super::transaction::HALF_TOPIC;
 use super::{DeliveryPlan, HOLDING_TOPICS, RETRY_MS};
@@ -21,19 +33,6 @@ use crate::log::AppendResult;
 use crate::metrics::counters::{MessageKind, TopicEvent};
 use crate::produce::types::{Destination, PutError};
 use crate::tables::topics::DLQ;
-use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::planted::{Bug, planted};
-use skylark_core::record::delivery::Delivery;
-use skylark_core::record::properties::{self, REAL_QID, REAL_TOPIC, SystemProperties};
-use skylark_core::record::{NewRecord, Record, SCHEDULE_TOPIC, TIMER_TOPIC, sys_flag};
-use skylark_core::time::{Instant, Now};
-use skylark_core::wire::body::losses::{Loss, LossCause};
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::names::BROKER_ONLY;
-use skylark_core::wire::names::DRAIN_TOPIC;
-use skylark_store::consume_queue::{CqUnit, MAX_QUEUES, TopicKey};
-use skylark_store::corruption::CorruptRange;
-use skylark_store::{ReadResult, Store, is_valid_topic};
 
 /// Limits on one iteration of the loop that delivers deferred messages, as (work, bytes). They bound how long the loop
 /// holds the broker lock. Inspecting a message counts as 1 toward the work limit, and delivering one counts as
@@ -200,24 +199,6 @@ impl<S: Store> Broker<S> {
         Ok(None)
     }
 
-    /// Returns the ConsumeQueue entry at `offset`, or the placeholder `CqUnit::GAP` if there is none. If the entry is
-    /// not in memory, starts reading it from storage and returns [`Blocked::Completion`].
-    pub(crate) fn read_cq_unit(
-        &mut self,
-        (topic, id): (TopicKey, u32),
-        offset: QueueOffset,
-    ) -> Result<CqUnit, Blocked> {
-        let unit = self.log.queues().unit(topic, id, offset);
-        let unit = unit.and_then(|unit| match self.log.repair_blocking_gap().filter(|_| unit == Some(CqUnit::GAP)) {
-            Some(missing) => Err(missing),
-            None => Ok(unit.unwrap_or(CqUnit::GAP)),
-        });
-        unit.map_err(|missing| {
-            self.load(missing);
-            Blocked::Completion
-        })
-    }
-
     /// Reads the deferred record at `at` and appends it to its destination topic. `choose` returns the changes to make
     /// to the record, such as a different topic, or `None` if there is nothing to deliver.
     ///
@@ -343,24 +324,5 @@ impl<S: Store> Broker<S> {
     pub(crate) fn is_for_deleted_topic(&self, record: &Record<'_>) -> bool {
         let is_deleted = |topic| self.tables.deleted.was_deleted_after(topic, record.position);
         HOLDING_TOPICS.contains(&record.topic) && properties::get(record.properties, REAL_TOPIC).is_some_and(is_deleted)
-    }
-
-    /// Counts an event in the topic's metrics, if the topic exists.
-    pub(crate) fn count_topic_event(&mut self, topic: &str, event: TopicEvent) {
-        if let Some(topic) = self.tables.topics.get(topic) {
-            self.statistics.record_event(topic.key, event);
-        }
-    }
-
-    /// Counts a dead-lettered message. `topic` comes from a client, so the count is attributed to it only if that topic
-    /// exists.
-    pub(crate) fn count_dead_letter(&mut self, group: &str, topic: &str) {
-        let topic = if self.tables.topics.get(topic).is_some() { topic } else { "" };
-        self.statistics.record_dead_letter(group, topic);
-    }
-
-    pub(crate) fn skip_undeliverable(&mut self, at: LogPos) {
-        let ranges = alloc::format!("physical offset {}", at.0);
-        self.report_loss(Loss { messages: 1, ranges, ..Loss::new(LossCause::Undeliverable, "", "") });
     }
 }

@@ -7,9 +7,6 @@
 use alloc::format;
 use alloc::string::ToString;
 
-use crate::Broker;
-use crate::produce::types::{Destination, Diversion, TargetTopic, illegal};
-use crate::tables::topics::{READ, WRITE, plain_config};
 use skylark_core::planted::{Bug, planted};
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self, REAL_QID, REAL_TOPIC, SystemProperties};
@@ -19,6 +16,9 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::SendMessage;
 use skylark_store::Store;
+
+use crate::Broker;
+use crate::produce::types::{Destination, Diversion, illegal};
 
 /// Properties that only the broker may set, such as the original topic and queue of a deferred message.
 pub(crate) const BROKER_PROPERTIES: [&str; 13] = [
@@ -93,15 +93,6 @@ impl<S: Store> Broker<S> {
             Some(TimerDeadline::new(at).out_ms.to_string()),
         );
         Ok(Some(Diversion { destination, topic: TIMER_TOPIC, timer_out, real_queue, due: None, transaction: None }))
-    }
-
-    /// Looks up an internal topic, such as the timer topic, for an append. If the topic does not exist, returns the
-    /// configuration with which to create it.
-    pub(crate) fn internal_target(&self, name: &str, queue_count: i32) -> TargetTopic {
-        match self.tables.topics.get(name) {
-            Some(topic) => TargetTopic::Existing(topic.key),
-            None => TargetTopic::New(plain_config(name, queue_count, READ | WRITE).into()),
-        }
     }
 }
 

@@ -4,15 +4,11 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::{FLOOR_PREFIX, FORMER_HOMES, MOVED_QUEUE, PAUSED, RECALL_EPOCH, SEALED_AT, STATE};
-use crate::machine::not_master;
-use crate::tables::topics::{READ, WRITE, check_characters, plain_config};
-use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::ids::Call;
 use skylark_core::time::Now;
 use skylark_core::wire::body::drain::{
     DRAIN_GROUP, DrainAction, DrainQuery, DrainState, DrainStatus, DrainStep, GroupPosition, LITE_INCOMING, LITE_MOVED,
-    LiteEnd,
+    LiteEnd, MOVED_QUEUE,
 };
 use skylark_core::wire::body::placement::LITE_SINCE;
 use skylark_core::wire::codes::Code;
@@ -21,6 +17,11 @@ use skylark_core::wire::names::{DRAIN_TOPIC, READER_GROUP};
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::QueueRef;
 use skylark_store::{Store, Table};
+
+use crate::machine::not_master;
+use crate::tables::drain_state::{FLOOR_PREFIX, FORMER_HOMES, PAUSED, RECALL_EPOCH, SEALED_AT, STATE};
+use crate::tables::topics::{READ, WRITE, check_characters, plain_config};
+use crate::{Broker, HandlerResult, bad_body};
 
 const STARTED_AT: &str = "startedAt";
 /// The topics that were not writable before the drain, separated by semicolons.

@@ -7,14 +7,6 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::MOVED_QUEUE;
-use crate::deferred::transaction::HALF_TOPIC;
-use crate::log::{Watermark, WatermarkSet};
-use crate::machine::{PendingAck, not_master};
-use crate::metrics::counters::MessageKind;
-use crate::produce::types::{Destination, PutError, illegal, unavailable};
-use crate::tables::topics::{DLQ, RETRY, Topic, check_name, check_sendable};
-use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::auth::Actions;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
@@ -22,7 +14,7 @@ use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self as p, SystemProperties};
 use skylark_core::record::{NewRecord, Record, TIMER_TOPIC, sys_flag, tag_code};
 use skylark_core::time::Now;
-use skylark_core::wire::body::drain::{DRAIN_GROUP, DrainState, ReadCursor};
+use skylark_core::wire::body::drain::{DRAIN_GROUP, DrainState, MOVED_QUEUE, ReadCursor};
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::LiteTopic;
@@ -30,6 +22,14 @@ use skylark_core::wire::names::DRAIN_TOPIC;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::light::lanes::{LaneId, LaneKind};
 use skylark_store::{CacheMiss, Store};
+
+use crate::deferred::transaction::HALF_TOPIC;
+use crate::log::{Watermark, WatermarkSet};
+use crate::machine::{PendingAck, not_master};
+use crate::metrics::counters::MessageKind;
+use crate::produce::types::{Destination, PutError, illegal, unavailable};
+use crate::tables::topics::{DLQ, RETRY, Topic, check_name, check_sendable};
+use crate::{Broker, HandlerResult, bad_body};
 
 const PAGE_RECORDS: usize = 1024;
 /// A page is larger only if it has a single record.

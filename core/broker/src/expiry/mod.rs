@@ -1,26 +1,25 @@
 //! Expiry by age: a topic's `reserve.time`, and the removal of light queues.
 //!
 //! Expiry is derived from store times, topic attributes and the clock. It therefore needs no stored state, and applies
-//! on replicas and right after a restart. Reads check it themselves (`reserve` and `consume::light`). The periodic
+//! on replicas and right after a restart. Reads check it themselves (`limits::bounds` and `consume::light`). The periodic
 //! `sweep` only frees memory and keeps lag figures current.
 
 mod min_search;
-mod reserve;
 mod sweep;
 
-use min_search::MinSearch;
-
-use super::tables::topics::Topics;
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::OrdMap;
 use skylark_core::time::{Instant, Unix};
 use skylark_store::consume_queue::TopicKey;
 
+use super::tables::topics::Topics;
+use min_search::MinSearch;
+
 /// The cached results of expiry, and the progress of the sweep.
 #[derive(Debug, Default)]
 pub struct Expiry {
     /// The search for the first served message in each queue of the topics that have a `reserve.time`.
-    searches: OrdMap<(TopicKey, u32), MinSearch>,
+    pub searches: OrdMap<(TopicKey, u32), MinSearch>,
     /// The next queue whose search the sweep continues, while a round over those queues is in progress.
     queue_cursor: Option<(TopicKey, u32)>,
     /// The position of the sweep among the light queues, while a round over them is in progress.

@@ -5,13 +5,12 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::Broker;
 use skylark_core::time::{Now, Unix};
-use skylark_core::wire::body::losses::{Loss, LossCause};
-use skylark_core::wire::light::{self, LiteTopic};
+use skylark_core::wire::light;
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
-use skylark_store::light::LightState;
+
+use crate::Broker;
 
 /// Minimum interval between the starts of two rounds over the light queues, in ms.
 const LIGHT_ROUND_MS: u64 = 60_000;
@@ -84,40 +83,5 @@ impl<S: Store> Broker<S> {
             self.remove_light_queue(&name);
         }
         next
-    }
-
-    /// Returns whether a light queue is a lite topic whose newest message is older than `lite.topic.expiration`, and
-    /// that has no held message.
-    pub(crate) fn is_light_expired(&self, name: &str, state: LightState, now: Unix) -> bool {
-        let idle_ms = now.0.saturating_sub(state.last_stored.0);
-        // The shortest expiration is a minute, so a queue in active use needs no lookups.
-        idle_ms > 60_000
-            && LiteTopic::from_queue(name)
-                .and_then(|lite| self.tables.topics.get(lite.parent)?.policy.lite_expiration_ms)
-                .is_some_and(|expiration_ms| idle_ms > expiration_ms)
-&& !self.log.has_invisible_light(name)
-// The newer messages of an incoming lite topic may not have arrived yet.
-&& LiteTopic::from_queue(name).is_none_or(|lite| !self.is_lite_elsewhere(lite.parent))
-            && self.light_held_from(name).is_none_or(|held| held >= state.max)
-    }
-
-    /// Removes a light queue and the consumers' state in it. Returns `false` if the queue does not exist or has records
-    /// that are not visible yet.
-    pub(crate) fn remove_light_queue(&mut self, name: &str) -> bool {
-        let is_removed = self.log.remove_light(name);
-        if is_removed {
-            for group in self.tables.offsets.light.readers(name).to_vec() {
-                let messages = self.tables.offsets.light.get(&group, name).map_or(0, |position| position.lag as i64);
-                if let Some(lite) = LiteTopic::from_queue(name).filter(|_| messages > 0 && !self.is_slave()) {
-                    self.report_loss(Loss {
-                        messages,
-                        ranges: name.into(),
-                        ..Loss::new(LossCause::Expiry, &group, lite.parent)
-                    });
-                }
-            }
-            self.on_light_removed(name);
-        }
-        is_removed
     }
 }

@@ -17,22 +17,16 @@ pub mod samples;
 
 use alloc::vec::Vec;
 
-use events::EventKind;
-use samples::{Sample, TopList};
-
-use super::Broker;
-use super::tables::topics::{DLQ, RETRY};
 use skylark_core::output::ServerEvent;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::names::is_system_group;
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
-/// Topics that clients and Skylark's tools fill for their own use.
-const TOOL_TOPICS: [&str; 2] = ["RMQ_SYS_TRACE_TOPIC", "SKYLARK_DLQ_RESENT"];
-/// Number of samples in which a group's progress is ignored after a reset that its consumers perform. They commit the
-/// new offsets within 5 s.
-const CLIENT_RESET_SAMPLES: u64 = 3;
+use super::Broker;
+use super::tables::topics::RETRY;
+use events::EventKind;
+use samples::{Sample, TopList};
 
 impl<S: Store> Broker<S> {
     /// Sets the current time, and samples the intervals that have ended. Every input starts with this call.
@@ -146,28 +140,6 @@ impl<S: Store> Broker<S> {
             }
         }
         (self.history.progress, self.history.partly_subscribed) = (progress, partly_subscribed);
-    }
-
-    /// Returns whether applications send to the topic, as opposed to the broker or a tool.
-    fn is_user_topic(&self, name: &str) -> bool {
-        !(self.is_system_topic(name) || name.starts_with(RETRY) || name.starts_with(DLQ) || TOOL_TOPICS.contains(&name))
-    }
-
-    /// Records a change of a topic or a consumer group. Ignores system topics and groups, and the old changes that a
-    /// replica applies while it catches up.
-    pub(super) fn record_change(&mut self, kind: EventKind, subject: &str, detail: &str) {
-        let is_group = matches!(kind, EventKind::OffsetReset | EventKind::GroupDeleted);
-        let is_visible = if is_group { !is_system_group(subject) } else { self.is_user_topic(subject) };
-        if is_visible && !(self.is_slave() && self.history.is_catching_up(self.now.mono)) {
-            self.history.events.push(self.now.wall, kind, subject, detail);
-        }
-    }
-
-    /// Records that an operator has moved a group's offsets in a topic, so that the move does not count as consumption.
-    /// `by_clients` means that the group's consumers have yet to commit the new offsets.
-    pub(super) fn record_offset_reset(&mut self, group: &str, topic: &str, by_clients: bool) {
-        self.history.progress.ignore_pair(group, topic, if by_clients { CLIENT_RESET_SAMPLES } else { 1 });
-        self.record_change(EventKind::OffsetReset, group, topic);
     }
 
     /// Returns the log's next event for the operator, and adds it to the history if it is about the disk's free space.

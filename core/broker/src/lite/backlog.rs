@@ -8,22 +8,24 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::config::limit_reached;
+use skylark_core::ids::{Call, QueueOffset};
+use skylark_core::ordered::OrdSet;
+use skylark_core::time::{Instant, Now, Unix};
+use skylark_core::wire::body::consume_stats::encode_queue_offsets;
+use skylark_core::wire::body::losses::{Loss, LossCause};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::light::{LiteTopic, is_light};
+use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_store::Store;
+use skylark_store::light::LightKey;
+
 use super::LiteState;
 use crate::admin::reset_offset::ResetTarget;
 use crate::machine::not_master;
 use crate::tables::group_attributes::{BIND_TOPIC, LiteSettings, Model, bound_topic};
 use crate::tables::offsets::light::{Backlog, Name, parent_of};
 use crate::{Broker, HandlerResult};
-use skylark_core::config::limit_reached;
-use skylark_core::ids::{Call, QueueOffset};
-use skylark_core::ordered::OrdSet;
-use skylark_core::time::{Instant, Now, Unix};
-use skylark_core::wire::body::consume_stats::encode_queue_offsets;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::light::is_light;
-use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_store::Store;
-use skylark_store::light::LightKey;
 
 /// A consumer group's progress in all lite topics of one parent topic.
 #[derive(Clone, Copy, Debug, Default)]
@@ -419,5 +421,25 @@ impl<S: Store> Broker<S> {
         }
         self.serve_lite_pops(self.now);
         Ok(())
+    }
+
+    /// Removes a light queue and the consumers' state in it. Returns `false` if the queue does not exist or has records
+    /// that are not visible yet.
+    pub(crate) fn remove_light_queue(&mut self, name: &str) -> bool {
+        let is_removed = self.log.remove_light(name);
+        if is_removed {
+            for group in self.tables.offsets.light.readers(name).to_vec() {
+                let messages = self.tables.offsets.light.get(&group, name).map_or(0, |position| position.lag as i64);
+                if let Some(lite) = LiteTopic::from_queue(name).filter(|_| messages > 0 && !self.is_slave()) {
+                    self.report_loss(Loss {
+                        messages,
+                        ranges: name.into(),
+                        ..Loss::new(LossCause::Expiry, &group, lite.parent)
+                    });
+                }
+            }
+            self.on_light_removed(name);
+        }
+        is_removed
     }
 }

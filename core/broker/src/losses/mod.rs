@@ -9,21 +9,26 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::history::events::EventKind;
-use super::tables::topics::RETRY;
-use super::{Broker, HandlerResult};
 use skylark_core::config::Role;
 use skylark_core::ids::{Call, LogPos, QueueOffset};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
-use skylark_core::wire::names::is_system_group;
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
 use skylark_core::wire::reply::Reply;
 use skylark_store::consume_queue::TopicKey;
 use skylark_store::{Store, Table};
 
+use super::history::events::EventKind;
+use super::tables::topics::RETRY;
+use super::{Broker, HandlerResult};
+
 /// Time for which a loss stays listed unless an operator acknowledges it, in ms.
 const LISTED_MS: i64 = 24 * 3_600_000;
+
+/// The time without a read after which a subscription is unused, in ms. A daily job stays in use, and a forgotten group
+/// does not outlast the default retention.
+const UNUSED_AFTER_MS: i64 = 48 * 3_600_000;
 
 impl<S: Store> Broker<S> {
     pub(super) fn report_loss(&mut self, loss: Loss) {
@@ -178,5 +183,34 @@ impl<S: Store> Broker<S> {
         if self.losses.table.losses.extract_if(.., |loss| is_selected(loss)).count() > 0 {
             self.writer.mark_changed(Table::Losses);
         }
+    }
+
+    pub(crate) fn holds(&self, group: &str, topic: &str) -> bool {
+        self.active_holds().any(|hold| hold.group == group && hold.topics.iter().any(|held| held == topic))
+    }
+
+    /// Returns whether nothing suggests that `group` still needs the messages of `topic`.
+    pub(crate) fn is_unused(&self, group: &str, topic: &str) -> bool {
+        let (offsets, members) = (&self.tables.offsets, self.clients.groups.consumers(group));
+        if topic.starts_with(RETRY) {
+            let mut topics = offsets.topics(group).into_iter().filter(|topic| !topic.starts_with(RETRY)).peekable();
+            return members.is_none() && topics.peek().is_some() && topics.all(|topic| self.is_unused(group, topic));
+        }
+        let used_at = offsets.subscriptions.get(group, topic).map_or(self.statistics.started.wall.0, |it| it.used_at);
+        self.now.wall.0.saturating_sub(used_at) >= UNUSED_AFTER_MS
+            && members.is_none_or(|members| members.subscription(topic).is_none())
+            && offsets.queue_offsets(group, topic).is_some()
+            && !group.starts_with(BRIDGE_GROUP_PREFIX)
+            && !self.holds(group, topic)
+    }
+
+    pub(crate) fn skip_undeliverable(&mut self, at: LogPos) {
+        let ranges = alloc::format!("physical offset {}", at.0);
+        self.report_loss(Loss { messages: 1, ranges, ..Loss::new(LossCause::Undeliverable, "", "") });
+    }
+
+    /// Returns whether this replica has everything that its source has kept from before the start of the local log.
+    pub(crate) fn has_source_parts(&self) -> bool {
+        self.replication.mirror.start >= self.log.start()
     }
 }

@@ -1,20 +1,22 @@
 //! Loads data from storage after a cache miss, and resumes the requests that waited for it.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
+
+use skylark_core::ids::{Call, QueueOffset};
+use skylark_core::output::Output;
+use skylark_core::record::Record;
+use skylark_core::time::Now;
+use skylark_store::consume_queue::{CqUnit, TopicKey};
+use skylark_store::corruption::CorruptRange;
+use skylark_store::{CacheMiss, Store};
 
 use super::loads::LoadWaiter;
-use crate::log::SIZE_SCAN_LOAD;
-use crate::machine::Broker;
-use crate::machine::Continuation;
-use crate::machine::HandlerResult;
-use skylark_core::ids::{Call, LoadId};
-use skylark_core::output::Output;
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::Refusal;
-use skylark_store::light::seek::LightLoad;
-use skylark_store::{CacheMiss, Store, StoreError};
+use crate::deferred::deliver::Blocked;
+use crate::machine::{Broker, Continuation, HandlerResult};
+use crate::parked::loads::RecordRange;
+
+/// Maximum time that a read waits for a repair, in ms.
+const REPAIR_TIMEOUT_MS: u64 = 30_000;
 
 impl<S: Store> Broker<S> {
     /// Suspends a request while the store reads the `missing` data into memory, then calls `resume`.
@@ -51,51 +53,50 @@ impl<S: Store> Broker<S> {
         self.out.extend(self.parked.loads.start(missing, parked).map(Output::Store));
     }
 
-    /// Handles a completed or failed read from storage, and resumes the requests that were waiting for its data.
-    pub(crate) fn handle_loaded(&mut self, now: Now, load_id: LoadId, result: Result<Vec<u8>, StoreError>) {
-        if load_id == SIZE_SCAN_LOAD {
-            return self.log.on_size_scan_loaded(result);
-        }
-        let Some((missing, parked)) = self.parked.loads.finish(load_id) else { return };
-        match (&missing, &result) {
-            // Usually only the timer wheel needs this data and no client request waits for it. Pass it on without
-            // cloning it.
-            (CacheMiss::Timer(part), _) if parked.is_empty() => {
-                return self.on_timer_loaded(now, *part, result);
+    /// Returns the store time of the oldest message in the log, in Unix ms. If that record is not in memory, starts
+    /// loading it for the next request and returns `None`.
+    pub(crate) fn oldest_store_time(&mut self) -> Option<i64> {
+        match self.log.record_at(self.log.start()) {
+            Ok(record) => {
+                record.and_then(|slice| Record::parse(slice.as_ref()).ok().map(|(record, _)| record.stored_at.0))
             }
-            (CacheMiss::Timer(part), _) => self.on_timer_loaded(now, *part, result.clone()),
-            (CacheMiss::Units { topic, queue_id, from, .. }, Ok(bytes)) => {
-                self.log.on_units_loaded(topic, *queue_id, *from, bytes);
+            Err(missing) => {
+                self.load_ahead(missing);
+                None
             }
-            (CacheMiss::Light(LightLoad::Seek(seek)), Ok(bytes)) => self.log.on_light_loaded(seek, bytes),
-            #[cfg(feature = "raft")]
-            (CacheMiss::Kept(load), Ok(bytes))
-                if matches!(load.purpose, skylark_store::kept::Purpose::Transfer(Some(_))) =>
-            {
-                self.send_chunk_to_peer(*load, bytes);
-            }
-            (CacheMiss::Kept(load), Ok(bytes)) => self.log.on_part_loaded(*load, bytes),
-            _ => {}
         }
-        for LoadWaiter { call, resume, .. } in parked {
-            let reason = "failed to read the queue from storage; retry the request, and see the broker's log";
-            let response = match &result {
-                Ok(bytes) => resume(self, now, bytes),
-                Err(_) => Err(Refusal::new(Code::SYSTEM_ERROR, reason)),
-            };
-            self.finish(call, response);
+    }
+
+    /// Returns the ConsumeQueue entry at `offset`, or the placeholder `CqUnit::GAP` if there is none. If the entry is
+    /// not in memory, starts reading it from storage and returns [`Blocked::Completion`].
+    pub(crate) fn read_cq_unit(
+        &mut self,
+        (topic, id): (TopicKey, u32),
+        offset: QueueOffset,
+    ) -> Result<CqUnit, Blocked> {
+        let unit = self.log.queues().unit(topic, id, offset);
+        let unit = unit.and_then(|unit| match self.log.repair_blocking_gap().filter(|_| unit == Some(CqUnit::GAP)) {
+            Some(missing) => Err(missing),
+            None => Ok(unit.unwrap_or(CqUnit::GAP)),
+        });
+        unit.map_err(|missing| {
+            self.load(missing);
+            Blocked::Completion
+        })
+    }
+
+    /// Parks a read until a corrupt record is repaired. Returns `false` if the record is not corrupt or no replica can
+    /// supply an intact copy.
+    pub(crate) fn park_for_repair(
+        &mut self,
+        (at, len): RecordRange,
+        parked: &mut Option<LoadWaiter<Continuation<S>>>,
+    ) -> bool {
+        if !self.log.is_repairable(at, len) {
+            return false;
         }
-        match result {
-            Ok(_) => {
-                self.deferred.request_rescan();
-                self.continue_activity_loads();
-            }
-            Err(_) => self.deferred.retry_later(now),
-        }
-        if let CacheMiss::Log { at, len: 0 } = missing {
-            self.on_verified_for_slaves(now, at);
-            self.on_verified_for_peers(at);
-        }
-        self.drive_slave(now);
+        self.log.record_corruption([CorruptRange { at, len: len as u64 }].into());
+        self.parked.loads.await_repair((at, len), self.now.mono.plus_ms(REPAIR_TIMEOUT_MS), parked.take());
+        true
     }
 }

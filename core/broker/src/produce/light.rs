@@ -13,12 +13,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
-use super::types::{Destination, PutError, illegal};
-use crate::Broker;
-use crate::drain::lite_moving;
-use crate::log::AppendResult;
-use crate::metrics::counters::MessageKind;
-use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::output::{Output, ServerEvent};
@@ -32,6 +26,13 @@ use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME, MAX_NAME, MAX_PE
 use skylark_core::wire::names::BROKER_ONLY;
 use skylark_core::wire::reply::Refusal;
 use skylark_store::Store;
+
+use super::types::{Destination, PutError, illegal};
+use crate::Broker;
+use crate::log::AppendResult;
+use crate::metrics::counters::MessageKind;
+use crate::tables::drain_state::lite_moving;
+use crate::tables::topics::{DLQ, RETRY};
 
 /// The properties that record a message's light queues.
 const ASSIGNED: [&str; 3] = [MULTI_DISPATCH, MULTI_QUEUE_OFFSET, LITE_FIRST];

@@ -15,17 +15,6 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use super::dedup::first_outcome;
-use super::light::{BatchMessage, without_offsets};
-use super::priority::priority_queue;
-use super::types::{Destination, Diversion, PutError, PutResult, STORE_FAILED, TargetTopic, illegal, unavailable};
-use crate::deferred::divert::BROKER_PROPERTIES;
-use crate::deferred::transaction::HALF_TOPIC;
-use crate::log::{AppendItem, AppendResult, Watermark, WatermarkSet};
-use crate::machine::{PendingAck, not_master};
-use crate::metrics::counters::{MessageKind, TopicEvent};
-use crate::tables::topics::{self, DLQ, READ, RETRY, SendRules, WRITE, plain_config};
-use crate::{Broker, HandlerResult};
 use skylark_core::config::FlushMode;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
@@ -43,6 +32,18 @@ use skylark_core::wire::request::{Attempt, SendMessage};
 use skylark_core::wire::types::TopicConfig;
 use skylark_store::Store;
 use skylark_store::light::lanes::EntryProperties;
+
+use super::dedup::first_outcome;
+use super::light::{BatchMessage, without_offsets};
+use super::priority::priority_queue;
+use super::types::{Destination, Diversion, PutError, PutResult, TargetTopic, illegal};
+use crate::deferred::divert::BROKER_PROPERTIES;
+use crate::deferred::transaction::HALF_TOPIC;
+use crate::log::{AppendItem, AppendResult, Watermark, WatermarkSet};
+use crate::machine::PendingAck;
+use crate::metrics::counters::{MessageKind, TopicEvent};
+use crate::tables::topics::{self, DLQ, READ, RETRY, SendRules, WRITE, plain_config};
+use crate::{Broker, HandlerResult};
 
 /// Maximum number of messages in a batch. The limit bounds the memory used for per-message state while the batch is
 /// stored.
@@ -340,44 +341,6 @@ impl<S: Store> Broker<S> {
         let response =
             SendResponse { dedup: first_outcome(send, &header), ..self.send_response(&stored, at, &destination, "") };
         self.park_ack(now, call, &stored, true, Reply::Sent(response));
-        Ok(())
-    }
-
-    /// Checks that the broker accepts messages, which includes the disk usage threshold.
-    pub(crate) fn check_writable(&self) -> Result<(), PutError> {
-        self.check_accepts_writes()?;
-        match self.log.disk_full_state() {
-            None => Ok(()),
-            Some(true) => Err(PutError::WouldBlock),
-            Some(false) => {
-                let reason = "the disk is too full to accept messages (diskSpaceWarningLevelRatio); free space on it, then retry";
-                Err(unavailable(reason).into())
-            }
-        }
-    }
-
-    /// Checks that this broker may append to its log, whatever the disk usage.
-    pub(crate) fn check_accepts_writes(&self) -> Result<(), PutError> {
-        if self.log.has_failed() {
-            return Err(unavailable(STORE_FAILED).into());
-        }
-        if self.is_slave() {
-            return Err(not_master().into());
-        }
-        if self.drain_state() == DrainState::Retired {
-            return Err(self.drain_refusal().into());
-        }
-        if self.is_transferring_leadership() {
-            return Err(PutError::WouldBlock);
-        }
-        if self.stopping {
-            return Err(
-                unavailable("the broker is shutting down; send to another broker, or retry after it restarts").into()
-            );
-        }
-        if self.is_entry_full() && self.log.disk_full_state().is_none() {
-            return Err(PutError::WouldBlock);
-        }
         Ok(())
     }
 

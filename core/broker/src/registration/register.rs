@@ -8,11 +8,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::{NamesrvConn, NamesrvLink, PendingRegistration, TopicWaiter};
-use crate::Broker;
-use crate::metrics::counters::CREATE_LATENCIES;
-use crate::tables::topics::{READ, WRITE};
-use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
+use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId};
 use skylark_core::machine::LinkState;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::{Instant, Now};
@@ -22,10 +18,13 @@ use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Request;
-use skylark_core::wire::response::Response;
-use skylark_core::wire::sign;
 use skylark_core::wire::types::{DataVersion, RegisterBroker, TopicConfig};
 use skylark_store::{Store, Table};
+
+use super::{NamesrvConn, NamesrvLink, PendingRegistration, TopicWaiter};
+use crate::Broker;
+use crate::metrics::counters::CREATE_LATENCIES;
+use crate::tables::topics::{READ, WRITE};
 
 /// Interval between full registrations, in ms. Apache: `registerNameServerPeriod`.
 const PERIOD_MS: u64 = 30_000;
@@ -57,49 +56,9 @@ impl<S: Store> Broker<S> {
         self.finish_topic_waiters(now);
     }
 
-    /// Routes a response from a client, the master or a NameServer to its handler.
-    pub(crate) fn dispatch_response(&mut self, now: Now, conn: ConnId, request_id: RequestId, response: &Response<'_>) {
-        if self.on_client_response(conn, request_id, response)
-            || self.on_master_response(now, conn, request_id, response)
-            || self.on_catalog_response(conn, request_id, response)
-        {
-            return;
-        }
-        let Some(namesrv) =
-            self.links.namesrvs.iter_mut().find(|n| n.pending.is_some_and(|pending| pending.request_id == request_id))
-        else {
-            return;
-        };
-        if namesrv.conn() != Some(conn) {
-            return;
-        }
-        let Some(PendingRegistration { version, .. }) = namesrv.pending.take() else { return };
-        if self.stopping {
-            namesrv.state = LinkState::Down(Instant(u64::MAX));
-            return;
-        }
-        let event = if response.code == Code::SUCCESS {
-            let first = namesrv.registered_version.is_none();
-            namesrv.on_registered(version);
-            let event = first.then(|| ServerEvent::Registered { namesrv: namesrv.name.clone() });
-            self.mark_ordered_topics(now, response.body);
-            self.set_master_address(now, response);
-            event
-        } else {
-            // Back off as after a lost connection, because an immediate retry would be refused too.
-            namesrv.disconnect(now.mono);
-            self.out.push_back(Output::Close { conn });
-            Some(ServerEvent::RegisterFailed { namesrv: namesrv.name.clone(), reason: response.remark.into() })
-        };
-        self.out.extend(event.map(Output::Event));
-        self.drive_catalog();
-        self.finish_topic_waiters(now);
-        self.poll_register();
-    }
-
     /// Sets the `order` flag on each topic that a NameServer lists in its registration response. Other topics keep
     /// their flag, because the list may be incomplete.
-    fn mark_ordered_topics(&mut self, now: Now, body: &[u8]) {
+    pub(crate) fn mark_ordered_topics(&mut self, now: Now, body: &[u8]) {
         let Some(table) = Some(body).filter(|body| !body.is_empty()).and_then(|body| KeyValues::decode(body).ok())
         else {
             return;
@@ -210,35 +169,6 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Returns the connection to the first connected NameServer.
-    pub(crate) fn linked_namesrv(&self) -> Option<ConnId> {
-        self.links.namesrvs.iter().find_map(NamesrvLink::conn)
-    }
-
-    pub(crate) fn send_request(&mut self, conn: ConnId, request: &Request<'_>) -> RequestId {
-        self.send_request_frame(conn, request, false)
-    }
-
-    /// Sends a one-way request.
-    pub(crate) fn send_oneway(&mut self, conn: ConnId, request: &Request<'_>) {
-        self.send_request_frame(conn, request, true);
-    }
-
-    fn send_request_frame(&mut self, conn: ConnId, request: &Request<'_>, oneway: bool) -> RequestId {
-        let request_id = self.links.next_request_id();
-        // Sign only requests to NameServers and the master. A client that received a signed request could replay it to
-        // impersonate this broker.
-        let to_namesrv = matches!(
-            request,
-            Request::RegisterBroker(_) | Request::UnregisterBroker { .. } | Request::Route { .. } | Request::Catalog(_)
-        );
-        let is_internal =
-            to_namesrv || self.replication.master.as_ref().is_some_and(|master| master.state == LinkState::Up(conn));
-        let frame = sign::request(request, request_id, oneway, self.config.auth.inner.as_ref().filter(|_| is_internal));
-        self.out.push_back(Output::SendFrame { conn, frame });
-        request_id
-    }
-
     /// Returns whether at least one NameServer has accepted this broker's registration.
     pub fn is_registered(&self) -> bool {
         self.links.namesrvs.iter().any(|namesrv| namesrv.registered_version.is_some())
@@ -312,5 +242,15 @@ impl<S: Store> Broker<S> {
             (LinkState::Dialing, None) => None,
         });
         deadlines.chain(self.links.waiters.front().map(|waiter| waiter.deadline)).min()
+    }
+
+    /// Returns whether the registration with a NameServer must wait. A returning broker first applies what it has missed,
+    /// and a new NameServer first learns of the brokers that are down.
+    pub(crate) fn awaits_catalog(&self, namesrv: usize) -> bool {
+        let link = &self.links.namesrvs[namesrv];
+        self.supports_catalog()
+            && self.tables.catalog.exists()
+            && link.registered_version.is_none()
+            && !self.catalog.is_settled_on(namesrv, link.conn())
     }
 }

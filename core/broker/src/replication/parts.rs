@@ -2,9 +2,6 @@
 
 use alloc::vec::Vec;
 
-use super::ha::master_link::FetchState;
-use crate::log::PlannedDeletion;
-use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::retention::Reason;
 use skylark_core::wire::codes::Code;
@@ -13,6 +10,10 @@ use skylark_core::wire::response::Response;
 use skylark_store::kept::transfer::{MAX_CHUNK, Transfer};
 use skylark_store::kept::{KeptLoad, Purpose};
 use skylark_store::{CacheMiss, Store};
+
+use super::ha::master_link::FetchState;
+use crate::log::PlannedDeletion;
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     /// Returns the encoded response to a replica's request, or the load that it needs. Returns `None` for a response.
@@ -102,11 +103,6 @@ impl<S: Store> Broker<S> {
             self.log.release(*limit);
         }
         is_mirrored
-    }
-
-    /// Returns whether this replica has everything that its source has kept from before the start of the local log.
-    pub(crate) fn has_source_parts(&self) -> bool {
-        self.replication.mirror.start >= self.log.start()
     }
 
     /// Returns whether every replica can copy kept records.

@@ -6,13 +6,6 @@
 
 use alloc::vec::Vec;
 
-#[cfg(feature = "raft")]
-use super::raft::node::RepairRequest;
-use crate::machine::Continuation;
-use crate::parked::loads::{LoadWaiter, RecordRange};
-#[cfg(feature = "raft")]
-use crate::raft_frame::RaftPayload;
-use crate::{Broker, HandlerResult};
 use skylark_core::ids::LogPos;
 #[cfg(feature = "raft")]
 use skylark_core::machine::LinkState;
@@ -21,8 +14,13 @@ use skylark_core::time::Now;
 use skylark_store::Store;
 use skylark_store::corruption::CorruptRange;
 
-/// Maximum time that a read waits for a repair, in ms.
-const REPAIR_TIMEOUT_MS: u64 = 30_000;
+#[cfg(feature = "raft")]
+use super::raft::node::RepairRequest;
+use crate::parked::loads::{LoadWaiter, RecordRange};
+#[cfg(feature = "raft")]
+use crate::raft_frame::RaftPayload;
+use crate::{Broker, HandlerResult};
+
 /// Timeout for a repair request to a Raft peer, in ms.
 #[cfg(feature = "raft")]
 const PEER_TIMEOUT_MS: u64 = 10_000;
@@ -32,21 +30,6 @@ const PEER_TIMEOUT_MS: u64 = 10_000;
 const RETRY_MS: u64 = 1000;
 
 impl<S: Store> Broker<S> {
-    /// Parks a read until a corrupt record is repaired. Returns `false` if the record is not corrupt or no replica can
-    /// supply an intact copy.
-    pub(crate) fn park_for_repair(
-        &mut self,
-        (at, len): RecordRange,
-        parked: &mut Option<LoadWaiter<Continuation<S>>>,
-    ) -> bool {
-        if !self.log.is_repairable(at, len) {
-            return false;
-        }
-        self.log.record_corruption([CorruptRange { at, len: len as u64 }].into());
-        self.parked.loads.await_repair((at, len), self.now.mono.plus_ms(REPAIR_TIMEOUT_MS), parked.take());
-        true
-    }
-
     /// Asks a replica for intact copies of corrupt records, if any suspended reads are waiting for them.
     pub(crate) fn request_repairs(&mut self) {
         if self.parked.loads.first_awaited_repair().is_some() {

@@ -6,14 +6,6 @@ use core::fmt::Write as _;
 use core::mem;
 use core::ops::Range;
 
-use super::bridges::BridgeSend;
-use super::scan::{Budget, Pause};
-use super::{Blocker, Claim, Run, Stage, Tally};
-use crate::Broker;
-use crate::consume::source::Source;
-use crate::history::events::EventKind;
-use crate::losses::list::MAX_LOSSES;
-use skylark_core::config::WhenLogFull;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
@@ -21,6 +13,15 @@ use skylark_core::retention::Reason;
 use skylark_core::time::Now;
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_store::{Store, Table};
+
+use super::scan::{Budget, Pause};
+use super::{Run, Stage, Tally};
+use crate::Broker;
+use crate::consume::source::Source;
+use crate::history::events::EventKind;
+use crate::limits::bridges::BridgeSend;
+use crate::limits::state::Claim;
+use crate::losses::list::MAX_LOSSES;
 
 /// Length at which the text of a loss lists no further queues, in bytes.
 const MAX_RANGES_LEN: usize = 200;
@@ -303,16 +304,6 @@ impl<S: Store> Broker<S> {
         Next::Continue(Stage::Deleting { has_started: false })
     }
 
-    /// Returns whether retention is deleting the record at `at`, and has yet to count its loss.
-    pub(crate) fn is_loss_uncounted(&self, at: LogPos) -> bool {
-        let run = self.retention.run.as_ref().filter(|run| at < run.limit);
-        run.is_some_and(|run| match run.stage {
-            Stage::Copying(_) | Stage::Deleting { has_started: false } => run.has_drops && at < run.old_start,
-            Stage::Deleting { .. } | Stage::Counting(_) => true,
-            _ => false,
-        })
-    }
-
     fn count_losses(&self, run: &mut Run, tally: &mut Tally) -> Result<(), Pause> {
         let mut budget = Budget::new();
         while let Some((_, head)) = run.lost_heads.last() {
@@ -372,41 +363,6 @@ impl<S: Store> Broker<S> {
                 self.history.events.push(now.wall, EventKind::MessagesDropped, &topic, "");
             }
             self.out.push_back(Output::Event(ServerEvent::HeldMessagesDropped { topic, messages }));
-        }
-    }
-
-    /// Runs retention at once if the message that blocked the last run is no longer claimed.
-    #[inline]
-    pub(crate) fn check_blocker(&mut self) {
-        if self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released && !self.is_claimed(blocker)) {
-            self.release_blocker();
-        }
-    }
-
-    /// Returns whether a message that the last run found still keeps its segment.
-    pub(super) fn is_claimed(&self, blocker: &Blocker) -> bool {
-        let Claim { group, topic, is_hold, .. } = &blocker.claim;
-        let is_claimed = blocker.queue.as_ref().is_none_or(|(source, offset)| {
-            let applies = if *is_hold {
-                self.has_hold(group, topic)
-            } else {
-                let has_ended = if group.is_empty() {
-                    self.has_consumers(topic)
-                } else {
-                    self.tables.offsets.topics(group).is_empty()
-                };
-                self.log.forced_start() <= blocker.at && !has_ended
-            };
-            applies && self.claimed_from(group, source) <= *offset
-        });
-        is_claimed && self.config.when_log_full == WhenLogFull::Refuse
-    }
-
-    /// Makes sends wait for another retention run.
-    pub(super) fn release_blocker(&mut self) {
-        if let Some(blocker) = &mut self.retention.blocker {
-            blocker.is_released = true;
-            self.log.rerun_retention();
         }
     }
 }

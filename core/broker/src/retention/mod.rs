@@ -6,13 +6,13 @@
 //! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`raft::log_start`) |
 //! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
 //! | A topic's retention | Its records are copied out of the segments, unless space is short and it is among the largest (`plan`, `keep`) |
-//! | A hold | Its uncommitted messages are copied too, or else limit the deletion (`holds`) |
-//! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk (in a browser, only to its reported usage), to producers and to the bridges of other topics (`bridges`) |
+//! | A hold | Its uncommitted messages are copied too, or else limit the deletion (`limits::holds`) |
+//! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk (in a browser, only to its reported usage), to producers and to the bridges of other topics (`limits::bridges`) |
 //! | Bridged messages that no one has read | The same, in a topic without a group |
 //! | A durable lane | It is renewed first |
 //!
-//! `scan` finds the claimed messages, `deletion` runs the stages of a run, and `admission` makes a send wait, or refuses
-//! it, when the log is full. Claims have no state of their own, so they also apply on replicas and after a restart.
+//! `scan` finds the claimed messages, `deletion` runs the stages of a run, and `limits::admission` makes a send wait, or
+//! refuses it, when the log is full. Claims have no state of their own, so they also apply on replicas and after a restart.
 //!
 //! Invariants (DUR-9, DUR-11):
 //! - A held or deferred message is deleted only with `whenLogFull=dropOldest`, or on a replica whose disk is completely
@@ -21,12 +21,9 @@
 //! - Nothing that ends a claim is refused at the limit: commits, a holding group's dead letters, and deliveries of
 //!   deferred messages.
 
-mod admission;
-mod bridges;
 mod deletion;
 #[cfg(not(target_family = "wasm"))]
 mod export;
-mod holds;
 mod keep;
 mod pending;
 mod plan;
@@ -38,9 +35,6 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use self::bridges::Obstacle;
-use super::consume::source::Source;
-use super::log::PlannedDeletion;
 use skylark_core::backend::table_writer::TableVersions;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
@@ -50,33 +44,9 @@ use skylark_core::wire::body::losses::Loss;
 use skylark_store::CacheMiss;
 use skylark_store::consume_queue::TopicKey;
 
-/// The sends that were refused and the held messages that were dropped because the log or the disk was full, since
-/// startup.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HoldCounts {
-    pub refused: u64,
-    pub dropped: u64,
-    /// The counts by held topic, named as in its hold. The empty name stands for all topics that are not held.
-    pub topics: OrdMap<String, TopicCounts>,
-}
-
-/// One topic's part of [`HoldCounts`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TopicCounts {
-    pub refused: u64,
-    pub dropped: u64,
-}
-
-/// A consumer group's claim on the messages of a topic that it has not committed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Claim {
-    /// Empty for deferred messages, and for a topic that no group consumes yet.
-    group: String,
-    topic: String,
-    is_hold: bool,
-    /// Whether the topic's own retention makes the claim. It covers consumed messages too, and stops no send.
-    is_history: bool,
-}
+use super::consume::source::Source;
+use super::log::PlannedDeletion;
+use crate::limits::state::{Blocker, Claim, HoldCounts, Obstacle};
 
 /// The first message of a queue that a group has not committed.
 #[derive(Clone, Debug)]
@@ -87,27 +57,6 @@ struct Head {
     offset: QueueOffset,
     /// The end of the messages that the group had popped when their deletion started.
     popped_end: QueueOffset,
-}
-
-/// The message that keeps retention from freeing needed space.
-#[derive(Debug)]
-struct Blocker {
-    /// The start of the first segment that the message keeps.
-    at: LogPos,
-    claim: Claim,
-    /// The message's queue and offset, or `None` for a deferred message that awaits delivery.
-    queue: Option<(Source, QueueOffset)>,
-    /// Whether the message has been released, so that the next retention run must decide again.
-    is_released: bool,
-    /// Whether the message was in the oldest segment, so that its run freed nothing.
-    is_at_start: bool,
-}
-
-impl Blocker {
-    /// Returns whether the message makes the broker refuse producers too, given `cleanFileForciblyEnable`.
-    fn stops_producers(&self, clean_forcibly: bool) -> bool {
-        self.claim.is_hold || self.queue.is_none() || !clean_forcibly
-    }
 }
 
 /// One retention run, from the log's proposal to the report of its losses.
@@ -216,24 +165,24 @@ pub struct RetentionState {
     carried: (LogPos, u64),
     /// The position of the oldest held message as of the last retention run, by group.
     floors: OrdMap<String, LogPos>,
-    blocker: Option<Blocker>,
+    pub blocker: Option<Blocker>,
     /// The last run's [`Run::obstacles`], and the position up to which it searched for them.
-    obstacles: Vec<Obstacle>,
-    obstacles_end: LogPos,
+    pub obstacles: Vec<Obstacle>,
+    pub obstacles_end: LogPos,
     /// The name of the latest bridge that an obstacle has paused, by the topic of its send.
-    paused: OrdMap<String, String>,
+    pub paused: OrdMap<String, String>,
     /// Whether the broker refuses producers' sends because of `blocker`.
     pub is_refusing: bool,
     /// The size of the log at startup, which exceeds `maxLogBytes` if that limit was lowered.
-    initial_size: u64,
+    pub initial_size: u64,
     /// The space that was missing for the latest copy. It doubles with each further failure.
     missing_bytes: u64,
     free_at_failure: u64,
     /// The earliest time at which dropped messages are added to the history again.
     next_drop_event: Instant,
     /// The highest offset at which each queue was pulled, from the first send of a bridge on.
-    read_ends: Option<OrdMap<(TopicKey, u32), QueueOffset>>,
-    counts: HoldCounts,
+    pub read_ends: Option<OrdMap<(TopicKey, u32), QueueOffset>>,
+    pub counts: HoldCounts,
 }
 
 impl RetentionState {
@@ -252,7 +201,21 @@ impl RetentionState {
         self.run.as_ref().is_some_and(|run| !run.is_mirrored)
     }
 
-    fn is_blocked_by_deferred(&self) -> bool {
+    /// Returns whether the current run waits for the delivery of a message that it cannot carry.
+    pub fn awaits_delivery(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.awaits_delivery)
+    }
+
+    /// Returns whether the current run deletes the record at `at`, and has yet to count its loss.
+    pub fn is_loss_uncounted(&self, at: LogPos) -> bool {
+        self.run.as_ref().filter(|run| at < run.limit).is_some_and(|run| match run.stage {
+            Stage::Copying(_) | Stage::Deleting { has_started: false } => run.has_drops && at < run.old_start,
+            Stage::Deleting { .. } | Stage::Counting(_) => true,
+            _ => false,
+        })
+    }
+
+    pub fn is_blocked_by_deferred(&self) -> bool {
         self.blocker.as_ref().is_some_and(|blocker| blocker.queue.is_none())
     }
 

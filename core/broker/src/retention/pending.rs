@@ -9,18 +9,6 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::scan::{Budget, Pause};
-use super::{Claim, Run};
-use crate::Broker;
-use crate::deferred::DeliveryPlan;
-#[cfg(feature = "raft")]
-use crate::deferred::progress::TimerMark;
-use crate::deferred::transaction::{self, HALF_TOPIC};
-use crate::produce::types::PutError;
-#[cfg(feature = "raft")]
-use crate::replication::raft::change::Change;
-#[cfg(feature = "raft")]
-use crate::replication::raft::pending::Row;
 use skylark_core::ids::QueueOffset;
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self, REAL_TOPIC, TIMER_DEL_UNIQKEY, TIMER_OUT_MS, TIMER_ROLL_TIMES};
@@ -28,6 +16,20 @@ use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_core::time::Now;
 use skylark_store::consume_queue::TopicKey;
 use skylark_store::{ReadResult, Store};
+
+use super::Run;
+use super::scan::{Budget, Pause};
+use crate::Broker;
+use crate::deferred::DeliveryPlan;
+#[cfg(feature = "raft")]
+use crate::deferred::progress::TimerMark;
+use crate::deferred::transaction::{self, HALF_TOPIC};
+use crate::limits::state::Claim;
+use crate::produce::types::PutError;
+#[cfg(feature = "raft")]
+use crate::replication::raft::change::Change;
+#[cfg(feature = "raft")]
+use crate::replication::raft::pending::Row;
 
 /// Time for which a run waits for one message to be delivered or carried, and the interval of its attempts, in ms.
 const WAIT_MS: (u64, u64) = (3000, 10);
@@ -166,16 +168,6 @@ impl<S: Store> Broker<S> {
             Err(PutError::WouldBlock) if self.is_entry_full() || !self.log.is_storage_full() => Outcome::Busy,
             Err(_) => Outcome::Kept,
         }
-    }
-
-    fn is_short_of_space(&self) -> bool {
-        self.log.disk_full_state().is_some() || self.log.is_storage_full() && self.log.can_reclaim(&self.config)
-    }
-
-    /// Returns whether deliveries must leave the remaining space to retention, which needs it to carry messages forward.
-    pub(crate) fn must_pause_deliveries(&self) -> bool {
-        let is_stuck = self.retention.blocker.as_ref().is_some_and(|it| it.queue.is_none() && it.is_at_start);
-        self.is_short_of_space() && !is_stuck && !self.retention.run.as_ref().is_some_and(|run| run.awaits_delivery)
     }
 
     /// Carries a message forward. A delay-level or timer message goes to the topic `to`.

@@ -6,13 +6,6 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Run;
-use super::scan::{Budget, Pause};
-use super::shares::{NOTHING, Share, level};
-use crate::Broker;
-use crate::consume::source::Source;
-use crate::tables::Tables;
-use crate::tables::topics::DLQ;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::retention::Reason;
@@ -20,6 +13,14 @@ use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::names::RESEND_LOG;
 use skylark_store::Store;
 use skylark_store::kept::Part;
+
+use super::Run;
+use super::scan::{Budget, Pause};
+use super::shares::{NOTHING, Share, level};
+use crate::Broker;
+use crate::consume::source::Source;
+use crate::tables::Tables;
+use crate::tables::topics::DLQ;
 
 /// Held records are copied while they take at most this share of the stored bytes, in percent.
 const MAX_HELD_PERCENT: u64 = 75;
@@ -195,15 +196,6 @@ impl<S: Store> Broker<S> {
                 || run.shares.get(&part.topic).is_some_and(|share| part.id.to <= share.floor)
                 || self.committed_tables().deleted.was_deleted_after(parent, part.id.from)
         })
-    }
-
-    fn surviving_parts<'a>(&'a self, topic: &'a str, floor: LogPos) -> impl Iterator<Item = &'a Part> {
-        self.log.kept().parts_of(topic).filter(move |part| part.id.to > floor && part.id.from < self.log.released())
-    }
-
-    /// Returns the space that a topic's records from `floor` on take in parts.
-    pub(super) fn kept_bytes(&self, topic: &str, floor: LogPos) -> u64 {
-        self.surviving_parts(topic, floor).map(|part| part.id.disk_bytes()).sum()
     }
 
     /// Returns the shares of a run with their final floors.

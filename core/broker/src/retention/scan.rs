@@ -5,14 +5,6 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::bridges::Obstacle;
-use super::shares::{NOTHING, Share};
-use super::{Blocker, Claim, Head, Run, Stage};
-use crate::Broker;
-use crate::consume::source::Source;
-use crate::deferred::HOLDING_TOPICS;
-use crate::log::PlannedDeletion;
-use crate::tables::offsets::light::Backlog;
 use skylark_core::config::WhenLogFull;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
@@ -22,6 +14,15 @@ use skylark_core::time::{Now, Unix};
 use skylark_core::wire::names::is_system_group;
 use skylark_store::consume_queue::CqUnit;
 use skylark_store::{CacheMiss, Store};
+
+use super::shares::{NOTHING, Share};
+use super::{Head, Run, Stage};
+use crate::Broker;
+use crate::consume::source::Source;
+use crate::deferred::HOLDING_TOPICS;
+use crate::limits::state::{Blocker, Claim, Obstacle};
+use crate::log::PlannedDeletion;
+use crate::tables::offsets::light::Backlog;
 
 /// The time after a page opens a full store in which no unread message yields, so that the page can read it, in ms.
 const BROWSER_GRACE_MS: u64 = 60_000;
@@ -217,20 +218,6 @@ impl<S: Store> Broker<S> {
                 run.claims.push(Claim { group: String::new(), topic: name.clone(), is_hold: false, is_history: true });
             }
         }
-    }
-
-    pub(super) fn has_consumers(&self, topic: &str) -> bool {
-        self.held_topic(topic, "").is_some() || !self.tables.offsets.groups_of_topic(topic).all(is_system_group)
-    }
-
-    /// Returns the first offset of a queue that a group has not committed and that is not past `reserve.time`. The empty
-    /// group stands for readers without a group.
-    pub(crate) fn claimed_from(&self, group: &str, source: &Source) -> QueueOffset {
-        let from = self.uncommitted_from(group, source);
-        let Source::Queue(topic, id) = *source else { return from };
-        let read =
-            self.retention.read_ends.as_ref().filter(|_| group.is_empty()).and_then(|ends| ends.get(&(topic, id)));
-        from.max(self.expired_end(topic, id)).max(read.copied().unwrap_or(0))
     }
 
     /// Returns whether an unread message in a topic without a group is claimed. `maxLogBytes` may rotate out

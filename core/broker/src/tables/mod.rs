@@ -1,14 +1,15 @@
 //! The broker's metadata tables: topics, consumer groups, consumer offsets, request modes, deleted topics, users
 //! and edges. Each table is persisted as a whole file.
 //!
-//! The tables are independent of each other. `persist` decides when to write them.
+//! The tables are independent of each other. `crate::persist` decides when to write them.
 
 pub mod change_set;
 pub mod deleted;
+pub mod drain_state;
 pub mod edges;
 pub mod group_attributes;
+mod lookup;
 pub mod offsets;
-pub mod persist;
 pub mod recent_topics;
 pub mod request_modes;
 pub mod subscription_groups;
@@ -17,16 +18,16 @@ pub mod topics;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::auth::AccessControl;
+use skylark_core::catalog::{Catalog, HAS_CATALOG};
+use skylark_core::wire::body::catalog::{CatalogFile, Holder, Kind, Row};
+
 use deleted::DeletedTopics;
 use edges::Edges;
 use offsets::ConsumerOffsets;
 use request_modes::RequestModes;
 use subscription_groups::SubscriptionGroups;
 use topics::Topics;
-
-use skylark_core::auth::AccessControl;
-use skylark_core::catalog::{Catalog, HAS_CATALOG};
-use skylark_core::wire::body::catalog::{CatalogFile, Holder, Kind, Row};
 
 /// The tables of a running broker.
 #[derive(Clone, Debug)]

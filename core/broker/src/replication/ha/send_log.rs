@@ -9,17 +9,17 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-use super::slaves::Slave;
-use crate::Broker;
-use crate::history::events::EventKind;
-use crate::log::Watermark;
-use skylark_core::config::Role;
 use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::broker_stats::{HaStatus, SlaveStatus};
 use skylark_core::wire::ha::encode_log_data;
 use skylark_store::{CacheMiss, ReadResult, Store};
+
+use super::slaves::Slave;
+use crate::Broker;
+use crate::history::events::EventKind;
+use crate::log::Watermark;
 
 impl<S: Store> Broker<S> {
     /// Handles a slave's offset report. The first report on a connection sets the position at which replication starts.
@@ -202,13 +202,6 @@ impl<S: Store> Broker<S> {
         slaves.extend(self.peer_status());
         let master = self.replication.master.as_ref().map(|link| link.source_address().into());
         HaStatus { end: end.0 as i64, slaves, master, raft: self.raft_health() }
-    }
-
-    /// Returns whether enough slaves are in sync with log position `end`, or `None` if sends do not wait for slaves.
-    pub(crate) fn sync_replicas_available(&self, end: LogPos) -> Option<bool> {
-        let required = self.config.in_sync_replicas.saturating_sub(1);
-        let is_sync = self.config.role == Role::SyncMaster && required > 0 && !self.is_raft_node();
-        is_sync.then(|| self.replication.slaves.in_sync_count(end, self.config.max_gap) >= required)
     }
 }
 

@@ -1,17 +1,15 @@
 //! The broker's entry points into Raft: startup, the periodic tick, and the steps that follow every input.
 
-use super::entries::ENTRY_MARKER_BYTES;
-use super::node::{NodeState, RaftNode, TICK_MS};
-use crate::Broker;
-use crate::log::{Watermark, WatermarkSet};
 use skylark_core::config::Role;
 use skylark_core::output::Output;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::time::{Instant, Now};
 use skylark_store::Store;
 
-/// Size in bytes at which the Raft entry being built takes no more messages. The last message may exceed this size.
-const FULL_ENTRY_BYTES: u64 = 1 << 20;
+use super::entries::ENTRY_MARKER_BYTES;
+use super::node::{NodeState, TICK_MS};
+use crate::Broker;
+use crate::log::{Watermark, WatermarkSet};
 
 impl<S: Store> Broker<S> {
     /// Starts the broker as a Raft follower, on which only committed messages are visible. Does nothing without Raft.
@@ -108,14 +106,6 @@ impl<S: Store> Broker<S> {
         self.sync_tables(now.mono);
         self.expire_commit_waiters(now.mono);
         self.step_down_if_unfit(now.mono);
-    }
-
-    /// Returns whether the records that are not yet part of a Raft entry already fill one. Further messages must then
-    /// wait until [`Broker::propose_pending`] has ended that entry.
-    #[inline]
-    pub(crate) fn is_entry_full(&self) -> bool {
-        let entries = self.replication.raft.as_ref().and_then(RaftNode::entries);
-        entries.is_some_and(|entries| self.log.end() >= entries.end().plus(FULL_ENTRY_BYTES))
     }
 
     /// Returns the time of the next Raft tick or peer dial.

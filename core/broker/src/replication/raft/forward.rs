@@ -7,14 +7,6 @@ use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::keys;
-use super::metadata::not_committed;
-use super::node::ForwardedRequest;
-use super::peers::PeerMessage;
-use super::pending::Row;
-use crate::log::Watermark;
-use crate::raft_frame::{RaftPayload, TableMessage};
-use crate::{Broker, HandlerResult, not_supported};
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::ids::{Call, ConnId, RequestId};
 use skylark_core::wire::codes::Code;
@@ -23,6 +15,15 @@ use skylark_core::wire::frame::Frames;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Admin, Auth, Request};
 use skylark_store::{Store, Table};
+
+use super::keys;
+use super::metadata::not_committed;
+use super::node::ForwardedRequest;
+use super::peers::PeerMessage;
+use super::pending::Row;
+use crate::log::Watermark;
+use crate::raft_frame::{RaftPayload, TableMessage};
+use crate::{Broker, HandlerResult, not_supported};
 
 /// Maximum number of forwarded requests that wait on one follower.
 const MAX_FORWARDED: usize = 1024;
@@ -136,10 +137,5 @@ impl<S: Store> Broker<S> {
             self.finish(request.call, if is_done(&request) { Ok(Some(Reply::Done)) } else { Err(not_committed()) });
             self.close_if_revoked(request.call.conn);
         }
-    }
-
-    /// Returns whether a forwarded request from `conn` is waiting for its response.
-    pub(crate) fn awaits_forwarded(&self, conn: ConnId) -> bool {
-        self.replication.raft.iter().flat_map(|node| &node.forwarded).any(|request| request.call.conn == conn)
     }
 }

@@ -3,17 +3,14 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::node::{NodeState, RaftNode};
-use crate::Broker;
 use skylark_core::config::raft::member_name;
-use skylark_core::ids::LogPos;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::wire::body::RaftMember;
 use skylark_core::wire::body::raft_health::{MemberHealth, MemberState, RaftHealth};
 use skylark_store::Store;
 
-/// A follower that is this far behind would stall the group's sends if the quorum came to depend on it.
-const MAX_LAG_BYTES: u64 = 16 << 20;
+use super::node::{NodeState, RaftNode};
+use crate::Broker;
 
 /// The parts of a group's health whose change is logged.
 #[derive(Debug, PartialEq, Eq)]
@@ -77,16 +74,6 @@ impl<S: Store> Broker<S> {
         })
     }
 
-    fn max_raft_lag(&self) -> u64 {
-        self.config.max_gap.min(MAX_LAG_BYTES)
-    }
-
-    /// Returns whether this node follows a leader and is not known to be close to its commit position.
-    fn trails_leader(&self, node: &RaftNode) -> bool {
-        let is_close = |committed: LogPos| committed.0.saturating_sub(node.committed.0) < self.max_raft_lag();
-        node.leader().and_then(|id| node.peers.0.get(&id)).is_some_and(|leader| !leader.committed.is_some_and(is_close))
-    }
-
     /// Logs the group's health if the leader or the state of a member has changed. Waits until each peer has either
     /// responded or timed out.
     pub(super) fn log_raft_status(&mut self) {
@@ -106,27 +93,5 @@ impl<S: Store> Broker<S> {
             term: health.term,
             tolerated_failures: health.tolerated_failures,
         }));
-    }
-
-    /// Returns why this Raft node is not ready for clients, or `None` if it is ready or not in a Raft group.
-    pub(crate) fn raft_unready_reason(&self) -> Option<&'static str> {
-        let node = self.replication.raft.as_ref()?;
-        match node.state {
-            _ if self.raft_exclusion().is_some() => self.raft_exclusion(),
-            NodeState::Halted => Some("this node has stopped participating in its Raft group; see the broker's log"),
-            NodeState::Bootstrapping(_) => Some("this node is waiting for its peers in order to join the Raft group"),
-            NodeState::CatchingUp(_) => Some("this node is catching up with the Raft leader"),
-            _ if node.meta.has_lost_log => Some(
-                "this node has lost part of its log, and waits for a Raft leader or for all other nodes; start them",
-            ),
-            _ if node.leader().is_none() => Some("this node knows of no Raft leader"),
-            _ if node.is_leader() && node.meta.lacks_tables => {
-                Some("this node is waiting for a peer that has the tables")
-            }
-            _ if node.is_lagging() && !node.is_leader() || self.trails_leader(node) => {
-                Some("this node is catching up with the Raft leader")
-            }
-            _ => None,
-        }
     }
 }

@@ -14,11 +14,6 @@ use alloc::format;
 use alloc::string::String;
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, MessageType};
-
-use super::context::RaftContext;
-use super::node::{NodeState, RaftNode};
-use crate::Broker;
-use crate::raft_frame::{EnvelopeError, MAX_VERSION, MIN_VERSION, Origin, RaftPayload};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::OrdMap;
@@ -26,6 +21,11 @@ use skylark_core::output::Output;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::RaftMeta;
 use skylark_store::{Store, Table};
+
+use super::context::RaftContext;
+use super::node::{NodeState, RaftNode};
+use crate::Broker;
+use crate::raft_frame::{EnvelopeError, MAX_VERSION, MIN_VERSION, Origin, RaftPayload};
 
 /// Time for which a node remembers that it rejected a peer, in ms. A rejected peer reconnects about once a second.
 const REJECTION_MEMORY_MS: u64 = 10_000;
@@ -49,7 +49,7 @@ pub struct Identity {
     /// Whether a leader has reported that this node is not a member, and no leader has contacted the node since.
     is_removed: bool,
     /// Why this node must not serve clients, if it does not belong to its group.
-    exclusion: Option<&'static str>,
+    pub exclusion: Option<&'static str>,
 }
 
 impl Identity {
@@ -195,10 +195,5 @@ impl<S: Store> Broker<S> {
         if has_capacity && rejections.insert(reason.clone(), (id, raft.now.mono)).is_none() {
             raft.report_error(&reason);
         }
-    }
-
-    /// Returns why this node must neither register with NameServers nor serve messages, or `None` if it may.
-    pub(crate) fn raft_exclusion(&self) -> Option<&'static str> {
-        self.replication.raft.as_ref()?.identity.exclusion
     }
 }

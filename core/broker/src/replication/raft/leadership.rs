@@ -8,16 +8,17 @@
 
 use alloc::boxed::Box;
 
+use skylark_core::config::Role;
+use skylark_core::output::{Output, ServerEvent};
+use skylark_core::time::{Instant, Now};
+use skylark_store::{Store, Table};
+
 use super::metadata::not_committed;
 use super::pending::LeaderState;
 use super::table_sync::TableSync;
 use crate::Broker;
 use crate::deferred::transaction::Transactions;
 use crate::machine::not_master;
-use skylark_core::config::Role;
-use skylark_core::output::{Output, ServerEvent};
-use skylark_core::time::{Instant, Now};
-use skylark_store::{Store, Table};
 
 /// Time that a stopping leader waits for the leadership transfer, in ms.
 const TRANSFER_TIMEOUT_MS: u64 = 3000;
@@ -149,11 +150,6 @@ impl<S: Store> Broker<S> {
         self.is_transferring_leadership()
     }
 
-    /// Returns whether a leadership transfer is in progress. Writes must wait until it ends.
-    pub(crate) fn is_transferring_leadership(&self) -> bool {
-        self.replication.raft.as_ref().is_some_and(|node| node.transfer_deadline.is_some())
-    }
-
     /// Begins the shutdown once the leadership transfer has completed or timed out.
     fn stop_after_transfer(&mut self) {
         let Some(node) = &mut self.replication.raft else { return };
@@ -176,16 +172,6 @@ impl<S: Store> Broker<S> {
         let is_starting = entries.last_term_index().0 == node.meta.term
             && entries.get(entries.commit_index).is_some_and(|entry| entry.term < node.meta.term);
         (!is_starting).then_some(&*leader.client_address)
-    }
-
-    /// Returns whether this broker belongs to a Raft group.
-    pub(crate) fn is_raft_node(&self) -> bool {
-        self.replication.raft.is_some()
-    }
-
-    /// Returns the Raft term, or 0 without Raft. NameServers use it to distinguish a new master from a stale one.
-    pub(crate) fn raft_term(&self) -> i64 {
-        self.replication.raft.as_ref().map_or(0, |node| node.meta.term as i64)
     }
 
     /// Returns the Raft node's state for debug output.

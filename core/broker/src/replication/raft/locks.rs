@@ -7,23 +7,15 @@
 //! leader within [`GRACE_PERIOD_MS`], it grants no lock on a queue for which it has seen no change. Before a leadership
 //! transfer, the leader therefore writes its whole lock table to the log, which ends that period.
 
-use alloc::format;
+use skylark_core::planted::{Bug, planted};
+use skylark_store::Store;
 
 use super::change::Change;
 use super::context::RaftContext;
 use super::pending::Row;
 use crate::Broker;
 use crate::clients::locks::{GRACE_PERIOD_MS, QueueLocks};
-use crate::machine::not_master;
 use crate::tables::offsets::in_flight::GroupQueue;
-use skylark_core::planted::{Bug, planted};
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::Refusal;
-use skylark_store::Store;
-use skylark_store::consume_queue::TopicKey;
-
-/// Maximum length in bytes of the client id in a lock request. The limit ensures that a lock change fits in an entry.
-const MAX_CLIENT_ID_LEN: usize = 1024;
 
 impl<S: Store> RaftContext<'_, S> {
     /// Clears the lock table and starts the grace period, because this node may have missed lock changes.
@@ -35,37 +27,11 @@ impl<S: Store> RaftContext<'_, S> {
 }
 
 impl<S: Store> Broker<S> {
-    /// Refuses a lock request that this Raft node could not replicate. Accepts every request without Raft.
-    pub(crate) fn check_lock_request(&self, client: &str) -> Result<(), Refusal> {
-        match &self.replication.raft {
-            Some(node) if !node.is_serving() => Err(not_master()),
-            Some(_) if client.len() > MAX_CLIENT_ID_LEN => {
-                let reason = format!("invalid lock request: clientId is longer than {MAX_CLIENT_ID_LEN} bytes");
-                Err(Refusal::new(Code::INVALID_PARAMETER, reason))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Returns whether the lock table contains every lock that a consumer may still rely on. Always `true` without Raft.
-    pub(crate) fn knows_all_locks(&self) -> bool {
-        self.replication.raft.as_ref().is_none_or(|node| node.locks_known_at <= self.now.mono)
-    }
-
     /// Ends the grace period after a restart. The caller knows that no consumer has outlived the previous run.
     pub fn skip_lock_grace_period(&mut self) {
         if let Some(node) = &mut self.replication.raft {
             node.locks_known_at = self.now.mono;
         }
-    }
-
-    /// Queues a grant, renewal or release for the next Raft entry. Does nothing without Raft.
-    pub(crate) fn replicate_lock(&mut self, group: &str, (topic, queue_id): (TopicKey, u32), client: &str, held: bool) {
-        let now = self.now.mono;
-        let Some(leader) = self.replication.raft.as_mut().and_then(|node| node.serving.as_mut()) else { return };
-        let queue: GroupQueue = (group.into(), self.log.queues().topic_name(topic).into(), queue_id);
-        leader.put(Row::Lock(queue.clone()), Change::Lock { queue, client: client.into(), held, remaining_ms: None });
-        leader.propose_at = now;
     }
 
     /// Proposes the whole lock table, so that the next leader needs no grace period even if it has just restarted.

@@ -7,17 +7,17 @@
 use alloc::vec::Vec;
 use core::mem::take;
 
-use super::change::Change;
-use super::entries::ENTRY_MARKER_BYTES;
-use super::pending::{LeaderState, Row};
-use crate::log::{Watermark, WatermarkSet};
-use crate::machine::{PendingAck, not_master};
-use crate::{Broker, HandlerResult};
-use skylark_core::ids::Call;
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::reply::Refusal;
 use skylark_store::{Store, Table};
+
+use super::change::Change;
+use super::entries::ENTRY_MARKER_BYTES;
+use super::pending::Row;
+use crate::Broker;
+use crate::log::{Watermark, WatermarkSet};
+use crate::machine::PendingAck;
 
 /// Size in bytes at which the payload of an entry takes no more changes.
 const FULL_PAYLOAD_BYTES: usize = 256 << 10;
@@ -25,23 +25,6 @@ const FULL_PAYLOAD_BYTES: usize = 256 << 10;
 const PROPOSE_INTERVAL_MS: u64 = 100;
 
 impl<S: Store> Broker<S> {
-    /// Returns the leader's state if this broker serves as the leader of a Raft group.
-    pub(crate) fn leader_state(&mut self) -> Option<&mut LeaderState> {
-        self.replication.raft.as_mut()?.serving.as_deref_mut()
-    }
-
-    /// Queues a changed row for the next Raft entry. Does nothing unless this broker is the Raft leader.
-    pub(crate) fn replicate_row(&mut self, row: Row) {
-        if let Some(leader) = self.leader_state() {
-            leader.mark(row);
-        }
-    }
-
-    /// Returns the size limit for one change. A payload has at most twice this size, and then still fits in a segment.
-    pub(crate) fn max_payload_len(&self) -> usize {
-        (self.log.max_append_len().saturating_sub(ENTRY_MARKER_BYTES) / 2).min(skylark_core::record::MAX_BODY / 2)
-    }
-
     /// Proposes Raft entries for all log records and table changes since the previous entry. Returns whether it proposed
     /// any.
     pub(crate) fn propose_pending(&mut self) -> bool {
@@ -99,38 +82,6 @@ impl<S: Store> Broker<S> {
             leader.propose_at = now;
         }
         self.propose_pending();
-    }
-
-    /// Returns whether this broker is a Raft node that does not serve as the master.
-    pub(crate) fn is_raft_follower(&self) -> bool {
-        self.replication.raft.as_ref().is_some_and(|node| !node.is_serving())
-    }
-
-    /// Defers `reply` until the Raft group has committed all table changes made so far. Returns the reply at once without
-    /// Raft, or if the request is one-way.
-    ///
-    /// The request gets an entry even if it changed nothing. That entry proves that this node is still the leader.
-    pub(crate) fn reply_when_committed(&mut self, call: Call, reply: Reply<S::LogSlice>) -> HandlerResult<S::LogSlice> {
-        if !self.is_raft_node() || call.oneway {
-            return Ok(Some(reply));
-        }
-        if self.is_raft_follower() {
-            return Err(not_master());
-        }
-        self.commit_waiters.push(PendingAck { call, reply, started_at: self.now.mono });
-        Ok(None)
-    }
-
-    /// Refuses a request if an earlier entry has been uncommitted for longer than the request could wait for its own.
-    pub(crate) fn check_commit_delay(&self) -> Result<(), Refusal> {
-        let leader = self.replication.raft.as_ref().and_then(|node| node.serving.as_deref());
-        let committed = self.log.watermark(Watermark::Committed);
-        let oldest = leader.and_then(|leader| leader.proposals.iter().find(|(end, _)| *end > committed));
-        if oldest.is_some_and(|(_, at)| at.plus_ms(self.config.slave_timeout) <= self.now.mono) {
-            let reason = "Raft replication is more than slaveTimeout behind; retry the request";
-            return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
-        }
-        Ok(())
     }
 
     /// Makes the deferred responses wait for the commit of the last entry.

@@ -10,7 +10,7 @@ pub mod change;
 pub mod connections;
 mod context;
 pub mod drive;
-mod entries;
+pub mod entries;
 pub mod forward;
 mod generation;
 pub mod health;

@@ -6,20 +6,6 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
-use super::change::Change;
-use super::node::RaftNode;
-use super::pending::Row;
-use super::table_sync::TableSync;
-use crate::Broker;
-use crate::raft_frame::{RaftPayload, TableMessage};
-use crate::tables::Tables;
-use crate::tables::deleted::DeletedTopics;
-use crate::tables::edges::Edges;
-use crate::tables::offsets::ConsumerOffsets;
-use crate::tables::persist::REPLICATED_TABLES;
-use crate::tables::request_modes::RequestModes;
-use crate::tables::subscription_groups::SubscriptionGroups;
-use crate::tables::topics::Topics;
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::catalog::Catalog;
 use skylark_core::planted::{Bug, planted};
@@ -28,6 +14,21 @@ use skylark_core::wire::body::GroupTable;
 use skylark_core::wire::body::catalog::Holder;
 use skylark_core::wire::body::settings::SettingOverride;
 use skylark_store::{Store, Table};
+
+use super::change::Change;
+use super::node::RaftNode;
+use super::pending::Row;
+use super::table_sync::TableSync;
+use crate::Broker;
+use crate::persist::REPLICATED_TABLES;
+use crate::raft_frame::{RaftPayload, TableMessage};
+use crate::tables::Tables;
+use crate::tables::deleted::DeletedTopics;
+use crate::tables::edges::Edges;
+use crate::tables::offsets::ConsumerOffsets;
+use crate::tables::request_modes::RequestModes;
+use crate::tables::subscription_groups::SubscriptionGroups;
+use crate::tables::topics::Topics;
 
 /// Interval between a node's requests for a snapshot, in ms.
 const REQUEST_INTERVAL_MS: u64 = 1000;

@@ -1,35 +1,27 @@
 //! Decides which claims pause a bridge when space is short: holds, and unread messages of the bridge's own topics. For
 //! all other claims, the bridge is an ordinary producer.
 
-use alloc::string::String;
 use alloc::vec;
 
-use super::{Blocker, Claim};
-use crate::Broker;
-use crate::tables::topics::RETRY;
 use skylark_core::ids::LogPos;
 use skylark_core::wire::body::bridge::{BridgedTopic, Direction};
 use skylark_store::Store;
 
+use crate::Broker;
+use crate::limits::state::{Blocker, Claim};
+use crate::tables::topics::RETRY;
+
 /// A bridge, and the topic of its send.
 #[derive(Clone, Copy)]
-pub(super) struct BridgeSend<'a> {
+pub(crate) struct BridgeSend<'a> {
     pub name: &'a str,
     pub topic: &'a str,
-}
-
-/// A claimed message in the segments that a waiting send needs.
-#[derive(Debug)]
-pub(super) struct Obstacle {
-    pub message: Blocker,
-    /// The bridge that copied the message to this broker, or empty.
-    pub bridge: String,
 }
 
 impl<S: Store> Broker<S> {
     /// Returns whether retention is blocked below `needed`, but by no claim that pauses this bridge. Starts another
     /// retention run if the last one's findings are outdated.
-    pub(super) fn may_bridge_pass(&mut self, send: BridgeSend<'_>, needed: LogPos) -> bool {
+    pub(crate) fn may_bridge_pass(&mut self, send: BridgeSend<'_>, needed: LogPos) -> bool {
         if self.retention.blocker.as_ref().is_none_or(|blocker| blocker.is_released) {
             return false;
         }
@@ -42,7 +34,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the message that pauses a bridge, as of the last retention run.
-    pub(super) fn obstacle_of(&self, send: BridgeSend<'_>) -> Option<&Blocker> {
+    pub(crate) fn obstacle_of(&self, send: BridgeSend<'_>) -> Option<&Blocker> {
         let found = self.retention.obstacles.iter().find(|obstacle| {
             let Claim { group, topic, is_hold, .. } = &obstacle.message.claim;
             // A retry can be a message of any topic that its group consumes.

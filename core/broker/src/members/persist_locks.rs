@@ -8,8 +8,6 @@
 
 use alloc::vec::Vec;
 
-use super::locks::{GRACE_PERIOD_MS, PendingGrant};
-use crate::Broker;
 use skylark_core::backend::table_writer::Version;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
@@ -19,6 +17,9 @@ use skylark_core::wire::body::{MessageQueue, consumers};
 use skylark_core::wire::reply::Reply;
 use skylark_store::consume_queue::TopicKey;
 use skylark_store::{Store, Table};
+
+use crate::Broker;
+use crate::clients::locks::{GRACE_PERIOD_MS, PendingGrant};
 
 /// Maximum number of lock requests that wait for a save. A further request gets only the locks that are already saved,
 /// and the consumer asks for the others again.

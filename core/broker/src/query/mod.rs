@@ -1,12 +1,11 @@
 //! Looks up messages by key or by tag. The key index or `tag_scan` returns candidate positions, and each candidate is
 //! verified against the log, because hashes collide and the index is never trusted over the log (STO-4).
 
+mod tag_scan;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::tag_scan::TagScan;
-use crate::machine::not_master;
-use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Unix;
@@ -17,12 +16,16 @@ use skylark_core::wire::request::QueryMessage;
 use skylark_store::index::{IndexResult, keys};
 use skylark_store::{CacheMiss, Store};
 
+use crate::machine::not_master;
+use crate::query::tag_scan::TagScan;
+use crate::{Broker, HandlerResult};
+
 /// Maximum number of messages in one response. Java: `maxMsgsNumBatch`.
 const MAX_RESULTS: usize = 64;
 /// Maximum number of messages in the response to a unique-key query. Java: `defaultQueryMaxNum`.
 const MAX_UNIQUE_RESULTS: usize = 32;
 /// Maximum number of index candidates that one query checks. This exceeds the result limit because key hashes collide.
-pub(super) const MAX_CANDIDATES: usize = 4 * MAX_RESULTS;
+pub(crate) const MAX_CANDIDATES: usize = 4 * MAX_RESULTS;
 /// Maximum size of one response in bytes. The first message may exceed it.
 const MAX_RESULT_BYTES: usize = 8 << 20;
 /// Maximum total size of the fields of `FIND_COPY`, which a suspended query keeps in memory.

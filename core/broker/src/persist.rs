@@ -5,13 +5,9 @@
 
 use alloc::vec::Vec;
 
-use super::recent_topics::LARGE_TABLE;
-use crate::log::Watermark;
-use crate::metrics::counters::CREATE_LATENCIES;
-use crate::{Broker, HandlerResult};
 use skylark_core::backend::table_writer::not_saved;
 use skylark_core::catalog::HAS_CATALOG;
-use skylark_core::ids::{Call, LogPos};
+use skylark_core::ids::LogPos;
 use skylark_core::output::Output;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::time::Now;
@@ -19,6 +15,9 @@ use skylark_core::wire::codes::request;
 use skylark_core::wire::json;
 use skylark_core::wire::reply::Reply;
 use skylark_store::{Store, StoreError, StoreRequest, StoreRequestKind, Table};
+
+use crate::Broker;
+use crate::metrics::counters::CREATE_LATENCIES;
 
 /// Minimum interval between two saves of the edges, in ms.
 const EDGES_INTERVAL_MS: u64 = 30_000;
@@ -42,42 +41,6 @@ pub const REPLICATED_TABLES: [Table; 11] = [
 ];
 
 impl<S: Store> Broker<S> {
-    /// Tells the table writer about changes in the tables that track their own changes.
-    pub(crate) fn sync_table_versions(&mut self) {
-        let tables = self.replication.committed_tables_mut().unwrap_or(&mut self.tables);
-        let topics_version = self.writer.version(Table::Topics);
-        self.writer.track_counter(Table::Topics, tables.topics.version().counter);
-        self.writer.track_counter(Table::SubscriptionGroups, tables.groups.version().counter);
-        if tables.offsets.take_dirty() {
-            self.writer.mark_changed(Table::ConsumerOffsets);
-        }
-        if self.deferred.progress.take_dirty() {
-            self.writer.mark_changed(Table::DelayOffsets);
-        }
-        if self.writer.version(Table::Topics) > topics_version && !self.is_raft_node() {
-            if self.saves_recent_topics() {
-                self.writer.mark_changed(Table::RecentTopics);
-            } else {
-                self.writer.save_now(&[Table::Topics]);
-            }
-        }
-    }
-
-    /// Returns whether a created or updated topic is durable once [`Table::RecentTopics`] is saved.
-    pub(crate) fn saves_recent_topics(&self) -> bool {
-        self.tables.topics.len() >= LARGE_TABLE && self.recent_topics.base.is_some() && !self.is_slave()
-    }
-
-    /// Defers the response to a change of `table` until the table is saved or, in a Raft group, until the change is
-    /// committed.
-    pub(crate) fn reply_when_durable(&mut self, call: Call, table: Table) -> HandlerResult<S::LogSlice> {
-        if self.is_raft_node() {
-            return self.reply_when_committed(call, Reply::Done);
-        }
-        self.sync_table_versions();
-        Ok((!self.writer.wait(table, call)).then_some(Reply::Done))
-    }
-
     /// Holds back the write of a checkpoint until the tables that it depends on are saved.
     pub(crate) fn hold_checkpoint(&mut self, write: StoreRequest) {
         self.record_deliveries();
@@ -118,17 +81,6 @@ impl<S: Store> Broker<S> {
             }
             write => Some(write),
         }
-    }
-
-    /// Returns the log position below which data can no longer be lost or truncated.
-    pub(crate) fn durable_offset(&self) -> LogPos {
-        let flushed = self.log.watermark(Watermark::Flushed);
-        if self.is_raft_node() { flushed.min(self.log.watermark(Watermark::Committed)) } else { flushed }
-    }
-
-    /// Returns the end of the log range from which the delivery progress and a follower's timer wheel are derived.
-    pub(crate) fn derived_end(&self) -> LogPos {
-        if self.is_raft_node() { self.log.visible() } else { self.log.end() }
     }
 
     /// Encodes a table for saving. Returns:
@@ -243,5 +195,16 @@ impl<S: Store> Broker<S> {
         let offsets = &self.replication.committed_tables().unwrap_or(&self.tables).offsets;
         let transactions_saved = self.is_slave() || self.is_raft_node() || self.deferred.transactions.is_saved();
         self.writer.is_clean() && !offsets.is_dirty() && !self.deferred.progress.is_dirty() && transactions_saved
+    }
+
+    /// Begins the shutdown: no new messages are accepted, and everything in memory is flushed and saved.
+    pub(crate) fn stop(&mut self, now: Now) {
+        if !core::mem::replace(&mut self.stopping, true) {
+            self.log.stop();
+            if !self.is_slave() && !self.is_raft_node() {
+                self.deferred.timer.prepare_shutdown(now);
+            }
+            self.unregister();
+        }
     }
 }

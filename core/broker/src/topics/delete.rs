@@ -3,20 +3,19 @@
 use alloc::format;
 use alloc::string::String;
 
+use skylark_core::ids::{Call, LogPos};
+use skylark_core::ordered::OrdSet;
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::Refusal;
+use skylark_store::{QueueToTrim, Store, Table};
+
 use crate::history::events::EventKind;
 #[cfg(feature = "raft")]
 use crate::replication::raft::pending::Row;
 use crate::tables::Tables;
 use crate::tables::deleted::MAX_DELETED;
 use crate::{Broker, HandlerResult};
-use skylark_core::ids::{Call, LogPos};
-use skylark_core::ordered::OrdSet;
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::Refusal;
-use skylark_store::QueueToTrim;
-use skylark_store::consume_queue::{CqUnit, OffsetRange, TopicKey};
-use skylark_store::{CacheMiss, Store, Table};
 
 impl<S: Store> Broker<S> {
     /// Deletes a topic, its pop retry topics and all consumer offsets in them. Deleting a topic that does not exist
@@ -90,14 +89,6 @@ impl<S: Store> Broker<S> {
         self.trim_deleted();
     }
 
-    /// Drops the statistics and the stored size of a topic that no longer exists.
-    pub(crate) fn forget_topic_metrics(&mut self, name: &str) {
-        if let Some(key) = self.log.queues().topic_key(name) {
-            self.statistics.remove_topic(key, name);
-            self.log.clear_topic_size(key);
-        }
-    }
-
     /// Raises the minimum offset of each queue of a deleted topic to the offset recorded at deletion. This also hides
     /// messages that were in the log at that time but not yet in their ConsumeQueue. Trimming cannot be undone, so a Raft
     /// node considers only committed deletions.
@@ -129,21 +120,5 @@ impl<S: Store> Broker<S> {
                 self.writer.mark_changed(Table::DeletedTopics);
             }
         }
-    }
-
-    /// Returns the offset at which a new consumer group starts in a queue. This is the offset of the queue's first
-    /// message since the topic was created or recreated.
-    ///
-    /// Returns `None` if that message has expired or is more than `hot_bytes` from the end of the log. The consumer
-    /// then chooses where to start.
-    pub(crate) fn initial_offset(&self, topic: TopicKey, queue_id: u32) -> Result<Option<i64>, CacheMiss> {
-        let first = self.tables.deleted.first_offset(self.log.queues().topic_name(topic), queue_id);
-        let OffsetRange { min, max } = self.known_bounds(topic, queue_id);
-        if (min..max).contains(&first) {
-            let is_near = |unit: &CqUnit| unit.size > 0 && self.log.end().0 - unit.at.0 <= self.config.hot_bytes;
-            let unit = self.log.queues().unit(topic, queue_id, first)?;
-            return Ok(unit.as_ref().is_some_and(is_near).then_some(first as i64));
-        }
-        Ok((min <= first).then_some(first as i64))
     }
 }

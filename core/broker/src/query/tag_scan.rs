@@ -6,14 +6,15 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::query::MAX_CANDIDATES;
-use crate::Broker;
-use crate::consume::offsets::Probes;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::record::tag_code;
 use skylark_core::time::Unix;
 use skylark_core::wire::request::Boundary;
 use skylark_store::{CacheMiss, Store};
+
+use crate::Broker;
+use crate::consume::offsets::Probes;
+use crate::query::MAX_CANDIDATES;
 
 /// Maximum number of queue entries that one query reads. Each queue of the topic gets an equal share.
 const MAX_ENTRIES: u64 = if cfg!(test) { 1 << 12 } else { 1 << 20 };

@@ -7,52 +7,15 @@
 //! - A request that is refused or would block has no visible effect.
 //! - Every suspended request has a deadline or waits for a storage request in flight.
 
+mod completions;
+pub mod subjects;
+
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
-use core::net::SocketAddr;
 
-use super::activity::state::Observations;
-use super::bridge_status::reports::BridgeReports;
-use super::catalog::CatalogState;
-use super::clients::Clients;
-use super::consume::failure::ErrorSlots;
-use super::consume::restart::Restart;
-use super::consume::retry_topics::RetryTopics;
-use super::consume::send_back::SendBack;
-use super::deferred::Deferred;
-use super::deferred::progress::DeliveryProgress;
-use super::deferred::timer::TimerWheel;
-use super::deferred::transaction::Transactions;
-use super::edges::contacts::Contacts;
-use super::expiry::Expiry;
-use super::history::samples::History;
-use super::lanes::Lanes;
-use super::lite::LiteState;
-use super::log::{Log, Watermark};
-use super::losses::list::Losses;
-use super::metrics::counters::Statistics;
-use super::parked::ParkedRequests;
-use super::produce::light::LightBuffers;
-use super::produce::types::unavailable;
-use super::registration::NamesrvLinks;
-use super::replication::Replication;
-use super::replication::ha::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
-use super::replication::ha::slaves::Slaves;
-#[cfg(feature = "raft")]
-use super::replication::raft::{connections::restore_empty_queues, node::RaftNode};
-use super::retention::RetentionState;
-use super::saved_settings::RuntimeSettings;
-use super::tables::Tables;
-use super::tables::deleted::DeletedTopics;
-use super::tables::edges::Edges;
-use super::tables::offsets::ConsumerOffsets;
-use super::tables::recent_topics::RecentTopics;
-use super::tables::request_modes::RequestModes;
-use super::tables::subscription_groups::SubscriptionGroups;
-use super::tables::topics::Topics;
 use skylark_core::auth::{AccessControl, Principal};
 use skylark_core::backend::table_writer::{TableVersions, TableWriter};
 use skylark_core::catalog::Catalog;
@@ -71,24 +34,64 @@ use skylark_core::wire::ha::ReplicationFrame;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
-use skylark_core::wire::types::TopicConfig;
-use skylark_store::SavedTables;
 use skylark_store::recovery::RecoveredStore;
-use skylark_store::{Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
+use skylark_store::{SavedTables, Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
+
+use super::activity::state::Observations;
+use super::bridge_status::reports::BridgeReports;
+use super::catalog::CatalogState;
+use super::clients::Clients;
+use super::consume::failure::ErrorSlots;
+use super::consume::restart::Restart;
+use super::consume::retry_topics::RetryTopics;
+use super::consume::send_back::SendBack;
+use super::deferred::Deferred;
+use super::deferred::progress::DeliveryProgress;
+use super::deferred::timer::TimerWheel;
+use super::deferred::transaction::Transactions;
+use super::edges::contacts::Contacts;
+use super::expiry::Expiry;
+use super::history::samples::History;
+use super::lanes::Lanes;
+use super::lite::LiteState;
+use super::log::Log;
+use super::losses::list::Losses;
+use super::metrics::counters::Statistics;
+use super::parked::ParkedRequests;
+use super::produce::light::LightBuffers;
+use super::produce::types::unavailable;
+use super::registration::NamesrvLinks;
+use super::replication::Replication;
+use super::replication::ha::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
+use super::replication::ha::slaves::Slaves;
+#[cfg(feature = "raft")]
+use super::replication::raft::connections::restore_empty_queues;
+#[cfg(feature = "raft")]
+use super::replication::raft::node::RaftNode;
+use super::retention::RetentionState;
+use super::saved_settings::RuntimeSettings;
+use super::tables::Tables;
+use super::tables::deleted::DeletedTopics;
+use super::tables::edges::Edges;
+use super::tables::offsets::ConsumerOffsets;
+use super::tables::recent_topics::RecentTopics;
+use super::tables::request_modes::RequestModes;
+use super::tables::subscription_groups::SubscriptionGroups;
+use super::tables::topics::Topics;
 
 /// Interval between scans for expired clients, locks and quotas, in ms.
 const SCAN_MS: u64 = 10_000;
 
 /// The result of a request handler: a response, `Ok(None)` if the broker will respond later, or an error response.
-pub(super) type HandlerResult<L> = Result<Option<Reply<L>>, Refusal>;
+pub(crate) type HandlerResult<L> = Result<Option<Reply<L>>, Refusal>;
 
 /// A callback that resumes a suspended request once the data that it needs has been loaded from storage.
-pub(super) type Continuation<S> =
+pub(crate) type Continuation<S> =
     Box<dyn FnOnce(&mut Broker<S>, Now, &[u8]) -> HandlerResult<<S as Store>::LogSlice> + Send>;
 
 /// The response to a write. The broker holds it until the data is durable enough, for example flushed or replicated.
 #[derive(Debug)]
-pub(super) struct PendingAck<L> {
+pub(crate) struct PendingAck<L> {
     pub call: Call,
     pub reply: Reply<L>,
     pub started_at: Instant,
@@ -96,7 +99,7 @@ pub(super) struct PendingAck<L> {
 
 /// Values that the broker fills in for incoming messages.
 #[derive(Debug)]
-pub(super) struct MessageDefaults {
+pub(crate) struct MessageDefaults {
     /// Encoded properties that the broker adds to every message. The send path temporarily takes this string, so that
     /// it can borrow the broker mutably without a copy.
     pub default_properties: String,
@@ -110,46 +113,46 @@ pub(super) struct MessageDefaults {
 
 /// The sans-I/O state machine of one broker.
 pub struct Broker<S: Store> {
-    pub(super) config: BrokerConfig,
-    pub(super) settings: RuntimeSettings,
+    pub(crate) config: BrokerConfig,
+    pub(crate) settings: RuntimeSettings,
     /// The current time, as passed in with the most recent request, timeout or other event.
-    pub(super) now: Now,
-    pub(super) log: Log<S, PendingAck<S::LogSlice>>,
-    pub(super) tables: Tables,
+    pub(crate) now: Now,
+    pub(crate) log: Log<S, PendingAck<S::LogSlice>>,
+    pub(crate) tables: Tables,
     /// Schedules the saving of changed tables, and tracks which changes are on disk.
-    pub(super) writer: TableWriter,
-    pub(super) recent_topics: RecentTopics,
+    pub(crate) writer: TableWriter,
+    pub(crate) recent_topics: RecentTopics,
     /// The write of a checkpoint, and the table versions that must be saved first.
-    pub(super) held_checkpoint: Option<(TableVersions, StoreRequest)>,
+    pub(crate) held_checkpoint: Option<(TableVersions, StoreRequest)>,
     /// On a Raft leader, the responses whose table changes are not yet in an entry.
     #[cfg(feature = "raft")]
-    pub(super) commit_waiters: alloc::vec::Vec<PendingAck<S::LogSlice>>,
-    pub(super) deferred: Deferred,
-    pub(super) expiry: Expiry,
-    pub(super) retention: RetentionState,
-    pub(super) losses: Losses,
+    pub(crate) commit_waiters: alloc::vec::Vec<PendingAck<S::LogSlice>>,
+    pub(crate) deferred: Deferred,
+    pub(crate) expiry: Expiry,
+    pub(crate) retention: RetentionState,
+    pub(crate) losses: Losses,
     /// `None` if this broker copies records from another one.
-    pub(super) restart: Option<Restart>,
-    pub(super) clients: Clients,
-    pub(super) lite: LiteState,
-    pub(super) lanes: Lanes,
-    pub(super) error_slots: ErrorSlots,
-    pub(super) retry_topics: RetryTopics,
+    pub(crate) restart: Option<Restart>,
+    pub(crate) clients: Clients,
+    pub(crate) lite: LiteState,
+    pub(crate) lanes: Lanes,
+    pub(crate) error_slots: ErrorSlots,
+    pub(crate) retry_topics: RetryTopics,
     #[cfg(feature = "grpc")]
-    pub(super) deliveries: super::consume::delivery::GrpcDeliveries,
-    pub(super) parked: ParkedRequests<Continuation<S>>,
-    pub(super) links: NamesrvLinks,
-    pub(super) catalog: CatalogState,
-    pub(super) replication: Replication,
-    pub(super) defaults: MessageDefaults,
-    pub(super) statistics: Statistics,
-    pub(super) history: History,
-    pub(super) observations: Observations,
-    pub(super) bridges: BridgeReports,
-    pub(super) edges: Contacts,
+    pub(crate) deliveries: super::consume::delivery::GrpcDeliveries,
+    pub(crate) parked: ParkedRequests<Continuation<S>>,
+    pub(crate) links: NamesrvLinks,
+    pub(crate) catalog: CatalogState,
+    pub(crate) replication: Replication,
+    pub(crate) defaults: MessageDefaults,
+    pub(crate) statistics: Statistics,
+    pub(crate) history: History,
+    pub(crate) observations: Observations,
+    pub(crate) bridges: BridgeReports,
+    pub(crate) edges: Contacts,
     scan_at: Instant,
-    pub(super) stopping: bool,
-    pub(super) out: VecDeque<Output<S::LogSlice>>,
+    pub(crate) stopping: bool,
+    pub(crate) out: VecDeque<Output<S::LogSlice>>,
 }
 
 /// A snapshot of a broker's role and log positions, for in-process monitoring.
@@ -354,61 +357,10 @@ impl<S: Store> Broker<S> {
         self.log.keep_retention_active(now.mono, &self.config);
     }
 
-    /// Returns whether this broker is a slave or Raft follower, which appends only replicated data.
-    pub(super) fn is_slave(&self) -> bool {
-        self.config.role == Role::Slave
-    }
-
-    pub(super) fn peer(&self, conn: ConnId) -> SocketAddr {
-        self.clients.addrs.get(&conn).map_or(self.config.host, |addrs| addrs.peer)
-    }
-
-    /// Returns the class and the name of the principal that owns a connection's lanes and deduplication keys.
-    pub(super) fn owner_of(&self, conn: ConnId) -> (&str, &str) {
-        match self.clients.principals.get(&conn) {
-            Some(Principal::User(name)) => ("user", name),
-            Some(Principal::Token(subject)) => ("subject", &subject.id),
-            // The operator keeps the lanes that were opened before authentication was enabled.
-            Some(Principal::Operator | Principal::Anonymous) | None => ("", ""),
-        }
-    }
-
-    /// Sends the reply or refusal that a handler returned. Does nothing if the request is parked.
-    pub(super) fn finish(&mut self, call: Call, result: HandlerResult<S::LogSlice>) {
-        let reply = match result {
-            Ok(Some(reply)) => reply,
-            Ok(None) => return,
-            Err(refusal) => Reply::Refused(refusal),
-        };
-        self.queue_reply(call, reply);
-    }
-
-    #[inline]
-    pub(super) fn queue_reply(&mut self, call: Call, mut reply: Reply<S::LogSlice>) {
-        if self.config.auth.tokens.is_enabled() {
-            self.charge_subject_read(call.conn, &mut reply);
-        }
-        #[cfg(feature = "grpc")]
-        self.on_response(call, &reply);
-        self.statistics.record_response(self.now.mono, call, reply.code());
-        self.out.push_back(Output::Reply { call, reply });
-    }
-
-    /// Begins the shutdown: no new messages are accepted, and everything in memory is flushed and saved.
-    pub(super) fn stop(&mut self, now: Now) {
-        if !core::mem::replace(&mut self.stopping, true) {
-            self.log.stop();
-            if !self.is_slave() && !self.is_raft_node() {
-                self.deferred.timer.prepare_shutdown(now);
-            }
-            self.unregister();
-        }
-    }
-
     /// Runs everything that follows from a change of the log, in a fixed order: Raft, the dispatch to consumers and
     /// producers, master-slave replication, the delivery of deferred messages, lane renewal, retention and the catalog. Every
     /// input that can move a watermark ends with this call. A request that only appends does not: its write is pending.
-    pub(super) fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         let now = self.now;
         self.drive_raft();
         #[cfg(feature = "grpc")]
@@ -470,11 +422,6 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Returns the configuration of a topic on this broker.
-    pub fn topic_config(&self, name: &str) -> Option<&TopicConfig> {
-        self.tables.topics.get(name).map(|topic| &topic.config)
-    }
-
     /// Returns whether any popped message is unacknowledged.
     pub fn has_popped_messages(&self) -> bool {
         self.tables.offsets.is_in_flight_full(1)
@@ -485,23 +432,6 @@ impl<S: Store> Broker<S> {
     pub fn deferred_deadline(&self) -> Option<Instant> {
         let is_busy = self.log.visible() < self.log.end() || self.deferred.awaits_storage;
         if is_busy { Some(self.now.mono) } else { self.deferred.deadline() }
-    }
-
-    /// Returns the broker's current role and log positions.
-    pub fn status(&self) -> Status {
-        let role = match (self.config.role, self.is_raft_node()) {
-            (Role::Slave, true) => "FOLLOWER",
-            (_, true) => "LEADER",
-            (Role::Slave, false) => "SLAVE",
-            (Role::SyncMaster, false) => "SYNC_MASTER",
-            (Role::AsyncMaster, false) => "ASYNC_MASTER",
-        };
-        Status {
-            role,
-            end: self.log.end(),
-            flushed: self.log.watermark(Watermark::Flushed),
-            visible: self.log.visible(),
-        }
     }
 }
 
@@ -731,7 +661,7 @@ impl<S: Store> Machine for Broker<S> {
 impl<S: Store> Broker<S> {
     /// Passes a request to its handler.
     #[inline]
-    pub(super) fn route_request(&mut self, now: Now, call: Call, request: Request<'_>) -> Admission {
+    pub(crate) fn route_request(&mut self, now: Now, call: Call, request: Request<'_>) -> Admission {
         if let Err(refusal) =
             self.check_slave_allows(&request).and_then(|()| self.check_group_topic_request(call, &request))
         {
@@ -827,17 +757,17 @@ impl<S: Store> Broker<S> {
 }
 
 /// Returns the refusal for a request whose body cannot be decoded.
-pub(super) fn bad_body(name: &str, reason: &WireError) -> Refusal {
+pub(crate) fn bad_body(name: &str, reason: &WireError) -> Refusal {
     Refusal::new(Code::SYSTEM_ERROR, format!("invalid {name} request body: {reason}"))
 }
 
 /// Returns the refusal for an unsupported request code.
-pub(super) fn not_supported(code: i32) -> Refusal {
+pub(crate) fn not_supported(code: i32) -> Refusal {
     Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, format!(" request type {code} not supported"))
 }
 
 /// Returns the refusal for a write on a slave or a Raft follower.
-pub(super) fn not_master() -> Refusal {
+pub(crate) fn not_master() -> Refusal {
     unavailable(
         "this broker is a read-only slave or Raft follower; retry, so that the request reaches the master or leader",
     )

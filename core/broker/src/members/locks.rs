@@ -5,7 +5,6 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::config::limit_reached;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::output::{Output, ServerEvent};
@@ -15,6 +14,8 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
+
+use crate::{Broker, HandlerResult, bad_body};
 
 impl<S: Store> Broker<S> {
     /// Locks or unlocks queues, ignoring those that are not on this broker. The response to a lock request lists the
@@ -111,5 +112,11 @@ impl<S: Store> Broker<S> {
             other.escape_debug()
         );
         Err(Refusal::new(Code::ILLEGAL_OPERATION, remark))
+    }
+
+    /// Returns `true` once if the holder of a queue's lock has not learned that an operator has skipped its message.
+    pub(crate) fn has_missed_skip(&mut self, group: &str, topic: &str, id: u32) -> bool {
+        self.tables.offsets.has_pending_reset(group, topic, id)
+            && self.observations.heads.remove(&(group.into(), topic.into(), id)).is_some_and(|head| head.is_skipped)
     }
 }

@@ -4,9 +4,6 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::HoldCounts;
-use crate::Broker;
-use crate::consume::source::Source;
 use skylark_core::config::Hold;
 use skylark_core::ids::QueueOffset;
 use skylark_core::planted::{Bug, planted};
@@ -17,6 +14,10 @@ use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 use skylark_core::wire::request::QueueRef;
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
+
+use crate::Broker;
+use crate::consume::source::Source;
+use crate::limits::state::HoldCounts;
 
 impl<S: Store> Broker<S> {
     /// Returns the numbers of refused sends and dropped messages since startup.
@@ -32,11 +33,6 @@ impl<S: Store> Broker<S> {
             let mut queues = hold.topics.iter().flat_map(|held| self.held_queues(held));
             queues.any(|(source, end)| self.uncommitted_from(&hold.group, &source) < end)
         })
-    }
-
-    /// Returns the holds that apply now.
-    pub(crate) fn active_holds(&self) -> impl Iterator<Item = &Hold> {
-        self.config.hold.iter().chain(self.tables.groups.holds())
     }
 
     pub(crate) fn has_holds(&self) -> bool {
@@ -70,7 +66,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the holds that cover a light queue.
-    pub(super) fn light_holds(&self, queue: &str) -> impl Iterator<Item = &Hold> {
+    pub(crate) fn light_holds(&self, queue: &str) -> impl Iterator<Item = &Hold> {
         let names_queue = move |held: &String| {
             held.split_once('/')
                 .is_some_and(|(parent, name)| LiteTopic::from_queue(queue) == Some(LiteTopic { parent, name }))
@@ -83,7 +79,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the held topic that covers a message which is sent to `topic` with the properties `text`.
-    pub(super) fn held_topic(&self, topic: &str, text: &str) -> Option<&String> {
+    pub(crate) fn held_topic(&self, topic: &str, text: &str) -> Option<&String> {
         self.active_holds().flat_map(|hold| &hold.topics).find(|held| match held.split_once('/') {
             Some((parent, name)) => parent == topic && properties::get(text, properties::LITE_TOPIC) == Some(name),
             None => *held == topic,
@@ -106,7 +102,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the offset of the first message that a group has not committed. For a light queue, retention may have
     /// deleted that message.
-    pub(super) fn uncommitted_from(&self, group: &str, source: &Source) -> QueueOffset {
+    pub(crate) fn uncommitted_from(&self, group: &str, source: &Source) -> QueueOffset {
         let first = match source {
             Source::Queue(topic, id) => self.log.queues().bounds(*topic, *id).min,
             Source::Light(name) => self.log.light_state(name).map_or(0, |state| state.base),
@@ -118,7 +114,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns a group's committed offset in a queue, or 0 if it has none.
-    pub(super) fn committed_in(&self, group: &str, source: &Source) -> QueueOffset {
+    pub(crate) fn committed_in(&self, group: &str, source: &Source) -> QueueOffset {
         let offsets = &self.tables.offsets;
         match source {
             Source::Queue(topic, id) => {
@@ -129,7 +125,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the queues of a held topic, each with its end offset.
-    pub(super) fn held_queues(&self, held: &str) -> Vec<(Source, QueueOffset)> {
+    pub(crate) fn held_queues(&self, held: &str) -> Vec<(Source, QueueOffset)> {
         if let Some((parent, name)) = held.split_once('/') {
             let queue = LiteTopic { parent, name }.queue();
             return self

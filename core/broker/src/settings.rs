@@ -3,21 +3,22 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::config::{BrokerConfig, SETTINGS};
+use skylark_core::output::{Output, ServerEvent};
+use skylark_core::record::raft_marker::RAFT_TOPIC;
+use skylark_core::settings;
+use skylark_core::settings::Property;
+use skylark_core::wire::body::settings::SettingOverride;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::Refusal;
+use skylark_store::{Store, Table};
+
 use crate::Broker;
 #[cfg(feature = "raft")]
 use crate::replication::raft::change::Change;
 #[cfg(feature = "raft")]
 use crate::replication::raft::pending::Row;
 use crate::saved_settings::live_setting;
-use skylark_core::config::BrokerConfig;
-use skylark_core::config::SETTINGS;
-use skylark_core::output::{Output, ServerEvent};
-use skylark_core::record::raft_marker::RAFT_TOPIC;
-use skylark_core::settings::{self, Property};
-use skylark_core::wire::body::settings::SettingOverride;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::Refusal;
-use skylark_store::{Store, Table};
 
 impl<S: Store> Broker<S> {
     /// Returns the stored runtime values by key, including those that an edited configuration overrides.

@@ -7,10 +7,6 @@ use alloc::borrow::Cow;
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::groups::{BROADCASTING, GroupChange};
-use crate::tables::subscription_groups::check_group_name;
-use crate::tables::topics::{MAX_GROUP_TOPIC, READ, RETRY, WRITE, plain_config};
-use crate::{Broker, HandlerResult};
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::output::{Output, ServerEvent};
@@ -21,6 +17,11 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Request;
 use skylark_core::wire::types::{ConsumerData, Heartbeat, Subscription};
 use skylark_store::Store;
+
+use crate::clients::groups::{BROADCASTING, GroupChange};
+use crate::tables::subscription_groups::check_group_name;
+use crate::tables::topics::RETRY;
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     pub(crate) fn heartbeat(&mut self, now: Now, call: Call, heartbeat: &Heartbeat) -> HandlerResult<S::LogSlice> {
@@ -88,7 +89,7 @@ impl<S: Store> Broker<S> {
         let mut listed: Vec<&str> = data.subscriptions.iter().map(|listed| &*listed.topic).collect();
         listed.sort_unstable();
         let group = self.clients.groups.consumers(&data.group);
-        let known = group.into_iter().flat_map(super::groups::ConsumerGroup::subscriptions);
+        let known = group.into_iter().flat_map(crate::clients::groups::ConsumerGroup::subscriptions);
         let mut data = data.clone();
         data.subscriptions.extend(known.filter(|known| listed.binary_search(&&*known.topic).is_err()).cloned());
         Cow::Owned(Heartbeat { consumers: [data].into(), without_sub: false, ..heartbeat.clone() })
@@ -101,22 +102,6 @@ impl<S: Store> Broker<S> {
             let client = heartbeat.client_id.chars().take(100).collect();
             self.out.push_back(Output::Event(ServerEvent::GroupRefused { client, reason: refusal.remark }));
         }
-    }
-
-    /// Creates a consumer group's retry topic if it does not exist. Fails if the name is too long or the topic limit is
-    /// reached.
-    pub(crate) fn ensure_topic(&mut self, now: Now, name: &str, queues: i32) -> Result<(), Refusal> {
-        if self.tables.topics.get(name).is_none() && !self.is_raft_follower() {
-            if name.len() > MAX_GROUP_TOPIC {
-                let remark = format!(
-                    "retry topic name [{name}] is longer than {MAX_GROUP_TOPIC} bytes; use a shorter group or topic name"
-                );
-                return Err(Refusal::new(Code::INVALID_PARAMETER, remark));
-            }
-            self.tables.topics.check_capacity(&self.config, 1)?;
-            self.set_topic(now, plain_config(name, queues, READ | WRITE));
-        }
-        Ok(())
     }
 
     pub(crate) fn unregister_client(

@@ -3,12 +3,16 @@
 
 use alloc::vec::Vec;
 
-use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
 use skylark_core::record::Record;
+use skylark_core::time::Unix;
 use skylark_core::wire::body::losses::LossCause;
-use skylark_store::consume_queue::{OffsetRange, TopicKey};
+use skylark_core::wire::light::LiteTopic;
+use skylark_store::consume_queue::{CqUnit, OffsetRange, TopicKey};
+use skylark_store::light::LightState;
 use skylark_store::{CacheMiss, Store};
+
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     /// Returns whether a record is older than its topic's `reserve.time` and not held.
@@ -92,5 +96,36 @@ impl<S: Store> Broker<S> {
             pending.pop();
         }
         handler(self)
+    }
+
+    /// Returns whether a light queue is a lite topic whose newest message is older than `lite.topic.expiration`, and
+    /// that has no held message.
+    pub(crate) fn is_light_expired(&self, name: &str, state: LightState, now: Unix) -> bool {
+        let idle_ms = now.0.saturating_sub(state.last_stored.0);
+        // The shortest expiration is a minute, so a queue in active use needs no lookups.
+        idle_ms > 60_000
+            && LiteTopic::from_queue(name)
+                .and_then(|lite| self.tables.topics.get(lite.parent)?.policy.lite_expiration_ms)
+                .is_some_and(|expiration_ms| idle_ms > expiration_ms)
+&& !self.log.has_invisible_light(name)
+// The newer messages of an incoming lite topic may not have arrived yet.
+&& LiteTopic::from_queue(name).is_none_or(|lite| !self.is_lite_elsewhere(lite.parent))
+            && self.light_held_from(name).is_none_or(|held| held >= state.max)
+    }
+
+    /// Returns the offset at which a new consumer group starts in a queue. This is the offset of the queue's first
+    /// message since the topic was created or recreated.
+    ///
+    /// Returns `None` if that message has expired or is more than `hot_bytes` from the end of the log. The consumer
+    /// then chooses where to start.
+    pub(crate) fn initial_offset(&self, topic: TopicKey, queue_id: u32) -> Result<Option<i64>, CacheMiss> {
+        let first = self.tables.deleted.first_offset(self.log.queues().topic_name(topic), queue_id);
+        let OffsetRange { min, max } = self.known_bounds(topic, queue_id);
+        if (min..max).contains(&first) {
+            let is_near = |unit: &CqUnit| unit.size > 0 && self.log.end().0 - unit.at.0 <= self.config.hot_bytes;
+            let unit = self.log.queues().unit(topic, queue_id, first)?;
+            return Ok(unit.as_ref().is_some_and(is_near).then_some(first as i64));
+        }
+        Ok((min <= first).then_some(first as i64))
     }
 }

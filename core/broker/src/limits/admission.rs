@@ -5,18 +5,21 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::bridges::BridgeSend;
-use super::{Blocker, Claim};
-use crate::Broker;
-use crate::history::events::EventKind;
-use crate::log::AppendError;
-use crate::produce::types::{PutError, unavailable};
-use crate::tables::topics::DLQ;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::record::TIMER_TOPIC;
+use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE};
 use skylark_core::wire::request::SendMessage;
 use skylark_store::Store;
+
+use super::bridges::BridgeSend;
+use crate::Broker;
+use crate::history::events::EventKind;
+use crate::limits::state::{Blocker, Claim};
+use crate::log::AppendError;
+use crate::machine::not_master;
+use crate::produce::types::{PutError, STORE_FAILED, unavailable};
+use crate::tables::topics::DLQ;
 
 /// An upper bound on the bytes of a record besides its body and the producer's properties, unless its names are
 /// unusually long.
@@ -240,5 +243,53 @@ impl<S: Store> Broker<S> {
             return format!("{cause}, and {}", self.log.store().full_message());
         }
         format!("{what}: {cause}; {release}, {add_space}, or set whenLogFull=dropOldest to discard them")
+    }
+
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        self.log.disk_full_state().is_some() || self.log.is_storage_full() && self.log.can_reclaim(&self.config)
+    }
+
+    /// Returns whether deliveries must leave the remaining space to retention, which needs it to carry messages forward.
+    pub(crate) fn must_pause_deliveries(&self) -> bool {
+        let is_stuck = self.retention.blocker.as_ref().is_some_and(|it| it.queue.is_none() && it.is_at_start);
+        self.is_short_of_space() && !is_stuck && !self.retention.awaits_delivery()
+    }
+
+    /// Checks that the broker accepts messages, which includes the disk usage threshold.
+    pub(crate) fn check_writable(&self) -> Result<(), PutError> {
+        self.check_accepts_writes()?;
+        match self.log.disk_full_state() {
+            None => Ok(()),
+            Some(true) => Err(PutError::WouldBlock),
+            Some(false) => {
+                let reason = "the disk is too full to accept messages (diskSpaceWarningLevelRatio); free space on it, then retry";
+                Err(unavailable(reason).into())
+            }
+        }
+    }
+
+    /// Checks that this broker may append to its log, whatever the disk usage.
+    pub(crate) fn check_accepts_writes(&self) -> Result<(), PutError> {
+        if self.log.has_failed() {
+            return Err(unavailable(STORE_FAILED).into());
+        }
+        if self.is_slave() {
+            return Err(not_master().into());
+        }
+        if self.drain_state() == DrainState::Retired {
+            return Err(self.drain_refusal().into());
+        }
+        if self.is_transferring_leadership() {
+            return Err(PutError::WouldBlock);
+        }
+        if self.stopping {
+            return Err(
+                unavailable("the broker is shutting down; send to another broker, or retry after it restarts").into()
+            );
+        }
+        if self.is_entry_full() && self.log.disk_full_state().is_none() {
+            return Err(PutError::WouldBlock);
+        }
+        Ok(())
     }
 }

@@ -1,0 +1,59 @@
+//! Sends responses and requests on connections.
+
+use skylark_core::ids::{Call, ConnId, RequestId};
+use skylark_core::machine::LinkState;
+use skylark_core::output::Output;
+use skylark_core::wire::reply::Reply;
+use skylark_core::wire::request::Request;
+use skylark_core::wire::sign;
+use skylark_store::Store;
+
+use crate::Broker;
+use crate::machine::HandlerResult;
+
+impl<S: Store> Broker<S> {
+    pub(crate) fn send_request(&mut self, conn: ConnId, request: &Request<'_>) -> RequestId {
+        self.send_request_frame(conn, request, false)
+    }
+
+    /// Sends a one-way request.
+    pub(crate) fn send_oneway(&mut self, conn: ConnId, request: &Request<'_>) {
+        self.send_request_frame(conn, request, true);
+    }
+
+    pub(crate) fn send_request_frame(&mut self, conn: ConnId, request: &Request<'_>, oneway: bool) -> RequestId {
+        let request_id = self.links.next_request_id();
+        // Sign only requests to NameServers and the master. A client that received a signed request could replay it to
+        // impersonate this broker.
+        let to_namesrv = matches!(
+            request,
+            Request::RegisterBroker(_) | Request::UnregisterBroker { .. } | Request::Route { .. } | Request::Catalog(_)
+        );
+        let is_internal =
+            to_namesrv || self.replication.master.as_ref().is_some_and(|master| master.state == LinkState::Up(conn));
+        let frame = sign::request(request, request_id, oneway, self.config.auth.inner.as_ref().filter(|_| is_internal));
+        self.out.push_back(Output::SendFrame { conn, frame });
+        request_id
+    }
+
+    /// Sends the reply or refusal that a handler returned. Does nothing if the request is parked.
+    pub(crate) fn finish(&mut self, call: Call, result: HandlerResult<S::LogSlice>) {
+        let reply = match result {
+            Ok(Some(reply)) => reply,
+            Ok(None) => return,
+            Err(refusal) => Reply::Refused(refusal),
+        };
+        self.queue_reply(call, reply);
+    }
+
+    #[inline]
+    pub(crate) fn queue_reply(&mut self, call: Call, mut reply: Reply<S::LogSlice>) {
+        if self.config.auth.tokens.is_enabled() {
+            self.charge_subject_read(call.conn, &mut reply);
+        }
+        #[cfg(feature = "grpc")]
+        self.on_response(call, &reply);
+        self.statistics.record_response(self.now.mono, call, reply.code());
+        self.out.push_back(Output::Reply { call, reply });
+    }
+}

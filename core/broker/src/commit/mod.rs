@@ -1,0 +1,69 @@
+//! Holds back the response to a change until the change is saved or committed.
+
+#[cfg(feature = "raft")]
+pub mod raft;
+
+use skylark_core::config::Role;
+use skylark_core::ids::{Call, LogPos};
+use skylark_core::wire::reply::Reply;
+use skylark_store::{Store, Table};
+
+use crate::log::Watermark;
+use crate::tables::recent_topics::LARGE_TABLE;
+use crate::{Broker, HandlerResult};
+
+impl<S: Store> Broker<S> {
+    /// Tells the table writer about changes in the tables that track their own changes.
+    pub(crate) fn sync_table_versions(&mut self) {
+        let tables = self.replication.committed_tables_mut().unwrap_or(&mut self.tables);
+        let topics_version = self.writer.version(Table::Topics);
+        self.writer.track_counter(Table::Topics, tables.topics.version().counter);
+        self.writer.track_counter(Table::SubscriptionGroups, tables.groups.version().counter);
+        if tables.offsets.take_dirty() {
+            self.writer.mark_changed(Table::ConsumerOffsets);
+        }
+        if self.deferred.progress.take_dirty() {
+            self.writer.mark_changed(Table::DelayOffsets);
+        }
+        if self.writer.version(Table::Topics) > topics_version && !self.is_raft_node() {
+            if self.saves_recent_topics() {
+                self.writer.mark_changed(Table::RecentTopics);
+            } else {
+                self.writer.save_now(&[Table::Topics]);
+            }
+        }
+    }
+
+    /// Returns whether a created or updated topic is durable once [`Table::RecentTopics`] is saved.
+    pub(crate) fn saves_recent_topics(&self) -> bool {
+        self.tables.topics.len() >= LARGE_TABLE && self.recent_topics.base.is_some() && !self.is_slave()
+    }
+
+    /// Defers the response to a change of `table` until the table is saved or, in a Raft group, until the change is
+    /// committed.
+    pub(crate) fn reply_when_durable(&mut self, call: Call, table: Table) -> HandlerResult<S::LogSlice> {
+        if self.is_raft_node() {
+            return self.reply_when_committed(call, Reply::Done);
+        }
+        self.sync_table_versions();
+        Ok((!self.writer.wait(table, call)).then_some(Reply::Done))
+    }
+
+    /// Returns the log position below which data can no longer be lost or truncated.
+    pub(crate) fn durable_offset(&self) -> LogPos {
+        let flushed = self.log.watermark(Watermark::Flushed);
+        if self.is_raft_node() { flushed.min(self.log.watermark(Watermark::Committed)) } else { flushed }
+    }
+
+    /// Returns the end of the log range from which the delivery progress and a follower's timer wheel are derived.
+    pub(crate) fn derived_end(&self) -> LogPos {
+        if self.is_raft_node() { self.log.visible() } else { self.log.end() }
+    }
+
+    /// Returns whether enough slaves are in sync with log position `end`, or `None` if sends do not wait for slaves.
+    pub(crate) fn sync_replicas_available(&self, end: LogPos) -> Option<bool> {
+        let required = self.config.in_sync_replicas.saturating_sub(1);
+        let is_sync = self.config.role == Role::SyncMaster && required > 0 && !self.is_raft_node();
+        is_sync.then(|| self.replication.slaves.in_sync_count(end, self.config.max_gap) >= required)
+    }
+}

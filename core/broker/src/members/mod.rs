@@ -1,0 +1,5 @@
+//! The members of consumer groups: their heartbeats and their queue locks. `clients` holds the state.
+
+mod heartbeat;
+mod locks;
+mod persist_locks;

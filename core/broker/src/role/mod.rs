@@ -1,0 +1,35 @@
+//! The broker's role among its replicas.
+
+#[cfg(feature = "raft")]
+pub mod raft;
+
+use skylark_core::config::Role;
+use skylark_store::Store;
+
+use crate::Broker;
+use crate::log::Watermark;
+use crate::machine::Status;
+
+impl<S: Store> Broker<S> {
+    /// Returns whether this broker is a slave or Raft follower, which appends only replicated data.
+    pub(crate) fn is_slave(&self) -> bool {
+        self.config.role == Role::Slave
+    }
+
+    /// Returns the broker's current role and log positions.
+    pub fn status(&self) -> Status {
+        let role = match (self.config.role, self.is_raft_node()) {
+            (Role::Slave, true) => "FOLLOWER",
+            (_, true) => "LEADER",
+            (Role::Slave, false) => "SLAVE",
+            (Role::SyncMaster, false) => "SYNC_MASTER",
+            (Role::AsyncMaster, false) => "ASYNC_MASTER",
+        };
+        Status {
+            role,
+            end: self.log.end(),
+            flushed: self.log.watermark(Watermark::Flushed),
+            visible: self.log.visible(),
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Creates, updates and deletes topics, for admin requests, automatic creation, replicas and the catalog alike.
+
+mod delete;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use skylark_core::ordered::OrdMap;
+use skylark_core::output::{Output, ServerEvent};
+use skylark_core::record::raft_marker::RAFT_TOPIC;
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::Refusal;
+use skylark_core::wire::types::TopicConfig;
+use skylark_store::Store;
+use skylark_store::consume_queue::OffsetRange;
+
+use crate::Broker;
+use crate::tables::topics;
+use crate::tables::topics::{MAX_GROUP_TOPIC, READ, REPLY_TOPIC, WRITE, plain_config};
+
+/// The number of queues that RocketMQ's producers request.
+pub(crate) const QUEUES: i32 = 4;
+
+impl<S: Store> Broker<S> {
+    /// Notes the removal of a topic, which the topic table does not record.
+    pub(crate) fn report_topic_removal(&mut self, name: &str) {
+        if self.supports_catalog() && self.tables.catalog.exists() && !self.is_slave() {
+            self.catalog.on_topic_removed(name);
+        }
+    }
+
+    /// Reports how many unconsumed messages become unreadable when `new` lowers a topic's read queue count.
+    pub(crate) fn report_unreadable_queues(&mut self, new: &TopicConfig) {
+        let Some(topic) = self.tables.topics.get(&new.name) else { return };
+        let removed = new.read_queues as u32..topic.config.read_queues as u32;
+        if removed.is_empty() {
+            return;
+        }
+        // Visit each group's offsets only once, because there can be thousands of groups and queues.
+        let mut max_committed: OrdMap<u32, i64> = OrdMap::new();
+        let groups = self
+            .tables
+            .offsets
+            .groups_of_topic(&new.name)
+            .filter_map(|group| self.tables.offsets.queue_offsets(group, &new.name));
+        for (id, offset) in groups.flat_map(|offsets| offsets.range(removed.clone())) {
+            let highest = max_committed.entry(*id).or_default();
+            *highest = (*highest).max(*offset);
+        }
+        let unread = |id: u32| {
+            let OffsetRange { min, max } = self.known_bounds(topic.key, id);
+            max - min.max(max_committed.get(&id).map_or(0, |max_committed| *max_committed as u64)).min(max)
+        };
+        let messages = removed.map(unread).sum();
+        if messages > 0 {
+            let (topic, queues) = (new.name.clone(), new.read_queues);
+            self.out.push_back(Output::Event(ServerEvent::QueuesUnreadable { topic, queues, messages }));
+        }
+    }
+
+    /// Creates the system topics that clients and admin tools expect on every broker. Also recreates topics that have
+    /// messages in the log but are missing from the topic table.
+    pub(crate) fn create_system_topics(&mut self, now: Now) {
+        // A Raft follower leaves these topics to the leader, which replicates them.
+        let stored_topics = if self.is_raft_follower() { Vec::new() } else { self.unlisted_topics() };
+        let read_write = topics::READ | topics::WRITE;
+        let all = read_write | topics::INHERIT;
+        let (cluster, name) = (self.config.cluster.clone(), self.config.name.clone());
+        let replies = format!("{cluster}{REPLY_TOPIC}");
+        // A NameServer refuses a broker's first registration if it lists only one topic. The cluster topic and the
+        // broker topic can have the same name, so always create a third topic, as the Java broker does.
+        let (third, count, perm) = if self.config.auto_create_topic {
+            (topics::AUTO_CREATE, self.config.default_topic_queues, all)
+        } else {
+            (topics::SELF_TEST, 1, read_write)
+        };
+        let stored_topics = stored_topics.into_iter().map(|(topic, count)| (topic, count, read_write));
+        let system = [(cluster, 16, all), (name, 1, all), (third.into(), count, perm), (replies, 1, read_write)];
+        for (topic, count, perm) in stored_topics.chain(system) {
+            if self.tables.topics.get(&topic).is_none() {
+                let key = self.log.topic(&topic);
+                self.tables.topics.set(now.wall, plain_config(&topic, count, perm), key);
+            }
+        }
+    }
+
+    /// Returns the topics that have messages but are not in the table, each with its likely number of queues. The queues
+    /// of a deleted topic are empty.
+    pub(crate) fn unlisted_topics(&self) -> Vec<(String, i32)> {
+        let queues = self.log.queues();
+        let unlisted = queues.topics().filter(|(name, count)| {
+            let has_messages = |key| (0..*count).any(|id| !queues.range(key, id).is_empty());
+            *name != RAFT_TOPIC
+                && self.tables.topics.get(name).is_none()
+                && queues.topic_key(name).is_some_and(has_messages)
+        });
+        // The log shows only the queues that were used, and a crash can follow the send that created the topic.
+        let is_internal = |name: &str| name.starts_with('%') || self.is_system_topic(name);
+        let min = |name| if is_internal(name) { 1 } else { QUEUES.min(self.config.default_topic_queues) };
+        unlisted.map(|(name, count)| (name.into(), min(name).max(count as i32))).collect()
+    }
+
+    /// Creates or updates a topic and registers the change with the NameServers.
+    pub(crate) fn set_topic(&mut self, now: Now, config: TopicConfig) {
+        let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
+        self.report_unreadable_queues(&config);
+        let key = self.log.topic(&name);
+        if self.tables.topics.set(now.wall, config, key) {
+            self.record_topic_change(&name, is_new);
+            if is_new {
+                self.out.push_back(Output::Event(ServerEvent::TopicCreated { topic: name }));
+            }
+            self.poll_register();
+        }
+    }
+
+    /// Creates a consumer group's retry topic if it does not exist. Fails if the name is too long or the topic limit is
+    /// reached.
+    pub(crate) fn ensure_topic(&mut self, now: Now, name: &str, queues: i32) -> Result<(), Refusal> {
+        if self.tables.topics.get(name).is_none() && !self.is_raft_follower() {
+            if name.len() > MAX_GROUP_TOPIC {
+                let remark = format!(
+                    "retry topic name [{name}] is longer than {MAX_GROUP_TOPIC} bytes; use a shorter group or topic name"
+                );
+                return Err(Refusal::new(Code::INVALID_PARAMETER, remark));
+            }
+            self.tables.topics.check_capacity(&self.config, 1)?;
+            self.set_topic(now, plain_config(name, queues, READ | WRITE));
+        }
+        Ok(())
+    }
+}
