@@ -331,6 +331,15 @@ pub fn sort_by<T>(items: &mut [T], order: impl Fn(&T, &T) -> Ordering) {
     }
 }
 
+/// Sorts `items` by a key, and keeps the order of equal ones.
+pub fn stable_sort_by_key<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
+    if !items.is_sorted_by_key(&key) {
+        let mut numbered: Vec<_> = items.drain(..).enumerate().collect();
+        sort_by(&mut numbered, |(i, a), (j, b)| key(a).cmp(&key(b)).then(i.cmp(j)));
+        items.extend(numbered.into_iter().map(|(_, item)| item));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use alloc::collections::BTreeMap;
@@ -368,6 +377,9 @@ mod tests {
         #[test]
         fn sort_matches_std(mut items in proptest::collection::vec(any::<u8>(), 0..300)) {
             let mut model = items.clone();
+            model.sort_by_key(|item| item % 7);
+            stable_sort_by_key(&mut items, |item| item % 7);
+            prop_assert_eq!(&items, &model);
             model.sort_unstable();
             sort(&mut items);
             prop_assert_eq!(&items, &model);

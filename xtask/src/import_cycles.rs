@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::tidy::{Violation, code_lines, words};
 
-const BROKER_DIR: &str = "core/broker/src/";
+pub(crate) const BROKER_DIR: &str = "core/broker/src/";
 /// The stem of the broker's `lib.rs`, which declares the submodules and re-exports shared items.
 const ROOT: &str = "lib";
 

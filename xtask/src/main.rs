@@ -10,6 +10,7 @@ mod build_web;
 mod cache;
 mod client_exports;
 mod dist;
+mod floors;
 mod fuzz;
 mod guarantees;
 mod import_cycles;

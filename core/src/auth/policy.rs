@@ -225,7 +225,7 @@ impl Policies {
                 "a user can have at most {MAX_ENTRIES} policy entries; combine them with prefixes such as Topic:orders-*"
             )));
         }
-        self.0.sort_by_key(|entry| (entry.default, entry.resource.precedence()));
+        crate::sorted::stable_sort_by_key(&mut self.0, |entry| (entry.default, entry.resource.precedence()));
         Ok(())
     }
 

@@ -162,6 +162,19 @@ impl Catalog {
         true
     }
 
+    /// Panics unless the index and the totals match the rows.
+    pub fn assert_invariants(&self) {
+        assert_eq!(self.by_version.len(), self.all_rows().count());
+        let is_indexed = |(version, kind, name): &(i64, Kind, String)| {
+            self.get(*kind, name).is_some_and(|row| row.version == *version)
+        };
+        assert!(self.by_version.iter().all(is_indexed));
+        assert_eq!(self.digests, Kind::ALL.map(|kind| self.rows(kind).fold(0, |digest, row| digest ^ hash(row))));
+        assert_eq!(self.bytes, self.all_rows().map(|row| row_bytes(row)).sum::<usize>());
+        assert_eq!(self.droppable, self.all_rows().filter(|row| is_droppable(row)).count());
+        assert!(self.bytes <= MAX_BYTES && self.all_rows().all(|row| !self.is_expired(row)));
+    }
+
     fn remove(&mut self, kind: Kind, name: &str) {
         let Some((name, row)) = self.rows[kind as usize].remove_entry(name) else { return };
         self.by_version.remove(&(row.version, kind, name));

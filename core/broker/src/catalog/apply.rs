@@ -7,10 +7,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::Broker;
-#[cfg(feature = "raft")]
-use crate::replication::raft::pending::Row as RaftRow;
-use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::catalog::Key;
 use skylark_core::output::{Output, ServerEvent};
@@ -22,6 +18,12 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::TopicConfig;
 use skylark_store::{CacheMiss, Store, Table};
+
+use super::reconcile::Step;
+use crate::Broker;
+#[cfg(feature = "raft")]
+use crate::replication::raft::pending::Row as RaftRow;
+use crate::tables::topics::{DLQ, RETRY};
 
 /// Time after which a deletion keeps a topic whose last messages could not be read, in ms.
 const READ_TIMEOUT_MS: u64 = 10_000;
@@ -96,8 +98,9 @@ impl<S: Store> Broker<S> {
             return self.report_unapplied(row, &refusal.remark);
         }
         let old = self.tables.catalog.get(row.kind, &row.name).cloned();
-        if old.as_ref().is_some_and(|old| row.deleted_at > old.deleted_at)
-            && !self.is_slave()
+        let broker = self.config.name.clone();
+        let step = Step { broker: &broker, is_slave: self.is_slave(), old: old.as_deref(), new: row };
+        if step.deletes_data()
             && let Err(missing) = self.delete_data_of(row)
         {
             if self.now.mono < deadline {
@@ -106,45 +109,15 @@ impl<S: Store> Broker<S> {
             }
             self.report_unapplied(row, "its last messages cannot be read; repeat the deletion");
         }
-        let reported = row.entry(&self.config.name).map_or(0, |entry| entry.report);
-        // A deletion ends the lockout too, which would otherwise report the user as deleted.
-        let is_deletion = row.is_tombstone() && old.as_ref().is_some_and(|old| row.deleted_at > old.deleted_at);
-        let is_adopted = |(name, at): &(String, i64)| {
-            row.kind == Kind::User && *name == row.name && (reported >= *at || is_deletion)
-        };
-        if let Some(at) = self.tables.holder.lockouts.iter().position(is_adopted) {
+        if let Some(at) = step.ended_lockout(&self.tables.holder) {
             self.tables.holder.lockouts.remove(at);
             self.mark_catalog_changed(None);
         }
-        if self.must_apply(old.as_deref(), row) {
+        if step.must_apply(&self.tables.holder, &|| self.local_value(row.kind, &row.name)) {
             self.apply_row(row);
         }
         self.tables.catalog.merge(row);
         self.mark_catalog_changed(Some((row.kind, row.name.clone())));
-    }
-
-    /// Returns whether the step from `old` to `row` replaces this broker's value. The adoption of its own report does not,
-    /// because the broker may have changed the item again since.
-    fn must_apply(&self, old: Option<&Row>, row: &Row) -> bool {
-        let (name, holder) = (&self.config.name, &self.tables.holder);
-        let (value, before) = (row.value(name), old.and_then(|old| old.value(name)));
-        // A row that merely lacks a value says nothing about an item that the broker has yet to report.
-        let is_definite = value.is_some() || row.deleted_at > old.map_or(0, |old| old.deleted_at);
-        if is_definite && row.written_at != old.map_or(0, |old| old.written_at) {
-            return true;
-        }
-        match (row.entry(name), old) {
-            // A slave reports nothing, so it also follows a row that takes back an adopted report.
-            _ if self.is_slave() && value != before => true,
-            (Some(entry), _) => {
-                entry.report > old.and_then(|old| old.entry(name)).map_or(0, |entry| entry.report)
-                    && (self.is_slave() || !holder.has_made_report(entry.report))
-            }
-            (None, None) => is_definite,
-            // An entry disappears when its broker is retired, or when a row of another owner wins.
-            (None, Some(old)) if old.entry(name).is_some() => value.is_none() && is_definite,
-            (None, Some(_)) => value != before && self.local_value(row.kind, &row.name).as_ref() == before,
-        }
     }
 
     /// Sets the broker's own value of an item to the one in `row`.

@@ -1,12 +1,13 @@
 //! A broker's part in the cluster's catalog. The copy itself is one of the broker's tables.
 //!
-//! `sync` exchanges rows with the NameServers, `apply` changes the other tables to match them, `report` tells the owner
-//! about changes that this broker made itself, and `requests` serves admin tools.
+//! `sync` exchanges rows with the NameServers, `reconcile` decides how they change the other tables, and `apply` makes those
+//! changes. `report` tells the owner about changes that this broker made itself, and `requests` serves admin tools.
 //!
 //! Invariant: the other tables are saved or committed before the copy. Any difference between the two is therefore a
 //! change that this broker made, and the broker needs no separate record of such changes.
 
 mod apply;
+mod reconcile;
 mod report;
 mod requests;
 mod sync;

@@ -1,10 +1,9 @@
 //! Finds the messages that a group or a hold claims, and releases a blocked deletion when its claim ends.
 
 use skylark_core::config::WhenLogFull;
-use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ids::QueueOffset;
 use skylark_core::wire::names::is_system_group;
 use skylark_store::Store;
-use skylark_store::kept::Part;
 
 use crate::Broker;
 use crate::consume::source::Source;
@@ -44,15 +43,6 @@ impl<S: Store> Broker<S> {
             blocker.is_released = true;
             self.log.rerun_retention();
         }
-    }
-
-    pub(crate) fn surviving_parts<'a>(&'a self, topic: &'a str, floor: LogPos) -> impl Iterator<Item = &'a Part> {
-        self.log.kept().parts_of(topic).filter(move |part| part.id.to > floor && part.id.from < self.log.released())
-    }
-
-    /// Returns the space that a topic's records from `floor` on take in parts.
-    pub(crate) fn kept_bytes(&self, topic: &str, floor: LogPos) -> u64 {
-        self.surviving_parts(topic, floor).map(|part| part.id.disk_bytes()).sum()
     }
 
     pub(crate) fn has_consumers(&self, topic: &str) -> bool {

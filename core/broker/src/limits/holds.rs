@@ -48,7 +48,7 @@ impl<S: Store> Broker<S> {
         // The hold keeps no segment, so only its own topics count.
         let bytes = |topic: &String| {
             let logged = self.log.queues().topic_key(topic).map_or(Some(0), |key| self.log.topic_size(key));
-            logged.unwrap_or(self.log.size()) + self.kept_bytes(topic, floor)
+            logged.unwrap_or(self.log.size()) + self.log.kept().bytes_in(topic, floor..self.log.released())
         };
         self.active_holds().filter(|hold| hold.group == group).flat_map(|hold| &hold.topics).map(bytes).sum()
     }

@@ -5,10 +5,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::subscribe::check_lite_name;
-use crate::tables::offsets::light::{Backlog, Name, Position};
-use crate::tables::topics::Topic;
-use crate::{Broker, HandlerResult};
 use skylark_core::auth::Actions;
 use skylark_core::ids::Call;
 use skylark_core::wire::body::lite::{
@@ -19,6 +15,11 @@ use skylark_core::wire::codes::{Code, request};
 use skylark_core::wire::light::LiteTopic;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
+
+use super::subscribe::check_lite_name;
+use crate::tables::offsets::light::{Backlog, Name, Position};
+use crate::tables::topics::Topic;
+use crate::{Broker, HandlerResult};
 
 /// Maximum number of subscribers or subscriptions in one response.
 const MAX_LISTED: usize = 10_000;
@@ -168,7 +169,7 @@ impl<S: Store> Broker<S> {
             lite: LiteTopic::from_queue(queue).map_or("", |topic| topic.name).into(),
         };
         info.longest_waiting = lagging.iter().take(top).map(entry).collect();
-        lagging.sort_by_key(|(_, position)| Reverse(position.lag));
+        skylark_core::sorted::stable_sort_by_key(&mut lagging, |(_, position)| Reverse(position.lag));
         info.most_lagging = lagging.iter().take(top).map(entry).collect();
     }
 

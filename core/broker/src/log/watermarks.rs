@@ -4,10 +4,11 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::Log;
 use skylark_core::ids::LogPos;
 use skylark_core::time::Instant;
 use skylark_store::Store;
+
+use super::Log;
 
 /// A log position below which every byte has reached a given level of durability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +123,17 @@ impl<S: Store, A> Log<S, A> {
     /// flushed or replicated.
     pub fn is_awaited(&self, watermark: Watermark) -> bool {
         self.acks.is_awaited(watermark)
+    }
+
+    /// Panics unless the log's positions are in order.
+    pub fn assert_invariants(&self) {
+        let (flushed, written) = (self.commit_log.flushed(), self.commit_log.written());
+        let positions = [self.start(), self.released(), written, self.end()];
+        assert!(positions.is_sorted(), "start, released, written and end are {positions:?}");
+        assert!(flushed <= written, "flushed {flushed:?}, written {written:?}");
+        assert!(self.committed <= self.end(), "committed {:?}, end {:?}", self.committed, self.end());
+        let is_in_log = |(_, queue): &(_, VecDeque<Waiter<A>>)| queue.back().is_none_or(|ack| ack.end <= self.end());
+        assert!(self.acks.queues.iter().all(is_in_log), "an ack waits for a record beyond the end of the log");
     }
 
     fn min_watermark(&self, watermarks: WatermarkSet) -> LogPos {

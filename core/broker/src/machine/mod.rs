@@ -376,6 +376,9 @@ impl<S: Store> Broker<S> {
         self.drive_retention(now);
         self.drive_mirror();
         self.drive_catalog();
+        if cfg!(debug_assertions) {
+            self.log.assert_invariants();
+        }
     }
 
     /// Queues the next event or storage request, if any. This function is not inlined, so that `poll_output` stays
@@ -590,6 +593,11 @@ impl<S: Store> Machine for Broker<S> {
                 self.log.keep_retention_active(now.mono, &self.config);
             }
             self.start_lane_scan(now);
+            // These checks read whole tables, so they do not run after every input.
+            if cfg!(debug_assertions) {
+                self.log.kept().assert_invariants();
+                self.tables.catalog.assert_invariants();
+            }
         }
         self.sweep(now);
         self.sweep_edges();

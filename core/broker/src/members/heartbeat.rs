@@ -87,7 +87,7 @@ impl<S: Store> Broker<S> {
             return Cow::Borrowed(heartbeat);
         }
         let mut listed: Vec<&str> = data.subscriptions.iter().map(|listed| &*listed.topic).collect();
-        listed.sort_unstable();
+        skylark_core::sorted::sort(&mut listed);
         let group = self.clients.groups.consumers(&data.group);
         let known = group.into_iter().flat_map(crate::clients::groups::ConsumerGroup::subscriptions);
         let mut data = data.clone();

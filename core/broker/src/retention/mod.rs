@@ -30,6 +30,7 @@ mod plan;
 mod report;
 mod scan;
 mod shares;
+mod space;
 
 use alloc::boxed::Box;
 use alloc::string::String;

@@ -10,22 +10,16 @@ use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::retention::Reason;
 use skylark_core::topic_attributes::TopicPolicy;
-use skylark_core::wire::names::RESEND_LOG;
 use skylark_store::Store;
 use skylark_store::kept::Part;
 
 use super::Run;
 use super::scan::{Budget, Pause};
-use super::shares::{NOTHING, Share, level};
+use super::shares::{NOTHING, Share};
+use super::space::Space;
 use crate::Broker;
 use crate::consume::source::Source;
 use crate::tables::Tables;
-use crate::tables::topics::DLQ;
-
-/// Held records are copied while they take at most this share of the stored bytes, in percent.
-const MAX_HELD_PERCENT: u64 = 75;
-/// Maximum number of parts. Their list must fit in one message to a replica.
-const MAX_PARTS: usize = 400_000;
 
 /// A queue whose oldest claimed record the plan has yet to find.
 #[derive(Debug)]
@@ -200,128 +194,22 @@ impl<S: Store> Broker<S> {
 
     /// Returns the shares of a run with their final floors.
     fn divide_space(&self, run: &Run) -> OrdMap<String, Share> {
-        let (mut shares, mut due, mut freed) = (run.shares.clone(), 0, 0);
-        let mut held = Vec::new();
-        for (name, share) in &mut shares {
-            let key = self.log.queues().topic_key(name);
-            let bytes = |from: LogPos, to| key.map_or(0, |key| self.log.topic_bytes_in(key, from..to));
-            share.floor = share.floor.max(share.expired);
-            self.apply_size_limit(name, share, bytes(run.old_start, run.limit), bytes(run.limit, NOTHING));
-            if share.has_retention {
-                share.expired = share.floor;
-            }
-            share.floor = share.floor.min(share.held.unwrap_or(NOTHING));
-            let floor = share.floor;
-            share.due += bytes(floor, run.limit);
-            share.later = bytes(floor.max(run.limit), NOTHING);
-            due += bytes(run.old_start, run.limit);
-            freed += bytes(run.old_start, floor) + self.kept_bytes(name, LogPos(0)) - self.kept_bytes(name, floor);
-            if let Some(at) = share.held {
-                held.push(
-                    self.kept_bytes(name, at) + key.map_or(share.due, |_| bytes(self.segment_start(at), NOTHING)),
-                );
-            }
-        }
-        self.limit_holds(run, &mut shares, &held);
-        let (kept, reason) = (self.log.kept(), run.plan.reason(run.limit.max(run.old_start.plus(1))));
-        let mut needed = kept.part_count().saturating_sub(MAX_PARTS) as u64 * (4 << 20);
-        if run.plan.target() > run.old_start && matches!(reason, Reason::Cap | Reason::Forced) {
-            needed += due + run.plan.excess.saturating_sub(run.limit.0.saturating_sub(run.old_start.0));
-        }
-        self.shrink_largest(&mut shares, needed.saturating_sub(freed), true);
-        // Space for a copy is of no use while a hold keeps the segment.
-        let is_blocked = shares.values().any(|share| share.is_blocking && share.held < Some(run.limit));
-        if self.config.retention.clean_forcibly && run.limit > run.old_start && !is_blocked {
-            self.shrink_largest(&mut shares, self.retention.missing_bytes, false);
-        }
-        self.keep_resend_log(run, &mut shares);
-        shares
-    }
-
-    /// Keeps the resend log from the oldest surviving dead letter on. A resent dead letter that outlived its entry would be
-    /// pending again.
-    fn keep_resend_log(&self, run: &Run, shares: &mut OrdMap<String, Share>) {
-        let starts = shares.iter().filter(|(name, _)| name.starts_with(DLQ)).filter_map(|(name, share)| {
-            let kept = self.surviving_parts(name, share.floor).next().map(|part| part.id.from);
-            kept.or((share.due > 0).then_some(share.floor.max(run.old_start)))
-        });
-        if let Some((start, key)) = starts.min().zip(self.log.queues().topic_key(RESEND_LOG)) {
-            let share = shares.entry(RESEND_LOG.into()).or_insert(Share { floor: NOTHING, ..Share::default() });
-            share.floor = share.floor.min(start);
-            share.due = self.log.topic_bytes_in(key, share.floor..run.limit);
-        }
-    }
-
-    /// Raises a topic's floor as far as it then still has its `reserve.bytes`.
-    fn apply_size_limit(&self, topic: &str, share: &mut Share, due: u64, later: u64) {
-        let Some(limit) = self.committed_tables().topics.get(topic).and_then(|topic| topic.policy.reserve_bytes) else {
-            return;
+        let space = Space {
+            plan: &run.plan,
+            old_start: run.old_start,
+            limit: run.limit,
+            droppable: run.droppable,
+            log: self.log.start()..self.log.end(),
+            segment: self.log.segment_size(),
+            kept: self.log.kept(),
+            released: self.log.released(),
+            topic_bytes: &|name, range| Some(self.log.topic_bytes_in(self.log.queues().topic_key(name)?, range)),
+            size_limit: &|name| self.committed_tables().topics.get(name)?.policy.reserve_bytes,
+            has_retentions: self.tables.topics.has_retentions(),
+            max_log_bytes: self.config.max_log_bytes,
+            clean_forcibly: self.config.retention.clean_forcibly,
+            missing_bytes: self.retention.missing_bytes,
         };
-        let mut size = due + later;
-        for part in self.log.kept().parts_of(topic).rev().filter(|part| part.id.to <= self.log.start()) {
-            if size >= limit {
-                share.floor = share.floor.max(part.id.to);
-            }
-            size += part.record_bytes();
-        }
-        share.is_oversized = size > limit;
-        if later >= limit {
-            share.floor = NOTHING;
-        }
-    }
-
-    /// Finds the holds that are too large to copy. They keep their segments, or yield with `whenLogFull=dropOldest`.
-    fn limit_holds(&self, run: &Run, shares: &mut OrdMap<String, Share>, sizes: &[u64]) {
-        let mut allowed = (self.log.size() + self.log.kept().disk_bytes()) * MAX_HELD_PERCENT / 100;
-        // The other topics must keep their part even after they have freed the next segment.
-        if self.tables.topics.has_retentions() {
-            allowed = allowed.saturating_sub(self.log.segment_size()).max(allowed / 4);
-        }
-        if let cap @ 1.. = self.config.max_log_bytes {
-            allowed = allowed.min(cap.saturating_sub(self.log.segment_size()));
-        }
-        let max = level(sizes, sizes.iter().sum::<u64>().saturating_sub(allowed));
-        for ((name, share), size) in shares.iter_mut().filter(|(_, share)| share.held.is_some()).zip(sizes) {
-            if *size <= max && self.retention.missing_bytes == 0 {
-                continue;
-            }
-            share.is_blocking = share.held.take_if(|at| run.droppable > run.old_start.max(*at)).is_none();
-            if !share.is_blocking && !share.has_retention && self.kept_bytes(name, share.floor) == 0 {
-                share.floor = NOTHING;
-            }
-        }
-    }
-
-    /// Frees about `bytes` from the oldest records of the largest topics. If it `can_wait`, the topics' later segments count
-    /// too, and later runs free those.
-    fn shrink_largest(&self, shares: &mut OrdMap<String, Share>, bytes: u64, can_wait: bool) {
-        if bytes == 0 {
-            return;
-        }
-        let size = |(name, share): (&String, &Share)| match share.held {
-            Some(at) if !share.is_blocking || !can_wait => {
-                self.kept_bytes(name, share.floor) - self.kept_bytes(name, at)
-            }
-            _ if !can_wait && share.floor == NOTHING => 0,
-            _ => self.kept_bytes(name, share.floor) + share.due + if can_wait { share.later } else { 0 },
-        };
-        let sizes: Vec<u64> = shares.iter().map(size).collect();
-        let max = level(&sizes, bytes);
-        for ((name, share), size) in shares.iter_mut().zip(sizes) {
-            let (mut excess, mut has_parts) = (size.saturating_sub(max), false);
-            for part in self.surviving_parts(name, share.floor) {
-                has_parts = excess == 0;
-                if has_parts {
-                    break;
-                }
-                (share.floor, excess) = (part.id.to, excess.saturating_sub(part.id.disk_bytes()));
-            }
-            // A copy is not worth its cost for a topic that is nearly as large, unless it has asked for a retention.
-            let is_busy = can_wait && !share.has_retention && size > max / 2;
-            if !has_parts && (excess > share.due / 2 || is_busy) {
-                share.floor = NOTHING;
-            }
-            share.floor = share.floor.min(share.held.unwrap_or(NOTHING));
-        }
+        space.divide(run.shares.clone())
     }
 }

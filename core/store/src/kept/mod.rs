@@ -105,6 +105,27 @@ impl Kept {
         self.ending_in(part::hash_topic(topic), LogPos(0)..LogPos(u64::MAX)).filter(move |part| part.topic == topic)
     }
 
+    /// Returns the parts of a topic that overlap a range of the log.
+    pub fn parts_in<'a>(&'a self, topic: &'a str, range: Range<LogPos>) -> impl Iterator<Item = &'a Part> {
+        self.parts_of(topic).filter(move |part| part.id.to > range.start && part.id.from < range.end)
+    }
+
+    /// Returns the disk space of [`Self::parts_in`].
+    pub fn bytes_in(&self, topic: &str, range: Range<LogPos>) -> u64 {
+        self.parts_in(topic, range).map(|part| part.id.disk_bytes()).sum()
+    }
+
+    /// Panics unless the totals and the runs of each queue match the parts.
+    pub fn assert_invariants(&self) {
+        assert_eq!(self.disk_bytes, self.parts.keys().map(|id| id.disk_bytes()).sum::<u64>());
+        assert_eq!(self.digest, self.parts.keys().fold(0, |sum: u64, id| sum.wrapping_add(digest_term(*id))));
+        let spans = || self.queues.values().flatten();
+        assert_eq!(spans().count(), self.parts().map(|part| part.queues.len()).sum::<usize>());
+        assert!(spans().all(|span| self.contains(span.part.id)), "a run has outlived its part");
+        assert!(self.queues.values().all(|spans| !spans.is_empty() && spans.iter().is_sorted_by_key(Span::end)));
+        assert!(self.garbage.iter().all(|id| !self.contains(*id)), "a part that is served awaits its deletion");
+    }
+
     fn ending_in(&self, topic_hash: u32, range: Range<LogPos>) -> impl DoubleEndedIterator<Item = &Part> {
         let bound = |to| PartId { topic_hash, to, ..PartId::default() };
         self.parts.range(bound(range.start)..bound(range.end.max(range.start))).map(|(_, part)| &**part)

@@ -172,7 +172,7 @@ impl Slaves {
     /// exceeds the number of slaves.
     pub fn replicated_offset(&self, count: usize) -> Option<LogPos> {
         let mut offsets: Vec<LogPos> = self.by_conn.values().map(|slave| slave.acked_offset).collect();
-        offsets.sort_unstable_by(|a, b| b.cmp(a));
+        skylark_core::sorted::sort_by(&mut offsets, |a, b| b.cmp(a));
         offsets.get(count.checked_sub(1)?).copied()
     }
 

@@ -6,13 +6,14 @@
 
 use alloc::vec::Vec;
 
+use skylark_core::ids::LogPos;
+use skylark_core::retention::Reason;
+use skylark_store::Store;
+
 use super::context::RaftContext;
 use crate::Broker;
 use crate::log::PlannedDeletion;
 use crate::raft_frame::{RaftPayload, RetentionNotice};
-use skylark_core::ids::LogPos;
-use skylark_core::retention::Reason;
-use skylark_store::Store;
 
 /// Time for which a notice is valid, in ms. A node repeats its notice every second.
 const VALID_MS: u64 = 5000;
@@ -95,7 +96,7 @@ impl<S: Store> RaftContext<'_, S> {
             self.notices().map(|(id, notice)| (id, notice.wanted)).chain([(self.node.id, self.node.wanted_start)]);
         let mut wanted: Vec<LogPos> =
             all.filter(|(id, _)| voters().any(|voter| voter.id == *id)).map(|(_, wanted)| wanted).collect();
-        wanted.sort_unstable();
+        skylark_core::sorted::sort(&mut wanted);
         wanted.into_iter().nth_back(voters().count() / 2).unwrap_or_default()
     }
 }

@@ -9,12 +9,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
-
-use super::context::RaftContext;
-use super::entries::ENTRY_MARKER_BYTES;
-use super::node::RaftNode;
-use super::peers::Peer;
-use crate::{Broker, HandlerResult};
 use skylark_core::config::raft::{member_name, parse_member, parse_members};
 use skylark_core::ids::Call;
 use skylark_core::wire::body::RaftMember;
@@ -22,6 +16,12 @@ use skylark_core::wire::body::broker_stats::SlaveStatus;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
+
+use super::context::RaftContext;
+use super::entries::ENTRY_MARKER_BYTES;
+use super::node::RaftNode;
+use super::peers::Peer;
+use crate::{Broker, HandlerResult};
 
 /// Maximum lag, in entries, at which a node counts as caught up. A learner within this lag is promoted to voter.
 const MAX_LAG_ENTRIES: u64 = 64;
@@ -191,7 +191,7 @@ impl RaftNode {
         };
         let mut members = to_members(&state.voters, false);
         members.extend(to_members(&state.learners, true));
-        members.sort_unstable_by_key(|member| member.id);
+        skylark_core::sorted::sort_by(&mut members, |a, b| a.id.cmp(&b.id));
         self.peers.set(&members, self.id, self.tick_at);
         (self.meta.members, self.joining_peer) = (members, None);
         true

@@ -10,18 +10,8 @@ use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::generation::is_inherited;
-use super::health::LoggedStatus;
-use super::identity::Identity;
-use super::lost_log::LogCheck;
-use super::peers::{Peer, PeerMessage, Peers};
-use super::pending::LeaderState;
-use super::storage::{EntryMeta, RaftStorage, conf_state_of, decode_conf_change};
-use super::table_sync::TableSync;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{Config, ProgressState, RawNode, ReadState, SnapshotStatus, StateRole};
-
-use crate::raft_frame::{NodeStatus, RaftEnvelope, RaftPayload, TableMessage};
 use skylark_core::backend::table_writer::Version;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{Call, LogPos};
@@ -31,6 +21,16 @@ use skylark_core::time::Instant;
 use skylark_core::wire::body::{LogKey, RaftMember, RaftMeta};
 use skylark_store::CacheMiss;
 use skylark_store::recovery::RecoveryReport;
+
+use super::generation::is_inherited;
+use super::health::LoggedStatus;
+use super::identity::Identity;
+use super::lost_log::LogCheck;
+use super::peers::{Peer, PeerMessage, Peers};
+use super::pending::LeaderState;
+use super::storage::{EntryMeta, RaftStorage, conf_state_of, decode_conf_change};
+use super::table_sync::TableSync;
+use crate::raft_frame::{NodeStatus, RaftEnvelope, RaftPayload, TableMessage};
 
 pub const TICK_MS: u64 = 100;
 /// Interval between leader heartbeats, in ticks.
@@ -626,7 +626,7 @@ impl RaftNode {
 
     fn send(&mut self, mut messages: Vec<Message>) {
         // Raft emits messages in hash order, so sort them for determinism.
-        messages.sort_by_key(|message| message.to);
+        skylark_core::sorted::stable_sort_by_key(&mut messages, |message| message.to);
         for message in messages {
             let to = message.to;
             if let Some(peer) = self.peers.0.get_mut(&to).filter(|_| message.msg_type == MessageType::MsgSnapshot) {
